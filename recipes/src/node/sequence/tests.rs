@@ -1,0 +1,200 @@
+//! Tests of the names of sequential nodes, and of their order.
+
+use proptest::collection::btree_set;
+use proptest::prelude::*;
+
+use super::*;
+
+const GUID: &str = "6c0ae3f5-0f4c-4bd3-a3d2-7e0c2bf9d5c1";
+const CURATOR: &str = "_c_6c0ae3f5-0f4c-4bd3-a3d2-7e0c2bf9d5c1-lock-";
+const KAZOO: &str = "0f3a5cdd23f14a94ae1b8b2a52ae3ee0__lock__";
+const GO: &str = "_c_6c0ae3f50f4c4bd3a3d27e0c2bf9d5c1-lock-";
+
+/// Returns children with these sequence numbers, named alternately by three client libraries.
+fn children(numbers: impl IntoIterator<Item = i32>) -> Vec<String> {
+    let clients = [CURATOR, KAZOO, GO].into_iter().cycle();
+    clients.zip(numbers).map(|(client, number)| format!("{client}{number:010}")).collect()
+}
+
+fn sequence(name: &str) -> Option<i32> {
+    Naming::LOCK.contending(name).map(|contending| contending.sequence.0)
+}
+
+#[test]
+fn sequence_numbers_of_other_client_libraries_are_parsed() {
+    assert_eq!(sequence(&format!("{CURATOR}0000000042")), Some(42));
+    assert_eq!(sequence(&format!("{KAZOO}0000000042")), Some(42));
+    assert_eq!(sequence(&format!("{GO}2147483647")), Some(i32::MAX));
+    assert_eq!(sequence("lock-0000000001"), Some(1));
+    assert_eq!(sequence("lock-lock-0000000001"), Some(1));
+}
+
+#[test]
+fn children_without_lock_names_are_not_contenders() {
+    for name in [
+        "",
+        "lock-",
+        "lock-7",
+        "lock-000000001",
+        "lock--",
+        "lock-+1",
+        "lock- 1",
+        "lock-1a",
+        "lock-2147483648",
+        "lock-0000000001-",
+        "config",
+        "0000000001",
+        "_c_6c0ae3f5-0f4c-4bd3-a3d2-7e0c2bf9d5c1-__WRIT__0000000001",
+        "_c_6c0ae3f5-0f4c-4bd3-a3d2-7e0c2bf9d5c1-latch-0000000001",
+        "0f3a5cdd23f14a94ae1b8b2a52ae3ee0__rlock__0000000001",
+    ] {
+        assert_eq!(sequence(name), None, "{name}");
+    }
+}
+
+#[test]
+fn negative_sequence_numbers_are_refused() {
+    let ours = children([5, i32::MIN]);
+    for us in &ours {
+        let refused = Naming::LOCK.standing(&ours, us).unwrap_err();
+        assert_eq!(refused, Refusal::RolledOver(ours[1].clone()));
+    }
+    // A server gives the last number again and again, so the order would depend on the GUIDs.
+    let ours = children([5, i32::MAX]);
+    let refused = Naming::LOCK.standing(&ours, &ours[0]).unwrap_err();
+    assert_eq!(refused, Refusal::RolledOver(ours[1].clone()));
+    assert_eq!(sequence("lock--000000001"), Some(-1));
+    assert_eq!(sequence("lock--2147483648"), Some(i32::MIN));
+}
+
+#[test]
+fn contenders_are_ordered_by_number_and_not_by_text() {
+    // In text order, kazoo's name comes before Curator's.
+    let ours = vec![format!("{KAZOO}0000000010"), format!("{CURATOR}0000000009")];
+    assert_eq!(Naming::LOCK.standing(&ours, &ours[1]), Ok(Standing::Held));
+    assert_eq!(Naming::LOCK.standing(&ours, &ours[0]), Ok(behind(&ours[1], 1)));
+}
+
+#[test]
+fn contender_without_a_node_has_left_the_queue() {
+    let others = children([1, 2]);
+    let us = format!("{CURATOR}0000000003");
+    assert_eq!(Naming::LOCK.standing(&others, &us), Ok(Standing::Gone));
+}
+
+proptest! {
+    #[test]
+    fn appended_sequence_numbers_are_parsed(number: i32) {
+        for child in children([number; 3]) {
+            prop_assert_eq!(sequence(&child), Some(number));
+        }
+    }
+
+    #[test]
+    fn arbitrary_names_cause_no_panic(name: String, number: String) {
+        sequence(&name);
+        sequence(&format!("lock-{number}"));
+    }
+
+    /// The first contender holds the lock.
+    #[test]
+    fn each_contender_waits_for_its_predecessor(
+        (sorted, foreign, shuffled) in families(),
+    ) {
+        for (index, us) in sorted.iter().enumerate() {
+            let expected = match index {
+                0 => Standing::Held,
+                _ => behind(&sorted[index - 1], index),
+            };
+            prop_assert_eq!(Naming::LOCK.standing(&shuffled, us), Ok(expected));
+        }
+        for name in &foreign {
+            prop_assert_eq!(Naming::LOCK.standing(&shuffled, name), Ok(Standing::Gone));
+        }
+    }
+
+    #[test]
+    fn only_readers_can_hold_the_lock_together(modes: Vec<bool>) {
+        let names: Vec<_> = (modes.iter().enumerate())
+            .map(|(number, is_writer)| match (is_writer, number % 2) {
+                (true, 0) => format!("_c_x-__WRIT__{number:010}"),
+                (true, _) => format!("x__lock__{number:010}"),
+                (false, 0) => format!("_c_x-__READ__{number:010}"),
+                (false, _) => format!("x__rlock__{number:010}"),
+            })
+            .collect();
+        let standing = |us: &String| Naming::READ_WRITE.standing(&names, us).unwrap();
+        let holds = |index: &usize| standing(&names[*index]) == Standing::Held;
+        let holders: Vec<_> = (0..modes.len()).filter(holds).collect();
+        let readers = modes.iter().take_while(|is_writer| !**is_writer).count();
+        let expected = if readers == 0 { modes.len().min(1) } else { readers };
+        prop_assert_eq!(holders, (0..expected).collect::<Vec<_>>());
+        for index in expected..modes.len() {
+            let writers = |at: &usize| modes[index] || modes[*at];
+            let last = (0..index).rfind(writers).unwrap();
+            let Standing::Behind(behind) = standing(&names[index]) else { panic!("must wait") };
+            prop_assert_eq!((behind.of, behind.position), (&names[last][..], index));
+            prop_assert!(!behind.is_next, "a number may be used again");
+        }
+    }
+
+    #[test]
+    fn number_of_a_contender_is_read_as_the_standard_library_reads_it(
+        text in "-?0{0,3}[0-9]{0,12}|-?214748364[6-9]",
+    ) {
+        let expected = text.parse().ok().filter(|_| text.len() >= DIGITS).map(Sequence);
+        let name = format!("x-lock-{text}");
+        prop_assert_eq!(Naming::LOCK.contending(&name).map(|it| it.sequence), expected);
+    }
+}
+
+fn behind(of: &str, position: usize) -> Standing<'_> {
+    Standing::Behind(Behind { of, position, is_next: position == 1 })
+}
+
+#[test]
+fn lock_node_names_match_the_chosen_client_library() {
+    let name = |naming: Naming, layout, mode| naming.prefix(layout, mode, GUID);
+    let (lock, rw) = (Naming::LOCK, Naming::READ_WRITE);
+    let hex = "6c0ae3f50f4c4bd3a3d27e0c2bf9d5c1";
+    assert_eq!(name(lock, Layout::Curator, Mode::Exclusive), CURATOR);
+    assert_eq!(name(lock, Layout::GoZookeeper, Mode::Exclusive), GO);
+    assert_eq!(name(lock, Layout::Kazoo, Mode::Exclusive), format!("{hex}__lock__"));
+    assert_eq!(name(rw, Layout::Kazoo, Mode::Shared), format!("{hex}__rlock__"));
+    assert_eq!(name(rw, Layout::Kazoo, Mode::Exclusive), format!("{hex}__lock__"));
+    assert_eq!(name(rw, Layout::Curator, Mode::Shared), format!("_c_{GUID}-__READ__"));
+    assert_eq!(name(rw, Layout::Curator, Mode::Exclusive), format!("_c_{GUID}-__WRIT__"));
+}
+
+#[test]
+fn nodes_of_another_recipe_cause_an_error() {
+    for other in [
+        "_c_x-__WRIT__0000000001",
+        "_c_x-latch-0000000001",
+        "_c_x-lease-0000000001",
+        "queue-0000000001",
+        "x__rlock__0000000001",
+    ] {
+        let children = vec![format!("{CURATOR}0000000002"), other.to_owned()];
+        let refused = Naming::LOCK.standing(&children, &children[0]).unwrap_err();
+        assert_eq!(refused, Refusal::OtherRecipe(other.to_owned()));
+    }
+    let both = vec![LEASES.to_owned(), LOCKS.to_owned()];
+    assert_eq!(Naming::LOCK.contenders(&both), Err(Refusal::OtherRecipe(LEASES.to_owned())));
+    assert_eq!(Naming::LOCK.contenders(&both[..1]), Ok(vec![]));
+}
+
+/// Generates three lists: contenders in order, children that are not contenders, and all of
+/// them together in random order.
+fn families() -> impl Strategy<Value = (Vec<String>, Vec<String>, Vec<String>)> {
+    let is_foreign =
+        |name: &String| Naming::LOCK.contenders(std::slice::from_ref(name)) == Ok(vec![]);
+    let foreign = any::<[String; 3]>()
+        .prop_map(move |names| names.into_iter().filter(is_foreign).collect::<Vec<_>>());
+    (btree_set(0..i32::MAX, 1..40).prop_map(children), foreign).prop_flat_map(
+        |(sorted, foreign)| {
+            let all: Vec<_> = sorted.iter().chain(&foreign).cloned().collect();
+            (Just(sorted), Just(foreign), Just(all).prop_shuffle())
+        },
+    )
+}
