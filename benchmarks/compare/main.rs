@@ -9,6 +9,7 @@ mod calls;
 mod counted;
 mod idle;
 mod members;
+mod page;
 mod pictures;
 mod plan;
 mod plot;
@@ -31,8 +32,8 @@ use clap::Parser;
 use znode_benchmarks::{Error, Figure};
 
 use crate::idle::Idle;
+use crate::page::{Page, Part};
 use crate::plan::{Column, Row, Section};
-use crate::report::Report;
 use crate::run::Results;
 use crate::samples::Samples;
 use crate::servers::Server;
@@ -59,7 +60,7 @@ pub(crate) struct Options {
     /// Sections to run, separated by commas. The default is all. An unknown name prints all names
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// A file in which the tables are replaced
+    /// A file in which the tables are replaced. With --only, the other sections are kept
     #[arg(long)]
     write: Option<String>,
     /// The directory for servers that keep their data
@@ -117,31 +118,35 @@ fn main() -> Result<(), Error> {
         let keys: Vec<_> = sections.iter().map(|section| section.key).collect();
         return Err(format!("unknown section {unknown}; there are {}", keys.join(", ")).into());
     }
+    // A file without a place for the results is refused before anything is measured.
+    let old = options.write.as_deref().map(Page::read).transpose()?;
     build()?;
-    let (mut report, mut idle) = (Report::default(), Idle::default());
-    report.paragraph(&circumstances(&options)?);
+    let circumstances = circumstances(&options)?;
+    let kept = old.filter(|_| !options.only.is_empty());
+    let is_update = kept.is_some();
+    let mut page = kept.unwrap_or_default();
     let asked = |key: &str| options.only.is_empty() || options.only.iter().any(|it| it == key);
-    let mut failed = Vec::new();
+    let (mut idle, mut failed) = (Idle::default(), Vec::new());
     for section in sections.iter().filter(|section| asked(section.key)) {
-        match measure(section, &options, &mut idle) {
-            Ok(rows) => {
-                report.section(section, &rows);
-                if let Some(file) = &options.write {
-                    report.paragraph(&pictures::draw(file, section, &rows)?);
-                }
-            }
-            Err(error) => {
-                report.not_measured(section, &error);
-                failed.push(section.key);
-            }
+        let mut part = measure_part(section, &options, &mut idle).unwrap_or_else(|error| {
+            eprintln!("{}: {error}", section.title);
+            failed.push(section.key);
+            Part::not_measured(section, &error)
+        });
+        if is_update {
+            part.paragraph(&format!("This section is from a run of its own:\n\n{circumstances}"));
+            part.paragraph(&std::mem::take(&mut idle).summary());
+        } else {
+            page.circumstances = format!("{circumstances}\n\n{}", idle.summary().trim_end());
         }
+        page.set(part);
         // The results are written after each section, because a later one may end this program.
         if let Some(path) = &options.write {
-            report.write(path, &idle.summary())?;
+            page.write(path)?;
         }
     }
     if options.write.is_none() {
-        println!("{}", report.with_summary(&idle.summary()));
+        println!("{}", page.text());
     }
     if failed.is_empty() { Ok(()) } else { Err(format!("failed: {}", failed.join(", ")).into()) }
 }
@@ -162,6 +167,16 @@ fn done(command: &mut Command) -> Result<(), Error> {
     if status.success() { Ok(()) } else { Err(format!("{command:?}: {status}").into()) }
 }
 
+/// Measures a section, and returns its table. Draws its pictures if the results go to a file.
+fn measure_part(section: &Section, options: &Options, idle: &mut Idle) -> Result<Part, Error> {
+    let rows = measure(section, options, idle)?;
+    let mut part = Part::measured(section, &rows);
+    if let Some(file) = &options.write {
+        part.paragraph(&pictures::draw(file, section, &rows)?);
+    }
+    Ok(part)
+}
+
 /// Runs all rounds of a section, with the same servers.
 fn measure(section: &Section, options: &Options, idle: &mut Idle) -> Result<Vec<Samples>, Error> {
     let mut servers = BTreeMap::new();
@@ -177,13 +192,15 @@ fn measure(section: &Section, options: &Options, idle: &mut Idle) -> Result<Vec<
             }
         }
         let mut samples = Samples::default();
-        for round in 1..=rounds * row.times {
+        for round in 1..=rounds * row.times.max(row.times_beside_floor) {
             eprintln!("{}: {}, round {round}", section.title, row.name);
             // The order changes, so that no program always runs before or after the same other one.
-            let first = round % section.columns.len();
-            let (behind, before) = section.columns.split_at(first);
-            let columns = before.iter().chain(behind);
-            for column in columns.filter(|column| column.does(row)) {
+            let runs =
+                |column: &&Column| column.does(row) && round <= rounds * row.times_of(column.name);
+            let mut columns: Vec<_> = section.columns.iter().filter(runs).collect();
+            let first = round.checked_rem(columns.len()).unwrap_or(0);
+            columns.rotate_left(first);
+            for column in columns {
                 let server = column.server.and_then(|kind| servers.get_mut(&kind));
                 samples.add(column.name, attempt(column, row, server, options, idle)?);
             }

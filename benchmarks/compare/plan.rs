@@ -74,7 +74,19 @@ pub(crate) struct Row {
     /// By which factor this workload has more rounds than others. It is higher if the results of
     /// the programs are close to each other.
     pub(crate) times: usize,
+    /// The same factor for only the floor and the program that is compared with it, if it is higher.
+    pub(crate) times_beside_floor: usize,
     pub(crate) lines: Vec<Line>,
+}
+
+impl Row {
+    /// Returns by which factor a column has more rounds than usual in this workload.
+    pub(crate) fn times_of(&self, column: &str) -> usize {
+        let mut goals = self.lines.iter().flat_map(|line| &line.goals);
+        let is_compared =
+            |goal: &Goal| goal.theirs == Some(FLOOR) && [goal.ours, FLOOR].contains(&column);
+        if goals.any(is_compared) { self.times.max(self.times_beside_floor) } else { self.times }
+    }
 }
 
 /// A figure of a workload, with its goals.
@@ -111,13 +123,30 @@ pub(crate) fn row(
     lines: impl Into<Vec<Line>>,
 ) -> Row {
     let lines = lines.into();
-    Row { name, mode, sessions, depth, nodes: None, seconds: None, options: &[], times: 1, lines }
+    Row {
+        name,
+        mode,
+        sessions,
+        depth,
+        nodes: None,
+        seconds: None,
+        options: &[],
+        times: 1,
+        times_beside_floor: 1,
+        lines,
+    }
 }
 
 /// Returns the workload with twice as many rounds. This is for programs that wait for each other
 /// all the time: the scheduler can change their medians by more than the programs differ.
 pub(crate) fn close(row: Row) -> Row {
     Row { times: 2, ..row }
+}
+
+/// Returns the workload with ten times as many rounds for the floor and the program that is compared
+/// with it. These two differ by a few percent, and single rounds by a third.
+pub(crate) fn beside_floor(row: Row) -> Row {
+    Row { times_beside_floor: 10, ..row }
 }
 
 pub(crate) fn line(figure: Figure, goals: impl Into<Vec<Goal>>) -> Line {

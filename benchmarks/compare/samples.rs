@@ -13,14 +13,6 @@ pub(crate) struct Samples {
     columns: BTreeMap<&'static str, Vec<Results>>,
 }
 
-/// Whether a goal was reached.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    Stretch,
-    Target,
-    Short,
-}
-
 impl Samples {
     pub(crate) fn add(&mut self, column: &'static str, results: Results) {
         self.columns.entry(column).or_default().push(results);
@@ -76,16 +68,10 @@ impl Samples {
 }
 
 impl Goal {
-    pub(crate) fn judge(&self, ratio: f64, figure: Figure) -> Verdict {
+    /// Returns whether a result has reached the target.
+    pub(crate) fn is_reached(&self, ratio: f64, figure: Figure) -> bool {
         let more = self.theirs.is_some() || figure.more_is_better();
-        let reaches = |wanted: f64| if more { ratio >= wanted } else { ratio <= wanted };
-        if reaches(self.stretch) {
-            Verdict::Stretch
-        } else if reaches(self.target) {
-            Verdict::Target
-        } else {
-            Verdict::Short
-        }
+        if more { ratio >= self.target } else { ratio <= self.target }
     }
 }
 

@@ -3,7 +3,8 @@
 use znode_benchmarks::Figure;
 
 use crate::plan::{
-    BEST, Column, FLOOR, FLOOR_ONE, Goal, IN_TASKS, Line, Row, Section, close, goal, line, row,
+    BEST, Column, FLOOR, FLOOR_ONE, Goal, IN_TASKS, Line, Row, Section, beside_floor, close, goal,
+    line, row,
 };
 use crate::run::{Driver, Program};
 use crate::servers::Kind;
@@ -150,7 +151,7 @@ pub(crate) fn recipes() -> Section {
     let curators = |figure, target, stretch| line(figure, [goal(ZNODE, CURATOR, target, stretch)]);
     let contended = |name, mode, sessions, requests: Vec<Goal>| {
         let possible = line(PerSecond, [goal(ZNODE, FLOOR, 0.9, 0.95)]);
-        close(row((name, mode, sessions, 1), [possible, line(Figure::Requests, requests)]))
+        beside_floor(row((name, mode, sessions, 1), [possible, line(Figure::Requests, requests)]))
     };
     let five = Goal { ours: ZNODE, theirs: None, target: 5.0, stretch: 5.0 };
     let queue = line(PerSecond, [goal(ZNODE, FLOOR, 0.9, 0.95), goal(ZNODE, CURATOR, 2.0, 4.0)]);
@@ -179,7 +180,10 @@ pub(crate) fn recipes() -> Section {
             contended("lock, 50 contenders, repeatedly", "contend", 50, vec![]),
             contended("semaphore, 2 permits, 10 contenders", "semaphore", 10, vec![]),
             contended("semaphore, 2 permits, 50 contenders", "semaphore", 50, vec![]),
-            close(row(("queue, 8 clients", "queue", 4, 1), [queue, line(Figure::Requests, [])])),
+            beside_floor(row(
+                ("queue, 8 clients", "queue", 4, 1),
+                [queue, line(Figure::Requests, [])],
+            )),
             contended("queue, 10 producers and 10 consumers", "queue", 10, vec![]),
             contended("queue, 50 producers and 50 consumers", "queue", 50, vec![]),
             row(("counter, 8 clients", "counter", 8, 1), [curators(PerSecond, 3.0, 6.0)]),
