@@ -95,7 +95,8 @@ fn seeds_with_random_faults_violate_no_guarantee() {
 #[test]
 fn seeds_with_lost_connections_cause_no_late_write() {
     let first = number("ZNODE_SIM_SEED", 1);
-    let count = number("ZNODE_SIM_SEEDS", 10);
+    // Each of these seeds takes as long as six of the others. `.ci/run` runs 500.
+    let count = number("ZNODE_SIM_SEEDS", 3);
     let (mut writes, mut violations) = (0, Vec::new());
     for seed in first..first + count {
         match try_run(World::with_lost_connections, seed, None) {
