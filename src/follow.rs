@@ -16,6 +16,7 @@ use crate::client::Client;
 use crate::connect_string::{ConnectString, HostPort};
 use crate::error::Error;
 use crate::hosts::client_addresses;
+use crate::io::boxed_task;
 use crate::io::probe;
 use crate::io::staggered::first_success;
 use crate::io::tcp::TcpConnector;
@@ -262,7 +263,7 @@ impl Supervisor {
 }
 
 fn follow(work: impl Future<Output = ()> + Send + 'static) -> HostListUpdater {
-    HostListUpdater { task: tokio::spawn(work) }
+    HostListUpdater { task: tokio::spawn(boxed_task(work)) }
 }
 
 /// Looks up a host name with the client's connector, or with the system's resolver if the connector

@@ -160,6 +160,8 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[doc(hidden)]
+pub mod collect;
+#[doc(hidden)]
 pub mod event_queue;
 pub mod proto;
 #[doc(hidden)]

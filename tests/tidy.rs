@@ -94,7 +94,8 @@ const USED_DEPENDENCIES: [(&str, &[&str]); 7] = [
 const DOCUMENTED: [&str; 3] = ["src/", "recipes/src/", "gssapi/src/"];
 
 /// Items that need no example, and the reason.
-const UNSHOWN: [(&str, &str); 7] = [
+const UNSHOWN: [(&str, &str); 8] = [
+    ("src/collect.rs", "hidden: for the server in testing-server"),
     ("src/event_queue.rs", "hidden: behind the streams of the client and the recipes"),
     ("src/io/tls/store/", "hidden: for the server in testing-server"),
     ("src/io/tls/trust.rs", "hidden: for the server in testing-server"),

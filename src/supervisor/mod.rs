@@ -37,6 +37,7 @@ use tokio::sync::{Notify, mpsc, oneshot};
 use crate::client::Client;
 use crate::error::Error;
 use crate::event_queue::{EventReceiver, EventSender, Keep, event_queue};
+use crate::io::boxed_task;
 use crate::ops::AddWatchMode;
 use crate::options::ConnectOptions;
 use crate::path::Path;
@@ -244,7 +245,9 @@ impl Supervisor {
         let sender = Arc::clone(&opened);
         let shared = Arc::new(Shared { present, opened, commands, next_id, ancestors });
         let next = NextSession::new(options, ensemble);
-        tokio::spawn(Task::new(Arc::downgrade(&shared), next, receiver, sender).run(first));
+        tokio::spawn(boxed_task(
+            Task::new(Arc::downgrade(&shared), next, receiver, sender).run(first),
+        ));
         Ok(Self { shared, view })
     }
 

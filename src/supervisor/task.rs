@@ -20,6 +20,7 @@ use super::watch::WatchSpec;
 use super::{Shared, SupervisorEvent};
 use crate::client::Client;
 use crate::error::Error;
+use crate::io::boxed_task;
 use crate::path::Path;
 
 /// The channel to the caller that waits until the supervisor is closed.
@@ -140,18 +141,18 @@ impl Task {
             Spec::Ephemeral(spec) => {
                 let client = spec.client(client);
                 let withdrawal = self.withdrawals.get(&spec.path).cloned();
-                tokio::spawn(async move {
+                tokio::spawn(boxed_task(async move {
                     if let Some(withdrawal) = withdrawal {
                         withdrawal.await;
                     }
                     keep(&client, &shared, spec.keeping(Weak::clone(&shared))).await;
-                })
+                }))
             }
             Spec::Watch(spec) => {
                 let client = spec.client(client);
-                tokio::spawn(async move {
+                tokio::spawn(boxed_task(async move {
                     keep(&client, &shared, spec.watching(is_again)).await;
-                })
+                }))
             }
         };
         self.keepers.insert(id, keeper);
@@ -168,7 +169,7 @@ impl Task {
         self.withdrawals.retain(|_, withdrawal| withdrawal.peek().is_none());
         let (client, shared) = (spec.client(client), Weak::clone(&self.shared));
         let (path, earlier) = (spec.path.clone(), self.withdrawals.remove(&spec.path));
-        let withdrawing = tokio::spawn(async move {
+        let withdrawing = tokio::spawn(boxed_task(async move {
             // Its last request is queued once the task has stopped.
             if let Some(keeper) = keeper {
                 drop(keeper.await);
@@ -177,7 +178,7 @@ impl Task {
                 earlier.await;
             }
             keep(&client, &shared, spec.withdrawal()).await;
-        });
+        }));
         self.withdrawals.insert(path, withdrawing.map(drop).boxed().shared());
     }
 

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use znode::collect::by_insertion;
+
 use super::keys::{self, Key};
 use super::member_lines::MemberLines;
 use super::notes::Note;
@@ -123,7 +125,7 @@ pub(super) fn last_lines(properties: &[Property]) -> BTreeMap<&str, usize> {
     let has_prefix = |property: &&Property| key_of(property) != property.key.trim();
     let with_prefix = properties.iter().filter(has_prefix);
     let others = properties.iter().filter(|property| !has_prefix(property));
-    with_prefix.chain(others).map(|property| (key_of(property), property.line)).collect()
+    by_insertion(with_prefix.chain(others).map(|property| (key_of(property), property.line)))
 }
 
 fn no_such_key(key: &str) -> String {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use znode::collect::by_insertion;
+
 use super::Config;
 use super::lines::last_lines;
 use crate::ensemble::quorum::properties;
@@ -19,7 +21,7 @@ impl Places {
         // An invalid line is reported when the text is applied.
         let properties = properties::parse(text).unwrap_or_default();
         let lines = last_lines(&properties).into_iter();
-        let lines = lines.map(|(key, line)| (key.to_owned(), line)).collect();
+        let lines = by_insertion(lines.map(|(key, line)| (key.to_owned(), line)));
         Self { file: file.to_owned(), lines }
     }
 

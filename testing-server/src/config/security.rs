@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use znode::Secret;
+use znode::collect::by_insertion;
 
 use super::jaas;
 use super::keys::{Key, Kind, Value};
@@ -216,7 +217,7 @@ impl Security {
             };
         };
         let users = users.into_iter().map(|(user, password)| (user, Secret::from(password)));
-        self.logins.users = users.collect();
+        self.logins.users = by_insertion(users);
         if let (Some(password), Some(user)) =
             (self.super_password.take(), self.logins.users.get_mut("super"))
         {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use znode::collect::by_insertion;
 use znode::proto::SessionId;
 
 use super::ServerCore;
@@ -36,7 +37,7 @@ impl ServerCore {
             paths.sort_unstable();
             (session, paths)
         };
-        ephemerals.sessions().map(paths).collect()
+        by_insertion(ephemerals.sessions().map(paths))
     }
 
     /// Returns all watches, sorted by path and session.

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use znode::collect::by_insertion;
+
 use super::parent;
 
 /// The node below which all quotas are stored.
@@ -113,12 +115,12 @@ impl Amounts {
             let name = parts.next().filter(|name| !name.is_empty())?;
             Some((name.to_owned(), parts.next()?.parse().unwrap_or(-1)))
         };
-        Self(text.split([',', ';']).filter_map(pair).collect())
+        Self(by_insertion(text.split([',', ';']).filter_map(pair)))
     }
 
     /// Creates the text for a usage of `count` nodes and `bytes` bytes.
     pub(super) fn of(count: i64, bytes: i64) -> Self {
-        Self([("count".to_owned(), count), ("bytes".to_owned(), bytes)].into())
+        Self(by_insertion([("count".to_owned(), count), ("bytes".to_owned(), bytes)]))
     }
 
     /// Returns the number with this name, or -1 if there is no such number.

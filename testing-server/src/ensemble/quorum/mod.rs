@@ -14,6 +14,7 @@ pub(crate) mod text;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use znode::collect::by_insertion;
 use znode::proto::Zxid;
 
 use member::Member;
@@ -121,7 +122,7 @@ impl QuorumConfig {
         let place = |config: &Self| {
             let member = config.members.get(&sid).filter(|member| member.votes())?;
             let places = member.addresses.iter().map(|at| (at.host.clone(), at.quorum_port));
-            Some(places.collect::<BTreeSet<_>>())
+            Some(by_insertion::<BTreeSet<_>, _>(places))
         };
         place(self).is_some_and(|before| place(next) == Some(before))
     }

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::timeout;
+use znode::collect::by_insertion;
 use znode::proto::{SessionId, Zxid};
 use znode::{Client, ConnectOptions, Connecting, Connector, HostPort};
 
@@ -119,7 +120,7 @@ impl TestingCluster {
             let role = if *id > participants { Role::Observer } else { Role::Participant };
             (number(*id), member(*id, role, addresses))
         });
-        let config = QuorumConfig::majority(members.collect());
+        let config = QuorumConfig::majority(by_insertion(members));
         for (id, opened) in opened {
             let spec = cluster.spec.instance(id);
             cluster.add(id, opened, config.clone(), &spec)?;

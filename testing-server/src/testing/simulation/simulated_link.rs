@@ -158,8 +158,8 @@ impl SimulatedLink {
     /// Waits until the state satisfies a condition.
     async fn until(&self, holds: impl Fn(&State) -> bool) {
         loop {
-            let mut changed = std::pin::pin!(self.changed.notified());
-            changed.as_mut().enable();
+            // This future receives each `notify_waiters` from now on, even before it is polled.
+            let changed = self.changed.notified();
             if holds(&self.lock()) {
                 return;
             }

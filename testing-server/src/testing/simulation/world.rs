@@ -16,6 +16,7 @@ use super::faults::{Fault, Plan};
 use super::journal::Journal;
 use super::simulated_link::{Direction, LineConnector, SimulatedLink};
 use super::timeline::Recording;
+use crate::io::boxed_task;
 use crate::testing::cluster::TestingCluster;
 use crate::testing::random::Random;
 
@@ -381,7 +382,8 @@ impl World {
         let session = self.lock().links.get(client).and_then(|link| link.session());
         if let Some(session) = session {
             let world = self.clone();
-            let expiring = tokio::spawn(async move { world.cluster().expire(session).await });
+            let expiring =
+                tokio::spawn(boxed_task(async move { world.cluster().expire(session).await }));
             self.change(|state| state.expiring.push(expiring));
         }
     }

@@ -28,6 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use znode::collect::by_insertion;
 use znode::proto::Xid;
 use znode::{HostPort, SessionId, Zxid};
 
@@ -103,7 +104,7 @@ impl Recording {
             state.start = Some(start);
             state.records.servers.clone_from(&ids);
             let address = |id: &u64| (cluster.server(*id).connect_string(), *id);
-            state.addresses = ids.iter().map(address).collect();
+            state.addresses = by_insertion(ids.iter().map(address));
         }
         for id in ids {
             self.server_changed(&cluster.server(id).shared().lock().core);
