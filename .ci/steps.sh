@@ -143,9 +143,14 @@ packages_alone() {
 }
 
 # Optimizing the client and the server for their unit tests would take longer than it saves.
+# Unlike in the README's command, they have debug assertions here.
 unoptimized_unit_tests() {
-    cargo test --locked -q --lib --config profile.dev.package.znode.opt-level=0 \
-        --config profile.dev.package.znode-testing.opt-level=0 -p "$@"
+    local package settings=()
+    for package in znode znode-testing; do
+        settings+=(--config "profile.dev.package.$package.opt-level=0")
+        settings+=(--config "profile.dev.package.$package.debug-assertions=true")
+    done
+    cargo test --locked -q --lib "${settings[@]}" -p "$@"
 }
 
 apache_start() {
