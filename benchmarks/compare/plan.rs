@@ -74,7 +74,7 @@ pub(crate) struct Row {
     /// By which factor this workload has more rounds than others. It is higher if the results of
     /// the programs are close to each other.
     pub(crate) times: usize,
-    /// The same factor for only the floor and the program that is compared with it, if it is higher.
+    /// A higher factor for only the floor and the program that is compared with it.
     pub(crate) times_beside_floor: usize,
     pub(crate) lines: Vec<Line>,
 }
@@ -143,8 +143,8 @@ pub(crate) fn close(row: Row) -> Row {
     Row { times: 2, ..row }
 }
 
-/// Returns the workload with ten times as many rounds for the floor and the program that is compared
-/// with it. These two differ by a few percent, and single rounds by a third.
+/// Returns the workload with ten times as many rounds for the floor and the program that is
+/// compared with it. These two differ by a few percent, and single rounds by a third.
 pub(crate) fn beside_floor(row: Row) -> Row {
     Row { times_beside_floor: 10, ..row }
 }
