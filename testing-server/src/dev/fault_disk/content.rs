@@ -34,7 +34,7 @@ impl Content {
     pub(super) fn write(&mut self, at: usize, bytes: &[u8]) {
         let end = at + bytes.len();
         if self.visible.len() < end {
-            self.visible.resize(end, 0);
+            resize(&mut self.visible, end);
         }
         self.visible[at..end].copy_from_slice(bytes);
         self.written = self.written.max(end as u64);
@@ -50,7 +50,7 @@ impl Content {
 
     /// Truncates the file, or extends it with zeros.
     pub(super) fn set_len(&mut self, len: usize) {
-        self.visible.resize(len, 0);
+        resize(&mut self.visible, len);
         self.written = self.written.min(len as u64);
         self.dirty.retain(|_, dirty| dirty.start < len);
         for dirty in self.dirty.values_mut() {
@@ -60,7 +60,7 @@ impl Content {
 
     /// Syncs the file: all visible bytes survive a power failure.
     pub(super) fn sync(&mut self) {
-        self.synced.resize(self.visible.len(), 0);
+        resize(&mut self.synced, self.visible.len());
         for dirty in std::mem::take(&mut self.dirty).into_values() {
             self.synced[dirty.clone()].copy_from_slice(&self.visible[dirty]);
         }
@@ -76,14 +76,14 @@ impl Content {
     /// at random.
     pub(super) fn crash(&mut self, rng: &mut Rng) {
         let lens = [self.synced.len(), self.visible.len()];
-        self.synced.resize(lens[usize::from(rng.once_in(2))], 0);
+        resize(&mut self.synced, lens[usize::from(rng.once_in(2))]);
         for dirty in std::mem::take(&mut self.dirty).into_values() {
             let fate = rng.below(8);
             if fate < 3 {
                 continue;
             }
             if self.synced.len() < dirty.end {
-                self.synced.resize(dirty.end, 0);
+                resize(&mut self.synced, dirty.end);
             }
             let sector = &mut self.synced[dirty.clone()];
             match fate {
@@ -94,4 +94,11 @@ impl Content {
         }
         self.visible.clone_from(&self.synced);
     }
+}
+
+/// Truncates bytes, or extends them with zeros. Without optimization, `Vec::resize` writes each
+/// byte by itself, which takes seconds for the padding of thousands of logs.
+fn resize(bytes: &mut Vec<u8>, len: usize) {
+    bytes.truncate(len);
+    bytes.extend_from_slice(&vec![0; len - bytes.len()]);
 }
