@@ -82,7 +82,11 @@ async fn judge(observer: &Client, timeline: Timeline) -> Result<(), Error> {
     if !epochs.is_sorted() || entries.len() != 2 * CANDIDATES - 1 {
         return Err(format!("two candidates have led at the same time: {entries:?}").into());
     }
-    let leader: Result<_, LockError> = LeaderLatch::new(observer, "/election").leader().await;
+    // A client without a connection gives up its session before the server ends it. If that
+    // candidate was the last one, its node may still exist. One more term waits for its deletion.
+    let latch = LeaderLatch::new(observer, "/election");
+    latch.lead().await?.release().await?;
+    let leader: Result<_, LockError> = latch.leader().await;
     timeline.say(
         "main",
         format!("{} entries, and epochs only rose; the leader is {:?}", epochs.len(), leader?),
