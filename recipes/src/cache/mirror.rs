@@ -9,6 +9,7 @@
 //! have been missed. The mirror can be complete while reads are under way, because nodes that
 //! change all the time are always being read.
 
+mod children;
 mod held;
 mod interruption;
 mod look;
@@ -16,7 +17,7 @@ mod read_scheduler;
 mod scope;
 mod slot;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -294,8 +295,7 @@ impl Mirror {
     pub(super) fn as_of(&self, path: &str) -> Zxid {
         match self.slots.get(path) {
             Some(slot) => slot.as_of(self.processed.zxid),
-            None if self.phase == Phase::Whole => self.absent_at.max(self.processed.zxid),
-            None => self.absent_at,
+            None => self.absent_as_of(),
         }
     }
 
@@ -313,6 +313,14 @@ impl Mirror {
         (self.is_followed(connection) && !is_unsure).then(|| self.as_of(path))
     }
 
+    /// Returns the same as [`as_of`](Self::as_of) for all paths without a slot.
+    fn absent_as_of(&self) -> Zxid {
+        match self.phase {
+            Phase::Whole => self.absent_at.max(self.processed.zxid),
+            Phase::Filling | Phase::Checking => self.absent_at,
+        }
+    }
+
     fn settle(&mut self, out: &mut Vec<CacheChange>) {
         if self.owed > 0 {
             return;
@@ -328,11 +336,8 @@ impl Mirror {
     /// Returns the slot of a path, with the copy of its node. Creates an empty slot if there is
     /// none.
     fn slot(&mut self, path: &Arc<str>) -> &mut Slot {
-        if !self.slots.contains_key(path) {
-            let slot = Slot { seen_at: self.as_of(path), ..Slot::default() };
-            self.slots.insert(Arc::clone(path), slot);
-        }
-        self.slots.get_mut(path).expect("a missing slot was just created")
+        let seen_at = self.absent_as_of();
+        self.slots.entry(Arc::clone(path)).or_insert_with(|| Slot { seen_at, ..Slot::default() })
     }
 
     /// Removes the slot of a path, with the copy of its node.
@@ -423,35 +428,6 @@ impl Mirror {
         }
     }
 
-    /// Compares the known children of a node with a new list of its children. Queues reads of all
-    /// children that are either only known or only in the new list.
-    fn compare_children(&mut self, path: &Arc<str>, children: &[String]) {
-        let listed = children.iter().map(|name| Arc::<str>::from(znode::path::join(path, name)));
-        let listed: BTreeSet<Arc<str>> = listed.filter(|child| self.reach.reads(child)).collect();
-        let is_child = |below: &&Arc<str>| znode::path::parent(below) == Some(&**path);
-        let known: Vec<Arc<str>> = self.below(path).filter(is_child).cloned().collect();
-        for child in known.iter().filter(|child| !listed.contains(*child)) {
-            self.want(child, false, Zxid::ZERO);
-        }
-        let is_new = |child: &Arc<str>| !self.slots.contains_key(child);
-        let new: BTreeSet<Arc<str>> =
-            listed.iter().filter(|child| is_new(child)).cloned().collect();
-        for child in spread(&new) {
-            self.slot(child);
-        }
-        for child in listed {
-            let is_new = new.contains(&child);
-            let slot = self.slot(&child);
-            let is_unseen = !slot.held.is_node() && (is_new || slot.reading != Reading::Not);
-            if is_unseen && self.phase != Phase::Whole {
-                self.owe(&child);
-            }
-            if is_new {
-                self.want(&child, true, Zxid::ZERO);
-            }
-        }
-    }
-
     /// Returns the known paths below a path, in sorted order.
     fn below<'a>(&'a self, path: &str) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
         let below = format!("{}/", path.trim_end_matches('/'));
@@ -475,16 +451,6 @@ fn created(node: &CachedNode) -> (Zxid, i64) {
 /// Returns when the data of a node was most recently written.
 fn written(node: &CachedNode) -> (Zxid, i64) {
     (node.stat.mzxid, node.stat.mtime)
-}
-
-/// Returns the same paths in another order, in which inserting them into a B-tree uses less memory.
-/// Inserting in sorted order splits each full leaf of the tree and never adds to its first half. So
-/// the paths that belong into those halves come last. (A leaf of the standard library has 11
-/// entries and is split at the 7th.)
-fn spread(paths: &BTreeSet<Arc<str>>) -> impl Iterator<Item = &Arc<str>> {
-    let (first, last) = (paths.iter().enumerate(), paths.iter().enumerate());
-    let first = first.filter(|(number, _)| number % 12 < 7);
-    first.chain(last.filter(|(number, _)| number % 12 >= 7)).map(|(_, path)| path)
 }
 
 #[cfg(test)]
