@@ -11,6 +11,7 @@ mod local;
 mod partitions;
 mod reconfig;
 mod sessions;
+mod sync_limit;
 
 use std::future::Future;
 use std::time::Duration;

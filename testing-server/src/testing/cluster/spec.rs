@@ -13,7 +13,7 @@ use crate::ensemble::peer::{LocalSessions, PeerSettings};
 /// The number of ticks that a leader and its learners have to connect and synchronize.
 const INIT_LIMIT: u32 = 10;
 
-/// The number of ticks without a message after which a leader and a learner end their connection.
+/// The default of [`ClusterSpec::sync_limit`].
 const SYNC_LIMIT: u32 = 5;
 
 /// The base for the port numbers of simulated servers, where ports are only names. The server's
@@ -43,6 +43,7 @@ pub struct ClusterSpec {
     pub(super) each: InstanceSpec,
     /// The specifications of single servers, which replace `each`.
     pub(super) others: BTreeMap<u64, InstanceSpec>,
+    sync_limit: u32,
     finalize_wait: Duration,
     leader_serves: bool,
     local_sessions: LocalSessions,
@@ -59,6 +60,7 @@ impl ClusterSpec {
             observers: 0,
             each: InstanceSpec::new(),
             others: BTreeMap::new(),
+            sync_limit: SYNC_LIMIT,
             finalize_wait: Duration::from_millis(10),
             leader_serves: true,
             local_sessions: LocalSessions::No,
@@ -86,6 +88,19 @@ impl ClusterSpec {
     /// use the same tick.
     pub fn server(mut self, id: u64, spec: InstanceSpec) -> Self {
         self.others.insert(id, spec);
+        self
+    }
+
+    /// Sets the number of ticks without a message after which the leader and another server end
+    /// their connection (`syncLimit`). The default is 5, which is half a second with the default
+    /// tick. Zero counts as 1.
+    ///
+    /// The servers cannot send anything while the test keeps their thread busy. If this lasts
+    /// longer than the limit, they elect a leader again, and requests fail with
+    /// [`ConnectionLoss`](znode::ErrorKind::ConnectionLoss). A higher limit prevents this, but a
+    /// leader that is paused or cut off is then replaced later.
+    pub fn sync_limit(mut self, ticks: u32) -> Self {
+        self.sync_limit = ticks.max(1);
         self
     }
 
@@ -177,7 +192,7 @@ impl ClusterSpec {
             tick,
             connect_limit: tick * INIT_LIMIT,
             init_limit: tick * INIT_LIMIT,
-            sync_limit: tick * SYNC_LIMIT,
+            sync_limit: tick.saturating_mul(self.sync_limit),
             // A leader may wait this long for a better vote.
             redial_min: (self.finalize_wait / 200).max(Duration::from_millis(1)),
             redial_max: self.finalize_wait.max(Duration::from_millis(20)),
