@@ -1,10 +1,12 @@
 //! A list of names in one piece of memory.
 
 use std::borrow::Cow;
+use std::mem;
+use std::ops::Range;
 
-use crate::proto::{Decode, DecodeError, Decoder};
+use crate::proto::{Decode, DecodeError, Decoder, Stat};
 
-/// The names of a node's children. They share one allocation, so that a recipe can read a long list
+/// The names of a node's children. They share their memory, so that a recipe can read a long list
 /// and drop it at little cost.
 ///
 /// ```no_run
@@ -16,14 +18,28 @@ use crate::proto::{Decode, DecodeError, Decoder};
 /// ```
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ChildNames {
-    /// The names, each followed by a slash, which no name contains.
+    /// The names, each followed by a slash. So the text is valid UTF-8 only if each name is.
     text: String,
+    /// The position of the slash after each name.
+    ends: Vec<usize>,
 }
 
 impl ChildNames {
     /// Returns the names, in no particular order.
-    pub fn iter(&self) -> impl Iterator<Item = &str> {
-        self.text.split_terminator('/')
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &str> {
+        ranges(&self.ends).map(|range| &self.text[range])
+    }
+
+    /// Creates a list from names of which some are not UTF-8. Their invalid bytes become U+FFFD.
+    #[cold]
+    fn lossy(bytes: &[u8], ends: &[usize]) -> Self {
+        let mut names = Self::default();
+        for range in ranges(ends) {
+            names.text.push_str(&String::from_utf8_lossy(&bytes[range]));
+            names.ends.push(names.text.len());
+            names.text.push('/');
+        }
+        names
     }
 }
 
@@ -34,13 +50,36 @@ impl Decode<'_> for ChildNames {
         let count = from.count(<Cow<'_, str>>::MIN_LEN)?;
         let count = count.ok_or(DecodeError::UnexpectedNull("vector"))?;
         // Each name has a length before it, which takes more bytes than the slash after it.
-        let mut text = String::with_capacity(from.remaining());
+        let mut bytes = Vec::with_capacity(from.remaining());
+        let mut ends = Vec::with_capacity(count);
         for _ in 0..count {
-            text.push_str(&from.read::<Cow<'_, str>>()?);
-            text.push('/');
+            bytes.extend_from_slice(from.buffer()?.ok_or(DecodeError::UnexpectedNull("string"))?);
+            ends.push(bytes.len());
+            bytes.push(b'/');
         }
-        Ok(Self { text })
+        // One check of the whole text takes much less time than one check for each name.
+        Ok(match String::from_utf8(bytes) {
+            Ok(text) => Self { text, ends },
+            Err(invalid) => Self::lossy(invalid.as_bytes(), &ends),
+        })
     }
+}
+
+/// The reply to `getChildren2`: the names of a node's children, and the node's metadata.
+pub(super) struct NamesWithStat(pub(super) ChildNames, pub(super) Stat);
+
+impl Decode<'_> for NamesWithStat {
+    const MIN_LEN: usize = ChildNames::MIN_LEN + Stat::LEN;
+
+    fn decode(from: &mut Decoder<'_>) -> Result<Self, DecodeError> {
+        Ok(Self(from.read()?, from.read()?))
+    }
+}
+
+/// Returns where each name is in a text, given the position of the slash after each name.
+fn ranges(ends: &[usize]) -> impl ExactSizeIterator<Item = Range<usize>> {
+    let mut start = 0;
+    ends.iter().map(move |&end| mem::replace(&mut start, end + 1)..end)
 }
 
 #[cfg(test)]
@@ -57,5 +96,18 @@ mod tests {
             let list: ChildNames = Decoder::new(&reply).read().unwrap();
             assert_eq!(list.iter().collect::<Vec<_>>(), names);
         }
+    }
+
+    /// The two names would form a valid character if they were joined.
+    #[test]
+    fn invalid_bytes_are_replaced_as_in_other_lists() {
+        let mut reply = 3_i32.to_be_bytes().to_vec();
+        for name in [&b"a\xc3"[..], b"\xa4b", b"c"] {
+            reply.put_buffer(Some(name));
+        }
+        let list: ChildNames = Decoder::new(&reply).read().unwrap();
+        assert_eq!(list.iter().collect::<Vec<_>>(), ["a\u{fffd}", "\u{fffd}b", "c"]);
+        let other: NamesReply<'_> = Decoder::new(&reply).read().unwrap();
+        assert_eq!(list.iter().collect::<Vec<_>>(), other.names);
     }
 }

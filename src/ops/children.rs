@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::child_names::ChildNames;
+use super::child_names::{ChildNames, NamesWithStat};
 use crate::client::Client;
 use crate::error::Error;
 use crate::proto::replies::{Children2Reply, CountReply, NamesReply};
@@ -104,6 +104,34 @@ impl Client {
             |path, out| out.put(&ReadRequest { path, watch: true }),
             |call, answer| {
                 let (children, stat) = decode(call, answer)?;
+                Ok((children, stat, call.watcher().oneshot()))
+            },
+        )
+    }
+
+    /// Returns the same as [`get_children_watched`](Self::get_children_watched) with fewer
+    /// allocations. Only the recipes use this.
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// let (workers, _, changed) = client.child_names_watched("/workers").await?;
+    /// println!("{} workers, then {}", workers.iter().len(), changed.await?);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`get_children_watched`](Self::get_children_watched).
+    #[doc(hidden)]
+    pub fn child_names_watched(&self, path: &str) -> Reply<(ChildNames, Stat, OneshotWatcher)> {
+        self.watching(
+            OpCode::GetChildren2,
+            NAME,
+            path,
+            Want::Children,
+            |path, out| out.put(&ReadRequest { path, watch: true }),
+            |call, answer| {
+                let NamesWithStat(children, stat) = call.read(answer)?;
                 Ok((children, stat, call.watcher().oneshot()))
             },
         )

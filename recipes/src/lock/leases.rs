@@ -4,7 +4,9 @@
 use std::future::pending;
 use std::sync::Arc;
 
-use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Path, Version, Zxid};
+use znode::{
+    ChildNames, Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Path, Version, Zxid,
+};
 
 use super::acquire::{LockQueue, Wait};
 use super::limit::Limit;
@@ -171,11 +173,11 @@ impl Leases {
         let client = &self.queue.client;
         let limit = self.limit.glance(client).await?;
         let parent = self.parent.as_str();
-        match client.retry_idempotent(|| client.get_children(parent)).await {
+        match client.retry_idempotent(|| client.child_names(parent)).await {
             Ok(children) => self.judge(count, limit, &children),
             Err(error) if error.kind() == ErrorKind::NoNode => {
                 self.make_parent().await?;
-                self.judge(count, limit, &[])
+                self.judge(count, limit, &ChildNames::default())
             }
             Err(error) => Err(self.failed(error)),
         }
@@ -196,7 +198,7 @@ impl Leases {
             let (limit, limit_watcher) = self.limit.watch(client).await?;
             let parent = self.parent.as_str();
             let (children, watcher) =
-                match client.retry_idempotent(|| client.get_children_watched(parent)).await {
+                match client.retry_idempotent(|| client.child_names_watched(parent)).await {
                     Ok((children, _, watcher)) => (children, watcher),
                     Err(error) if error.kind() == ErrorKind::NoNode => {
                         attempts.pause(client, self.failed(error)).await?;
@@ -234,8 +236,8 @@ impl Leases {
         }
     }
 
-    fn judge(&self, count: u32, limit: u32, children: &[String]) -> Result<Look, LockError> {
-        let leases = Naming::LEASE.contenders(children);
+    fn judge(&self, count: u32, limit: u32, children: &ChildNames) -> Result<Look, LockError> {
+        let leases = Naming::LEASE.contenders(children.iter());
         let leases = leases.map_err(|refusal| LockError::refused(&self.semaphore, refusal))?;
         let held = u32::try_from(leases.len()).unwrap_or(u32::MAX);
         Ok(match limit.checked_sub(held) {

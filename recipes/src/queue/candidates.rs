@@ -339,8 +339,8 @@ impl Candidates {
         expects_items: bool,
     ) -> Result<(Look, Watches), Error> {
         let (watches, Listing { items, claims }) = Watches::set(paths, expects_items).await?;
-        let items: Vec<&str> = items.iter().map(String::as_str).collect();
-        let claims = claims.iter().map(String::as_str).collect();
+        let items: Vec<&str> = items.iter().collect();
+        let claims = claims.iter().collect();
         Ok((self.free(paths, &items, &claims).await?, watches))
     }
 

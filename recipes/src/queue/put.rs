@@ -167,12 +167,12 @@ impl Queue {
             return Ok(());
         }
         loop {
-            let listed = client.retry_idempotent(|| client.get_children_watched(path)).await;
+            let listed = client.retry_idempotent(|| client.child_names_watched(path)).await;
             let (items, _, watcher) = match listed {
                 Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
                 listed => listed.map_err(|error| self.paths.failed(error))?,
             };
-            if items.len() < capacity.max(1) {
+            if items.iter().len() < capacity.max(1) {
                 return Ok(());
             }
             watcher.await.map_err(|error| self.paths.failed(error))?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use tokio::time::sleep;
-use znode::{Error, ErrorKind, OneshotWatcher};
+use znode::{ChildNames, Error, ErrorKind, OneshotWatcher};
 
 use super::paths::QueuePaths;
 
@@ -23,8 +23,8 @@ pub(super) struct Watches {
 
 /// The names of the nodes that existed when the watches were set.
 pub(super) struct Listing {
-    pub(super) items: Vec<String>,
-    pub(super) claims: Vec<String>,
+    pub(super) items: ChildNames,
+    pub(super) claims: ChildNames,
 }
 
 impl Watches {
@@ -91,16 +91,16 @@ impl Watches {
 
 /// Returns the names of the children of a node, and a watch on them. If the node does not exist,
 /// returns no names, and a watch on its creation.
-async fn watch(paths: &QueuePaths, path: &str) -> Result<(Vec<String>, OneshotWatcher), Error> {
+async fn watch(paths: &QueuePaths, path: &str) -> Result<(ChildNames, OneshotWatcher), Error> {
     let client = &paths.client;
     loop {
-        match client.retry_idempotent(|| client.get_children_watched(path)).await {
+        match client.retry_idempotent(|| client.child_names_watched(path)).await {
             Ok((children, _, watcher)) => return Ok((children, watcher)),
             Err(error) if error.kind() != ErrorKind::NoNode => return Err(error),
             Err(_) => {}
         }
         if let (None, watcher) = client.retry_idempotent(|| client.exists_watched(path)).await? {
-            return Ok((Vec::new(), watcher));
+            return Ok((ChildNames::default(), watcher));
         }
     }
 }
