@@ -17,6 +17,11 @@ const ELECTION: Duration = Duration::from_secs(1);
 /// Enough time for two of Apache's servers to do this.
 const ELECTION_OF_APACHES: Duration = Duration::from_secs(4);
 
+/// The number of rounds after which the test starts a new ensemble. The clients create thousands of
+/// nodes in each round, and a server without a disk must load all of them within `initLimit`. After
+/// 50 rounds, Apache's server can need several times as long.
+const ROUNDS_PER_ENSEMBLE: u8 = 5;
+
 fn election(ensemble: &Ensemble) -> Duration {
     match ensemble.members.iter().any(|member| member.kind == Kind::Apache) {
         true => ELECTION_OF_APACHES,
@@ -67,6 +72,13 @@ async fn rounds(kinds: [Kind; 3], rounds: u64) {
     let seed = number("ZNODE_TEST_SEED", 20_261_219);
     println!("ZNODE_TEST_SEED={seed} ZNODE_TEST_LOST_DISKS={rounds} {kinds:?}");
     let mut rng = Rng::new(seed);
+    for done in (0..rounds).step_by(ROUNDS_PER_ENSEMBLE.into()) {
+        let rounds = (rounds - done).min(ROUNDS_PER_ENSEMBLE.into());
+        rounds_on_one_ensemble(kinds, rounds, &mut rng).await;
+    }
+}
+
+async fn rounds_on_one_ensemble(kinds: [Kind; 3], rounds: u64, rng: &mut Rng) {
     let lines = ["db.autocreate=false", FIXED, UNSYNCED, IMPATIENT[0], IMPATIENT[1]];
     let mut ensemble = Ensemble::prepare(&kinds, 0, &lines);
     for member in &mut ensemble.members {
@@ -77,7 +89,7 @@ async fn rounds(kinds: [Kind; 3], rounds: u64) {
     let mut load = Load::start(ensemble.connect_string(), 2).await;
     load.goes_on(20).await;
     for _ in 0..rounds {
-        lose_a_disk(&mut ensemble, &mut load, &mut rng).await;
+        lose_a_disk(&mut ensemble, &mut load, rng).await;
     }
     println!("  {} writes were acknowledged", load.acknowledged());
     agree(&mut ensemble, load).await;
