@@ -22,7 +22,7 @@ use super::engine::Shared;
 use super::listen_attempts::system_resolver;
 use super::listener_move::ListenerMove;
 use super::peers::{self, Command, Network};
-use super::socket_options::{SocketOptions, poll_accept};
+use super::socket_options::{SocketOptions, close_listener, poll_accept};
 #[cfg(feature = "tls")]
 use super::tls::accept::TlsAcceptor;
 use crate::core::log_limit::{Admitted, LogTopic};
@@ -206,7 +206,7 @@ async fn serve(
             Some(_) = connections.join_next() => {}
         }
     }
-    drop(listeners);
+    listeners.into_iter().filter_map(|listener| listener.socket).for_each(close_listener);
     connections.shutdown().await;
 }
 

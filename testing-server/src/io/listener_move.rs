@@ -11,6 +11,7 @@ use znode::HostPort;
 use super::acceptor::{OpenListener, socket_error};
 use super::engine::Shared;
 use super::listen_attempts::{ListenAttempts, Resolver, listen};
+use super::socket_options::close_listener;
 
 /// The address to which the client listener has to move, if it has to.
 pub(super) struct ListenerMove {
@@ -111,7 +112,9 @@ impl OpenListener {
         let is_in_the_way = |old: &SocketAddr| addresses.iter().any(|new| overlap(*old, *new));
         if let Some(old) = old.filter(|old| is_in_use && is_in_the_way(old)) {
             // The old socket has to be closed first.
-            self.socket = None;
+            if let Some(socket) = self.socket.take() {
+                close_listener(socket);
+            }
             opened = listen(addresses, self.options);
             if opened.is_err() {
                 self.socket = listen(&[old], self.options).ok();

@@ -1,10 +1,10 @@
 //! [`SocketOptions`]: how the server listens, and at which addresses.
 
 use std::io;
-use std::net::{Ipv6Addr, SocketAddr, TcpListener};
+use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpListener};
 use std::task::{Context, Poll};
 
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use tokio::net::TcpStream;
 
 /// The number of connections that can wait if `clientPortListenBacklog` does not set it, as in
@@ -75,6 +75,16 @@ pub(super) fn poll_accept(
     listener.poll_accept(context).map_ok(|(stream, address)| (stream, canonical(address)))
 }
 
+/// Closes a listening socket, so that its port can be used again at once.
+///
+/// Dropping the socket would not be enough: a child process that is just being started has a copy
+/// of it, which keeps listening until the child runs its own program.
+pub(super) fn close_listener(listener: tokio::net::TcpListener) {
+    // Only Linux ends the listening of all copies. Other systems return an error.
+    let _ = SockRef::from(&listener).shutdown(Shutdown::Read);
+    drop(listener);
+}
+
 /// Returns an address in its usual form. A socket that accepts IPv4 and IPv6 reports an IPv4
 /// address as `::ffff:10.0.0.5`.
 fn canonical(mut address: SocketAddr) -> SocketAddr {
@@ -85,8 +95,6 @@ fn canonical(mut address: SocketAddr) -> SocketAddr {
 #[cfg(test)]
 mod tests {
     use std::net::{IpAddr, Ipv4Addr, TcpStream};
-
-    use socket2::SockRef;
 
     use super::*;
 
@@ -112,6 +120,17 @@ mod tests {
         let first = options.listen(any).unwrap();
         let second = options.listen(first.local_addr().unwrap());
         assert_eq!(second.unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
+
+    /// A child process has such a copy until it runs its own program.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn port_of_a_closed_listener_is_free_although_a_copy_of_the_socket_exists() {
+        let options = SocketOptions::default();
+        let listener = options.listen(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
+        let (address, _copy) = (listener.local_addr().unwrap(), listener.try_clone().unwrap());
+        close_listener(tokio::net::TcpListener::from_std(listener).unwrap());
+        options.listen(address).unwrap();
     }
 
     /// A Kubernetes cluster may have only IPv6 addresses.
