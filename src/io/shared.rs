@@ -269,19 +269,11 @@ impl Shared {
     }
 
     /// Records the failure of an attempt to connect to `host`, as the newest error of the session
-    /// and of this server. Until the first connection, a timeout does not replace an error of TLS
-    /// at the same server: the last attempts before the connect timeout have little time, and the
-    /// earlier error says what is wrong.
+    /// and of this server.
     pub(super) fn attempt_failed(&self, host: &HostPort, error: impl Into<io::Error>) {
         let error = error.into();
         let mut facts = self.facts();
-        let mut earlier = facts.attempts.iter().flatten().filter(|attempt| attempt.host() == host);
-        let error = match earlier.find_map(ConnectAttempt::tls_failure) {
-            Some(tls) if error.kind() == io::ErrorKind::TimedOut => tls,
-            _ => Arc::new(error),
-        };
-        facts.last_error = Some(Arc::clone(&error));
-        facts.note_attempt(host, error);
+        facts.last_error = Some(facts.note_attempt(host, error));
     }
 
     /// Records that the lookups of these hosts were still running when the connect timeout passed.
@@ -290,7 +282,7 @@ impl Shared {
         let hosts: Vec<_> = hosts.collect();
         let mut facts = self.facts();
         for &host in &hosts {
-            facts.note_attempt(host, Arc::new(lookup_timeout([host])));
+            facts.note_attempt(host, lookup_timeout([host]));
         }
         let tells_more = |last: &Arc<io::Error>| last.kind() != io::ErrorKind::TimedOut;
         if !hosts.is_empty() && !facts.last_error.as_ref().is_some_and(tells_more) {
@@ -367,13 +359,22 @@ impl Shared {
 }
 
 impl Facts {
-    /// Records the newest failure of a server, for as many servers as one error names.
-    fn note_attempt(&mut self, host: &HostPort, failure: Arc<io::Error>) {
-        let Some(attempts) = &mut self.attempts else { return };
+    /// Records the newest failure of a server, for as many servers as one error names, and
+    /// returns it. Until the first connection, a timeout does not replace an error of TLS at the
+    /// same server: the last attempts before the connect timeout have little time, and the earlier
+    /// error says what is wrong.
+    fn note_attempt(&mut self, host: &HostPort, error: io::Error) -> Arc<io::Error> {
+        let Some(attempts) = &mut self.attempts else { return Arc::new(error) };
+        let earlier = attempts.iter().find(|attempt| attempt.host() == host);
+        let failure = match earlier.and_then(ConnectAttempt::tls_failure) {
+            Some(tls) if error.kind() == io::ErrorKind::TimedOut => tls,
+            _ => Arc::new(error),
+        };
         attempts.retain(|attempt| attempt.host() != host);
         if attempts.len() < ATTEMPTS_MAX {
-            attempts.push(ConnectAttempt::new(host.clone(), failure));
+            attempts.push(ConnectAttempt::new(host.clone(), Arc::clone(&failure)));
         }
+        failure
     }
 }
 

@@ -72,6 +72,21 @@ fn timeout_does_not_hide_a_refused_certificate() {
     assert!(!reports_tls(first, io::ErrorKind::ConnectionRefused.into()));
 }
 
+#[cfg(feature = "tls")]
+#[test]
+fn unfinished_lookup_does_not_hide_a_refused_certificate() {
+    use crate::tls_error::{TlsError, TlsFault};
+
+    let shared = shared();
+    let servers: crate::ConnectString = "zk1:2181,zk2:2181".parse().unwrap();
+    let hosts = servers.hosts();
+    shared.attempt_failed(&hosts[0], io::Error::other(TlsError::new(TlsFault::WrongName)));
+    shared.set_unresolved(hosts.iter());
+    let [refused, unresolved] = &shared.attempts()[..] else { panic!("there are two servers") };
+    assert!(refused.tls_failure().is_some(), "{refused}");
+    assert!(unresolved.to_string().contains("cannot resolve zk2"), "{unresolved}");
+}
+
 /// Checks that the number of listeners that were looked at is proportional to the number of
 /// subscriptions.
 #[test]
