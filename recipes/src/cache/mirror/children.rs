@@ -11,8 +11,8 @@ impl Mirror {
     /// Compares the known children of a node with a new list of its children. Queues reads of all
     /// children that are either only known or only in the new list.
     ///
-    /// No other task of the thread runs until the whole list is compared. So a new child is put
-    /// into the tree of slots in one step, with its read already queued.
+    /// A long list blocks the thread until the comparison ends. To keep this time short, each new
+    /// child gets a complete slot at once, which saves several searches in the map of slots.
     pub(super) fn compare_children(&mut self, path: &Arc<str>, children: &[String]) {
         let listed = children.iter().map(|name| Arc::<str>::from(znode::path::join(path, name)));
         let mut listed: Vec<Arc<str>> = listed.filter(|child| self.reach.reads(child)).collect();
