@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 use tokio::task::{JoinSet, yield_now};
@@ -22,7 +22,7 @@ use super::engine::Shared;
 use super::listen_attempts::system_resolver;
 use super::listener_move::ListenerMove;
 use super::peers::{self, Command, Network};
-use super::socket_options::{SocketOptions, close_listener, poll_accept};
+use super::socket_options::{ListeningSocket, SocketOptions};
 #[cfg(feature = "tls")]
 use super::tls::accept::TlsAcceptor;
 use crate::core::log_limit::{Admitted, LogTopic};
@@ -70,7 +70,7 @@ pub(crate) struct Listener<L> {
 
 /// A listener of a running server. It has no socket if its address was lost while it moved to
 /// another one.
-pub(super) type OpenListener = Listener<Option<TcpListener>>;
+pub(super) type OpenListener = Listener<Option<ListeningSocket>>;
 
 /// The protocol on the connections of a listener.
 #[derive(Debug, Clone)]
@@ -117,7 +117,7 @@ impl Acceptor {
 
 impl Listener<std::net::TcpListener> {
     pub(super) fn open(self) -> io::Result<OpenListener> {
-        let socket = Some(TcpListener::from_std(self.socket)?);
+        let socket = Some(ListeningSocket::new(self.socket)?);
         Ok(Listener { socket, protocol: self.protocol, options: self.options })
     }
 }
@@ -206,7 +206,7 @@ async fn serve(
             Some(_) = connections.join_next() => {}
         }
     }
-    listeners.into_iter().filter_map(|listener| listener.socket).for_each(close_listener);
+    drop(listeners);
     connections.shutdown().await;
 }
 
@@ -217,7 +217,7 @@ async fn accept(
     poll_fn(|context| {
         for listener in listeners {
             let Some(socket) = &listener.socket else { continue };
-            if let Poll::Ready(accepted) = poll_accept(socket, context) {
+            if let Poll::Ready(accepted) = socket.poll_accept(context) {
                 return Poll::Ready((listener, accepted));
             }
         }

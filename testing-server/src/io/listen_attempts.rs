@@ -9,11 +9,10 @@ use std::net::SocketAddr;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::net::TcpListener;
 use tokio::time::{sleep, timeout};
 use znode::{Connector as _, HostPort, Resolving, TcpConnector};
 
-use super::socket_options::SocketOptions;
+use super::socket_options::{ListeningSocket, SocketOptions};
 
 /// The time limit for one lookup. The system's resolver usually gives up within 30 seconds, even if
 /// several name servers do not answer.
@@ -83,10 +82,13 @@ pub(super) fn system_resolver(host: &HostPort) -> Resolving {
 /// # Errors
 /// None of them can be bound. If one of them is in use, the error says so, whatever is wrong with
 /// the others.
-pub(super) fn listen(addresses: &[SocketAddr], options: SocketOptions) -> io::Result<TcpListener> {
+pub(super) fn listen(
+    addresses: &[SocketAddr],
+    options: SocketOptions,
+) -> io::Result<ListeningSocket> {
     let mut refused = io::Error::new(io::ErrorKind::NotFound, "the host has no address");
     for address in addresses {
-        match options.listen(*address).and_then(TcpListener::from_std) {
+        match options.listen(*address).and_then(ListeningSocket::new) {
             Ok(socket) => return Ok(socket),
             Err(error) if refused.kind() != io::ErrorKind::AddrInUse => refused = error,
             Err(_) => {}

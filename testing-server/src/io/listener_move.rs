@@ -11,7 +11,6 @@ use znode::HostPort;
 use super::acceptor::{OpenListener, socket_error};
 use super::engine::Shared;
 use super::listen_attempts::{ListenAttempts, Resolver, listen};
-use super::socket_options::close_listener;
 
 /// The address to which the client listener has to move, if it has to.
 pub(super) struct ListenerMove {
@@ -112,9 +111,7 @@ impl OpenListener {
         let is_in_the_way = |old: &SocketAddr| addresses.iter().any(|new| overlap(*old, *new));
         if let Some(old) = old.filter(|old| is_in_use && is_in_the_way(old)) {
             // The old socket has to be closed first.
-            if let Some(socket) = self.socket.take() {
-                close_listener(socket);
-            }
+            self.socket = None;
             opened = listen(addresses, self.options);
             if opened.is_err() {
                 self.socket = listen(&[old], self.options).ok();
@@ -157,7 +154,7 @@ mod tests {
     use crate::core::settings::Settings;
     use crate::io::acceptor::{Listener, Protocol};
     use crate::io::listen_attempts::system_resolver;
-    use crate::io::socket_options::{SocketOptions, poll_accept};
+    use crate::io::socket_options::SocketOptions;
 
     const MINUTE: Duration = Duration::from_secs(60);
 
@@ -204,7 +201,7 @@ mod tests {
         let error = listener.move_to(&[SocketAddr::from(([192, 0, 2, 1], port))]).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::AddrNotAvailable);
         let socket = listener.socket.as_ref().unwrap();
-        let accepted = poll_fn(|context| poll_accept(socket, context));
+        let accepted = poll_fn(|context| socket.poll_accept(context));
         let accepted = timeout(MINUTE, accepted).await.expect("a client waits");
         assert_eq!(accepted.unwrap().1, waiting.local_addr().unwrap());
     }

@@ -8,7 +8,7 @@
 //! | [`learner_snapshots`] | sends snapshots to learners piece by piece |
 //! | [`protocols`] | splits what a connection has received into frames for the server core |
 //! | [`listeners`] | the addresses at which the server listens, and their protocols |
-//! | [`socket_options`] | the options of these sockets |
+//! | [`socket_options`] | the options of these sockets, and how they are closed |
 //! | [`files`] | information about the server's files, for operators |
 //! | [`text_files`] | decodes configuration files as editors save them |
 //! | [`framing`] | splits received bytes into frames, without a socket |

@@ -1,4 +1,4 @@
-//! [`SocketOptions`]: how the server listens, and at which addresses.
+//! Opens and closes the sockets on which the server listens.
 
 use std::io;
 use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpListener};
@@ -67,22 +67,36 @@ impl SocketOptions {
     }
 }
 
-/// Accepts a connection, and returns it with the address of the other side.
-pub(super) fn poll_accept(
-    listener: &tokio::net::TcpListener,
-    context: &mut Context<'_>,
-) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
-    listener.poll_accept(context).map_ok(|(stream, address)| (stream, canonical(address)))
+/// A listening socket of the runtime. Dropping it frees its port at once.
+#[derive(Debug)]
+pub(crate) struct ListeningSocket(tokio::net::TcpListener);
+
+impl ListeningSocket {
+    /// Registers a socket that does not block with the runtime.
+    pub(crate) fn new(listener: TcpListener) -> io::Result<Self> {
+        tokio::net::TcpListener::from_std(listener).map(Self)
+    }
+
+    pub(crate) fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.0.local_addr()
+    }
+
+    /// Accepts a connection, and returns it with the address of the other side.
+    pub(crate) fn poll_accept(
+        &self,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
+        self.0.poll_accept(context).map_ok(|(stream, address)| (stream, canonical(address)))
+    }
 }
 
-/// Closes a listening socket, so that its port can be used again at once.
-///
-/// Dropping the socket would not be enough: a child process that is just being started has a copy
-/// of it, which keeps listening until the child runs its own program.
-pub(super) fn close_listener(listener: tokio::net::TcpListener) {
-    // Only Linux ends the listening of all copies. Other systems return an error.
-    let _ = SockRef::from(&listener).shutdown(Shutdown::Read);
-    drop(listener);
+impl Drop for ListeningSocket {
+    /// Closing the socket would not be enough: a child process that is just being started has a
+    /// copy of it, which keeps listening until the child runs its own program.
+    fn drop(&mut self) {
+        // Only Linux ends the listening of all copies. Other systems return an error.
+        let _ = SockRef::from(&self.0).shutdown(Shutdown::Read);
+    }
 }
 
 /// Returns an address in its usual form. A socket that accepts IPv4 and IPv6 reports an IPv4
@@ -129,7 +143,7 @@ mod tests {
         let options = SocketOptions::default();
         let listener = options.listen(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
         let (address, _copy) = (listener.local_addr().unwrap(), listener.try_clone().unwrap());
-        close_listener(tokio::net::TcpListener::from_std(listener).unwrap());
+        drop(ListeningSocket::new(listener).unwrap());
         options.listen(address).unwrap();
     }
 

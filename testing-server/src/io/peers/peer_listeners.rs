@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::time::sleep;
 use znode::HostPort;
 
@@ -17,7 +17,7 @@ use crate::io::acceptor::socket_error;
 use crate::io::descriptors::{Caller, Descriptors};
 use crate::io::engine::Shared;
 use crate::io::listen_attempts::{ListenAttempts, listen, system_resolver};
-use crate::io::socket_options::{SocketOptions, poll_accept};
+use crate::io::socket_options::{ListeningSocket, SocketOptions};
 
 /// How long to wait after an error of `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
@@ -49,7 +49,7 @@ struct PeerListener {
 enum ListenerState {
     /// The server cannot listen yet. The port is in use, or the host is being looked up.
     Opening(ListenAttempts),
-    Open(TcpListener),
+    Open(ListeningSocket),
 }
 
 impl TcpPeers {
@@ -221,13 +221,13 @@ impl PeerListener {
         self.poll_open(context);
         match &self.state {
             ListenerState::Opening(_) => Poll::Pending,
-            ListenerState::Open(socket) => poll_accept(socket, context),
+            ListenerState::Open(socket) => socket.poll_accept(context),
         }
     }
 }
 
 /// Logs a warning if servers on other machines cannot connect to a listener.
-fn warn_if_hidden(host: &str, listener: &TcpListener) {
+fn warn_if_hidden(host: &str, listener: &ListeningSocket) {
     if let Some(address) = listener.local_addr().ok().filter(|address| is_hidden(host, *address)) {
         tracing::warn!(
             %host,

@@ -6,13 +6,15 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
+use std::future::poll_fn;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::io::boxed_task;
-use tokio::net::{TcpListener, TcpStream};
+use crate::io::socket_options::{ListeningSocket, SocketOptions};
+use tokio::net::TcpStream;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -73,7 +75,8 @@ impl FaultProxy {
     /// Dropping the future stops the proxy and frees its port.
     pub async fn start(target: impl Into<String>) -> io::Result<Self> {
         let target = parse_target(&target.into())?;
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let listener = SocketOptions::default().listen((Ipv4Addr::LOCALHOST, 0).into())?;
+        let listener = ListeningSocket::new(listener)?;
         let address = listener.local_addr()?;
         let (rules, seen) = watch::channel(Rules::default());
         let (stop, stopped) = oneshot::channel();
@@ -169,7 +172,7 @@ fn parse_target(text: &str) -> io::Result<HostPort> {
 }
 
 async fn serve(
-    listener: TcpListener,
+    listener: ListeningSocket,
     target: HostPort,
     rules: watch::Receiver<Rules>,
     triggers: Arc<Triggers>,
@@ -181,7 +184,7 @@ async fn serve(
             biased;
             _ = &mut stopped => return,
             Some(_) = connections.join_next() => {}
-            accepted = listener.accept() => {
+            accepted = poll_fn(|context| listener.poll_accept(context)) => {
                 let client = match accepted {
                     Ok((client, _)) => client,
                     Err(error) => {
