@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::proto::replies::{Children2Reply, CountReply, NamesReply};
 use crate::proto::requests::{PathRequest, ReadRequest};
 use crate::proto::{JutePut, OpCode, Stat};
-use crate::reply::{Call, Reply};
+use crate::reply::{Call, DecodeFn, Reply};
 use crate::session::{Answer, Want};
 use crate::watcher::OneshotWatcher;
 
@@ -27,13 +27,9 @@ impl Client {
     /// # Errors
     /// `NoNode`, `NoAuth`.
     pub fn get_children(&self, path: &str) -> Reply<Vec<String>> {
-        self.on_path(
-            OpCode::GetChildren,
-            NAME,
-            path,
-            |path, out| out.put(&ReadRequest { path, watch: false }),
-            |call, answer| call.read::<NamesReply<'_>>(answer).map(|reply| owned(reply.names)),
-        )
+        self.list(OpCode::GetChildren, path, |call, answer| {
+            call.read::<NamesReply<'_>>(answer).map(|reply| owned(reply.names))
+        })
     }
 
     /// Returns the same as [`get_children`](Self::get_children) with fewer allocations. Only the
@@ -50,13 +46,7 @@ impl Client {
     /// As [`get_children`](Self::get_children).
     #[doc(hidden)]
     pub fn child_names(&self, path: &str) -> Reply<ChildNames> {
-        self.on_path(
-            OpCode::GetChildren,
-            NAME,
-            path,
-            |path, out| out.put(&ReadRequest { path, watch: false }),
-            |call, answer| call.read(answer),
-        )
+        self.list(OpCode::GetChildren, path, |call, answer| call.read(answer))
     }
 
     /// Returns the names of a node's children, in no particular order, and the node's metadata.
@@ -72,13 +62,7 @@ impl Client {
     /// # Errors
     /// `NoNode`, `NoAuth`.
     pub fn get_children_with_stat(&self, path: &str) -> Reply<(Vec<String>, Stat)> {
-        self.on_path(
-            OpCode::GetChildren2,
-            NAME,
-            path,
-            |path, out| out.put(&ReadRequest { path, watch: false }),
-            |call, answer| decode(call, answer),
-        )
+        self.list(OpCode::GetChildren2, path, |call, answer| decode(call, answer))
     }
 
     /// Returns the same as [`get_children_with_stat`](Self::get_children_with_stat), and sets a
@@ -96,17 +80,10 @@ impl Client {
     /// # Errors
     /// `NoNode`, `NoAuth`. After an error, no watch is set.
     pub fn get_children_watched(&self, path: &str) -> Reply<(Vec<String>, Stat, OneshotWatcher)> {
-        self.watching(
-            OpCode::GetChildren2,
-            NAME,
-            path,
-            Want::Children,
-            |path, out| out.put(&ReadRequest { path, watch: true }),
-            |call, answer| {
-                let (children, stat) = decode(call, answer)?;
-                Ok((children, stat, call.watcher().oneshot()))
-            },
-        )
+        self.list_watched(path, |call, answer| {
+            let (children, stat) = decode(call, answer)?;
+            Ok((children, stat, call.watcher().oneshot()))
+        })
     }
 
     /// Returns the same as [`get_children_watched`](Self::get_children_watched) with fewer
@@ -124,17 +101,10 @@ impl Client {
     /// As [`get_children_watched`](Self::get_children_watched).
     #[doc(hidden)]
     pub fn child_names_watched(&self, path: &str) -> Reply<(ChildNames, Stat, OneshotWatcher)> {
-        self.watching(
-            OpCode::GetChildren2,
-            NAME,
-            path,
-            Want::Children,
-            |path, out| out.put(&ReadRequest { path, watch: true }),
-            |call, answer| {
-                let NamesWithStat(children, stat) = call.read(answer)?;
-                Ok((children, stat, call.watcher().oneshot()))
-            },
-        )
+        self.list_watched(path, |call, answer| {
+            let NamesWithStat(children, stat) = call.read(answer)?;
+            Ok((children, stat, call.watcher().oneshot()))
+        })
     }
 
     /// Returns the number of nodes below a node, at any depth.
@@ -162,6 +132,29 @@ impl Client {
                     call.name(Error::unexpected(call.op, what.into()))
                 })
             },
+        )
+    }
+
+    /// Requests the children of a node without a watch.
+    fn list<T>(&self, op: OpCode, path: &str, decode: DecodeFn<T>) -> Reply<T> {
+        self.on_path(
+            op,
+            NAME,
+            path,
+            |path, out| out.put(&ReadRequest { path, watch: false }),
+            decode,
+        )
+    }
+
+    /// Requests the children and the metadata of a node, and sets a watch.
+    fn list_watched<T>(&self, path: &str, decode: DecodeFn<T>) -> Reply<T> {
+        self.watching(
+            OpCode::GetChildren2,
+            NAME,
+            path,
+            Want::Children,
+            |path, out| out.put(&ReadRequest { path, watch: true }),
+            decode,
         )
     }
 }
