@@ -23,6 +23,7 @@ fn program(name: &str) -> PathBuf {
 #[track_caller]
 fn says(program: &str, arguments: &[&str], expected: &[&str]) {
     let path = self::program(program);
+    assert!(path.exists(), "{} is not built; run `cargo test` without --test", path.display());
     let output = Command::new(&path).args(arguments).env("ZNODE_CONNECT", "").output();
     let output = output.unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let printed = String::from_utf8_lossy(&output.stdout);

@@ -16,7 +16,9 @@ fn program(name: &str) -> PathBuf {
     let test = env::current_exe().expect("the path of the test is known");
     let target =
         test.parent().and_then(|deps| deps.parent()).expect("the test is in target/…/deps");
-    target.join("examples").join(format!("{name}{}", env::consts::EXE_SUFFIX))
+    let path = target.join("examples").join(format!("{name}{}", env::consts::EXE_SUFFIX));
+    assert!(path.exists(), "{} is not built; run `cargo test` without --test", path.display());
+    path
 }
 
 #[test]
