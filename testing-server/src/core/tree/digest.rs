@@ -104,19 +104,15 @@ impl Meta {
     /// files.
     fn bytes(&self) -> [u8; 60] {
         let mut bytes = [0; 60];
-        let zxids = [self.czxid, self.mzxid, self.pzxid].map(|zxid| zxid.0);
-        let [czxid, mzxid, pzxid] = zxids;
-        let longs = [czxid, mzxid, pzxid, self.ctime_ms, self.mtime_ms];
-        let (head, owner) = bytes.split_at_mut(52);
-        let (head, ints) = head.split_at_mut(40);
-        for (place, long) in head.as_chunks_mut::<8>().0.iter_mut().zip(longs) {
-            *place = long.to_be_bytes();
-        }
-        let counts = [self.version, self.cversion, self.aversion];
-        for (place, int) in ints.as_chunks_mut::<4>().0.iter_mut().zip(counts) {
-            *place = int.to_be_bytes();
-        }
-        owner.copy_from_slice(&self.owner.to_be_bytes());
+        bytes[0..8].copy_from_slice(&self.czxid.0.to_be_bytes());
+        bytes[8..16].copy_from_slice(&self.mzxid.0.to_be_bytes());
+        bytes[16..24].copy_from_slice(&self.pzxid.0.to_be_bytes());
+        bytes[24..32].copy_from_slice(&self.ctime_ms.to_be_bytes());
+        bytes[32..40].copy_from_slice(&self.mtime_ms.to_be_bytes());
+        bytes[40..44].copy_from_slice(&self.version.to_be_bytes());
+        bytes[44..48].copy_from_slice(&self.cversion.to_be_bytes());
+        bytes[48..52].copy_from_slice(&self.aversion.to_be_bytes());
+        bytes[52..60].copy_from_slice(&self.owner.to_be_bytes());
         bytes
     }
 }
