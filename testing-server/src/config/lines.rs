@@ -121,11 +121,12 @@ fn key_of(property: &Property) -> &str {
 
 /// Returns the last line of each key, which sets its value. Apache's servers ignore lines with the
 /// prefix `zookeeper.`, so such a line never overrides a line without the prefix.
-pub(super) fn last_lines(properties: &[Property]) -> BTreeMap<&str, usize> {
+pub(super) fn last_lines(properties: &[Property]) -> BTreeMap<String, usize> {
     let has_prefix = |property: &&Property| key_of(property) != property.key.trim();
     let with_prefix = properties.iter().filter(has_prefix);
     let others = properties.iter().filter(|property| !has_prefix(property));
-    by_insertion(with_prefix.chain(others).map(|property| (key_of(property), property.line)))
+    let line = |property: &Property| (key_of(property).to_owned(), property.line);
+    by_insertion(with_prefix.chain(others).map(line))
 }
 
 fn no_such_key(key: &str) -> String {

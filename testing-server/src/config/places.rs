@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use znode::collect::by_insertion;
-
 use super::Config;
 use super::lines::last_lines;
 use crate::ensemble::quorum::properties;
@@ -20,9 +18,7 @@ impl Places {
     pub(super) fn new(file: &str, text: &str) -> Self {
         // An invalid line is reported when the text is applied.
         let properties = properties::parse(text).unwrap_or_default();
-        let lines = last_lines(&properties).into_iter();
-        let lines = by_insertion(lines.map(|(key, line)| (key.to_owned(), line)));
-        Self { file: file.to_owned(), lines }
+        Self { file: file.to_owned(), lines: last_lines(&properties) }
     }
 
     /// Adds the file to a message, and the line if the message starts with a key of the file.

@@ -1,8 +1,7 @@
 //! The commands of the admin server. Their replies are JSON, and contain the same information as
 //! the replies to four-letter words, and more.
 
-use std::collections::BTreeMap;
-
+use litemap::LiteMap;
 use znode::proto::{Perms, SessionId, Zxid};
 
 use super::four_letter_words::{NOT_SERVING, environment, short_name, version};
@@ -347,7 +346,7 @@ impl ServerCore {
     }
 
     fn dump_entries(&self) -> Map {
-        let mut buckets: BTreeMap<i64, Vec<SessionId>> = BTreeMap::new();
+        let mut buckets: LiteMap<i64, Vec<SessionId>> = LiteMap::new();
         for session in self.sessions.iter() {
             buckets.entry(self.wall_ms(session.expires())).or_default().push(session.id);
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use litemap::LiteMap;
 use znode::proto::{OpCode, SessionId};
 
 use super::stats::ConnectionStats;
@@ -226,7 +227,7 @@ impl ServerCore {
     }
 
     fn dump(&self) -> String {
-        let mut buckets: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut buckets: LiteMap<_, Vec<_>> = LiteMap::new();
         for session in self.sessions.iter() {
             buckets.entry(session.expires()).or_default().push(session);
         }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use znode::Moment;
 use znode::proto::requests::{PathRequest, ReadRequest};
 use znode::proto::{
@@ -34,7 +35,7 @@ pub(super) struct World {
     pub(super) slow_disk: bool,
     log: Vec<Vec<u8>>,
     last_appended: Zxid,
-    pub(super) received: BTreeMap<ConnId, Vec<u8>>,
+    pub(super) received: LiteMap<ConnId, Vec<u8>>,
     closed: BTreeSet<ConnId>,
     slots: u32,
     good: ConnId,
@@ -54,7 +55,7 @@ impl World {
             slow_disk: false,
             log: Vec::new(),
             last_appended: Zxid::ZERO,
-            received: BTreeMap::new(),
+            received: LiteMap::new(),
             closed: BTreeSet::new(),
             slots: 0,
             good: ConnId { slot: 0, generation: 0 },

@@ -4,11 +4,11 @@ mod fault_injection;
 mod members;
 mod spec;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use litemap::LiteMap;
 use tokio::time::timeout;
 use znode::collect::by_insertion;
 use znode::proto::{SessionId, Zxid};
@@ -59,7 +59,7 @@ const START_LIMIT: Duration = Duration::from_secs(30);
 /// ```
 #[derive(Debug)]
 pub struct TestingCluster {
-    servers: BTreeMap<u64, TestingServer>,
+    servers: LiteMap<u64, TestingServer>,
     spec: Box<ClusterSpec>,
     switchboard: Switchboard,
     connector: ClusterConnector,
@@ -106,7 +106,7 @@ impl TestingCluster {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
         let mut cluster = Self {
-            servers: BTreeMap::new(),
+            servers: LiteMap::new(),
             spec: Box::new(spec),
             switchboard,
             connector: ClusterConnector::default(),
@@ -303,11 +303,11 @@ fn number(sid: u64) -> Sid {
 /// pipes. The address in the client's connect string selects the server.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterConnector {
-    servers: Arc<Mutex<BTreeMap<String, MemoryConnector>>>,
+    servers: Arc<Mutex<LiteMap<String, MemoryConnector>>>,
 }
 
 impl ClusterConnector {
-    fn servers(&self) -> MutexGuard<'_, BTreeMap<String, MemoryConnector>> {
+    fn servers(&self) -> MutexGuard<'_, LiteMap<String, MemoryConnector>> {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

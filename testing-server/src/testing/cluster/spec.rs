@@ -1,10 +1,11 @@
 //! [`ClusterSpec`]: the settings with which a cluster starts.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 #[cfg(feature = "simulation")]
 use std::time::SystemTime;
+
+use litemap::LiteMap;
 
 use crate::config::instance_spec::InstanceSpec;
 use crate::ensemble::election::ElectionTimes;
@@ -42,7 +43,7 @@ pub struct ClusterSpec {
     observers: u64,
     pub(super) each: InstanceSpec,
     /// The specifications of single servers, which replace `each`.
-    pub(super) others: BTreeMap<u64, InstanceSpec>,
+    pub(super) others: LiteMap<u64, InstanceSpec>,
     sync_limit: u32,
     finalize_wait: Duration,
     leader_serves: bool,
@@ -59,7 +60,7 @@ impl ClusterSpec {
             participants,
             observers: 0,
             each: InstanceSpec::new(),
-            others: BTreeMap::new(),
+            others: LiteMap::new(),
             sync_limit: SYNC_LIMIT,
             finalize_wait: Duration::from_millis(10),
             leader_serves: true,
@@ -153,7 +154,8 @@ impl ClusterSpec {
     /// that start at `time`.
     #[cfg(feature = "simulation")]
     pub(crate) fn simulated(mut self, time: SystemTime) -> Self {
-        for spec in std::iter::once(&mut self.each).chain(self.others.values_mut()) {
+        let others = self.others.iter_mut().map(|(_, spec)| spec);
+        for spec in std::iter::once(&mut self.each).chain(others) {
             (spec.disk, spec.own_thread, spec.started_at) = (None, false, Some(time));
             spec.has_sockets = false;
         }
@@ -205,6 +207,20 @@ impl ClusterSpec {
             leader_serves: self.leader_serves,
             local_sessions: self.local_sessions,
             read_only_after: self.read_only_after,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// With a limit of zero, the servers would end every connection at once.
+    #[test]
+    fn sync_limit_is_at_least_one_tick() {
+        for (set, expected) in [(0, 1), (1, 1), (20, 20)] {
+            let settings = ClusterSpec::new(3).sync_limit(set).peer_settings();
+            assert_eq!(settings.sync_limit, settings.tick * expected, "sync_limit({set})");
         }
     }
 }
