@@ -55,6 +55,8 @@ async fn abandoned_sessions_end(ensemble: &mut Ensemble) {
 
 /// Runs the shell command in `ZNODE_TEST_SUITE`, which gets the ensemble's connect string in
 /// `$CONNECT`, and in `$BLOWS` the file with a byte for the beginning and the end of each fault.
+/// The command can suspend the faults by creating the file `$BLOWS.suspended`.
+///
 /// Meanwhile other clients write. Their sessions survive, and each ephemeral node exists exactly as
 /// long as its session.
 #[tokio::test]
@@ -76,6 +78,9 @@ async fn a_suite_of_tests_passes_while_leaders_are_killed() {
         tokio::select! {
             ended = running.wait() => break ended.unwrap(),
             _ = pauses.tick() => {}
+        }
+        if faults.with_extension("suspended").exists() {
+            continue;
         }
         kill_leader(&mut ensemble, &mut load, &faults).await;
         load.leave_ephemeral_nodes().await;

@@ -12,10 +12,10 @@ and a last line `N passed, N failed`. The exit code is 1 if a test has failed. `
 clients below that path, `--no-4lw` skips the tests of four-letter words, `--only` runs the tests
 whose name contains the text, and `--list` only prints the names.
 
-With `--blows`, another program kills servers meanwhile, and adds a byte to the file at the
-beginning and at the end of each fault. Most tests expect that their connection does not break, so a
-test that fails is repeated if there was a fault while it ran, and only then. The other program
-checks that sessions and their nodes survive all faults.
+With `--blows`, another program kills servers meanwhile, and records these faults in the file, as
+`faults.py` describes. Most tests expect that their connection does not break, so a test that fails
+is repeated if there was a fault while it ran, and only then. The other program checks that sessions
+and their nodes survive all faults.
 
 The tests do not sleep. They wait for events, with a limit. Whether an event is missing is known
 after a round trip, because a server sends a watch event before any reply that could reflect the
@@ -25,7 +25,6 @@ change.
 import argparse
 import datetime
 import logging
-import os
 import queue
 import select
 import signal
@@ -65,11 +64,11 @@ from kazoo.security import (
     make_digest_acl,
 )
 
+import faults
+
 # The limit for each step. It is long enough for a busy machine with two cores.
 WAIT_SECONDS = 15
 FACT_SECONDS_MAX = 40
-# How often a test is repeated if servers were killed while it ran.
-TRIALS_MAX = 8
 # Timeouts of sessions that must survive, and of those that must expire during the run.
 SESSION_SECONDS = 6.0
 SHORT_SESSION_SECONDS = 0.8
@@ -1643,14 +1642,7 @@ def check_under_blows(world, number, function, blows):
     """Runs a test until it passes, or fails without a fault."""
     if not blows:
         return check(world, number, function)
-    for trial in range(TRIALS_MAX):
-        before = os.path.getsize(blows)
-        if check(world, number + len(FACTS) * trial, function):
-            return True
-        # If the length is odd, a fault has begun and not ended.
-        if os.path.getsize(blows) == before and before % 2 == 0:
-            return False
-    return False
+    return faults.passes(blows, lambda trial: check(world, number + len(FACTS) * trial, function))
 
 
 def run(facts, world, skip_4lw, blows):

@@ -4,8 +4,8 @@
     under_blows.py CONNECT BLOWS PROGRAM [--skip TEXT]...
 
 PROGRAM is the test program that cargo has built. Each test uses one of the servers in CONNECT, in
-turns, since most tests expect a single server. BLOWS is a file that grows by a byte at the
-beginning and at the end of each fault. Most tests expect that their connection does not break, so a
+turns, since most tests expect a single server. BLOWS is the file that records the faults, as
+`faults.py` describes. Most tests expect that their connection does not break, so a
 test that fails is repeated if there was a fault while it ran, and only then. Tests whose name
 contains a TEXT are skipped. One line is printed for each test that was repeated, and a last line
 with the counts. The exit code is 1 if a test has failed.
@@ -17,7 +17,8 @@ import os
 import subprocess
 import sys
 
-TRIALS_MAX = 8
+import faults
+
 TEST_SECONDS_MAX = 120
 
 
@@ -46,18 +47,18 @@ def trial(program, name, server):
 
 
 def holds(program, name, blows, servers):
-    for count in range(1, TRIALS_MAX + 1):
-        before = os.path.getsize(blows)
-        said = trial(program, name, next(servers))
-        if said is None:
-            if count > 1:
-                print("ok   %s, in trial %d" % (name, count), flush=True)
-            return True
-        # If the length is odd, a fault has begun and not ended.
-        if os.path.getsize(blows) == before and before % 2 == 0:
-            break
-    print("FAIL %s, in trial %d, which was without a fault:\n%s" % (name, count, said))
-    return False
+    outputs = []
+
+    def succeeds(_number):
+        outputs.append(trial(program, name, next(servers)))
+        return outputs[-1] is None
+
+    if not faults.passes(blows, succeeds):
+        print("FAIL %s, in trial %d:\n%s" % (name, len(outputs), outputs[-1]))
+        return False
+    if len(outputs) > 1:
+        print("ok   %s, in trial %d" % (name, len(outputs)), flush=True)
+    return True
 
 
 def main():
