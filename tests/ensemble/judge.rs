@@ -94,10 +94,26 @@ fn loaded_live_snapshot(ensemble: &Ensemble, log: &Path, text: &str) -> bool {
         fields.strip_suffix(" mismatches=1")
     });
     let Some(zxid) = found else { return false };
-    let taken = format!("Snapshotting: {zxid} to ");
+    let zxid = i64::from_str_radix(zxid.trim_start_matches("0x"), 16).unwrap();
     let of_same = |other: &PathBuf| other.parent() == log.parent();
     let before = ensemble.logs().into_iter().filter(of_same);
-    before.map(|log| fs::read_to_string(log).unwrap()).any(|text| text.contains(&taken))
+    let texts: Vec<String> = before.map(|log| fs::read_to_string(log).unwrap()).collect();
+    let lines = texts.iter().flat_map(|text| text.lines());
+    let mut snapshots =
+        lines.filter_map(|line| line.split_once("Snapshotting: ")?.1.split_once(" to "));
+    snapshots.any(|(_, path)| has_digest_of(Path::new(path), zxid))
+}
+
+/// Returns whether a snapshot ends with the digest of this transaction. That is the last one that
+/// the server applied while it wrote the snapshot, and may be later than the one in the file name.
+fn has_digest_of(snapshot: &Path, zxid: i64) -> bool {
+    const DIGEST_VERSION: i32 = 2;
+    /// The digest, and the checksums and the zxid after it, fit into this many bytes.
+    const END_LEN: usize = 64;
+    let Ok(bytes) = fs::read(snapshot) else { return false };
+    let start = [&zxid.to_be_bytes()[..], &DIGEST_VERSION.to_be_bytes()].concat();
+    let end = &bytes[bytes.len().saturating_sub(END_LEN)..];
+    end.windows(start.len()).any(|window| window == start)
 }
 
 /// Returns whether each mismatch was found while the server was losing its leader. Apache's server
