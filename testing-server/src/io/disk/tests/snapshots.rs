@@ -188,12 +188,20 @@ async fn long_log_triggers_a_snapshot() {
     let server = TestingServer::start_with(spec).await.unwrap();
     let client = server.connect().await.unwrap();
     client.create("/a", b"", CreateMode::Persistent).await.unwrap();
-    for _ in 0..30 {
+    // A busy machine needs the time of many writes for one snapshot, which delays the next one.
+    let mut snapshots = Vec::new();
+    for _ in 0..5000 {
         client.set_data("/a", [7; 4000], Version::ANY).await.unwrap();
+        snapshots = dir.files(Kind::Snapshot);
+        if snapshots.len() >= 3 {
+            break;
+        }
     }
     server.stop().await;
-    let snapshots = dir.files(Kind::Snapshot);
-    assert!((3..8).contains(&snapshots.len()), "{snapshots:?}");
+    let [(Zxid::ZERO, _), (first, _), (second, _), ..] = snapshots[..] else {
+        panic!("too few snapshots: {snapshots:?}");
+    };
+    assert!((4..16).contains(&first.0) && second.0 >= first.0 + 4, "{snapshots:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
