@@ -123,10 +123,15 @@ fn replayed_log_while_committing(text: &str) -> bool {
     let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with('\t')).collect();
     let found = (0..lines.len()).filter(|at| lines[*at].contains(MISMATCH[0]));
     let mut found = found.peekable();
+    let is_loaded = |line: &&str| line.contains("txns loaded in");
     found.peek().is_some()
         && found.all(|at| {
             let near = &lines[at.saturating_sub(15)..lines.len().min(at + 15)];
-            near.iter().any(|line| line.contains("txns loaded in"))
+            // On a busy machine, the server logs many lines until it has read its log.
+            let mut before = lines[..at].iter().rev().take_while(|line| !is_loaded(line));
+            let is_loading = before.any(|line| line.ends_with("shutdown Follower"))
+                && lines[at..].iter().any(is_loaded);
+            is_loading || near.iter().any(is_loaded)
         })
 }
 
