@@ -9,7 +9,9 @@ use crate::history::Rng;
 use crate::judge::agree;
 use crate::load::{Load, retry_lost};
 use crate::mixed::FIXED;
-use crate::processes::{Ensemble, IMPATIENT, Kind, UNSYNCED, number, soon, turn, wants_apache};
+use crate::processes::{
+    Ensemble, IMPATIENT, Kind, UNSYNCED, number, soon, turn, until, wants_apache,
+};
 use crate::words;
 
 /// Enough time for two of our servers to start and to elect a leader, which they must not do here.
@@ -123,6 +125,10 @@ async fn uninitialized_servers_accept_no_clients() {
         let mut ensemble = Ensemble::prepare(&[kind; 3], 0, &["db.autocreate=false", FIXED]);
         ensemble.member(1).start();
         ensemble.member(2).start();
+        // On a busy machine, Java needs longer to start than an election takes.
+        for member in &ensemble.members[..2] {
+            until(async || member.data().exists().then_some(())).await;
+        }
         let served = timeout(election(&ensemble), ensemble.leader()).await;
         assert!(served.is_err(), "{kind:?}: {served:?} leads without data");
         for number in [1, 2] {
