@@ -188,7 +188,7 @@ async fn long_log_triggers_a_snapshot() {
     let server = TestingServer::start_with(spec).await.unwrap();
     let client = server.connect().await.unwrap();
     client.create("/a", b"", CreateMode::Persistent).await.unwrap();
-    // A busy machine needs the time of many writes for one snapshot, which delays the next one.
+    // On a busy machine, a slow snapshot delays the next one, so the number of writes varies.
     let mut snapshots = Vec::new();
     for _ in 0..5000 {
         client.set_data("/a", [7; 4000], Version::ANY).await.unwrap();
