@@ -2,21 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs;
-use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use futures::future::join_all;
 use znode::{Acl, Client, Error, ErrorKind, SessionId, Stat};
 
+use crate::false_alarms::{MISMATCH, is_harmless};
 use crate::load::{Fate, Load, ROOT, Writer, retry_lost};
 use crate::processes::{Ensemble, soon, until};
 use crate::words;
 
 /// The data, stat and access control list of a node.
 type Seen = (Bytes, Stat, Vec<Acl>);
-
-/// What servers log when a tree does not match its digest.
-const MISMATCH: [&str; 2] = ["Digests are not matching", "digest mismatch: this server's data"];
 
 /// How many nodes are read at once.
 const ASKED_MAX: usize = 1000;
@@ -74,77 +71,6 @@ pub(crate) async fn no_mismatch(ensemble: &Ensemble) {
             member.log().display()
         );
     }
-}
-
-/// Returns whether all mismatches in a server's log have one of the known harmless causes.
-fn is_harmless(ensemble: &Ensemble, log: &Path) -> bool {
-    let text = fs::read_to_string(log).unwrap();
-    received_live_snapshot(ensemble, &text)
-        || replayed_log_while_committing(&text)
-        || loaded_live_snapshot(ensemble, log, &text)
-}
-
-/// Returns whether the only mismatch is that of a snapshot which the server has loaded at its
-/// start, and which one of Apache's servers had written while it was applying transactions: such a
-/// snapshot may contain the nodes of a transaction without its digest.
-fn loaded_live_snapshot(ensemble: &Ensemble, log: &Path, text: &str) -> bool {
-    const FOUND: &str = "digest mismatch: the loaded data";
-    let found = text.lines().find_map(|line| {
-        let (_, fields) = line.split_once(FOUND)?.1.split_once(" zxid=")?;
-        fields.strip_suffix(" mismatches=1")
-    });
-    let Some(zxid) = found else { return false };
-    let zxid = i64::from_str_radix(zxid.trim_start_matches("0x"), 16).unwrap();
-    let of_same = |other: &PathBuf| other.parent() == log.parent();
-    let before = ensemble.logs().into_iter().filter(of_same);
-    let texts: Vec<String> = before.map(|log| fs::read_to_string(log).unwrap()).collect();
-    let lines = texts.iter().flat_map(|text| text.lines());
-    let mut snapshots =
-        lines.filter_map(|line| line.split_once("Snapshotting: ")?.1.split_once(" to "));
-    snapshots.any(|(_, path)| has_digest_of(Path::new(path), zxid))
-}
-
-/// Returns whether a snapshot ends with the digest of this transaction. That is the last one that
-/// the server applied while it wrote the snapshot, and may be later than the one in the file name.
-fn has_digest_of(snapshot: &Path, zxid: i64) -> bool {
-    const DIGEST_VERSION: i32 = 2;
-    /// The digest, and the checksums and the zxid after it, fit into this many bytes.
-    const END_LEN: usize = 64;
-    let Ok(bytes) = fs::read(snapshot) else { return false };
-    let start = [&zxid.to_be_bytes()[..], &DIGEST_VERSION.to_be_bytes()].concat();
-    let end = &bytes[bytes.len().saturating_sub(END_LEN)..];
-    end.windows(start.len()).any(|window| window == start)
-}
-
-/// Returns whether each mismatch was found while the server was losing its leader. Apache's server
-/// then reads its log again, while it is still applying its last commits.
-fn replayed_log_while_committing(text: &str) -> bool {
-    // Stack traces in between are indented.
-    let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with('\t')).collect();
-    let found = (0..lines.len()).filter(|at| lines[*at].contains(MISMATCH[0]));
-    let mut found = found.peekable();
-    let is_loaded = |line: &&str| line.contains("txns loaded in");
-    found.peek().is_some()
-        && found.all(|at| {
-            let near = &lines[at.saturating_sub(15)..lines.len().min(at + 15)];
-            // On a busy machine, the server logs many lines until it has read its log.
-            let mut before = lines[..at].iter().rev().take_while(|line| !is_loaded(line));
-            let is_loading = before.any(|line| line.ends_with("shutdown Follower"))
-                && lines[at..].iter().any(is_loaded);
-            is_loading || near.iter().any(is_loaded)
-        })
-}
-
-/// Returns whether the server has received a snapshot from one of Apache's leaders. Such a leader
-/// writes the snapshot while it applies transactions. The learner then applies some of them a
-/// second time, and counts mismatches until it has caught up. Our servers write a snapshot as of
-/// one transaction, and wait until a received one is complete.
-fn received_live_snapshot(ensemble: &Ensemble, text: &str) -> bool {
-    let got = text.lines().filter_map(|line| line.split_once("Getting a snapshot from leader "));
-    let got: Vec<_> = got.map(|(_, zxid)| format!("send zxid of db as {zxid},")).collect();
-    let logs = ensemble.logs();
-    let mut texts = logs.iter().map(|log| fs::read_to_string(log).unwrap());
-    !got.is_empty() && texts.any(|text| got.iter().any(|sent| text.contains(sent)))
 }
 
 /// Stops the load, and compares the trees of all servers with each other and with what the clients

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `processes`, `words` | servers as processes, and their replies to four-letter words |
 //! | `load`, `judge` | clients that write, and checks that all servers agree on the result |
+//! | `false_alarms` | digest mismatches that Apache's servers cause although all data is right |
 //! | `reconfig` | members of both kinds that join and leave |
 //! | `apache` | reconfiguration and read-only servers of Apache's |
 //! | `mixed`, `rolling` | ensembles of both kinds, and a change from one kind to the other |
@@ -18,6 +19,7 @@
 //! | `history` | recorded histories of what clients read and wrote, and their check |
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
+mod false_alarms;
 mod judge;
 mod load;
 mod processes;
