@@ -6,16 +6,10 @@ use tokio::net::TcpListener;
 use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Outcome, State};
 
 use crate::fixture::{Fixture, TIMEOUT_MAX, TIMEOUT_MIN, soon};
-use znode_tests::support::{Wire, spawn};
+use znode_tests::support::{Wire, reserved_address, spawn};
 
 /// The connect timeout of clients that can reach no server.
 const IN_VAIN: Duration = Duration::from_millis(200);
-
-/// Returns an address at which nothing listens: it binds a free port and releases it.
-async fn refused_port() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap().to_string()
-}
 
 #[tokio::test]
 async fn connect_opens_a_session_with_the_requested_timeout() {
@@ -69,7 +63,7 @@ async fn a_silent_server_causes_a_connect_timeout() {
 #[tokio::test]
 async fn a_client_retries_a_refused_connection_until_the_connect_timeout() {
     let options = ConnectOptions::new().connect_timeout(IN_VAIN);
-    let error = soon(options.connect(&refused_port().await)).await.unwrap_err();
+    let error = soon(options.connect(&reserved_address())).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ConnectTimeout);
 }
 
@@ -90,7 +84,7 @@ async fn a_client_keeps_trying_until_it_reaches_a_server() {
 #[tokio::test]
 async fn a_client_skips_dead_hosts_in_the_connect_string() {
     let fixture = Fixture::start().await;
-    let dead = [refused_port().await, refused_port().await];
+    let dead = [reserved_address(), reserved_address()];
     // The seed shuffles the list, so some of these clients try the dead hosts first.
     for seed in 0..6 {
         let list = format!("{},{},{}", dead[0], dead[1], fixture.connect_string());

@@ -5,15 +5,9 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use znode::{Client, ConnectOptions, CreateMode, Error, ErrorKind, Op, Parents};
-use znode_tests::support::{Capture, spawn};
+use znode_tests::support::{Capture, reserved_address, spawn};
 
 use crate::fixture::{Fixture, soon};
-
-/// Returns an address at which nothing listens: it binds a free port and releases it.
-async fn refused_address() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    listener.local_addr().unwrap().to_string()
-}
 
 /// Starts a server that answers each connection with these bytes and closes it. Returns its
 /// address.
@@ -36,8 +30,7 @@ async fn fail_fast(connect_string: &str) -> Error {
 
 #[tokio::test]
 async fn the_error_of_connect_says_why_every_server_failed() {
-    let (refused, web) =
-        (refused_address().await, answering(b"HTTP/1.1 400 Bad Request\r\n").await);
+    let (refused, web) = (reserved_address(), answering(b"HTTP/1.1 400 Bad Request\r\n").await);
     let error = fail_fast(&format!("{refused},{web},zk..invalid:2181")).await;
     assert_eq!(error.kind(), ErrorKind::Unreachable);
     assert_eq!(error.attempts().len(), 3);

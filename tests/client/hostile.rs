@@ -12,7 +12,7 @@ use znode::{
     Client, ConnectOptions, CreateMode, ErrorKind, EventType, HostPort, Op, Outcome, SessionId,
     Stat, State,
 };
-use znode_tests::support::{Capture, spawn};
+use znode_tests::support::{Capture, reserved_address, spawn};
 
 use crate::fixture::{reach, soon};
 use crate::paused::now;
@@ -292,10 +292,7 @@ async fn the_error_of_connect_says_that_the_password_may_be_wrong() {
 #[tokio::test(start_paused = true)]
 async fn the_error_of_connect_contains_its_cause() {
     let options = ConnectOptions::new().connect_timeout(Duration::from_millis(200));
-    // Nothing listens at this address. The test has bound the port and released it.
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string();
-    drop(listener);
+    let address = reserved_address();
     tokio::time::resume();
     let error = soon(options.connect(&address)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ConnectTimeout);

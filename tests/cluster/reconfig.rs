@@ -1,6 +1,5 @@
 //! Servers join, leave and change their roles while clients continue.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,7 +8,7 @@ use tokio::net::TcpStream;
 use znode::proto::ErrorCode;
 use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Reconfig};
 use znode_testing::{ClusterSpec, InstanceSpec, Role, TestingCluster};
-use znode_tests::support::spawn;
+use znode_tests::support::{reserved_address, spawn};
 
 use super::files::Dir;
 use super::{cluster, connect_to, create, followers, retry_lost, soon};
@@ -210,7 +209,7 @@ async fn servers_keep_their_roles_after_a_restart() {
 
 /// Changes the client port of a server to a free port. Returns the old and the new address.
 async fn move_clients(cluster: &TestingCluster, superuser: &Client, id: u64) -> [String; 2] {
-    let free = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let free = reserved_address();
     let known = cluster.configuration(id);
     let member = known.lines().find(|line| line.starts_with(&format!("server.{id}="))).unwrap();
     let (peers, clients) = member.split_once(';').unwrap();

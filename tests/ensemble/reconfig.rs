@@ -1,10 +1,10 @@
 //! Ensembles of both kinds of servers, whose members change while either kind leads.
 
 use std::fs;
-use std::net::TcpListener;
 
 use tokio::net::TcpStream;
 use znode::{Client, ConnectOptions, Reconfig};
+use znode_tests::support::reserved_port;
 
 use crate::judge::agree;
 use crate::load::{Load, retry_lost};
@@ -175,19 +175,13 @@ async fn reconfigured(leads: Kind, other: Kind) {
     agree(&mut ensemble, load).await;
 }
 
-/// Returns three ports that are free at the moment.
-fn free_ports() -> [u16; 3] {
-    let listeners = [0; 3].map(|port| TcpListener::bind(("127.0.0.1", port)).unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().port())
-}
-
 /// One of our followers gets other ports for followers, elections and clients.
 async fn moved(kinds: [Kind; 3]) {
     let mut ensemble = Ensemble::start(&kinds, 0, &[UNSYNCED]).await;
     let leader = ensemble.leader().await;
     let moves = (1..=3).find(|number| *number != leader && kinds[number - 1] == Kind::Ours);
     let moves = moves.unwrap();
-    let [quorum, election, clients] = free_ports();
+    let [quorum, election, clients] = [(); 3].map(|()| reserved_port());
     let line =
         format!("server.{moves}=127.0.0.1:{quorum}:{election}:participant;127.0.0.1:{clients}");
     let old = ensemble.member(moves).address.clone();

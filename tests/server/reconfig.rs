@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::net::TcpStream;
 
 use znode::{Client, ConnectOptions, CreateMode, Reconfig};
+use znode_tests::support::reserved_port;
 
-use crate::start::free_ports;
 use crate::{Dir, Server, command};
 
 /// Checks that clients can connect at 127.0.0.1, and not at another address of this machine. Linux
@@ -21,7 +21,7 @@ async fn is_restricted(port: u16) {
 #[tokio::test]
 async fn reconfiguration_with_only_a_port_keeps_the_restriction_by_client_port_address() {
     let dir = Dir::new();
-    let [quorum, election, first, second] = free_ports();
+    let [quorum, election, first, second] = [(); 4].map(|()| reserved_port());
     let line = |clients: u16| format!("server.1=127.0.0.1:{quorum}:{election};{clients}");
     let config = dir.config(&format!(
         "clientPort={first}\ntickTime=100\ninitLimit=100\nsyncLimit=50\n\

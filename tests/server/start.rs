@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{Read as _, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 #[cfg(unix)]
 use std::os::{fd::OwnedFd, unix::net::UnixStream};
 use std::process::{Command, Output};
@@ -10,6 +10,8 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use znode::{Client, CreateMode};
+#[cfg(unix)]
+use znode_tests::support::reserved_port;
 
 use crate::{Dir, Server, command, errors};
 
@@ -173,13 +175,6 @@ async fn jaas_file_without_a_server_section_disables_sasl() {
     assert!(text.contains("no section Server, but clients must authenticate with SASL"), "{text}");
 }
 
-/// Returns free ports.
-#[cfg(unix)]
-pub(crate) fn free_ports<const COUNT: usize>() -> [u16; COUNT] {
-    let listeners = [0; COUNT].map(|port| TcpListener::bind(("127.0.0.1", port)).unwrap());
-    listeners.map(|listener| listener.local_addr().unwrap().port())
-}
-
 /// A server with `reconfigEnabled=true` stores the members of its ensemble next to its `zoo.cfg`,
 /// even if the path of the `zoo.cfg` is relative or contains a link.
 #[cfg(unix)]
@@ -192,7 +187,7 @@ async fn list_of_members_is_stored_next_to_the_zoo_cfg() {
         ("conf/../link/zoo.cfg", "conf"),
     ] {
         let dir = Dir::new();
-        let [quorum, election, clients] = free_ports();
+        let [quorum, election, clients] = [(); 3].map(|()| reserved_port());
         let lines = format!(
             "clientPort={clients}\ntickTime=100\ninitLimit=100\nsyncLimit=50\n\
              standaloneEnabled=false\nreconfigEnabled=true\n\
@@ -213,4 +208,19 @@ async fn list_of_members_is_stored_next_to_the_zoo_cfg() {
         let members = fs::read_to_string(dynamic.trim()).unwrap();
         assert!(members.starts_with("server.1=127.0.0.1:"), "{file}: {members}");
     }
+}
+
+/// Otherwise, another test could get the port before a server starts, or between two of its starts.
+#[cfg(target_os = "linux")]
+#[test]
+fn reserved_port_stays_reserved_after_its_server_has_ended() {
+    let (dir, port) = (Dir::new(), reserved_port());
+    let config = dir.config(&format!("clientPort={port}\n"));
+    let mut server = Server::start(command().arg(config));
+    assert_eq!(server.connect_string, format!("127.0.0.1:{port}"));
+    server.kill();
+    // Linux chooses a port for another socket only if this socket could bind it, too.
+    let other = tokio::net::TcpSocket::new_v4().unwrap();
+    let refused = other.bind(server.connect_string.parse().unwrap()).unwrap_err();
+    assert_eq!(refused.kind(), std::io::ErrorKind::AddrInUse);
 }

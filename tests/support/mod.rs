@@ -6,6 +6,7 @@ mod capture;
 mod link;
 #[cfg(feature = "tls")]
 pub mod pki;
+mod ports;
 mod raw;
 mod server;
 pub mod service;
@@ -17,6 +18,7 @@ mod wire;
 pub use addresses::{Addresses, Silent};
 pub use capture::Capture;
 pub use link::{disconnect, end_session, expire, readmit, reconnect, state_is};
+pub use ports::{reserved_address, reserved_port};
 pub use raw::Raw;
 pub use server::Ours;
 pub use span_recorder::{RecordedSpan, SpanRecorder};

@@ -2,9 +2,10 @@
 //! ensemble.
 
 use std::fs;
-use std::net::TcpListener;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
+use tokio::net::TcpSocket;
 use znode_testing::TestingServer;
 
 use crate::fixture::{Fixture, Running, program, run, soon};
@@ -93,8 +94,10 @@ async fn errors_of_the_client_say_what_a_user_of_the_command_can_do() {
 
 #[tokio::test]
 async fn error_names_the_unreachable_server() {
-    // No server listens on this port, because the test has just closed it.
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    // A port that is bound, but has no listener, refuses connections.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
     run(program(&["--connect", &address, "get", "/a"]), b"").await.failed(6, &address);
 }
 
