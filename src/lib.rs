@@ -167,61 +167,42 @@
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
-#[doc(hidden)]
-pub mod event_queue;
 pub mod proto;
+pub mod sasl;
 #[doc(hidden)]
 pub mod session;
-#[doc(hidden)]
-pub mod task;
 
-mod acl;
-mod chroot;
 mod client;
-mod compression;
-mod connect_attempt;
-mod connect_string;
-mod create_mode;
+mod connect;
 mod error;
-mod event;
-mod follow;
 mod framework;
-mod hosts;
 mod io;
-mod moment;
-mod operation_span;
 mod ops;
-mod options;
-pub mod path;
-mod reply;
-mod retry;
-pub mod sasl;
-mod secret;
-mod session_info;
-mod session_ticket;
-mod state;
 mod supervisor;
 mod tap;
-mod tls_error;
-mod watcher;
+mod types;
 
-pub use acl::{Acl, InvalidAcl};
 pub use client::Client;
-pub use connect_attempt::ConnectAttempt;
-pub use connect_string::{ConnectString, HostPort, InvalidConnectString, Scheme};
-pub use create_mode::{CreateMode, InvalidTtl, TTL_MAX};
-pub use error::{Error, ErrorKind, Outcome};
-pub use event::{ClientEvent, WatchUpdate, WatchedEvent};
+pub use client::reply::Reply;
+pub use client::session_info::{EventStream, StateStream};
+pub use client::session_ticket::SessionTicket;
+pub use client::watcher::{OneshotWatcher, PersistentWatcher};
+pub use connect::attempt::ConnectAttempt;
+pub use connect::connect_string::{ConnectString, HostPort, InvalidConnectString, Scheme};
 #[expect(deprecated, reason = "the former name still works")]
-pub use follow::Follower;
-pub use follow::HostListUpdater;
+pub use connect::follow::Follower;
+pub use connect::follow::HostListUpdater;
+pub use connect::hosts::{Attempt, HostProvider, NearestFirst, ShuffledRing};
+pub use connect::options::ConnectOptions;
+pub use error::tls::{TlsError, TlsFault};
+pub use error::{Error, ErrorKind, Outcome};
+pub use framework::retry::{Retries, RetryPolicy};
 pub use framework::{
     InvalidTree, NodeValue, Parents, Quota, Stored, TransactionContext, Tree, TreeNode, Usage,
     Walk, Watched,
 };
 #[cfg(feature = "serde")]
 pub use framework::{Typed, TypedWatched};
-pub use hosts::{Attempt, HostProvider, NearestFirst, ShuffledRing};
 #[doc(hidden)]
 pub use io::last_step::SessionHold;
 pub use io::stats::ClientStats;
@@ -232,29 +213,28 @@ pub use io::tls::{KeyStore, TlsConnector, TlsOptions};
 #[doc(hidden)]
 pub use io::tls::{store as tls_store, trust as tls_trust};
 pub use io::transport::{Connecting, Connector, Resolving, Transport};
-pub use moment::Moment;
+#[doc(hidden)]
+pub use io::{event_queue, task};
 #[doc(hidden)]
 pub use ops::ChildNames;
 pub use ops::{
     AddWatchMode, ClientInfo, Created, DefaultWatch, Op, OpResult, ReadOp, ReadResult, Reconfig,
 };
-pub use options::ConnectOptions;
-pub use path::{InvalidPath, Path};
 pub use proto::{ErrorCode, EventType, Perms, SessionId, Stat, Version, WatcherType, Zxid};
-pub use reply::Reply;
-pub use retry::{Retries, RetryPolicy};
 #[cfg(feature = "sasl")]
 pub use sasl::DigestMd5;
-pub use secret::Secret;
-pub use session_info::{EventStream, StateStream};
-pub use session_ticket::SessionTicket;
-#[doc(hidden)]
-pub use state::StateListener;
-pub use state::{State, StateChange};
 pub use supervisor::{
     SupervisedEphemeral, SupervisedSession, SupervisedWatcher, Supervisor, SupervisorEvent,
     SupervisorEvents,
 };
 pub use tap::{Direction, TappedFrame, TappedKind, TextTap, WireTap};
-pub use tls_error::{TlsError, TlsFault};
-pub use watcher::{OneshotWatcher, PersistentWatcher};
+pub use types::acl::{Acl, InvalidAcl};
+pub use types::create_mode::{CreateMode, InvalidTtl, TTL_MAX};
+pub use types::event::{ClientEvent, WatchUpdate, WatchedEvent};
+pub use types::moment::Moment;
+pub use types::path;
+pub use types::path::{InvalidPath, Path};
+pub use types::secret::Secret;
+#[doc(hidden)]
+pub use types::state::StateListener;
+pub use types::state::{State, StateChange};

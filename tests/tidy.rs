@@ -15,7 +15,7 @@ const PURE: &[&str] = &[
     "src/sasl/",
     "src/session/",
     "src/proto/",
-    "src/hosts/",
+    "src/connect/hosts/",
     "src/supervisor/identities.rs",
     "src/supervisor/refusals.rs",
     "gssapi/src/exchange.rs",
@@ -55,8 +55,8 @@ const IMPURE: [&str; 6] =
 /// Pairs of files or folders in one package. Only one of the two may import the other: otherwise, a
 /// reader could only understand both together.
 const ONE_WAY: &[(&str, &str)] = &[
-    ("src/io/", "src/event.rs"),
-    ("src/io/", "src/watcher.rs"),
+    ("src/io/", "src/types/event.rs"),
+    ("src/io/", "src/client/watcher.rs"),
     ("recipes/src/cache/mirror", "recipes/src/cache/cached_node.rs"),
     ("recipes/src/cache/mirror", "recipes/src/cache/handle.rs"),
     ("testing-server/src/io/", "testing-server/src/config/"),

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use crate::error::tls::TlsFault;
 use crate::proto::ErrorCode;
 use crate::session::Ending;
-use crate::tls_error::TlsFault;
 
 /// The kind of a failure. A program can match on it to decide how to react.
 ///

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{Error, ErrorKind, Outcome};
-use crate::path;
+use crate::types::path;
 
 /// What an operation of a transaction does to its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,6 +2,7 @@
 
 mod kind;
 mod message;
+pub(crate) mod tls;
 
 use std::borrow::Cow;
 use std::error::Error as StdError;
@@ -12,15 +13,15 @@ use std::sync::Arc;
 
 pub use self::kind::ErrorKind;
 pub(crate) use self::message::Action;
-use crate::acl::InvalidAcl;
-use crate::chroot::Chroot;
-use crate::connect_attempt::{ConnectAttempt, NoServer};
-use crate::connect_string::InvalidConnectString;
-use crate::create_mode::InvalidTtl;
-use crate::path::{self, InvalidPath, Path};
+use crate::connect::attempt::{ConnectAttempt, NoServer};
+use crate::connect::connect_string::InvalidConnectString;
+use crate::error::tls::TlsError;
 use crate::proto::{DecodeError, ErrorCode};
 use crate::session::{Cause, Ending, Failure};
-use crate::tls_error::TlsError;
+use crate::types::acl::InvalidAcl;
+use crate::types::chroot::Chroot;
+use crate::types::create_mode::InvalidTtl;
+use crate::types::path::{self, InvalidPath, Path};
 
 /// The error of an operation: the kind of failure, the operation and its path.
 ///

@@ -15,9 +15,9 @@
 use std::future::Future;
 
 use crate::client::Client;
-use crate::create_mode::CreateMode;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::ops::Op;
+use crate::types::create_mode::CreateMode;
 
 use super::retry_idempotent::{is_lost, unanswered};
 

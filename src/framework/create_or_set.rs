@@ -2,10 +2,10 @@
 
 use super::parents::Parents;
 use crate::client::Client;
-use crate::create_mode::CreateMode;
 use crate::error::{Error, ErrorKind};
 use crate::ops::Created;
 use crate::proto::{Stat, Version};
+use crate::types::create_mode::CreateMode;
 
 /// How often in one call other clients may delete the node between the attempt to create it and the
 /// write of its data. After that, the call fails.

@@ -6,8 +6,8 @@ use super::retry_idempotent::{is_lost, unanswered};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::ops::Op;
-use crate::path;
 use crate::proto::Version;
+use crate::types::path;
 
 /// The maximum number of nodes that one transaction deletes: far below the limits of a server, and
 /// enough for few round trips.

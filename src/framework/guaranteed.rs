@@ -7,9 +7,9 @@ use tokio::task::JoinHandle;
 use super::retry_idempotent::{Pauses, is_unwritten};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Outcome};
+use crate::io::task::boxed_task;
 use crate::proto::Version;
 use crate::session::Ending;
-use crate::task::boxed_task;
 
 const NAME: &str = "delete";
 

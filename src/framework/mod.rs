@@ -29,6 +29,7 @@ mod parents;
 mod protected;
 mod proven;
 mod quota;
+pub(crate) mod retry;
 mod retry_idempotent;
 mod sequence_counter;
 mod transact;

@@ -5,14 +5,14 @@ use std::future::Future;
 use futures::future::join_all;
 
 use super::retry_idempotent::{self, is_lost};
-use crate::acl::Acl;
 use crate::client::Client;
-use crate::create_mode::CreateMode;
+use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind};
 use crate::ops::Created;
-use crate::path;
 use crate::proto::ErrorCode;
-use crate::reply::Reply;
+use crate::types::acl::Acl;
+use crate::types::create_mode::CreateMode;
+use crate::types::path;
 
 /// How often other clients may delete an ancestor while one call creates the missing ones. After
 /// that, the call fails.

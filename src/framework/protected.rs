@@ -6,13 +6,13 @@ use std::mem;
 use super::guid;
 use super::retry_idempotent::{ATTEMPTS_MAX, is_lost};
 use crate::client::Client;
-use crate::create_mode::CreateMode;
+use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind, Outcome};
+use crate::io::task::boxed_task;
 use crate::ops::Created;
-use crate::path;
 use crate::proto::{Stat, Zxid};
-use crate::reply::Reply;
-use crate::task::boxed_task;
+use crate::types::create_mode::CreateMode;
+use crate::types::path;
 
 impl Client {
     /// Creates a node with a GUID in front of its name, `<parent>/_c_<uuid>-<name>`, so that

@@ -3,10 +3,10 @@
 
 use super::retry_idempotent::{ATTEMPTS_MAX, is_lost, unanswered};
 use crate::client::Client;
-use crate::create_mode::CreateMode;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::ops::Created;
 use crate::proto::{ErrorCode, Stat, Version};
+use crate::types::create_mode::CreateMode;
 
 impl Client {
     /// Creates a node. If the reply is lost, finds out whether the node was created.

@@ -5,11 +5,11 @@ use std::fmt;
 use super::parents::Parents;
 use super::retry_idempotent::{is_lost, races};
 use crate::client::Client;
-use crate::create_mode::CreateMode;
 use crate::error::{Error, ErrorKind};
 use crate::ops::Op;
-use crate::path;
 use crate::proto::Version;
+use crate::types::create_mode::CreateMode;
+use crate::types::path;
 
 /// The node below which the servers store quotas: the quota of `/a/b` is stored below
 /// `/zookeeper/quota/a/b`.

@@ -7,7 +7,7 @@ use futures::future::{BoxFuture, FutureExt};
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
-use crate::retry::{Retries, RetryPolicy};
+use crate::framework::retry::{Retries, RetryPolicy};
 
 /// The shortest pause between two attempts. The client itself waits for a connection, so the pauses
 /// matter only if connections are established and lost again at once.

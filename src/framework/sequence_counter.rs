@@ -5,11 +5,11 @@
 //! copied items. The only way to advance the counter is to create and delete children.
 
 use crate::client::Client;
-use crate::create_mode::CreateMode;
 use crate::error::Error;
 use crate::ops::Op;
-use crate::path;
 use crate::proto::{Stat, Version};
+use crate::types::create_mode::CreateMode;
+use crate::types::path;
 
 /// The maximum number of children that one transaction creates and deletes.
 const STEPS_MAX: usize = 500;

@@ -16,11 +16,11 @@ use futures::future::join_all;
 use self::attempt::{Attempt, Found, Refusal, Write};
 use super::retry_idempotent::{ATTEMPTS_MAX, is_lost, unanswered};
 use crate::client::Client;
-use crate::create_mode::CreateMode;
 use crate::error::{Error, ErrorKind};
-use crate::path;
+use crate::framework::retry::RetryPolicy;
 use crate::proto::Zxid;
-use crate::retry::RetryPolicy;
+use crate::types::create_mode::CreateMode;
+use crate::types::path;
 
 const NAME: &str = "transact";
 

@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use super::walk::TreeNode;
 use crate::client::Client;
-use crate::create_mode::CreateMode;
 use crate::error::Error;
 use crate::ops::Op;
-use crate::path;
+use crate::types::create_mode::CreateMode;
+use crate::types::path;
 
 /// The maximum number of nodes that one transaction creates, far below the limits of a server.
 const BATCH_NODES_MAX: usize = 500;

@@ -12,11 +12,11 @@ use serde::de::DeserializeOwned;
 
 use super::watch_data::{NodeValue, Watched};
 use crate::client::Client;
-use crate::create_mode::CreateMode;
+use crate::client::reply::Reply;
 use crate::error::Error;
 use crate::ops::Created;
 use crate::proto::{Stat, Version};
-use crate::reply::Reply;
+use crate::types::create_mode::CreateMode;
 
 /// A client for nodes whose data is a `T` in JSON; see [`Client::typed`]. (Feature `serde`.)
 ///

@@ -10,10 +10,10 @@ use futures::{Stream, StreamExt};
 
 use super::retry_idempotent::is_unanswered;
 use crate::client::Client;
+use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind};
-use crate::path;
 use crate::proto::Stat;
-use crate::reply::Reply;
+use crate::types::path;
 
 /// The maximum number of nodes that a walk requests in advance.
 const AHEAD_MAX: usize = 64;

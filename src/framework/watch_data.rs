@@ -18,10 +18,10 @@ use futures::{Stream, StreamExt};
 
 use super::retry_idempotent::unanswered;
 use crate::client::Client;
+use crate::client::reply::Reply;
+use crate::client::watcher::OneshotWatcher;
 use crate::error::{Error, ErrorKind};
 use crate::proto::{Stat, Zxid};
-use crate::reply::Reply;
-use crate::watcher::OneshotWatcher;
 
 /// The value of a node at one moment, or `Missing` if the node did not exist; see
 /// [`Watched::next_value`].

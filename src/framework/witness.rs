@@ -3,11 +3,11 @@
 
 use super::retry_idempotent::{ATTEMPTS_MAX, is_lost, unanswered};
 use crate::client::Client;
-use crate::create_mode::CreateMode;
 use crate::error::{Error, Outcome};
 use crate::ops::{Op, OpResult};
-use crate::path;
 use crate::proto::{SessionId, Zxid};
+use crate::types::create_mode::CreateMode;
+use crate::types::path;
 
 const NAME: &str = "multi_proven";
 

@@ -3,10 +3,10 @@
 use std::io;
 
 use super::framing::BadLength;
-use crate::connect_string::Scheme;
+use crate::connect::connect_string::Scheme;
+use crate::error::tls::TlsError;
 use crate::proto::SessionId;
 use crate::session::{Session, Unconfirmed};
-use crate::tls_error::TlsError;
 
 /// Returns a more helpful error for a connection that has ended before the client could use it.
 /// Other errors are returned unchanged. `session_id` is the id of the session, if it exists.

@@ -3,7 +3,7 @@
 
 use tokio::time::Instant;
 
-use crate::moment::Moment;
+use crate::types::moment::Moment;
 
 /// Converts times of tokio's clock to [`Moment`]s and back.
 #[derive(Debug, Clone, Copy)]

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::{Mutex, MutexGuard};
 
-use crate::secret::Secret;
 use crate::session::Session;
+use crate::types::secret::Secret;
 
 /// The identities of a session, and what the servers have said about its end.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::moment::Moment;
+use crate::types::moment::Moment;
 
 /// The value of `expires_at` once a handle has reported that the session has expired.
 const EXPIRED: u64 = 0;

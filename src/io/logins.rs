@@ -80,11 +80,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::connect_string::HostPort;
-    use crate::hosts::ShuffledRing;
-    use crate::moment::Moment;
+    use crate::connect::connect_string::HostPort;
+    use crate::connect::hosts::ShuffledRing;
     use crate::sasl::{SaslConversation, SaslMechanism, SaslStep};
     use crate::session::{Config, Input, Limits, Outbox, Output, Sasl, Session};
+    use crate::types::moment::Moment;
 
     /// A mechanism that returns a token when the test lets it, and reports each call that begins.
     #[derive(Debug, Clone)]

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::clock::Clock;
 use super::transport::Resolving;
-use crate::connect_string::HostPort;
-use crate::moment::Moment;
+use crate::connect::connect_string::HostPort;
+use crate::types::moment::Moment;
 
 /// How long addresses may be used after a lookup has found them. The time is long enough for the
 /// client to try all other servers first, and so short that the server probably still has the same

@@ -10,6 +10,7 @@
 mod attempt;
 mod clock;
 pub(crate) mod deadline;
+pub mod event_queue;
 mod framing;
 mod handover;
 pub(crate) mod last_step;
@@ -30,6 +31,7 @@ pub(crate) mod state_log;
 pub(crate) mod stats;
 pub(crate) mod submissions;
 mod system_resolver;
+pub mod task;
 pub(crate) mod tcp;
 mod threads;
 #[cfg(feature = "tls")]
@@ -37,4 +39,4 @@ pub(crate) mod tls;
 pub(crate) mod transport;
 pub(crate) mod watchers;
 
-pub(crate) use crate::task::boxed_task;
+pub(crate) use crate::io::task::boxed_task;

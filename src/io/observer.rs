@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use super::shared::Shared;
 use super::submissions::Responder;
-use crate::connect_string::HostPort;
-use crate::moment::Moment;
+use crate::connect::connect_string::HostPort;
 use crate::proto::{ErrorCode, Xid};
 use crate::session::{Answer, Cause, Failure, Figures, Notice};
-use crate::state::State;
+use crate::types::moment::Moment;
+use crate::types::state::State;
 
 /// The `tracing` target for single requests: at the level TRACE, and at WARN for slow ones.
 pub(crate) const REQUESTS: &str = "znode::request";

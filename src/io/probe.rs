@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::shared::Shared;
 use super::transport::Connecting;
-use crate::connect_string::HostPort;
+use crate::connect::connect_string::HostPort;
 use crate::session::Probed;
 
 /// How long a probed server may take to accept the connection and answer. The lookup of its

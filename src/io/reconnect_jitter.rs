@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::hosts::Seeded;
+use crate::connect::hosts::Seeded;
 
 /// The part of the session timeout that a pause before reconnecting may take, as a divisor: 40
 /// means one fortieth. Short sessions have no more time to lose.

@@ -23,15 +23,15 @@ use super::shared::Shared;
 use super::state_log::log_state;
 use super::submissions::{Batch, Submission};
 use super::watchers::Watchers;
-use crate::connect_string::HostPort;
-use crate::moment::Moment;
+use crate::connect::connect_string::HostPort;
 use crate::sasl::SaslError;
 use crate::session::{
     Cause, Config, Ending, Established, Failure, Figures, Input, Outbox, Output, Request,
     SaslResult, Session,
 };
-use crate::state::State;
 use crate::tap::Following;
+use crate::types::moment::Moment;
+use crate::types::state::State;
 
 /// How many events of its connection a task handles at most while its runtime stops. A server that
 /// sends continuously must not delay the end of the program.

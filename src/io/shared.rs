@@ -21,18 +21,18 @@ use super::state_log::Purpose;
 use super::stats::Published;
 use super::submissions::Submissions;
 use super::transport::{Connecting, Connector, Resolving};
-use crate::chroot::Chroot;
-use crate::connect_attempt::ConnectAttempt;
-use crate::connect_string::{HostPort, Scheme};
-use crate::event::{ClientEvent, WatchedEvent};
-use crate::event_queue::{EventReceiver, EventSender, Keep, event_queue};
-use crate::hosts::Seeded;
-use crate::moment::Moment;
+use crate::connect::attempt::ConnectAttempt;
+use crate::connect::connect_string::{HostPort, Scheme};
+use crate::connect::hosts::Seeded;
+use crate::error::tls::TlsError;
+use crate::io::event_queue::{EventReceiver, EventSender, Keep, event_queue};
 use crate::proto::{EventType, FRAME_LEN_MAX, SessionId, Zxid};
-use crate::secret::Secret;
 use crate::session::{Ending, Established, WatcherId};
-use crate::state::{State, StateChange, StateListener};
-use crate::tls_error::TlsError;
+use crate::types::chroot::Chroot;
+use crate::types::event::{ClientEvent, WatchedEvent};
+use crate::types::moment::Moment;
+use crate::types::secret::Secret;
+use crate::types::state::{State, StateChange, StateListener};
 
 /// The time limit for one lookup of a server's addresses. The system's resolver usually gives up
 /// within 30 seconds; the resolver of a [`Connector`] may have no limit of its own.

@@ -1,10 +1,10 @@
 //! Writes one log line for each state that a session enters.
 
 use super::shared::Shared;
-use crate::connect_string::HostPort;
+use crate::connect::connect_string::HostPort;
 use crate::proto::SessionId;
 use crate::session::{Ending, Established};
-use crate::state::State;
+use crate::types::state::State;
 
 /// What a client was connected for. It decides what the log says about the client's session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

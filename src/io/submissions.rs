@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::observer::Note;
 use super::watchers::WatcherSlot;
-use crate::connect_string::HostPort;
+use crate::connect::connect_string::HostPort;
 use crate::proto::OpCode;
 use crate::session::{Answer, Ending, Failure, WatchEffect, WatcherId};
 

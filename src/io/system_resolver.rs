@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use super::threads::Threads;
-use crate::connect_string::HostPort;
+use crate::connect::connect_string::HostPort;
 
 /// The threads on which names are looked up.
 static THREADS: Threads = Threads::new("znode-resolver", 256);

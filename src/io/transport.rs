@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::connect_string::{HostPort, Scheme};
+use crate::connect::connect_string::{HostPort, Scheme};
 
 /// An established connection to a server, as a byte stream. All bytes arrive, in order, until the
 /// connection breaks. It may break after any byte.

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use tokio::sync::oneshot;
 
 use super::shared::Shared;
-use crate::chroot::Chroot;
-use crate::event::{WatchUpdate, WatchedEvent};
-use crate::event_queue::EventSender;
+use crate::io::event_queue::EventSender;
 use crate::session::{Ending, Notice, WatcherId};
+use crate::types::chroot::Chroot;
+use crate::types::event::{WatchUpdate, WatchedEvent};
 
 /// A watcher, and how it gets its events.
 #[derive(Debug)]

@@ -1,12 +1,12 @@
 //! Reads and writes access control lists.
 
-use crate::acl::{Acl, InvalidAcl};
 use crate::client::Client;
+use crate::client::reply::Reply;
 use crate::error::Error;
 use crate::proto::replies::{AclReply, StatReply};
 use crate::proto::requests::{PathRequest, SetAclRequest};
 use crate::proto::{JutePut, OpCode, Stat, Version};
-use crate::reply::Reply;
+use crate::types::acl::{Acl, InvalidAcl};
 
 use super::create::records;
 

@@ -1,10 +1,10 @@
 //! The identities by which the servers know the client.
 
 use crate::client::Client;
+use crate::client::reply::Reply;
 use crate::proto::replies::WhoAmIReply;
 use crate::proto::requests::AuthRequest;
 use crate::proto::{JutePut, OpCode};
-use crate::reply::Reply;
 use crate::session::WatchEffect;
 
 /// An identity that the server has accepted for the client's connection.

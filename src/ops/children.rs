@@ -4,13 +4,13 @@ use std::borrow::Cow;
 
 use super::child_names::{ChildNames, NamesWithStat};
 use crate::client::Client;
+use crate::client::reply::{Call, DecodeFn, Reply};
+use crate::client::watcher::OneshotWatcher;
 use crate::error::Error;
 use crate::proto::replies::{Children2Reply, CountReply, NamesReply};
 use crate::proto::requests::{PathRequest, ReadRequest};
 use crate::proto::{JutePut, OpCode, Stat};
-use crate::reply::{Call, DecodeFn, Reply};
 use crate::session::{Answer, Want};
-use crate::watcher::OneshotWatcher;
 
 impl Client {
     /// Returns the names of a node's children, in no particular order.

@@ -5,15 +5,15 @@ use std::borrow::Cow;
 use bytes::Bytes;
 
 use super::data;
-use crate::chroot::Chroot;
 use crate::client::Client;
-use crate::path::Path;
+use crate::client::reply::{Call, Reply};
+use crate::client::watcher::OneshotWatcher;
 use crate::proto::replies::DataReply;
 use crate::proto::requests::ReconfigRequest;
 use crate::proto::{JutePut, OpCode, Stat};
-use crate::reply::{Call, Reply};
 use crate::session::WatchEffect;
-use crate::watcher::OneshotWatcher;
+use crate::types::chroot::Chroot;
+use crate::types::path::Path;
 
 /// The node in which ZooKeeper stores the configuration of the ensemble. The chroot of a client
 /// does not apply to it.

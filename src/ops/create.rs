@@ -1,15 +1,15 @@
 //! Creates nodes.
 
-use crate::acl::{Acl, InvalidAcl};
 use crate::client::Client;
-use crate::create_mode::CreateMode;
+use crate::client::reply::Reply;
 use crate::error::Error;
-use crate::path;
 use crate::proto::replies::Create2Reply;
 use crate::proto::requests::{CreateRequest, CreateTtlRequest};
 use crate::proto::{AclRecord, JutePut, OpCode, Stat};
-use crate::reply::Reply;
 use crate::session::WatchEffect;
+use crate::types::acl::{Acl, InvalidAcl};
+use crate::types::create_mode::CreateMode;
+use crate::types::path;
 
 /// A node that was created.
 ///

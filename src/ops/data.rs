@@ -3,13 +3,13 @@
 use bytes::Bytes;
 
 use crate::client::Client;
+use crate::client::reply::{Call, Reply};
+use crate::client::watcher::OneshotWatcher;
 use crate::error::Error;
 use crate::proto::replies::{DataReply, StatReply};
 use crate::proto::requests::{ReadRequest, SetDataRequest};
 use crate::proto::{JutePut, OpCode, Stat, Version};
-use crate::reply::{Call, Reply};
 use crate::session::{Answer, Want};
-use crate::watcher::OneshotWatcher;
 
 /// Data of at least this length is not copied out of the buffer into which it was read. Shorter
 /// data is copied, so that a caller who keeps a few bytes does not keep a whole buffer in memory.

@@ -4,12 +4,12 @@ use bytes::Bytes;
 
 use super::{children, data, exists};
 use crate::client::Client;
+use crate::client::reply::{DecodeFn, Reply};
 use crate::error::Error;
-use crate::path;
 use crate::proto::requests::ReadRequest;
 use crate::proto::{JutePut, OpCode, Stat};
-use crate::reply::{DecodeFn, Reply};
 use crate::session::{Registration, Want, WatchEffect, WatcherId};
+use crate::types::path;
 
 /// Read operations that also set a one-shot watch. They do not return a watcher: the stream of
 /// [`Client::events`] yields the event of the watch.

@@ -1,9 +1,9 @@
 //! Deletes nodes.
 
 use crate::client::Client;
+use crate::client::reply::Reply;
 use crate::proto::requests::DeleteRequest;
 use crate::proto::{JutePut, OpCode, Version};
-use crate::reply::Reply;
 
 impl Client {
     /// Deletes a node without children if its data has the version `version`. With

@@ -1,10 +1,10 @@
 //! Lists the ephemeral nodes of the session.
 
 use crate::client::Client;
+use crate::client::reply::Reply;
 use crate::proto::replies::NamesReply;
 use crate::proto::requests::PathRequest;
 use crate::proto::{JutePut, OpCode};
-use crate::reply::Reply;
 
 impl Client {
     /// Returns the paths of this session's ephemeral nodes, but only those paths that begin with

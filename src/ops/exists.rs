@@ -1,13 +1,13 @@
 //! Finds out whether a node exists.
 
 use crate::client::Client;
+use crate::client::reply::{Call, Reply};
+use crate::client::watcher::OneshotWatcher;
 use crate::error::Error;
 use crate::proto::replies::StatReply;
 use crate::proto::requests::ReadRequest;
 use crate::proto::{ErrorCode, JutePut, OpCode, Stat};
-use crate::reply::{Call, Reply};
 use crate::session::{Answer, Want};
-use crate::watcher::OneshotWatcher;
 
 impl Client {
     /// Returns the metadata of a node, or `None` if it does not exist.

@@ -3,18 +3,18 @@
 use bytes::Bytes;
 
 use super::create::{Created, check, op_code, records};
-use crate::acl::Acl;
 use crate::client::Client;
-use crate::create_mode::CreateMode;
+use crate::client::reply::{Call, Reply};
 use crate::error::{Action, Error};
-use crate::path;
 use crate::proto::multi::{MultiOp, MultiResponse, MultiResult};
 use crate::proto::requests::{
     CheckVersionRequest, CreateRequest, CreateTtlRequest, DeleteRequest, SetDataRequest,
 };
 use crate::proto::{Encode, ErrorCode, JutePut, MultiHeader, OpCode, Stat, Version};
-use crate::reply::{Call, Reply};
 use crate::session::{Answer, WatchEffect};
+use crate::types::acl::Acl;
+use crate::types::create_mode::CreateMode;
+use crate::types::path;
 
 const NAME: &str = "multi";
 

@@ -4,13 +4,13 @@ use bytes::Bytes;
 
 use super::data;
 use crate::client::Client;
+use crate::client::reply::{Call, Reply};
 use crate::error::{Action, Error};
-use crate::path;
 use crate::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
 use crate::proto::requests::ReadRequest;
 use crate::proto::{JutePut, OpCode, Stat};
-use crate::reply::{Call, Reply};
 use crate::session::{Answer, WatchEffect};
+use crate::types::path;
 
 const NAME: &str = "multi_read";
 

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use crate::client::Client;
+use crate::client::reply::{Call, DecodeFn, Reply};
+use crate::client::watcher::{Armed, Claim, OneshotWatcher, PersistentWatcher};
 use crate::error::Error;
-use crate::event::WatchUpdate;
-use crate::event_queue::{Keep, event_queue};
+use crate::io::event_queue::{Keep, event_queue};
 use crate::io::observer::Note;
 use crate::io::submissions::NotTaken;
 use crate::io::watchers::{SlotKind, WatcherSlot};
-use crate::path;
 use crate::proto::{Decode, OpCode, RequestHeader};
-use crate::reply::{Call, DecodeFn, Reply};
 use crate::session::{Registration, Want, WatchEffect, WatcherId};
-use crate::watcher::{Armed, Claim, OneshotWatcher, PersistentWatcher};
+use crate::types::event::WatchUpdate;
+use crate::types::path;
 
 /// The number of bytes of the header that precedes the record of each request.
 const HEADER_LEN: usize = <RequestHeader as Decode<'_>>::MIN_LEN;

@@ -1,9 +1,9 @@
 //! Lets the server of the session catch up with the leader.
 
 use crate::client::Client;
+use crate::client::reply::Reply;
 use crate::proto::requests::PathRequest;
 use crate::proto::{JutePut, OpCode};
-use crate::reply::Reply;
 
 impl Client {
     /// Waits until the server of this session has applied all transactions that the leader had

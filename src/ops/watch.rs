@@ -1,13 +1,13 @@
 //! Sets persistent watches, and removes watches of all kinds.
 
 use crate::client::Client;
+use crate::client::reply::Reply;
+use crate::client::watcher::PersistentWatcher;
 use crate::error::Error;
-use crate::path;
 use crate::proto::requests::{AddWatchRequest, WatchesRequest};
 use crate::proto::{JutePut, OpCode, WatcherType};
-use crate::reply::Reply;
 use crate::session::{Want, WatchEffect};
-use crate::watcher::PersistentWatcher;
+use crate::types::path;
 
 /// Which changes a persistent watch reports.
 ///

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use crate::proto::Decoder;
 use crate::proto::requests::AuthRequest;
-use crate::secret::Secret;
+use crate::types::secret::Secret;
 
 /// The identities of the client, with the callers that wait for a server's answer to them.
 #[derive(Debug)]

@@ -8,10 +8,10 @@ use super::outgoing::Waiting as Queued;
 use super::output::{Cause, Ending, Failure, Notice, Outbox, Output, Unconfirmed};
 use super::pending::Sent;
 use super::phase::{Authenticating, Connecting, Handshaking, Phase, Waiting};
-use crate::hosts::Attempt;
-use crate::moment::Moment;
+use crate::connect::hosts::Attempt;
 use crate::proto::{JutePut, OpCode, Xid};
-use crate::state::State;
+use crate::types::moment::Moment;
+use crate::types::state::State;
 
 /// The number of requests for which each queue of an idle session may keep memory.
 const IDLE_CAPACITY: usize = 64;

@@ -13,10 +13,10 @@ use super::older_multi;
 use super::output::{Answer, Cause, Failure, Notice, Outbox, Output, Unconfirmed};
 use super::pending::Sent;
 use super::replay;
-use crate::moment::Moment;
 use crate::proto::replies::{Create2Reply, PathReply};
 use crate::proto::requests::CreateRequest;
 use crate::proto::{Decoder, ErrorCode, JutePut, OpCode, SessionId, Stat, Version, Zxid};
+use crate::types::moment::Moment;
 
 /// How often in a row a server may close a connection after `setWatches2`, before the client
 /// connects without restoring its persistent watches.

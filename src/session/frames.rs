@@ -18,11 +18,11 @@ use super::phase::{Connected, Handshaking, Phase};
 use super::replay;
 use super::validity::Committed;
 use super::watched_path::WatchKind;
-use crate::moment::Moment;
 use crate::proto::{
     Decoder, ErrorCode, EventType, MultiHeader, OpCode, ReplyHeader, WatcherEvent, Xid, Zxid,
 };
-use crate::state::State;
+use crate::types::moment::Moment;
+use crate::types::state::State;
 
 impl<R> Session<R> {
     pub(super) fn received(&mut self, now: Moment, frame: Bytes, out: &mut Outbox<R>) {

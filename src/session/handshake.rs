@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::proto::{
     ConnectRequest, ConnectResponse, Decoder, ErrorCode, ReplyHeader, SessionId, Zxid,
 };
-use crate::secret::Secret;
+use crate::types::secret::Secret;
 
 /// The protocol version with which ClickHouse Keeper answers if it refuses a client, because it has
 /// no leader, lags behind or is overloaded. The other fields of such an answer have no meaning.

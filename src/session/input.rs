@@ -8,10 +8,10 @@ use bytes::Bytes;
 
 use super::sasl::{Sasl, SaslResult};
 use super::watches::WatcherId;
-use crate::connect_string::HostPort;
-use crate::hosts::HostProvider;
+use crate::connect::connect_string::HostPort;
+use crate::connect::hosts::HostProvider;
 use crate::proto::{OpCode, SessionId, WatcherType, Xid, Zxid};
-use crate::secret::Secret;
+use crate::types::secret::Secret;
 
 /// The configuration of a session.
 #[derive(Debug)]

@@ -18,12 +18,12 @@ use super::sasl::Sasl;
 use super::timers::Timers;
 use super::validity::Validity;
 use super::watches::{Removal, WatcherId, Watches};
-use crate::connect_string::HostPort;
-use crate::hosts::{Attempt, HostProvider};
-use crate::moment::Moment;
+use crate::connect::connect_string::HostPort;
+use crate::connect::hosts::{Attempt, HostProvider};
 use crate::proto::requests::WatchesRequest;
 use crate::proto::{JutePut, OpCode, RequestHeader, SessionId, Xid, Zxid};
-use crate::secret::Secret;
+use crate::types::moment::Moment;
+use crate::types::secret::Secret;
 
 /// The session of one client, as a state machine that does no I/O. It has at most one connection at
 /// a time.

@@ -9,11 +9,11 @@ use bytes::Bytes;
 
 use super::sasl::SaslWork;
 use super::watches::WatcherId;
-use crate::connect_string::HostPort;
+use crate::connect::connect_string::HostPort;
 use crate::proto::{ErrorCode, EventType, SessionId, Xid, Zxid};
 use crate::sasl::SaslError;
-use crate::secret::Secret;
-use crate::state::State;
+use crate::types::secret::Secret;
+use crate::types::state::State;
 
 /// An action that the session requests from its task. `R` identifies the caller that waits for an
 /// answer.

@@ -13,8 +13,8 @@ use super::machine::Session;
 use super::output::{Answer, Cause, Failure, Outbox, Output, Unconfirmed};
 use super::pending::Sent;
 use super::phase::Phase;
-use crate::moment::Moment;
 use crate::proto::{ErrorCode, OpCode, ReplyHeader};
+use crate::types::moment::Moment;
 
 impl<R> Session<R> {
     /// Handles an answer that does not belong to the oldest request.

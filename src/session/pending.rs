@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use super::input::{Limits, WatchEffect};
-use crate::moment::Moment;
 use crate::proto::{OpCode, Xid};
+use crate::types::moment::Moment;
 
 /// The queue of requests that were sent and have no answer yet, and the counter of their numbers.
 /// In ZooKeeper's own client it is the `pendingQueue`.

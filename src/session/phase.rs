@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::output::Ending;
-use crate::connect_string::HostPort;
-use crate::moment::Moment;
+use crate::connect::connect_string::HostPort;
 use crate::proto::{ReplyHeader, Xid};
 use crate::sasl::SaslConversation;
+use crate::types::moment::Moment;
 
 #[derive(Debug)]
 pub(super) enum Phase {

@@ -8,10 +8,10 @@ use super::input::Probed;
 use super::machine::Session;
 use super::output::{Outbox, Output};
 use super::phase::{Destination, Phase, Waiting};
-use crate::connect_string::HostPort;
-use crate::hosts::Attempt;
-use crate::moment::Moment;
-use crate::state::State;
+use crate::connect::connect_string::HostPort;
+use crate::connect::hosts::Attempt;
+use crate::types::moment::Moment;
+use crate::types::state::State;
 
 /// The first pause before another server is probed, in search of a better one. The pause doubles
 /// after each server that is not better.

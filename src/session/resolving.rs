@@ -10,9 +10,9 @@ use std::time::Duration;
 use super::machine::Session;
 use super::output::{Outbox, Output};
 use super::phase::{Connecting, Phase, Resolving};
-use crate::connect_string::HostPort;
-use crate::hosts::Attempt;
-use crate::moment::Moment;
+use crate::connect::connect_string::HostPort;
+use crate::connect::hosts::Attempt;
+use crate::types::moment::Moment;
 
 /// How long the session waits for a lookup before it begins to look up the next server, too.
 const STAGGER: Duration = Duration::from_millis(250);

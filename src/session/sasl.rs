@@ -11,13 +11,13 @@ use bytes::Bytes;
 use super::machine::{Session, put_request};
 use super::output::{Ending, Outbox, Output};
 use super::phase::{Asked, Authenticating, Phase};
-use crate::connect_string::HostPort;
-use crate::hosts::Seeded;
-use crate::moment::Moment;
+use crate::connect::connect_string::HostPort;
+use crate::connect::hosts::Seeded;
 use crate::proto::requests::SaslRequest;
 use crate::proto::{Decoder, ErrorCode, JutePut, OpCode, ReplyHeader, Xid};
 use crate::sasl::{SaslConversation, SaslError, SaslMechanism, SaslStep};
-use crate::secret::Secret;
+use crate::types::moment::Moment;
+use crate::types::secret::Secret;
 
 /// The SASL login of a session, which is repeated on each connection.
 #[derive(Debug)]

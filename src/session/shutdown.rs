@@ -5,8 +5,8 @@ use super::machine::{Leaving, Session};
 use super::outgoing::Waiting as Queued;
 use super::output::{Ending, Outbox, Output};
 use super::phase::Phase;
-use crate::moment::Moment;
 use crate::proto::OpCode;
+use crate::types::moment::Moment;
 
 impl<R> Session<R> {
     /// Writes all queued requests and closes the session, unless the client was detached.

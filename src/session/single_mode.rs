@@ -21,9 +21,9 @@ use super::input::{Registration, Want};
 use super::machine::Session;
 use super::output::{Notice, Outbox, Output};
 use super::watched_path::WatchKind::{self, Child, Persistent, PersistentRecursive};
-use crate::path;
 use crate::proto::requests::{SetWatches2Request, WatchesRequest};
 use crate::proto::{Decoder, EventType, JutePut, OpCode, WatcherType};
+use crate::types::path;
 
 impl<R> Session<R> {
     /// Handles a watch that the server has set, and that may have replaced another one.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::moment::Moment;
+use crate::types::moment::Moment;
 
 /// The minimum time for one attempt to connect, however short the session timeout or long the list
 /// of servers is. An attempt that is shorter than a round trip could never succeed.

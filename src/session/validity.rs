@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::moment::Moment;
+use crate::types::moment::Moment;
 
 /// How many answered packets are remembered at most in the time of one session timeout. Packets in
 /// between are ignored.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use super::input::{Registration, Want};
 use super::watched_path::{Slot, WatchKind, WatchedPath};
-use crate::path;
 use crate::proto::{ErrorCode, EventType, WatcherType};
+use crate::types::path;
 
 /// The number of a watcher. The task of the session stores the watchers themselves, by these
 /// numbers.

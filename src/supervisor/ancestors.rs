@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures::future::join_all;
 
-use crate::acl::Acl;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::framework::Parents;
-use crate::path;
 use crate::proto::ErrorCode;
+use crate::types::acl::Acl;
+use crate::types::path;
 
 /// The maximum number of ancestors whose access control lists are remembered.
 const KNOWN_MAX: usize = 10_000;

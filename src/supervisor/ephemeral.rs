@@ -11,11 +11,11 @@ use super::task::{Command, Spec, report};
 use super::view::View;
 use super::{Shared, SupervisorEvent};
 use crate::client::Client;
-use crate::create_mode::CreateMode;
+use crate::client::watcher::OneshotWatcher;
 use crate::error::{Error, ErrorKind};
-use crate::path::Path;
 use crate::proto::{ErrorCode, SessionId, Stat, Version};
-use crate::watcher::OneshotWatcher;
+use crate::types::create_mode::CreateMode;
+use crate::types::path::Path;
 
 /// How often other clients may delete the node, or its parent, between two requests of one attempt
 /// to create it. After that, the attempt fails.

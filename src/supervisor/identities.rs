@@ -1,7 +1,7 @@
 //! Decides with which identities a supervisor opens its next session, after the program has
 //! replaced some or servers have refused some.
 
-use crate::secret::Secret;
+use crate::types::secret::Secret;
 
 /// How often in a row servers refuse the last identity of a scheme before the supervisor gives it
 /// up. The pauses between these attempts add up to about half a minute, so a short outage of the

@@ -3,8 +3,8 @@
 
 use super::identities::Identities;
 use crate::client::Client;
-use crate::connect_string::{ConnectString, HostPort};
-use crate::options::ConnectOptions;
+use crate::connect::connect_string::{ConnectString, HostPort};
+use crate::connect::options::ConnectOptions;
 
 /// The options, identities and servers with which a supervisor opens its next session.
 #[derive(Debug)]

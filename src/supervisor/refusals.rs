@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::error::{Error, ErrorKind, Outcome};
-use crate::retry::jittered;
+use crate::framework::retry::jittered;
 
 /// How often a request may break a connection that has just answered a read, before the request
 /// counts as the cause. A server closes the connection after a request that is longer than its

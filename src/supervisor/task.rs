@@ -6,7 +6,7 @@ use std::mem;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
 
-use crate::state::State;
+use crate::types::state::State;
 use futures::future::{BoxFuture, Shared as SharedFuture};
 use futures::{FutureExt, StreamExt};
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -22,7 +22,7 @@ use super::{Shared, SupervisorEvent};
 use crate::client::Client;
 use crate::error::Error;
 use crate::io::boxed_task;
-use crate::path::Path;
+use crate::types::path::Path;
 
 /// The channel to the caller that waits until the supervisor is closed.
 type Closer = oneshot::Sender<Result<(), Error>>;

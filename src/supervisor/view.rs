@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Supervisor;
-use crate::acl::Acl;
-use crate::chroot::Chroot;
 use crate::client::Client;
-use crate::compression::Compression;
+use crate::client::compression::Compression;
 use crate::error::Error;
+use crate::types::acl::Acl;
+use crate::types::chroot::Chroot;
 
 /// The chroot, the default access control list, the deadline and the compression of a supervisor's
 /// handle. They apply to the client of every session.

@@ -13,14 +13,14 @@ use super::task::{Command, Spec};
 use super::view::View;
 use super::{Shared, SupervisorEvent};
 use crate::client::Client;
+use crate::client::reply::Reply;
+use crate::client::watcher::PersistentWatcher;
 use crate::error::Error;
-use crate::event::WatchUpdate;
-use crate::event_queue::{EventReceiver, EventSender, Keep, event_queue};
+use crate::io::event_queue::{EventReceiver, EventSender, Keep, event_queue};
 use crate::ops::AddWatchMode;
-use crate::path::Path;
 use crate::proto::SessionId;
-use crate::reply::Reply;
-use crate::watcher::PersistentWatcher;
+use crate::types::event::WatchUpdate;
+use crate::types::path::Path;
 
 /// A persistent watch that a supervisor sets in every session, as a stream of updates; see
 /// [`Supervisor::watch`](super::Supervisor::watch).

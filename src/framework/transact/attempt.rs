@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::create_mode::CreateMode;
 use crate::error::ErrorKind;
 use crate::ops::Op;
-use crate::path;
 use crate::proto::{Stat, Version, Zxid};
+use crate::types::create_mode::CreateMode;
+use crate::types::path;
 
 /// What one attempt of a transaction has read, and what it writes.
 #[derive(Debug, Default)]

@@ -6,9 +6,9 @@ use std::task::{Context, Wake};
 use futures::FutureExt;
 
 use super::*;
-use crate::event_queue::EVENTS_MAX;
+use crate::io::event_queue::EVENTS_MAX;
 use crate::io::tcp::TcpConnector;
-use crate::path::Path;
+use crate::types::path::Path;
 
 fn read<T>(mut events: EventReceiver<T>) -> Vec<T> {
     std::iter::from_fn(|| events.next().now_or_never().flatten()).collect()
@@ -57,7 +57,7 @@ fn waker_of_a_listener_can_read_the_state_of_the_session() {
 #[cfg(feature = "tls")]
 #[test]
 fn timeout_does_not_hide_a_refused_certificate() {
-    use crate::tls_error::{TlsError, TlsFault};
+    use crate::error::tls::{TlsError, TlsFault};
 
     let shared = shared();
     let servers: crate::ConnectString = "zk1:2181,zk2:2181".parse().unwrap();
@@ -75,7 +75,7 @@ fn timeout_does_not_hide_a_refused_certificate() {
 #[cfg(feature = "tls")]
 #[test]
 fn unfinished_lookup_does_not_hide_a_refused_certificate() {
-    use crate::tls_error::{TlsError, TlsFault};
+    use crate::error::tls::{TlsError, TlsFault};
 
     let shared = shared();
     let servers: crate::ConnectString = "zk1:2181,zk2:2181".parse().unwrap();

@@ -11,10 +11,10 @@ use super::connection_error::{explained, unfinished};
 use super::loader::Loader;
 use super::options::TlsOptions;
 use super::stream::TlsStream;
-use crate::connect_string::{HostPort, Scheme};
+use crate::connect::connect_string::{HostPort, Scheme};
+use crate::error::tls::{TlsError, TlsFault};
 use crate::io::tcp::TcpConnector;
 use crate::io::transport::{Connecting, Connector, Resolving, Transport};
-use crate::tls_error::{TlsError, TlsFault};
 
 /// A [`Connector`] that uses TLS for `tls://` servers, and plain text for `tcp://` servers.
 ///

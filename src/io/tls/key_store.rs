@@ -9,8 +9,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::sign::CertifiedKey;
 
 use super::store::{self, StoreError};
-use crate::secret::Secret;
-use crate::tls_error::{TlsError, TlsFault};
+use crate::error::tls::{TlsError, TlsFault};
+use crate::types::secret::Secret;
 
 /// The bytes that some editors write at the beginning of a text in UTF-8.
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";

@@ -14,7 +14,7 @@ use super::options::TlsOptions;
 use super::settings::Settings;
 use super::trust::Trust;
 use super::verifier::TrustsAnyone;
-use crate::tls_error::{TlsError, TlsFault};
+use crate::error::tls::{TlsError, TlsFault};
 
 /// Provides the settings for each new TLS connection, and reads changed files before that.
 pub(super) struct Loader {

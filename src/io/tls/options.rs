@@ -7,8 +7,8 @@ use rustls::ClientConfig;
 
 use super::key_store::KeyStore;
 use super::loader::Loader;
-use crate::secret::Secret;
-use crate::tls_error::TlsError;
+use crate::error::tls::TlsError;
+use crate::types::secret::Secret;
 
 /// The options of TLS connections: the trusted certificates and the client's own certificate, for
 /// [`ConnectOptions::tls`](crate::ConnectOptions::tls).

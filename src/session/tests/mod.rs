@@ -20,14 +20,14 @@ use bytes::Bytes;
 
 use super::input::Resume;
 use super::*;
-use crate::connect_string::HostPort;
-use crate::hosts::{NearestFirst, ShuffledRing};
-use crate::moment::Moment;
+use crate::connect::connect_string::HostPort;
+use crate::connect::hosts::{NearestFirst, ShuffledRing};
 use crate::proto::requests::{ReadRequest, SetWatchesRequest};
 use crate::proto::{
     ConnectRequest, ConnectResponse, Decoder, ErrorCode, EventType, FRAME_LEN_MAX, JutePut, OpCode,
     ReplyHeader, RequestHeader, SessionId, WatcherEvent, Xid, Zxid,
 };
+use crate::types::moment::Moment;
 
 const T: Duration = Duration::from_secs(9);
 

@@ -12,10 +12,10 @@ use tokio::sync::oneshot;
 
 use crate::client::Handle;
 use crate::error::Error;
-use crate::event::{WatchUpdate, WatchedEvent};
-use crate::event_queue::EventReceiver;
+use crate::io::event_queue::EventReceiver;
 use crate::proto::ErrorCode;
 use crate::session::{Ending, WatcherId};
+use crate::types::event::{WatchUpdate, WatchedEvent};
 
 /// The registration of a watcher in the session. Dropping it removes the watch.
 #[derive(Debug)]

@@ -13,15 +13,15 @@ use futures::stream::FuturesUnordered;
 use tokio::task::JoinHandle;
 
 use crate::client::Client;
-use crate::connect_string::{ConnectString, HostPort};
+use crate::connect::connect_string::{ConnectString, HostPort};
+use crate::connect::hosts::client_addresses;
 use crate::error::Error;
-use crate::hosts::client_addresses;
+use crate::framework::retry::{Retries, RetryPolicy};
 use crate::io::boxed_task;
 use crate::io::probe;
 use crate::io::staggered::first_success;
 use crate::io::tcp::TcpConnector;
 use crate::io::transport::Connector;
-use crate::retry::{Retries, RetryPolicy};
 use crate::supervisor::Supervisor;
 
 /// The shortest pause after a failed attempt to read the ensemble's configuration.

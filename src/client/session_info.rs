@@ -10,13 +10,13 @@ use futures::{Stream, StreamExt};
 use tokio::time::Instant;
 
 use crate::client::Client;
-use crate::event::ClientEvent;
-use crate::event_queue::EventReceiver;
+use crate::io::event_queue::EventReceiver;
 use crate::io::last_step::SessionHold;
 use crate::io::stats::ClientStats;
 use crate::proto::{SessionId, Zxid};
 use crate::session::report_delay;
-use crate::state::{State, StateChange, StateListener};
+use crate::types::event::ClientEvent;
+use crate::types::state::{State, StateChange, StateListener};
 
 impl Client {
     /// Returns the id of the session.

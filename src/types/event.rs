@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::proto::{EventType, Zxid};
-use crate::state::StateChange;
+use crate::types::state::StateChange;
 
 /// An event of a watched node.
 ///
@@ -145,7 +145,7 @@ impl fmt::Display for ClientEvent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::state::State;
+    use crate::types::state::State;
 
     fn event(kind: EventType) -> WatchedEvent {
         WatchedEvent { kind, path: "/a/b".into(), zxid: Some(Zxid(7)) }

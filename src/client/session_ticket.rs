@@ -2,9 +2,9 @@
 
 use crate::client::Client;
 use crate::proto::{SessionId, Zxid};
-use crate::secret::Secret;
 use crate::session::Established;
 use crate::session::input::Resume;
+use crate::types::secret::Secret;
 
 /// The data that a client needs to resume a session: the id and the password of the session, and
 /// the newest transaction that the session has seen.

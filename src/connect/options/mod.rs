@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::Client;
-use crate::connect_string::HostPort;
-use crate::hosts::{HostProvider, Seeded};
+use crate::client::session_ticket::SessionTicket;
+use crate::connect::connect_string::HostPort;
+use crate::connect::hosts::{HostProvider, Seeded};
 use crate::io::state_log::Purpose;
 use crate::io::tcp::TcpConnector;
 #[cfg(feature = "tls")]
@@ -16,10 +17,9 @@ use crate::io::tls::TlsOptions;
 use crate::io::transport::Connector;
 use crate::proto::FRAME_LEN_MAX;
 use crate::sasl::SaslMechanism;
-use crate::secret::Secret;
 use crate::session::{Ending, Limits};
-use crate::session_ticket::SessionTicket;
 use crate::tap::WireTap;
+use crate::types::secret::Secret;
 
 /// The session timeout that a client requests by default.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);

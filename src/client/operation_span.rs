@@ -6,7 +6,7 @@ use tracing::field::{Empty, display};
 use tracing::level_filters::LevelFilter;
 use tracing::{Level, Span, debug_span};
 
-use crate::connect_string::HostPort;
+use crate::connect::connect_string::HostPort;
 use crate::error::Error;
 use crate::io::shared::Shared;
 

@@ -10,15 +10,15 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::task::coop::has_budget_remaining;
 
-use crate::chroot::Chroot;
 use crate::client::Client;
-use crate::compression::Compression;
+use crate::client::compression::Compression;
+use crate::client::operation_span::OperationSpan;
+use crate::client::watcher::Armed;
 use crate::error::{Action, Error};
 use crate::io::deadline::Deadline;
-use crate::operation_span::OperationSpan;
 use crate::proto::{Decode, Decoder, ErrorCode};
 use crate::session::{Answer, Cause, Ending, Failure};
-use crate::watcher::Armed;
+use crate::types::chroot::Chroot;
 
 /// The future of an operation of the client. It resolves to the result of the operation.
 ///

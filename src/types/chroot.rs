@@ -4,8 +4,8 @@
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};
 
-use crate::create_mode::CreateMode;
-use crate::path::{InvalidPath, Path};
+use crate::types::create_mode::CreateMode;
+use crate::types::path::{InvalidPath, Path};
 
 /// The path of a client without a chroot.
 static ROOT: LazyLock<Path> = LazyLock::new(Path::root);

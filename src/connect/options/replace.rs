@@ -7,13 +7,13 @@ use tokio::time::timeout;
 
 use super::{ConnectOptions, Hosts};
 use crate::client::Client;
-use crate::connect_string::ConnectString;
+use crate::client::session_ticket::SessionTicket;
+use crate::connect::connect_string::ConnectString;
 use crate::error::{Error, ErrorKind};
 use crate::io::state_log::Purpose;
+use crate::io::task::boxed_task;
 use crate::proto::Zxid;
-use crate::session_ticket::SessionTicket;
-use crate::state::State;
-use crate::task::boxed_task;
+use crate::types::state::State;
 
 /// How long a client with a new session waits until the replaced session is closed. The servers
 /// have just opened a session, and closing one takes no longer.

@@ -5,7 +5,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use std::num::NonZeroU16;
 use std::str::FromStr;
 
-use crate::path::{InvalidPath, Path};
+use crate::types::path::{InvalidPath, Path};
 
 /// The port of a server if its address contains no port.
 const DEFAULT_PORT: u16 = 2181;

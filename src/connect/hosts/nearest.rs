@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::provider::{Attempt, HostProvider};
 use super::seeded::Seeded;
 use super::shuffled::pause;
-use crate::connect_string::HostPort;
+use crate::connect::connect_string::HostPort;
 
 /// A [`HostProvider`] that prefers near servers, such as those in the client's own zone. The client
 /// connects to a far server only if it cannot connect to any near server. When a near server can be

@@ -7,24 +7,24 @@ use std::sync::Arc;
 use futures::StreamExt;
 
 use super::{ConnectOptions, Hosts};
-use crate::chroot::Chroot;
 use crate::client::Client;
-use crate::connect_string::{ConnectString, HostPort, Scheme};
+use crate::client::session_ticket::SessionTicket;
+use crate::connect::connect_string::{ConnectString, HostPort, Scheme};
+use crate::connect::hosts::{HostProvider, NearestFirst, ShuffledRing};
 use crate::error::Error;
+use crate::error::tls::TlsError;
 use crate::framework::Parents;
-use crate::hosts::{HostProvider, NearestFirst, ShuffledRing};
 use crate::io::reconnect_jitter::ReconnectJitter;
 use crate::io::send_task::SendTask;
 use crate::io::shared::Shared;
+use crate::io::task::boxed_task;
 #[cfg(feature = "tls")]
 use crate::io::tls::TlsConnector;
 use crate::io::transport::Connector;
 use crate::proto::SessionId;
 use crate::session::{Config, Sasl};
-use crate::session_ticket::SessionTicket;
 use crate::tap::Following;
-use crate::task::boxed_task;
-use crate::tls_error::TlsError;
+use crate::types::chroot::Chroot;
 
 impl ConnectOptions {
     /// Connects to an ensemble, and returns the client once a server has confirmed its session.

@@ -1,20 +1,27 @@
 //! The handle for all operations of a session.
 
+pub(crate) mod compression;
+pub(crate) mod operation_span;
+pub(crate) mod reply;
+pub(crate) mod session_info;
+pub(crate) mod session_ticket;
+pub(crate) mod watcher;
+
 use std::fmt;
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use crate::acl::Acl;
-use crate::chroot::Chroot;
-use crate::compression::Compression;
+use crate::client::compression::Compression;
+use crate::client::session_ticket::SessionTicket;
+use crate::connect::options::ConnectOptions;
 use crate::error::Error;
 use crate::io::shared::Shared;
-use crate::options::ConnectOptions;
-use crate::path::Path;
 use crate::proto::OpCode;
 use crate::session::{Ending, WatchEffect};
-use crate::session_ticket::SessionTicket;
+use crate::types::acl::Acl;
+use crate::types::chroot::Chroot;
+use crate::types::path::Path;
 
 /// A handle to one session with an ensemble. Clones are cheap and share the session.
 ///

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::provider::{Attempt, HostProvider};
 use super::seeded::Seeded;
-use crate::connect_string::HostPort;
+use crate::connect::connect_string::HostPort;
 
 /// The pause after the first round through all servers without success. It doubles after each
 /// further round.

@@ -1,0 +1,11 @@
+//! The values that all parts of the client use. Those that can be invalid are parsed once, and are
+//! valid from then on.
+
+pub(crate) mod acl;
+pub(crate) mod chroot;
+pub(crate) mod create_mode;
+pub(crate) mod event;
+pub(crate) mod moment;
+pub mod path;
+pub(crate) mod secret;
+pub(crate) mod state;
