@@ -120,6 +120,7 @@ mod member;
 mod node;
 mod partition;
 mod queue;
+mod support;
 mod transaction;
 
 pub use barrier::{Barrier, CountdownLatch, DoubleBarrier, Inside};

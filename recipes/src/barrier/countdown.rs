@@ -8,7 +8,7 @@ use znode::Client;
 
 use crate::counter::Counter;
 use crate::error::RecipeError;
-use crate::node::recipe_span::RecipeSpan;
+use crate::support::recipe_span::RecipeSpan;
 
 /// A latch at which clients wait until an event has happened a given number of times. Each call of
 /// [`count_down`](Self::count_down) is counted exactly once, even if replies are lost.

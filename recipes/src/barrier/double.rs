@@ -16,8 +16,8 @@ use znode::{
 use super::inside::Inside;
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::retry::races;
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::retry::races;
 
 /// The name of the node that a member creates once enough members are present.
 pub(super) const READY: &str = "ready";

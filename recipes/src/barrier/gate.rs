@@ -8,8 +8,8 @@ use znode::{Client, CreateMode, ErrorKind, Op, Parents, Version, Zxid};
 
 use crate::error::RecipeError;
 use crate::node::read_after_sync::read_after_sync;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::retry::Pauses;
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::retry::Pauses;
 
 /// How often one call tries to close the barrier if other clients delete the parent of its node
 /// each time.

@@ -9,7 +9,7 @@ use znode::{ErrorKind, Version, Zxid};
 use super::double::{DoubleBarrier, READY, members, name};
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
-use crate::node::recipe_span::RecipeSpan;
+use crate::support::recipe_span::RecipeSpan;
 
 /// A member that is inside a [`DoubleBarrier`]. Dropping this value deletes the member's node,
 /// without waiting for the other members; see [`leave_timeout`](Self::leave_timeout).

@@ -9,8 +9,8 @@ use super::session::Session;
 use super::shared::Shared;
 use super::task;
 use crate::error::RecipeError;
-use crate::node::runtime::boxed_task;
-use crate::node::sessions::Sessions;
+use crate::support::runtime::boxed_task;
+use crate::support::sessions::Sessions;
 
 /// The default for the longest pause between a reconnect and the reads that follow. Without a
 /// pause, a thousand caches would send their reads at the same time.

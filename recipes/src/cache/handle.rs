@@ -12,7 +12,7 @@ use super::changes::CacheChanges;
 use super::mirror::Scope;
 use super::shared::{Copied, Shared};
 use crate::error::RecipeError;
-use crate::node::sessions::Sessions;
+use crate::support::sessions::Sessions;
 
 /// The newest state that a session has seen of one node: the node, or `None` if the node does not
 /// exist. See [`Cache::current`].

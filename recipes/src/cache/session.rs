@@ -3,8 +3,8 @@
 use znode::{Client, State};
 
 use super::mirror::{Asked, Connection};
-use crate::node::runtime::now;
-use crate::node::sessions::Sessions;
+use crate::support::runtime::now;
+use crate::support::sessions::Sessions;
 
 /// The session in which a cache follows its nodes.
 #[derive(Debug, Clone)]

@@ -14,7 +14,7 @@ use super::changes::{CacheChange, Subscriber};
 use super::mirror::{Cause, Connection, Interruption, Mirror, Reach};
 use super::session::Session;
 use crate::error::RecipeError;
-use crate::node::observed::Observed;
+use crate::support::observed::Observed;
 
 /// The state of a cache that its task shares with the handles.
 #[derive(Debug)]

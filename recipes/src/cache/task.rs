@@ -17,9 +17,9 @@ use super::mirror::{
 use super::session::Session;
 use super::shared::Shared;
 use crate::error::RecipeError;
-use crate::node::catch_up::has_caught_up;
-use crate::node::retry::is_unreadable;
-use crate::node::sessions::{Sessions, lasting_refusals};
+use crate::support::catch_up::has_caught_up;
+use crate::support::retry::is_unreadable;
+use crate::support::sessions::{Sessions, lasting_refusals};
 
 /// Keeps the copies of a cache up to date, until the cache ends.
 pub(super) fn follow(shared: Arc<Shared>, sessions: Sessions) -> impl Future<Output = ()> + Send {

@@ -12,9 +12,9 @@ use super::subscription_state::SubscriptionState;
 use super::version_index::{Row, VersionIndex};
 use super::visible_version::{Update, VisibleVersion};
 use crate::error::RecipeError;
-use crate::node::catch_up::has_caught_up;
-use crate::node::interruption::Refusals;
-use crate::node::sessions::Sessions;
+use crate::support::catch_up::has_caught_up;
+use crate::support::interruption::Refusals;
+use crate::support::sessions::Sessions;
 
 /// Follows the settings of a member, and passes settings and errors to the subscription.
 pub(super) struct Follower<T> {

@@ -16,10 +16,10 @@ use super::subscription::{PublishedSettings, Subscription};
 use super::version_index::{PERCENT_MAX, VersionIndex};
 use super::visible_version::visible_to;
 use crate::error::RecipeError;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::retry::Pauses;
-use crate::node::sessions::Sessions;
 use crate::node::witness::{Committed, Witnesses};
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::retry::Pauses;
+use crate::support::sessions::Sessions;
 
 /// The number of versions of the settings that are kept by default.
 const KEPT: usize = 10;

@@ -15,8 +15,8 @@ use super::store::Store;
 use super::subscription_state::SubscriptionState;
 use super::version_index::{Row, VersionIndex};
 use crate::error::RecipeError;
-use crate::node::runtime::boxed_task;
-use crate::node::sessions::Sessions;
+use crate::support::runtime::boxed_task;
+use crate::support::sessions::Sessions;
 
 /// Published settings, with their version number.
 ///

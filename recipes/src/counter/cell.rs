@@ -16,10 +16,10 @@ use znode::{
 use super::contention::Contention;
 use crate::error::RecipeError;
 use crate::node::read_after_sync::read_after_sync;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::retry::{Pauses, make_parent};
-use crate::node::runtime::now;
 use crate::node::witness::{Committed, Witnesses};
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::retry::{Pauses, make_parent};
+use crate::support::runtime::now;
 
 /// How long a change tries again while other clients write first. After that, it fails.
 const CONFLICTS_MAX: Duration = Duration::from_secs(30);

@@ -9,7 +9,7 @@ use znode::Client;
 
 use super::number::Counter;
 use crate::error::RecipeError;
-use crate::node::runtime::{now, wall_clock};
+use crate::support::runtime::{now, wall_clock};
 
 /// The number of low bits of an id that distinguish the ids of one millisecond. The other bits are
 /// the milliseconds since 1970. All 63 bits last until 2248.

@@ -102,7 +102,7 @@ impl DownInstances {
 mod tests {
     use super::*;
     use crate::discovery::instance::Origin;
-    use crate::node::runtime::now;
+    use crate::support::runtime::now;
 
     fn registered(id: &str, czxid: i64) -> Arc<ServiceInstance> {
         let instance = ServiceInstance::new("billing", id);

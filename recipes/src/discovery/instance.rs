@@ -9,7 +9,7 @@ use znode::Zxid;
 
 use super::uri::UriSpec;
 use crate::error::RecipeError;
-use crate::node::runtime::wall_clock;
+use crate::support::runtime::wall_clock;
 
 /// One instance of a service, in the format of Curator's `ServiceInstance`.
 ///

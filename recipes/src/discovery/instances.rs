@@ -13,7 +13,7 @@ use super::instance::ServiceInstance;
 use super::lists::lists;
 use crate::error::RecipeError;
 use crate::member::{ChildNode, Children};
-use crate::node::sessions::Sessions;
+use crate::support::sessions::Sessions;
 
 /// A stream of the instances of a service: first the present instances, and then all instances
 /// again after each change. See [`Discovery::changes`](crate::Discovery::changes). The stream ends

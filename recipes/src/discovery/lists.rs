@@ -12,8 +12,8 @@ use super::instance::{ServiceInstance, ServiceType};
 use super::instances::{Reader, plain};
 use crate::error::RecipeError;
 use crate::member::MemberList;
-use crate::node::runtime::now;
-use crate::node::sessions::{Sessions, in_each_session};
+use crate::support::runtime::now;
+use crate::support::sessions::{Sessions, in_each_session};
 
 /// How long the instances of a service may take to register again after they have lost their
 /// sessions. Clients reconnect within a few seconds after an outage.

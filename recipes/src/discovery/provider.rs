@@ -13,9 +13,9 @@ use super::instance::ServiceInstance;
 use super::lists::{Listed, lists};
 use super::strategy::{Memory, Strategy};
 use crate::error::RecipeError;
-use crate::node::observed::Observed;
-use crate::node::runtime::{boxed_task, now};
-use crate::node::sessions::Sessions;
+use crate::support::observed::Observed;
+use crate::support::runtime::{boxed_task, now};
+use crate::support::sessions::Sessions;
 
 /// Chooses an instance of a service for each request; see
 /// [`Discovery::provider`](crate::Discovery::provider).

@@ -12,8 +12,8 @@ use super::registration::Registration;
 use super::strategy::Strategy;
 use crate::error::RecipeError;
 use crate::member::{NodeSpec, PersistentNode, child, read_children};
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::sessions::Sessions;
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::sessions::Sessions;
 
 /// Registers and finds the instances of services, which are stored at `<base>/<service>/<id>`, as
 /// in Curator's discovery. (Feature `discovery`.)

@@ -25,8 +25,8 @@ use super::validity::Validity;
 use crate::error::LockError;
 use crate::node::Mode;
 use crate::node::queue_node::{QueueNode, Removal};
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::runtime::now;
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::runtime::now;
 
 /// The guard of an acquired lock. The client holds the lock until the guard is released or dropped,
 /// or until the lock is lost.

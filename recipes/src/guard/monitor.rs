@@ -17,7 +17,7 @@ use znode::{Client, ErrorKind, EventType, StateListener};
 use super::lost::LostReason;
 use super::validity::Validity;
 use crate::node::queue_node::QueueNode;
-use crate::node::runtime::boxed_task;
+use crate::support::runtime::boxed_task;
 
 /// The data that a client writes into the node of a lock's holder to ask for the release of the
 /// lock. Curator uses the same.

@@ -13,7 +13,7 @@ use znode::{State, StateStream};
 
 use super::lost::{Lost, LostReason};
 use super::validity::Validity;
-use crate::node::runtime::now;
+use crate::support::runtime::now;
 
 /// The state of a lock, as far as its holder can know it.
 ///

@@ -12,7 +12,7 @@ use crate::error::LockError;
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::read_after_sync::read_after_sync;
-use crate::node::retry::races;
+use crate::support::retry::races;
 
 /// What follows the path of a lock in the path of its tombstone, the record of the lock's holder.
 /// The tombstone is beside the lock's path and not below it, because Curator would take a child for

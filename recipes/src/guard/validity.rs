@@ -11,7 +11,7 @@ use super::lost::{Lost, LostReason, Verdict};
 use super::options::LockOptions;
 use super::state::GuardState;
 use crate::node::queue_node::QueueNode;
-use crate::node::runtime::now;
+use crate::support::runtime::now;
 
 /// Knows whether a lock is still held, and until when no other client can get it. The guard of the
 /// lock shares it with everything that writes under the lock.

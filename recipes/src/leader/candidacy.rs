@@ -16,9 +16,9 @@ use crate::error::LockError;
 use crate::guard::{Guard, GuardState, GuardedClient, LostReason};
 use crate::lock::acquire::LockQueue;
 use crate::node::candidate_nodes::CandidateNodes;
-use crate::node::interruption::Interruption;
-use crate::node::runtime::boxed_task;
-use crate::node::sessions::Sessions;
+use crate::support::interruption::Interruption;
+use crate::support::runtime::boxed_task;
+use crate::support::sessions::Sessions;
 
 /// A candidate that takes part in an election in the background; see
 /// [`LeaderLatch::join`](crate::LeaderLatch::join).

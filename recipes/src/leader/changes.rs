@@ -11,7 +11,7 @@ use super::election::Election;
 use super::participant::{self, Participant};
 use crate::error::LockError;
 use crate::lock::acquire::LockQueue;
-use crate::node::sessions::in_each_session;
+use crate::support::sessions::in_each_session;
 
 /// A stream of the present leader of an election and each later leader; see
 /// [`LeaderLatch::changes`](crate::LeaderLatch::changes). The stream ends after an error, unless

@@ -16,8 +16,8 @@ use super::selector::serve;
 use super::standby::{HotStandby, Shift};
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
-use crate::node::interruption::{Interruption, is_passing};
-use crate::node::sessions::Sessions;
+use crate::support::interruption::{Interruption, is_passing};
+use crate::support::sessions::Sessions;
 
 /// Distributes several jobs over fewer instances of a program. An instance runs any job that no
 /// other instance runs, and does not wait in a queue for a particular job. So no instance is idle

@@ -7,9 +7,9 @@ use crate::error::LockError;
 use crate::guard::{Guard, LockOptions, lock_order};
 use crate::lock::acquire::LockQueue;
 use crate::node::Mode;
-use crate::node::interruption::Interruption;
 use crate::node::sequence::Naming;
-use crate::node::sessions::Sessions;
+use crate::support::interruption::Interruption;
+use crate::support::sessions::Sessions;
 
 /// An election as one participant sees it.
 #[derive(Debug, Clone)]

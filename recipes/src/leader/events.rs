@@ -168,7 +168,7 @@ impl fmt::Display for LeaderEvent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::runtime::now;
+    use crate::support::runtime::now;
 
     #[tokio::test(start_paused = true)]
     async fn events_are_displayed_as_text() {

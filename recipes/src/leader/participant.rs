@@ -5,7 +5,7 @@ use znode::{ErrorKind, SessionId, Zxid};
 
 use crate::error::LockError;
 use crate::lock::acquire::LockQueue;
-use crate::node::retry::Pauses;
+use crate::support::retry::Pauses;
 
 /// A participant of an election: the leader, or a candidate that waits.
 ///

@@ -13,8 +13,8 @@ use super::tenure::{Claim, Tenure};
 use crate::error::{LockError, LockErrorKind};
 use crate::guard::lock_order;
 use crate::guard::{Guard, GuardedClient, LockOptions, Lost, LostReason, Sequencer};
-use crate::node::interruption::Interruption;
 use crate::node::sequence::Naming;
+use crate::support::interruption::Interruption;
 
 /// An election whose leader runs some work. Several instances of a program wait in a queue, and the
 /// first one leads. An instance leads until its work returns or the leadership is lost. Then it

@@ -13,7 +13,7 @@ use crate::error::LockError;
 use crate::guard::lock_order;
 use crate::guard::{Guard, LockOptions};
 use crate::lock::acquire::{LockQueue, Wait};
-use crate::node::interruption::Interruption;
+use crate::support::interruption::Interruption;
 
 /// The name of the child of a job's node below which the instances wait in a queue.
 const INSTANCES: &str = "instances";

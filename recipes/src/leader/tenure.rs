@@ -8,7 +8,7 @@ use znode::SessionHold;
 
 use crate::guard::Guard;
 use crate::node::queue_node::QueueNode;
-use crate::node::runtime::boxed_task;
+use crate::support::runtime::boxed_task;
 
 /// The guard of a leader while its work runs.
 ///

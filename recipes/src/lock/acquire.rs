@@ -20,9 +20,9 @@ use crate::node::Mode;
 use crate::node::candidate_nodes::CandidateNodes;
 use crate::node::owner::belongs_to_session;
 use crate::node::queue_node::QueueNode;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::runtime::now;
 use crate::node::sequence::{Behind, Contending, Naming, Standing};
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::runtime::now;
 
 /// The maximum number of queue nodes that one request for a lock creates if other clients delete
 /// them. One deletion can have a harmless reason: the server removes an empty parent while the

@@ -9,8 +9,8 @@ use crate::guard::LostReason;
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::read_after_sync::find_own;
-use crate::node::retry::{ATTEMPTS_MAX, Pauses, races};
 use crate::node::sequence::{Contending, Refusal};
+use crate::support::retry::{ATTEMPTS_MAX, Pauses, races};
 
 impl LockQueue {
     /// Replaces a queue node by a new one that holds the lock in the mode `mode`, in one

@@ -17,9 +17,9 @@ use crate::guard::{Guard, LockOptions, Terms};
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::read_after_sync::{find_own, read_after_sync};
-use crate::node::retry::{ATTEMPTS_MAX, Pauses, races};
 use crate::node::sequence::Naming;
-use crate::node::uninterrupted::Uninterrupted;
+use crate::support::retry::{ATTEMPTS_MAX, Pauses, races};
+use crate::support::uninterrupted::Uninterrupted;
 
 /// How often a request for several leases lets smaller requests go first. After that, it stays at
 /// the head of the queue until it is granted, so that it does not wait forever.

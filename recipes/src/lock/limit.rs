@@ -5,7 +5,7 @@ use std::sync::Arc;
 use znode::{Client, CreateMode, Error, ErrorKind, OneshotWatcher, Parents, Version};
 
 use crate::error::LockError;
-use crate::node::retry::{make_parent, races};
+use crate::support::retry::{make_parent, races};
 
 /// The maximum number of leases of a semaphore.
 #[derive(Debug, Clone)]

@@ -14,8 +14,8 @@ use crate::guard::lock_order::HeldLock;
 use crate::guard::{Guard, LockOptions, LostReason, Terms};
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
-use crate::node::runtime::boxed_task;
 use crate::node::sequence::Naming;
+use crate::support::runtime::boxed_task;
 
 /// A distributed read-write lock at a path of the ensemble. It is fair: requests are granted in the
 /// order in which they were made.

@@ -14,9 +14,9 @@ use super::limit::Limit;
 use super::permits::Permits;
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
-use crate::node::recipe_span::RecipeSpan;
 use crate::node::sequence::{self, LEASES, LOCKS, Naming};
 use crate::node::{Layout, Mode};
+use crate::support::recipe_span::RecipeSpan;
 
 /// A distributed counting semaphore at a path of the ensemble. It limits how many permits are held
 /// at the same time.

@@ -16,8 +16,8 @@ use super::node_status::NodeStates;
 use super::upkeep::NodeSpec;
 use crate::error::RecipeError;
 use crate::node::Layout;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::sessions::{Sessions, in_each_session};
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::sessions::{Sessions, in_each_session};
 
 /// A group that clients join as members.
 ///

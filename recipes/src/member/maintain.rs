@@ -16,7 +16,7 @@ use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
 use crate::node::owner::belongs_to_session;
 use crate::node::read_after_sync::read_after_sync;
-use crate::node::retry::{ATTEMPTS_MAX, Pauses, is_retryable};
+use crate::support::retry::{ATTEMPTS_MAX, Pauses, is_retryable};
 
 /// Maintains a node in one session: creates it, and creates it again whenever it was deleted.
 #[derive(Debug)]

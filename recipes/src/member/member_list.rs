@@ -10,7 +10,7 @@ use futures::future::ready;
 use futures::stream::{BoxStream, Stream, StreamExt, iter};
 use znode::{Client, Error, ErrorKind, Stat, Zxid};
 
-use crate::node::retry::is_unreadable;
+use crate::support::retry::is_unreadable;
 
 /// The maximum number of children that are read at the same time.
 const READS_MAX: usize = 256;

@@ -10,8 +10,8 @@ use znode::{Client, Path, Supervisor, Zxid};
 use super::node_status::{NodeState, NodeStates, NodeStatus};
 use super::upkeep::{NodeSpec, Upkeep};
 use crate::error::RecipeError;
-use crate::node::runtime::{boxed_task, task_result};
-use crate::node::sessions::Sessions;
+use crate::support::runtime::{boxed_task, task_result};
+use crate::support::sessions::Sessions;
 
 /// A node that is created again whenever another client deletes it. A background task does this
 /// until the handle is dropped. The new node has the data that was most recently [set](Self::set)

@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use znode::{Client, SessionId, State, Zxid};
 
 use crate::error::RecipeError;
-use crate::node::observed::{Observed, next_state};
+use crate::support::observed::{Observed, next_state};
 
 /// The error message for a node whose maintenance has ended.
 const NOT_MAINTAINED: &str =

@@ -9,8 +9,8 @@ use znode::{Client, CreateMode, Error, ErrorKind, Version};
 use crate::error::RecipeError;
 use crate::node::owner::belongs_to_session;
 use crate::node::read_after_sync::read_after_sync;
-use crate::node::retry::races;
-use crate::node::runtime::now;
+use crate::support::retry::races;
+use crate::support::runtime::now;
 
 /// The name of the child that is written to keep its parent from expiring. Curator uses the same
 /// name.

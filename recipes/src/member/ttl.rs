@@ -9,7 +9,7 @@ use super::node::PersistentNode;
 use super::node_status::{NodeState, NodeStates};
 use super::upkeep::NodeSpec;
 use crate::error::RecipeError;
-use crate::node::sessions::Sessions;
+use crate::support::sessions::Sessions;
 
 /// A node with a time to live (TTL) that a background task keeps from expiring. The node remains
 /// when the session ends or the program restarts, and it can have children. If no client keeps the

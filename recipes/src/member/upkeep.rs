@@ -11,8 +11,8 @@ use znode::{Client, ErrorKind, Parents, Retries, RetryPolicy, SessionId};
 use super::maintain::Maintainer;
 use super::node_status::{NodeState, NodeStatus};
 use crate::error::RecipeError;
-use crate::node::interruption::Refusals;
-use crate::node::sessions::Sessions;
+use crate::support::interruption::Refusals;
+use crate::support::sessions::Sessions;
 
 /// The shortest pause after several writes of the node have each broken the connection. It is
 /// possible that the server refuses the data in this way, and each attempt interrupts all other

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use znode::{Client, Error, ErrorKind};
 
 use super::read_after_sync::read_after_sync;
-use super::retry::none_without_node;
+use crate::support::retry::none_without_node;
 
 /// The number of nodes that are remembered. Older ones were deleted long ago, by the candidate or
 /// with their session.

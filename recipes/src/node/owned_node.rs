@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Parents, Version, Zxid};
 
 use super::read_after_sync::{find_own, read_after_sync};
-use super::retry::{ATTEMPTS_MAX, Pauses, is_unreadable};
-use super::runtime::{boxed_task, task_result};
+use crate::support::retry::{ATTEMPTS_MAX, Pauses, is_unreadable};
+use crate::support::runtime::{boxed_task, task_result};
 
 /// How often other clients can delete the parent while a call creates the node, before that call
 /// fails.

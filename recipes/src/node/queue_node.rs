@@ -18,11 +18,11 @@ use znode::{
 use super::exhaustion;
 use super::mode::Mode;
 use super::read_after_sync::{find_own, read_after_sync};
-use super::retry::{ATTEMPTS_MAX, is_retryable, none_without_node};
-use super::runtime::boxed_task;
 use super::sequence::Naming;
 use crate::guard::LockOptions;
 use crate::guard::tombstone::Tombstone;
+use crate::support::retry::{ATTEMPTS_MAX, is_retryable, none_without_node};
+use crate::support::runtime::boxed_task;
 
 /// A handle to the ephemeral sequential node by which a client waits for a lock or holds it. The
 /// handle exists from before the creation of the node until the node is certainly deleted.

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version};
 
 use super::read_after_sync::find_own;
-use super::retry::{ATTEMPTS_MAX, Pauses};
 use crate::error::RecipeError;
+use crate::support::retry::{ATTEMPTS_MAX, Pauses};
 
 /// Executes the transactions of a recipe exactly once, and keeps their witness nodes. A witness
 /// node is an ephemeral node that proves whether a transaction was executed.

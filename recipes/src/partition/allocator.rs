@@ -17,9 +17,9 @@ use crate::error::{LockError, RecipeError};
 use crate::guard::Guard;
 use crate::lock::acquire::LockQueue;
 use crate::member::{NodeState, NodeStates, PersistentNode};
-use crate::node::interruption::Refusals;
-use crate::node::runtime::{boxed_task, now, task_result};
-use crate::node::sessions::SessionError;
+use crate::support::interruption::Refusals;
+use crate::support::runtime::{boxed_task, now, task_result};
+use crate::support::sessions::SessionError;
 
 /// After this many times the settling time, the parts are divided even if the list of members still
 /// changes. Otherwise no member would get the parts of a member that has left, as long as another

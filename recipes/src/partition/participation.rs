@@ -11,8 +11,8 @@ use znode::{Client, ErrorKind};
 use super::allocator::{Allocator, Member};
 use super::state::SharedState;
 use crate::error::RecipeError;
-use crate::node::interruption::Interruption;
-use crate::node::sessions::Sessions;
+use crate::support::interruption::Interruption;
+use crate::support::sessions::Sessions;
 
 /// A member that has joined a partitioner. When this value is dropped, the member leaves in the
 /// background.

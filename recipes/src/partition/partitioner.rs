@@ -17,11 +17,11 @@ use crate::error::RecipeError;
 use crate::guard::LockOptions;
 use crate::lock::acquire::LockQueue;
 use crate::member::child;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::runtime::boxed_task;
 use crate::node::sequence::Naming;
-use crate::node::sessions::Sessions;
 use crate::node::{Layout, Mode};
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::runtime::boxed_task;
+use crate::support::sessions::Sessions;
 
 /// The default of [`Partitioner::with_settling`]. If many members start together, this is usually
 /// long enough that the parts are divided only once.

@@ -15,7 +15,7 @@ use super::events::ShareEvents;
 use super::part::Part;
 use super::state::SharedState;
 use crate::error::RecipeError;
-use crate::node::runtime::task_result;
+use crate::support::runtime::task_result;
 
 /// The handle of a member of a [`Partitioner`](crate::Partitioner). The handle is a stream that
 /// yields each part as soon as this member has acquired it. The stream ends after an error, such as

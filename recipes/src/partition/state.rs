@@ -14,7 +14,7 @@ use super::share::ShareState;
 use crate::error::RecipeError;
 use crate::guard::Guard;
 use crate::guard::validity::Validity;
-use crate::node::observed::{Observed, next_state};
+use crate::support::observed::{Observed, next_state};
 
 #[derive(Debug)]
 pub(super) struct SharedState(Observed<State>);

@@ -12,8 +12,8 @@ use super::paths::QueuePaths;
 use super::payload;
 use crate::error::{RecipeError, RecipeErrorKind};
 use crate::node::owned_node::OwnedNode;
-use crate::node::retry::{is_retryable, is_unreadable};
-use crate::node::runtime::boxed_task;
+use crate::support::retry::{is_retryable, is_unreadable};
+use crate::support::runtime::boxed_task;
 
 /// How often a client tries to claim an item if the parent node of the claims is missing each time.
 /// After that, the call fails.

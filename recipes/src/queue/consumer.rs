@@ -16,7 +16,7 @@ use super::line::{Turn, task_patience};
 use super::listing::{self, Watches};
 use super::names::{Order, Place};
 use super::paths::QueuePaths;
-use crate::node::runtime::{now, wall_clock_ms};
+use crate::support::runtime::{now, wall_clock_ms};
 
 /// The search for items that all clones of a queue's handle share, so that each item is tried once.
 #[derive(Debug, Clone)]

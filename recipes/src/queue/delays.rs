@@ -17,8 +17,8 @@ use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Version, Zxid};
 
 use super::backlog::Delay;
 use super::paths::QueuePaths;
-use crate::node::retry::is_unreadable;
-use crate::node::runtime::wall_clock_ms;
+use crate::support::retry::is_unreadable;
+use crate::support::runtime::wall_clock_ms;
 
 /// The longest delay of an item. Clocks cannot represent a time that is much further away.
 const DELAY_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);

@@ -11,7 +11,7 @@ use super::sharded::ShardedQueue;
 use super::simple::SimpleQueue;
 use super::stream::Deliveries;
 use crate::error::RecipeError;
-use crate::node::sessions::{Sessions, in_each_session};
+use crate::support::sessions::{Sessions, in_each_session};
 
 impl Queue {
     /// Returns a stream that [takes](Self::take) one item after the other. The stream ends after an

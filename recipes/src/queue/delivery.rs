@@ -16,10 +16,10 @@ use super::{claim, delays};
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
 use crate::node::read_after_sync::{find_own, read_after_sync};
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::retry::{ATTEMPTS_MAX, Pauses, is_retryable};
-use crate::node::runtime::now;
-use crate::node::uninterrupted::Uninterrupted;
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::retry::{ATTEMPTS_MAX, Pauses, is_retryable};
+use crate::support::runtime::now;
+use crate::support::uninterrupted::Uninterrupted;
 
 /// How long a worker assumes that the item's node, which it has read, still exists. Within this
 /// time it is very unlikely that a queue is deleted and a new one gets an item with the same name.

@@ -11,8 +11,8 @@ use super::shards::name;
 use crate::error::RecipeError;
 use crate::lock::acquire::{LockQueue, Wait};
 use crate::node::Mode;
-use crate::node::runtime::now;
 use crate::node::sequence::Naming;
+use crate::support::runtime::now;
 
 impl ShardedQueue {
     /// Returns whether the sizes of the shards have to be read again before an item is put.

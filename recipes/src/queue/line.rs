@@ -36,8 +36,8 @@ use super::paths::QueuePaths;
 use crate::guard::LockOptions;
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
-use crate::node::runtime::now;
 use crate::node::sequence::{Naming, Standing};
+use crate::support::runtime::now;
 
 /// How long the second client in line leaves the queue's items to the first one. If the first one
 /// has not taken an item after this time, the second one looks at the queue, too. The clients

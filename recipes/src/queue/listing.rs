@@ -11,7 +11,7 @@ use znode::{Client, Error, ErrorKind, OneshotWatcher, Stat};
 use super::backlog::{Input, Listing, Puts};
 use super::names::delayed_item;
 use super::paths::QueuePaths;
-use crate::node::retry::Pauses;
+use crate::support::retry::Pauses;
 
 /// The watches on the lists of a queue. Dropping a watch that has not fired costs a request.
 #[derive(Debug, Default)]

@@ -13,10 +13,10 @@ use super::delivery::{DeadLetters, Delivery};
 use super::names::{Order, as_name};
 use super::paths::QueuePaths;
 use crate::error::RecipeError;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::retry::none_without_node;
-use crate::node::runtime::now;
 use crate::node::witness::Witnesses;
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::retry::none_without_node;
+use crate::support::runtime::now;
 
 /// The suffix that is appended to the path of a queue for the claims to its items.
 const CLAIMS: &str = "-locks";

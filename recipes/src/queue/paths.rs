@@ -8,7 +8,7 @@ use znode::{Client, CreateMode, Error, ErrorKind, Parents, Supervisor};
 use super::names::{Order, delay_name, delayed_item};
 use super::shards::Child;
 use crate::error::RecipeError;
-use crate::node::retry::is_unreadable;
+use crate::support::retry::is_unreadable;
 
 /// The suffix that is appended to the path of a queue for the nodes of clients that wait in line.
 const LINE: &str = "-waiting";

@@ -12,10 +12,10 @@ use super::paths::QueuePaths;
 use super::payload;
 use crate::error::RecipeError;
 use crate::node::exhaustion;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::retry::Pauses;
-use crate::node::runtime::wall_clock_ms;
 use crate::node::witness::Witnesses;
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::retry::Pauses;
+use crate::support::runtime::wall_clock_ms;
 
 /// An upper limit for the number of bytes that the creation of a node adds to a request, besides
 /// its path and data. With the default access control list, the real number is 48.

@@ -19,7 +19,7 @@ use super::paths::QueuePaths;
 use super::shards::{Shards, only_shards};
 use super::taker::Taker;
 use crate::error::RecipeError;
-use crate::node::recipe_span::RecipeSpan;
+use crate::support::recipe_span::RecipeSpan;
 
 /// The suffix that is appended to the path of a sharded queue for the claims to its items.
 const CLAIMS: &str = "-locks";

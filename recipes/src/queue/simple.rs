@@ -14,10 +14,10 @@ use super::paths::QueuePaths;
 use super::put::{commit, creations};
 use crate::error::RecipeError;
 use crate::node::Layout;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::retry::{Pauses, is_unreadable};
-use crate::node::runtime::now;
 use crate::node::witness::Witnesses;
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::retry::{Pauses, is_unreadable};
+use crate::support::runtime::now;
 
 /// The suffix that is appended to the path of a queue for its witness nodes, which show whether a
 /// change was executed.

@@ -18,7 +18,7 @@ use super::line::task_patience;
 use super::ordered::Queue;
 use super::shards::only_shards;
 use crate::error::RecipeError;
-use crate::node::retry::none_without_node;
+use crate::support::retry::none_without_node;
 
 /// Looks for items in all shards of a sharded queue, for all tasks that wait for an item. All
 /// clones of a queue's handle use the same `Taker`.

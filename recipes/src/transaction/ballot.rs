@@ -8,7 +8,7 @@ use super::decision::{Decision, Vote};
 use super::participant_io::ParticipantIo;
 use super::rules::Intent;
 use crate::error::RecipeError;
-use crate::node::recipe_span::RecipeSpan;
+use crate::support::recipe_span::RecipeSpan;
 
 /// A transaction that a participant has to vote on, or whose decision it has to apply. See
 /// [`TwoPhaseCommit::ballots`](crate::TwoPhaseCommit::ballots).

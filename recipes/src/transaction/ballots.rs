@@ -17,7 +17,7 @@ use super::participant_io::{ParticipantIo, decode, found};
 use super::record::decode_vote;
 use super::retention;
 use crate::error::RecipeError;
-use crate::node::retry::is_unreadable;
+use crate::support::retry::is_unreadable;
 
 /// A stream of the transactions that a participant still has to vote on, or whose decision it still
 /// has to apply. They come in the order in which they were proposed. See

@@ -20,8 +20,8 @@ use super::retention;
 use super::state::Transaction;
 use crate::error::RecipeError;
 use crate::member::child;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::retry::{Pauses, is_unreadable, races};
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::retry::{Pauses, is_unreadable, races};
 
 /// The default timeout for a decision.
 const PATIENCE: Duration = Duration::from_secs(30);

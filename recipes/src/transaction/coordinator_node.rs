@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use znode::{Client, Error, ErrorKind, Op, Version};
 
 use crate::node::read_after_sync::find_own;
-use crate::node::retry::Pauses;
-use crate::node::runtime::boxed_task;
+use crate::support::retry::Pauses;
+use crate::support::runtime::boxed_task;
 
 /// The prefix of a coordinator's node name. A GUID follows.
 pub(super) const COORDINATOR: &str = "coordinator";

@@ -13,8 +13,8 @@ use super::record::{Header, Record, decode_vote, encode_vote};
 use super::rules::{Cast, Intent, Plan, Step, View, next};
 use crate::error::RecipeError;
 use crate::node::read_after_sync::read_after_sync;
-use crate::node::retry::Pauses;
-use crate::node::runtime::now;
+use crate::support::retry::Pauses;
+use crate::support::runtime::now;
 
 /// How often the connection may be lost during one write before the caller gets an error. The write
 /// itself may be the reason: a server closes the connection if the data exceeds the server's limit.

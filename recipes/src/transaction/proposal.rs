@@ -10,7 +10,7 @@ use super::participant_io::ParticipantIo;
 use super::retention;
 use super::rules::Intent;
 use crate::error::RecipeError;
-use crate::node::recipe_span::RecipeSpan;
+use crate::support::recipe_span::RecipeSpan;
 
 /// The coordinator's handle for a transaction, which [`propose`](crate::TwoPhaseCommit::propose) or
 /// [`recover`](crate::TwoPhaseCommit::recover) has returned.

@@ -13,8 +13,8 @@ use znode::{Client, CreateMode, Error, Op, Version};
 use super::coordinator_node::leave;
 use super::participant_io::found;
 use super::record::Record;
-use crate::node::retry::is_retryable;
-use crate::node::runtime::boxed_task;
+use crate::support::retry::is_retryable;
+use crate::support::runtime::boxed_task;
 
 /// The age in milliseconds at which a participant checks the retention of a transaction. Nearly all
 /// transactions are deleted before, and cost no request.

@@ -6,12 +6,12 @@ use znode::{CreateMode, ErrorKind, Op};
 
 use super::Delivery;
 use crate::error::RecipeError;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::retry::races;
-use crate::node::uninterrupted::Uninterrupted;
 use crate::queue::paths::QueuePaths;
 use crate::queue::put::{check_numbers, or_exhausted};
 use crate::queue::{Item, Queue, payload};
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::retry::races;
+use crate::support::uninterrupted::Uninterrupted;
 
 impl Delivery {
     /// Acknowledges this item, and puts the new `item` into another `queue` in the same

@@ -7,9 +7,9 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use super::ShardedQueue;
 use crate::error::RecipeError;
-use crate::node::recipe_span::RecipeSpan;
-use crate::node::runtime::now;
 use crate::queue::Delivery;
+use crate::support::recipe_span::RecipeSpan;
+use crate::support::runtime::now;
 
 /// If another client was faster, a client pauses for a random time before it tries to take the next
 /// item. This is the upper limit of the pause after the first such failure.

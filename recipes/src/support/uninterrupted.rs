@@ -6,7 +6,7 @@ use std::task::{Context, Poll};
 
 use tokio::runtime::Handle;
 
-use crate::node::runtime::boxed_task;
+use crate::support::runtime::boxed_task;
 /// A future that is completed even if it is dropped: the rest of it then runs in the background.
 ///
 /// This costs less than a task, but makes no progress while the caller neither polls nor drops the

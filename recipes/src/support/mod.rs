@@ -1,0 +1,11 @@
+//! What all recipes need beside nodes: retries, sessions, clocks, tasks, spans, and values that
+//! tasks can wait for.
+
+pub(crate) mod catch_up;
+pub(crate) mod interruption;
+pub(crate) mod observed;
+pub(crate) mod recipe_span;
+pub(crate) mod retry;
+pub(crate) mod runtime;
+pub(crate) mod sessions;
+pub(crate) mod uninterrupted;
