@@ -1,6 +1,9 @@
 //! Settings that one client publishes and many others follow. No reader ever gets an older version
 //! after a newer one.
 
+mod races;
+mod typed;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

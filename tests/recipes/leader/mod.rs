@@ -1,5 +1,7 @@
 //! Elections: the leader, its successor, and how other clients learn of them.
 
+mod standby;
+
 use std::ops::ControlFlow;
 use std::time::Duration;
 

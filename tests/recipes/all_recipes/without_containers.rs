@@ -8,7 +8,7 @@ use znode::{Client, ConnectOptions, CreateMode, Parents, Supervisor};
 use znode_recipes::{ColdStandby, LeaderLatch, Mutex, TwoPhaseCommit};
 use znode_testing::{InstanceSpec, ServerVersion, TestingServer};
 
-use crate::every_recipe::USES;
+use super::basics::USES;
 use crate::fixture::{Wire, soon};
 
 /// How a server responds to an operation that it does not know.

@@ -1,6 +1,9 @@
 //! Two-phase commits: all participants apply a change, or none, even if clients die and replies are
 //! lost.
 
+mod cuts;
+mod races;
+
 use std::time::Duration;
 
 use futures::StreamExt;

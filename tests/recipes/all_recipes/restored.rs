@@ -8,8 +8,8 @@ use znode::{Client, ConnectOptions, CreateMode, Supervisor, Version};
 use znode_recipes::{Cache, CacheChange, Configuration, Subscription};
 use znode_testing::{Fault, Simulation, TestingServer, World};
 
+use crate::cache::supervised::Replaceable;
 use crate::fixture::soon;
-use crate::supervised_caches::Replaceable;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

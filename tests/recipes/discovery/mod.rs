@@ -1,5 +1,7 @@
 //! Services and their instances. These tests need the feature `discovery`.
 
+mod supervised;
+
 use std::sync::Arc;
 use std::time::Duration;
 

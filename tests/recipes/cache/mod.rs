@@ -1,5 +1,9 @@
 //! Caches: which nodes they contain, which changes they report, and how many requests they send.
 
+mod races;
+mod selection;
+pub(crate) mod supervised;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

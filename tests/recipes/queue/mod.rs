@@ -1,5 +1,12 @@
 //! Queues: each item is put once, and comes back unless it is acknowledged.
 
+mod cost;
+mod crowd;
+mod failures;
+mod promises;
+mod races;
+mod sharded;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 

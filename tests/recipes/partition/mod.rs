@@ -1,5 +1,7 @@
 //! Parts that are divided among members: each part has exactly one owner.
 
+mod supervised;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex as Std};
 use std::time::Duration;

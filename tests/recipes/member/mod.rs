@@ -1,5 +1,9 @@
 //! Nodes that are created again after a deletion, and the members of groups.
 
+mod races;
+mod supervised;
+mod ttl;
+
 use std::collections::BTreeMap;
 
 use futures::{Stream, StreamExt};

@@ -18,7 +18,7 @@ use znode_recipes::{
 use znode_testing::{InstanceSpec, TestingServer};
 use znode_tests::support::{Capture, spawn};
 
-const PAGE: &str = include_str!("../../docs/security.md");
+const PAGE: &str = include_str!("../../../docs/security.md");
 const PATH: &str = "/home/one";
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -1,0 +1,16 @@
+//! What several or all recipes have in common.
+
+mod basics;
+mod compressed;
+mod cuts;
+mod leaving;
+mod listings;
+mod permissions;
+mod recovery_log;
+mod refusals;
+mod restored;
+mod rollover;
+mod service;
+mod supervised;
+mod views;
+mod without_containers;

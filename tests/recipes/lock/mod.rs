@@ -1,0 +1,18 @@
+//! Who gets a lock, and when: mutexes, read and write locks, semaphores, and several locks as one.
+
+mod cancel;
+mod chaos;
+mod contenders;
+mod cost;
+mod deleted_waiter;
+mod every_lock;
+mod layout;
+mod lock_delay;
+mod lost_reply;
+mod multi_lock;
+mod mutex;
+mod paused;
+mod processes;
+mod read_write;
+mod semaphore;
+mod timeout;
