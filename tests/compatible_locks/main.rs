@@ -2,8 +2,8 @@
 //! the leader of the ensemble are killed. A referee, which does not use ZooKeeper, checks that
 //! holders exclude each other, and that tokens only rise.
 //!
-//! `tests/interop/fleets.sh` installs Curator and kazoo, and runs these tests. It sets
-//! `ZNODE_TEST_FLEETS` to the number of seconds for which the contenders of each test compete.
+//! `tests/interop/compatible_locks.sh` installs Curator and kazoo, and runs these tests. It sets
+//! `ZNODE_TEST_SECONDS` to the number of seconds for which the contenders of each test compete.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
 mod contender;
@@ -54,18 +54,18 @@ fn start(others: Others, connect: &str, recipe: &str, path: &str, referee: &str)
 
 /// Returns for how long the contenders compete.
 fn duration() -> Duration {
-    let seconds =
-        std::env::var("ZNODE_TEST_FLEETS").expect("tests/interop/fleets.sh runs this test");
+    let seconds = std::env::var("ZNODE_TEST_SECONDS")
+        .expect("tests/interop/compatible_locks.sh runs this test");
     Duration::from_secs(seconds.parse().expect("a number of seconds"))
 }
 
 /// Lets contenders of both implementations compete at one path, with each of the recipes.
-async fn fleet(others: Others, recipes: &[&'static str]) {
+async fn contend_with(others: Others, recipes: &[&'static str]) {
     let seconds = duration();
     let each = InstanceSpec::new().tick(Duration::from_millis(100));
     let cluster = soon(TestingCluster::start_with(ClusterSpec::new(3).each(each))).await.unwrap();
     let connect = cluster.connect_string();
-    let path = format!("/fleets/{}", recipes[0]);
+    let path = format!("/locks/{}", recipes[0]);
     let referee = Referee::start().await;
     let theirs = |i: usize| {
         let recipe = recipes[i % recipes.len()];
@@ -115,41 +115,41 @@ async fn fleet(others: Others, recipes: &[&'static str]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Curator"]
 async fn our_mutex_and_curators_mutex_are_never_held_at_the_same_time() {
-    fleet(Others::Curator, &["mutex"]).await;
+    contend_with(Others::Curator, &["mutex"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Curator"]
 async fn our_read_write_lock_and_curators_read_write_lock_exclude_each_other() {
-    fleet(Others::Curator, &["write", "read"]).await;
+    contend_with(Others::Curator, &["write", "read"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Curator"]
 async fn our_semaphore_and_curators_semaphore_have_a_common_limit() {
-    fleet(Others::Curator, &["semaphore-3"]).await;
+    contend_with(Others::Curator, &["semaphore-3"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Curator"]
 async fn our_latch_and_curators_latch_elect_one_leader_at_a_time() {
-    fleet(Others::Curator, &["latch"]).await;
+    contend_with(Others::Curator, &["latch"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kazoo"]
 async fn our_mutex_and_kazoos_lock_are_never_held_at_the_same_time() {
-    fleet(Others::Kazoo, &["mutex"]).await;
+    contend_with(Others::Kazoo, &["mutex"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kazoo"]
 async fn our_read_write_lock_and_kazoos_locks_exclude_each_other() {
-    fleet(Others::Kazoo, &["write", "read"]).await;
+    contend_with(Others::Kazoo, &["write", "read"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kazoo"]
 async fn our_selector_and_kazoos_election_elect_one_leader_at_a_time() {
-    fleet(Others::Kazoo, &["latch"]).await;
+    contend_with(Others::Kazoo, &["latch"]).await;
 }

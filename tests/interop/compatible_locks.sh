@@ -2,7 +2,7 @@
 # Lets clients with our recipes, Curator's and kazoo's contend for the same locks. Each test takes
 # SECONDS seconds.
 #
-#   fleets.sh SECONDS
+#   compatible_locks.sh SECONDS
 
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
@@ -10,5 +10,5 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 make_venv
 tests/interop/curator.sh fetch
-ZNODE_TEST_FLEETS="${1:?fleets.sh SECONDS}" ZNODE_TEST_PYTHON="$venv/bin/python" \
-    cargo test --locked -q --test fleet -- --ignored --nocapture --test-threads=1
+ZNODE_TEST_SECONDS="${1:?compatible_locks.sh SECONDS}" ZNODE_TEST_PYTHON="$venv/bin/python" \
+    cargo test --locked -q --test compatible_locks -- --ignored --nocapture --test-threads=1

@@ -2,7 +2,7 @@
 # Lets our counters, queues, barriers, parts, nodes, groups and services use the same nodes as
 # Curator's and kazoo's. Each test takes SECONDS seconds.
 #
-#   shared.sh SECONDS
+#   compatible_recipes.sh SECONDS
 
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
@@ -10,5 +10,5 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 make_venv
 tests/interop/curator.sh fetch
-ZNODE_TEST_SHARED="${1:?shared.sh SECONDS}" ZNODE_TEST_PYTHON="$venv/bin/python" \
-    cargo test --locked -q --test shared -- --ignored --nocapture --test-threads=2
+ZNODE_TEST_SECONDS="${1:?compatible_recipes.sh SECONDS}" ZNODE_TEST_PYTHON="$venv/bin/python" \
+    cargo test --locked -q --test compatible_recipes -- --ignored --nocapture --test-threads=2

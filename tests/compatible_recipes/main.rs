@@ -2,8 +2,8 @@
 //! containers at once. Each addition counts once, each item is taken once, no client passes a
 //! barrier alone, no part has two owners, and all clients see all members.
 //!
-//! `tests/interop/shared.sh` installs Curator and kazoo, and runs these tests. It sets
-//! `ZNODE_TEST_SHARED` to the number of seconds for which each test repeats its work.
+//! `tests/interop/compatible_recipes.sh` installs Curator and kazoo, and runs these tests. It sets
+//! `ZNODE_TEST_SECONDS` to the number of seconds for which each test repeats its work.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
 mod barriers;
@@ -36,8 +36,8 @@ pub(crate) struct Fixture {
 impl Fixture {
     /// Starts a server.
     pub(crate) async fn open() -> Self {
-        let seconds =
-            std::env::var("ZNODE_TEST_SHARED").expect("tests/interop/shared.sh runs this test");
+        let seconds = std::env::var("ZNODE_TEST_SECONDS")
+            .expect("tests/interop/compatible_recipes.sh runs this test");
         let seconds = seconds.parse().expect("a number of seconds");
         let spec =
             InstanceSpec::new().container_checks(CHECK_INTERVAL).containers_per_minute(1_000_000);
