@@ -16,7 +16,7 @@
 //! | `regressions` | bugs of other clients |
 //! | `hosts`, `supervised` | which server the client uses, and one handle across sessions |
 //! | `supervised_refusals` | refused registrations; parents and servers that have changed |
-//! | `old` | servers that do not know an operation |
+//! | `missing_operations` | servers that do not know an operation |
 //! | `older_replies` | replies that only Apache's servers send, most of them before 3.9 |
 //! | `paths`, `tree` | whole paths and subtrees, quotas |
 //! | `proven` | writes that are proven after a lost reply |
