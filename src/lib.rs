@@ -234,6 +234,8 @@ pub use types::event::{ClientEvent, WatchUpdate, WatchedEvent};
 pub use types::moment::Moment;
 pub use types::path;
 pub use types::path::{InvalidPath, Path};
+#[doc(hidden)]
+pub use types::random::Random;
 pub use types::secret::Secret;
 #[doc(hidden)]
 pub use types::state::StateListener;

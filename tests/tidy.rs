@@ -12,6 +12,7 @@ const FOLDERS: [&str; 5] = ["src", "recipes/src", "testing-server/src", "cli/src
 /// Files and folders whose code does not wait, and uses no clock, socket or file.
 const PURE: &[&str] = &[
     "src/framework/transact/attempt.rs",
+    "src/types/random.rs",
     "src/sasl/",
     "src/session/",
     "src/proto/",

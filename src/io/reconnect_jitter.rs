@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::connect::hosts::Seeded;
+use crate::types::random::Random;
 
 /// The part of the session timeout that a pause before reconnecting may take, as a divisor: 40
 /// means one fortieth. Short sessions have no more time to lose.
@@ -13,12 +13,12 @@ const TIMEOUT_PART: u32 = 40;
 #[derive(Debug)]
 pub(crate) struct ReconnectJitter {
     max: Duration,
-    random: Seeded,
+    random: Random,
 }
 
 impl ReconnectJitter {
     pub(crate) fn new(max: Duration, seed: u64) -> Self {
-        Self { max, random: Seeded::new(seed) }
+        Self { max, random: Random::new(seed) }
     }
 
     /// Returns the next pause before reconnecting. Every length from zero to the maximum is equally

@@ -23,7 +23,6 @@ use super::submissions::Submissions;
 use super::transport::{Connecting, Connector, Resolving};
 use crate::connect::attempt::ConnectAttempt;
 use crate::connect::connect_string::{HostPort, Scheme};
-use crate::connect::hosts::Seeded;
 use crate::error::tls::TlsError;
 use crate::io::event_queue::{EventReceiver, EventSender, Keep, event_queue};
 use crate::proto::{EventType, FRAME_LEN_MAX, SessionId, Zxid};
@@ -31,6 +30,7 @@ use crate::session::{Ending, Established, WatcherId};
 use crate::types::chroot::Chroot;
 use crate::types::event::{ClientEvent, WatchedEvent};
 use crate::types::moment::Moment;
+use crate::types::random::Random;
 use crate::types::secret::Secret;
 use crate::types::state::{State, StateChange, StateListener};
 
@@ -57,7 +57,7 @@ pub(crate) struct Shared {
     holds: watch::Sender<()>,
     last_zxid: AtomicI64,
     next_watcher: AtomicU64,
-    seeded: Mutex<Seeded>,
+    random: Mutex<Random>,
     /// The statistics of the session. They are allocated separately, because the task of the
     /// session writes them all the time, and they must not share cache lines with data that handles
     /// read for each request.
@@ -129,7 +129,7 @@ impl Shared {
             holds: watch::Sender::new(()),
             last_zxid: AtomicI64::new(0),
             next_watcher: AtomicU64::new(WatcherId::DEFAULT.0 + 1),
-            seeded: Mutex::new(Seeded::new(seed)),
+            random: Mutex::new(Random::new(seed)),
             stats: Box::default(),
             slow_request: None,
             request_len_max: FRAME_LEN_MAX,
@@ -274,7 +274,7 @@ impl Shared {
     }
 
     pub(crate) fn random(&self) -> u64 {
-        self.seeded.lock().expect("nothing panics while it holds this lock").next()
+        self.random.lock().expect("nothing panics while it holds this lock").next_u64()
     }
 
     /// Returns a stream of the present state of the session, and of every later change. If changes

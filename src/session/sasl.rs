@@ -12,18 +12,18 @@ use super::machine::{Session, put_request};
 use super::output::{Ending, Outbox, Output};
 use super::phase::{Asked, Authenticating, Phase};
 use crate::connect::connect_string::HostPort;
-use crate::connect::hosts::Seeded;
 use crate::proto::requests::SaslRequest;
 use crate::proto::{Decoder, ErrorCode, JutePut, OpCode, ReplyHeader, Xid};
 use crate::sasl::{SaslConversation, SaslError, SaslMechanism, SaslStep};
 use crate::types::moment::Moment;
+use crate::types::random::Random;
 use crate::types::secret::Secret;
 
 /// The SASL login of a session, which is repeated on each connection.
 #[derive(Debug)]
 pub struct Sasl {
     mechanism: Arc<dyn SaslMechanism>,
-    random: Seeded,
+    random: Random,
     /// The number of the newest step. Results of earlier steps belong to connections that were
     /// given up.
     step: u64,
@@ -64,12 +64,12 @@ struct Progress {
 impl Sasl {
     /// Creates the login of a session from a mechanism and the seed of its random numbers.
     pub fn new(mechanism: Arc<dyn SaslMechanism>, seed: u64) -> Self {
-        Self { mechanism, random: Seeded::new(seed), step: 0, prepared: None }
+        Self { mechanism, random: Random::new(seed), step: 0, prepared: None }
     }
 
     /// Begins a new login to `host`, and returns its first step.
     fn begin(&mut self, host: &HostPort) -> SaslWork {
-        let random = u128::from(self.random.next()) << 64 | u128::from(self.random.next());
+        let random = u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64());
         let conversation = self.mechanism.begin(host, random.to_be_bytes());
         self.work(conversation, Call::Open)
     }

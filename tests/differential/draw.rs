@@ -5,20 +5,21 @@ use znode::proto::{AclRecord, Perms, Version};
 
 use crate::generate::{Generator, open};
 use crate::plan::ROOT;
+use crate::weighted::Weighted;
 
 /// What an access control list contains for the `digest` identity `u1:p1`.
 const U1: &str = "u1:WNTJwmZcThkREOqx3w0GgqBfwKk=";
 
 impl Generator {
     pub(crate) fn version(&mut self) -> Version {
-        Version(*self.rng.pick(&[-1, -1, -1, -1, 0, 0, 0, 1, 1, 2, 3, -2, i32::MAX]))
+        Version(*self.random.pick(&[-1, -1, -1, -1, 0, 0, 0, 1, 1, 2, 3, -2, i32::MAX]))
     }
 
     pub(crate) fn data(&mut self) -> Option<Vec<u8>> {
-        match self.rng.below(10) {
+        match self.random.below(10) {
             0 => None,
             1 => Some(Vec::new()),
-            _ => Some(vec![b'x'; 1 + self.rng.below(20)]),
+            _ => Some(vec![b'x'; 1 + self.random.below(20)]),
         }
     }
 
@@ -53,9 +54,9 @@ impl Generator {
     }
 
     pub(crate) fn path(&mut self) -> String {
-        match self.rng.weighted(&[90, 4, 6]) {
+        match self.random.weighted(&[90, 4, 6]) {
             0 => self.path_below_root(),
-            1 => (*self.rng.pick(&["/", "", "/zookeeper", "/zookeeper/config"])).to_owned(),
+            1 => (*self.random.pick(&["/", "", "/zookeeper", "/zookeeper/config"])).to_owned(),
             _ => {
                 let path = self.path_below_root();
                 let odd = [
@@ -73,33 +74,33 @@ impl Generator {
                     path[1..].to_owned(),
                     "x".to_owned(),
                 ];
-                self.rng.pick(&odd).clone()
+                self.random.pick(&odd).clone()
             }
         }
     }
 
     pub(crate) fn path_below_root(&mut self) -> String {
         let mut path = ROOT.to_owned();
-        for _ in 0..self.rng.weighted(&[5, 50, 30, 15]) {
+        for _ in 0..self.random.weighted(&[5, 50, 30, 15]) {
             path.push('/');
-            if self.rng.chance(8) {
-                path.push_str(&format!("q-{:010}", self.rng.below(12)));
+            if self.random.chance(8) {
+                path.push_str(&format!("q-{:010}", self.random.below(12)));
             } else {
                 let names = ["a", "b", "c", "q-"];
-                path.push_str(names[self.rng.below(names.len())]);
+                path.push_str(names[self.random.below(names.len())]);
             }
         }
         path
     }
 
     pub(crate) fn acl(&mut self) -> Option<Vec<AclRecord<'static>>> {
-        if self.rng.chance(80) {
+        if self.random.chance(80) {
             return Some(open());
         }
-        match self.rng.below(14) {
+        match self.random.below(14) {
             0 if self.undecodable_writes => None,
             1 => Some(Vec::new()),
-            _ => Some((0..=self.rng.below(3)).map(|_| self.entry()).collect()),
+            _ => Some((0..=self.random.below(3)).map(|_| self.entry()).collect()),
         }
     }
 
@@ -128,10 +129,10 @@ impl Generator {
             ("sasl", "a"),
             ("", ""),
         ];
-        let (scheme, id) = *self.rng.pick(&ids);
-        let perms = Perms(*self.rng.pick(&[31, 31, 31, 1, 3, 15, 30, 0, 16, -1, 64]));
+        let (scheme, id) = *self.random.pick(&ids);
+        let perms = Perms(*self.random.pick(&[31, 31, 31, 1, 3, 15, 30, 0, 16, -1, 64]));
         let mut entry = AclRecord::new(perms, scheme, id);
-        match self.rng.below(60) {
+        match self.random.below(60) {
             0 => entry.id.id = None,
             1 => entry.id.scheme = None,
             _ => {}

@@ -1,11 +1,12 @@
 //! Draws a stream of actions from a seed. They are valid, invalid and malformed. They use only few
 //! paths, so that many of them concern the same node.
 
+use znode::Random;
 use znode::proto::requests::*;
 use znode::proto::{AclRecord, Encode, OpCode, Perms};
 
 use crate::plan::{Action, Damage, Handshake, Kind, Password, ROOT, Request, Resume, SLOTS};
-use crate::rng::Rng;
+use crate::weighted::Weighted;
 
 /// Draws `len` actions. With `quotas`, the stream sets quotas, and sends each request only after
 /// the last reply, because Apache updates the usage later than it replies.
@@ -38,7 +39,7 @@ pub(crate) fn some_watches() -> Vec<Request> {
 
 /// The state of the generator.
 pub(crate) struct Generator {
-    pub(crate) rng: Rng,
+    pub(crate) random: Random,
     xid: i32,
     quotas: bool,
     /// Whether writes may be damaged, or have null as their access control list, which Apache's
@@ -48,12 +49,12 @@ pub(crate) struct Generator {
 
 impl Generator {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { rng: Rng::new(seed), xid: 0, quotas: false, undecodable_writes: true }
+        Self { random: Random::new(seed), xid: 0, quotas: false, undecodable_writes: true }
     }
 
     fn action(&mut self) -> Action {
-        let slot = self.rng.below(SLOTS);
-        let kind = match self.rng.weighted(&[880, 30, 12, 6, 12, 30, 8, 10]) {
+        let slot = self.random.below(SLOTS);
+        let kind = match self.random.weighted(&[880, 30, 12, 6, 12, 30, 8, 10]) {
             0 => Kind::Batch(self.batch()),
             1 => Kind::Batch(vec![self.auth()]),
             2 => Kind::Fatal(vec![self.fatal()]),
@@ -72,7 +73,7 @@ impl Generator {
 
     /// Returns one request in most cases, and sometimes several.
     fn batch(&mut self) -> Vec<Request> {
-        let len = if self.quotas || self.rng.chance(70) { 1 } else { 2 + self.rng.below(7) };
+        let len = if self.quotas || self.random.chance(70) { 1 } else { 2 + self.random.below(7) };
         let mut requests = Vec::with_capacity(len);
         for _ in 0..len {
             requests.push(self.operation());
@@ -87,34 +88,34 @@ impl Generator {
     pub(crate) fn request(&mut self, op: OpCode, body: &impl Encode) -> Request {
         self.xid += 1;
         let odd = [0, -4, -8, -2, i32::MAX, i32::MIN, -100];
-        let xid = if self.rng.chance(2) { *self.rng.pick(&odd) } else { self.xid };
+        let xid = if self.random.chance(2) { *self.random.pick(&odd) } else { self.xid };
         request(op.code(), xid, body)
     }
 
     pub(crate) fn operation(&mut self) -> Request {
-        if self.quotas && self.rng.chance(15) {
+        if self.quotas && self.random.chance(15) {
             return self.quota();
         }
-        let mut request = match self.rng.weighted(&[5, 3, 2]) {
+        let mut request = match self.random.weighted(&[5, 3, 2]) {
             0 => self.write(),
             1 => self.read(),
             _ => self.watching(),
         };
-        if self.rng.chance(4) && (self.undecodable_writes || !request.is_write()) {
-            request.damage = match self.rng.below(5) {
-                0 | 1 => Damage::Truncate(self.rng.below(request.body.len().max(1))),
+        if self.random.chance(4) && (self.undecodable_writes || !request.is_write()) {
+            request.damage = match self.random.below(5) {
+                0 | 1 => Damage::Truncate(self.random.below(request.body.len().max(1))),
                 2 => Damage::Append(0),
                 _ => {
                     // The bytes that contain the path of the root stay the same.
                     let after = 4 + ROOT.len() + 1;
                     Damage::Flip(
-                        after + self.rng.below(200),
-                        u8::try_from(self.rng.below(8)).unwrap(),
+                        after + self.random.below(200),
+                        u8::try_from(self.random.below(8)).unwrap(),
                     )
                 }
             };
             if request.op == OpCode::CreateTtl.code() {
-                request.damage = Damage::Truncate(self.rng.below(request.body.len()));
+                request.damage = Damage::Truncate(self.random.below(request.body.len()));
             }
         }
         request
@@ -122,8 +123,8 @@ impl Generator {
 
     pub(crate) fn auth(&mut self) -> Request {
         let digests: [&[u8]; 6] = [b"u1:p1", b"u1:p1", b"u2:p2", b"u2", b"", b":p"];
-        let (scheme, auth) = match self.rng.weighted(&[20, 2, 1]) {
-            0 => ("digest", *self.rng.pick(&digests)),
+        let (scheme, auth) = match self.random.weighted(&[20, 2, 1]) {
+            0 => ("digest", *self.random.pick(&digests)),
             1 => ("ip", &b"ignored"[..]),
             _ => ("digest", &b"super:secret"[..]),
         };
@@ -136,15 +137,15 @@ impl Generator {
     pub(crate) fn fatal(&mut self) -> Request {
         let unknown = [0, -1, 10, 13, 20, 23, 99, 108, 1000, -12, i32::MIN];
         self.xid += 1;
-        match self.rng.below(3) {
-            0 | 1 => request(*self.rng.pick(&unknown), self.xid, &Nothing),
+        match self.random.below(3) {
+            0 | 1 => request(*self.random.pick(&unknown), self.xid, &Nothing),
             _ => {
-                let scheme = *self.rng.pick(&["world", "super", "auth", "nobody", ""]);
+                let scheme = *self.random.pick(&["world", "super", "auth", "nobody", ""]);
                 let auth = Some(&b"x"[..]);
                 let body = AuthRequest { kind: 0, scheme: scheme.into(), auth };
                 let mut last = request(OpCode::Auth.code(), -4, &body);
-                if self.rng.chance(30) {
-                    last.damage = Damage::Truncate(self.rng.below(last.body.len()));
+                if self.random.chance(30) {
+                    last.damage = Damage::Truncate(self.random.below(last.body.len()));
                 }
                 last
             }
@@ -153,7 +154,7 @@ impl Generator {
 
     /// Returns bytes that are not a request.
     fn bytes(&mut self) -> Vec<u8> {
-        match self.rng.below(4) {
+        match self.random.below(4) {
             0 => vec![0xff, 0xff, 0xff, 0xff],
             1 => vec![0x00, 0x10, 0x00, 0x00],
             2 => vec![0, 0, 0, 4, 0, 0, 0, 1],
@@ -163,31 +164,31 @@ impl Generator {
 
     fn handshake(&mut self) -> Handshake {
         let mut handshake = Handshake::new();
-        match self.rng.weighted(&[20, 4, 2, 6]) {
-            0 => handshake.session = Resume::Known(self.rng.below(100)),
+        match self.random.weighted(&[20, 4, 2, 6]) {
+            0 => handshake.session = Resume::Known(self.random.below(100)),
             1 => {
                 handshake.session =
-                    Resume::Unknown(*self.rng.pick(&[1, -1, i64::MIN, 0x0200_0000]));
+                    Resume::Unknown(*self.random.pick(&[1, -1, i64::MIN, 0x0200_0000]));
             }
             2 => handshake.password = Password::Null,
             _ => {}
         }
-        if self.rng.chance(15) {
+        if self.random.chance(15) {
             handshake.password =
-                *self.rng.pick(&[Password::Wrong, Password::Short, Password::Null]);
+                *self.random.pick(&[Password::Wrong, Password::Short, Password::Null]);
         }
-        if self.rng.chance(10) {
-            handshake.zxid_ahead = *self.rng.pick(&[1, 1000, -1, -1000, i64::MAX]);
+        if self.random.chance(10) {
+            handshake.zxid_ahead = *self.random.pick(&[1, 1000, -1, -1000, i64::MAX]);
         }
         // No session may expire during the stream.
-        handshake.timeout_ms = *self.rng.pick(&[60_000, 60_000, 59_999, 61_000, i32::MAX]);
-        if self.rng.chance(10) {
-            handshake.timeout_ms = *self.rng.pick(&[0, -1, 1, 199, i32::MIN]);
+        handshake.timeout_ms = *self.random.pick(&[60_000, 60_000, 59_999, 61_000, i32::MAX]);
+        if self.random.chance(10) {
+            handshake.timeout_ms = *self.random.pick(&[0, -1, 1, 199, i32::MIN]);
             handshake.session = Resume::New;
             handshake.short = true;
         }
-        handshake.read_only = *self.rng.pick(&[Some(false), Some(true), None]);
-        handshake.protocol_version = if self.rng.chance(10) { 7 } else { 0 };
+        handshake.read_only = *self.random.pick(&[Some(false), Some(true), None]);
+        handshake.protocol_version = if self.random.chance(10) { 7 } else { 0 };
         handshake
     }
 
@@ -213,7 +214,7 @@ impl Generator {
             b"ruok\n".to_vec(),
             b"isro".to_vec(),
         ];
-        self.rng.pick(&choices).clone()
+        self.random.pick(&choices).clone()
     }
 }
 

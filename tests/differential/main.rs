@@ -2,7 +2,7 @@
 //!
 //! | files | contents |
 //! |---|---|
-//! | `rng`, `plan` | pseudo-random numbers; actions that only depend on the seed |
+//! | `weighted`, `plan` | random choices; actions that only depend on the seed |
 //! | `generate`, `requests`, `draw` | draw actions, requests, paths and access control lists |
 //! | `pipelines` | draws many requests that are sent without waiting for replies |
 //! | `variations` | where the replies of Apache's server to a pipeline depend on timing |
@@ -45,10 +45,10 @@ mod pipelines;
 mod plan;
 mod render;
 mod requests;
-mod rng;
 mod servers;
 mod shrink;
 mod variations;
+mod weighted;
 mod words;
 
 use std::env;

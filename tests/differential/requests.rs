@@ -7,10 +7,11 @@ use znode::proto::{Encode, JutePut, MultiHeader, OpCode, Version, Zxid};
 
 use crate::generate::{Generator, Nothing, open};
 use crate::plan::{ROOT, Request};
+use crate::weighted::Weighted;
 
 impl Generator {
     pub(crate) fn write(&mut self) -> Request {
-        match self.rng.weighted(&[30, 8, 5, 6, 22, 20, 10, 22, 1]) {
+        match self.random.weighted(&[30, 8, 5, 6, 22, 20, 10, 22, 1]) {
             0 => {
                 let body = self.create();
                 self.request(OpCode::Create, &body)
@@ -53,7 +54,7 @@ impl Generator {
             _ => {
                 let text = || Some("server.9=localhost:1:2".into());
                 let body = ReconfigRequest {
-                    joining: if self.rng.chance(50) { text() } else { None },
+                    joining: if self.random.chance(50) { text() } else { None },
                     leaving: None,
                     new_members: None,
                     current_config_id: -1,
@@ -66,7 +67,7 @@ impl Generator {
     /// Creates, changes, reads or deletes a quota of the root or of a node below it. The usage is
     /// never written, because Apache's process ends if it cannot read it.
     pub(crate) fn quota(&mut self) -> Request {
-        let at = self.rng.pick(&["", "/a", "/a/b"]);
+        let at = self.random.pick(&["", "/a", "/a/b"]);
         let at = format!("/zookeeper/quota{ROOT}{at}");
         let (limits, usage) = (format!("{at}/zookeeper_limits"), format!("{at}/zookeeper_stats"));
         let texts: [&[u8]; 4] = [
@@ -75,10 +76,10 @@ impl Generator {
             b"count=2,bytes=-1=;byteHardLimit=60;countHardLimit=-1",
             b"count=9,bytes=9=;byteHardLimit=200;countHardLimit=9",
         ];
-        let data = Some(*self.rng.pick(&texts));
-        let path = self.rng.pick(&[at, limits.clone(), usage.clone()]).clone().into();
+        let data = Some(*self.random.pick(&texts));
+        let path = self.random.pick(&[at, limits.clone(), usage.clone()]).clone().into();
         let version = Version(-1);
-        match self.rng.weighted(&[6, 2, 1, 3]) {
+        match self.random.weighted(&[6, 2, 1, 3]) {
             0 => {
                 let create = CreateRequest { path, data, acl: Some(open()), flags: 0 };
                 self.request(OpCode::Create, &create)
@@ -93,11 +94,11 @@ impl Generator {
     }
 
     pub(crate) fn read(&mut self) -> Request {
-        let watch = self.rng.chance(50);
+        let watch = self.random.chance(50);
         let reads = [OpCode::GetData, OpCode::Exists, OpCode::GetChildren, OpCode::GetChildren2];
-        match self.rng.weighted(&[60, 10, 5, 4, 4, 4, 3, 10]) {
+        match self.random.weighted(&[60, 10, 5, 4, 4, 4, 3, 10]) {
             0 => {
-                let op = *self.rng.pick(&reads);
+                let op = *self.random.pick(&reads);
                 let lists = matches!(op, OpCode::GetChildren | OpCode::GetChildren2);
                 let path = if lists { self.comparable_parent() } else { self.path() };
                 self.request(op, &ReadRequest { path: path.into(), watch })
@@ -111,11 +112,11 @@ impl Generator {
                 self.request(OpCode::GetAllChildrenNumber, &PathRequest { path })
             }
             3 => {
-                let path = self.rng.chance(80).then(|| self.path().into());
+                let path = self.random.chance(80).then(|| self.path().into());
                 self.request(OpCode::Sync, &PathRequest { path })
             }
             4 => {
-                let path = self.rng.chance(80).then(|| self.path().into());
+                let path = self.random.chance(80).then(|| self.path().into());
                 self.request(OpCode::GetEphemerals, &PathRequest { path })
             }
             5 => self.request(OpCode::WhoAmI, &Nothing),
@@ -128,9 +129,9 @@ impl Generator {
     }
 
     pub(crate) fn watching(&mut self) -> Request {
-        match self.rng.weighted(&[6, 3, 3, 3, 3]) {
+        match self.random.weighted(&[6, 3, 3, 3, 3]) {
             0 => {
-                let mode = *self.rng.pick(&[0, 1, 0, 1, 0, 1, 2, -1]);
+                let mode = *self.random.pick(&[0, 1, 0, 1, 0, 1, 2, -1]);
                 let path = self.path();
                 self.request(OpCode::AddWatch, &AddWatchRequest { path: path.into(), mode })
             }
@@ -168,17 +169,17 @@ impl Generator {
     }
 
     fn since(&mut self, request: Request) -> Request {
-        let back = i64::try_from(self.rng.below(40)).unwrap();
+        let back = i64::try_from(self.random.below(40)).unwrap();
         Request { zxid_back: Some(back), ..request }
     }
 
     fn watches(&mut self) -> WatchesRequest<'static> {
-        let kind = *self.rng.pick(&[1, 2, 3, 4, 5, 1, 2, 3, 4, 5, 0, 6, -1]);
+        let kind = *self.random.pick(&[1, 2, 3, 4, 5, 1, 2, 3, 4, 5, 0, 6, -1]);
         WatchesRequest { path: self.path().into(), kind }
     }
 
     fn paths(&mut self) -> Vec<Cow<'static, str>> {
-        (0..self.rng.below(4)).map(|_| self.path().into()).collect()
+        (0..self.random.below(4)).map(|_| self.path().into()).collect()
     }
 
     fn create(&mut self) -> CreateRequest<'static> {
@@ -189,7 +190,7 @@ impl Generator {
         } else {
             &[0, 1, 4, 7]
         };
-        let flags = *self.rng.pick(modes);
+        let flags = *self.random.pick(modes);
         CreateRequest { path: path.into(), data: self.static_data(), acl: self.acl(), flags }
     }
 
@@ -208,15 +209,15 @@ impl Generator {
             path: path.into(),
             data: self.static_data(),
             acl: self.acl(),
-            flags: *self.rng.pick(&[5, 5, 5, 6, 6, 0, 1, 3, 4, 7]),
-            ttl_ms: *self.rng.pick(&ttls),
+            flags: *self.random.pick(&[5, 5, 5, 6, 6, 0, 1, 3, 4, 7]),
+            ttl_ms: *self.random.pick(&ttls),
         }
     }
 
     fn multi(&mut self) -> Records {
         let mut records = Records::default();
-        for _ in 0..self.rng.below(5) {
-            match self.rng.weighted(&[10, 3, 2, 2, 8, 8, 6, 1]) {
+        for _ in 0..self.random.below(5) {
+            match self.random.weighted(&[10, 3, 2, 2, 8, 8, 6, 1]) {
                 0 => records.push(OpCode::Create, &self.create()),
                 1 => records.push(OpCode::Create2, &self.create()),
                 2 => records.push(OpCode::CreateContainer, &self.create_container()),
@@ -246,9 +247,9 @@ impl Generator {
 
     fn multi_read(&mut self) -> Records {
         let mut records = Records::default();
-        for _ in 0..self.rng.below(4) {
-            let (watch, path) = (self.rng.chance(30), self.comparable_parent().into());
-            match self.rng.weighted(&[10, 10, 1]) {
+        for _ in 0..self.random.below(4) {
+            let (watch, path) = (self.random.chance(30), self.comparable_parent().into());
+            match self.random.weighted(&[10, 10, 1]) {
                 0 => records.push(OpCode::GetData, &ReadRequest { path, watch }),
                 1 => records.push(OpCode::GetChildren, &ReadRequest { path, watch }),
                 _ => {
@@ -265,7 +266,7 @@ impl Generator {
     fn push_invalid(&mut self, records: &mut Records) {
         let path = self.path();
         let watch = false;
-        match self.rng.below(4) {
+        match self.random.below(4) {
             0 => records.push(OpCode::GetData, &ReadRequest { path: path.into(), watch }),
             1 => records.push(OpCode::Multi, &Nothing),
             2 => records.push(OpCode::Sync, &PathRequest { path: Some(path.into()) }),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
+use znode::Random;
 use znode::{Client, ConnectOptions, HostPort, Version};
 use znode_recipes::{Guard, LockOptions, Mutex};
 use znode_testing::{ClusterSpec, Fault, Faults, InstanceSpec, World};
@@ -22,34 +23,16 @@ const FAULTS_END: Duration = Duration::from_secs(20);
 /// When the holder releases the lock, if it has not lost it.
 const HOLDING_ENDS: Duration = Duration::from_secs(25);
 
-/// A generator of pseudo-random numbers, which follow from a seed.
-pub(crate) struct Draw(pub(crate) u64);
-
-impl Draw {
-    /// Returns a number below `end` (SplitMix64).
-    pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % end
-    }
-
-    fn time_below(&mut self, seconds: u64) -> Duration {
-        Duration::from_millis(self.below(seconds * 1000))
-    }
-}
-
 /// Plans one to three links that hold packets back. Most of them lead to the server of the holder.
 /// After ten seconds without a packet, a follower disconnects from its leader.
-fn holds(draw: &mut Draw, server: u64) -> Vec<(Duration, Fault)> {
+fn holds(random: &mut Random, server: u64) -> Vec<(Duration, Fault)> {
     let mut plan = Vec::new();
-    for _ in 0..=draw.below(3) {
-        let begin = SECOND + draw.time_below(19);
-        let end = (begin + draw.time_below(10)).min(FAULTS_END);
-        let to = if draw.below(4) == 0 { 1 + draw.below(SERVERS) } else { server };
-        let from = 1 + (to + draw.below(SERVERS - 1)) % SERVERS;
-        let (hold, release) = match draw.below(8) {
+    for _ in 0..=random.below(3) {
+        let begin = SECOND + time_below(random, 19);
+        let end = (begin + time_below(random, 10)).min(FAULTS_END);
+        let to = if random.below(4) == 0 { 1 + random.below(SERVERS) } else { server };
+        let from = 1 + (to + random.below(SERVERS - 1)) % SERVERS;
+        let (hold, release) = match random.below(8) {
             0 => (Fault::DeafenLink(0), Fault::MendLink(0)),
             1 => (Fault::MuteLink(0), Fault::MendLink(0)),
             _ => (Fault::Cut(vec![from], vec![to]), Fault::Release(vec![from], vec![to])),
@@ -128,15 +111,19 @@ async fn check_deadline(world: World, server: u64, timeout: Duration) -> bool {
 fn a_lock_is_never_granted_before_the_deadline_of_its_previous_holder() {
     let (runs, taken) = (Cell::new(0), Cell::new(0));
     seeds(|simulation| {
-        let mut draw = Draw(simulation.seed());
-        let server = 1 + draw.below(SERVERS);
-        let timeout = Duration::from_secs(4 + draw.below(5));
+        let mut random = Random::new(simulation.seed());
+        let server = 1 + random.below(SERVERS);
+        let timeout = Duration::from_secs(4 + random.below(5));
         let spec = ClusterSpec::new(SERVERS).each(InstanceSpec::new().tick(TICK));
-        let simulation = simulation.cluster(spec).faults(Faults::plan(holds(&mut draw, server)));
+        let simulation = simulation.cluster(spec).faults(Faults::plan(holds(&mut random, server)));
         let was_taken = simulation.run(|world| check_deadline(world, server, timeout));
         runs.set(runs.get() + 1);
         taken.set(taken.get() + u64::from(was_taken));
     });
     println!("{} of {} locks were taken from their holders", taken.get(), runs.get());
     assert!(runs.get() < 60 || taken.get() * 20 > runs.get(), "too few sessions ended");
+}
+
+fn time_below(random: &mut Random, seconds: u64) -> Duration {
+    Duration::from_millis(random.below(seconds * 1000))
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 use nix::pty::openpty;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
+use znode::Random;
 use znode_recipes::Mutex;
 use znode_testing::FaultProxy;
 
@@ -32,16 +33,6 @@ enum Blow {
     Signal(&'static str),
     Stop(Duration),
     CutOff(Duration),
-}
-
-/// A random number generator whose seed is printed.
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        usize::try_from(self.0 >> 33).unwrap() % limit
-    }
 }
 
 fn setting<T: FromStr<Err: Display>>(name: &str, default: T) -> T {
@@ -110,7 +101,7 @@ async fn two_locked_commands_never_run_at_the_same_time() {
     let time = Duration::from_secs(setting("ZNODE_TEST_LOCK_SECONDS", 5));
     let seed = setting("ZNODE_TEST_SEED", u64::from(std::process::id()));
     println!("ZNODE_TEST_SEED={seed}");
-    let mut random = Random(seed);
+    let mut random = Random::new(seed);
     let fixture = Fixture::start().await;
     let file = env::temp_dir().join(format!("znode-tokens-{}", std::process::id()));
     let _ = fs::remove_file(&file);

@@ -10,11 +10,9 @@
 mod config;
 mod nearest;
 mod provider;
-mod seeded;
 mod shuffled;
 
 pub(crate) use config::client_addresses;
 pub use nearest::NearestFirst;
 pub use provider::{Attempt, HostProvider};
-pub(crate) use seeded::Seeded;
 pub use shuffled::ShuffledRing;

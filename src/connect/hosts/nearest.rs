@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::provider::{Attempt, HostProvider};
-use super::seeded::Seeded;
 use super::shuffled::pause;
 use crate::connect::connect_string::HostPort;
+use crate::types::random::Random;
 
 /// A [`HostProvider`] that prefers near servers, such as those in the client's own zone. The client
 /// connects to a far server only if it cannot connect to any near server. When a near server can be
@@ -37,7 +37,7 @@ pub struct NearestFirst {
     current: Option<HostPort>,
     /// The position in `order` of the near server that was last returned by `better`.
     offered: usize,
-    random: Seeded,
+    random: Random,
 }
 
 impl NearestFirst {
@@ -55,7 +55,7 @@ impl NearestFirst {
             tried: 0,
             current: None,
             offered: 0,
-            random: Seeded::new(seed),
+            random: Random::new(seed),
         };
         provider.arrange(hosts);
         provider

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::provider::{Attempt, HostProvider};
-use super::seeded::Seeded;
 use crate::connect::connect_string::HostPort;
+use crate::types::random::Random;
 
 /// The pause after the first round through all servers without success. It doubles after each
 /// further round.
@@ -45,7 +45,7 @@ pub struct ShuffledRing {
     /// The order in which servers are tried first after the list has changed, so that clients
     /// spread their load.
     spread: Option<Spread>,
-    random: Seeded,
+    random: Random,
 }
 
 /// The servers that a client tries first after the list of servers has changed. There are two
@@ -74,7 +74,7 @@ impl ShuffledRing {
     /// If `hosts` is empty.
     pub fn new(mut hosts: Vec<HostPort>, seed: u64) -> Self {
         assert!(!hosts.is_empty(), "the list of servers must not be empty");
-        let mut random = Seeded::new(seed);
+        let mut random = Random::new(seed);
         random.shuffle(&mut hosts);
         Self { hosts, next: 0, tried: 0, spread: None, random }
     }
@@ -138,7 +138,7 @@ impl HostProvider for ShuffledRing {
 }
 
 impl Spread {
-    fn draw(&mut self, random: &mut Seeded) -> Option<HostPort> {
+    fn draw(&mut self, random: &mut Random) -> Option<HostPort> {
         let joined =
             !self.joined.is_empty() && (self.stayed.is_empty() || self.joined_odds.draw(random));
         if joined { self.joined.pop() } else { self.stayed.pop() }
@@ -146,7 +146,7 @@ impl Spread {
 }
 
 impl Odds {
-    fn draw(self, random: &mut Seeded) -> bool {
+    fn draw(self, random: &mut Random) -> bool {
         let as_u64 = |number: usize| u64::try_from(number).expect("a usize fits");
         random.below(as_u64(self.out_of)) < as_u64(self.of)
     }
@@ -159,7 +159,7 @@ impl Odds {
 /// Returns the pause before a round through all servers: none before the first round, and then a
 /// pause that doubles each time. The upper half of it is random, so that clients that have lost the
 /// same server do not all reconnect at the same time.
-pub(super) fn pause(lap: usize, random: &mut Seeded) -> Duration {
+pub(super) fn pause(lap: usize, random: &mut Random) -> Duration {
     let Some(doublings) = lap.checked_sub(1) else { return Duration::ZERO };
     let doublings = u32::try_from(doublings.min(16)).expect("at most 16");
     let longest = PAUSE_MIN.saturating_mul(1 << doublings).min(PAUSE_MAX);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use crate::client::Client;
 use crate::client::session_ticket::SessionTicket;
 use crate::connect::connect_string::HostPort;
-use crate::connect::hosts::{HostProvider, Seeded};
+use crate::connect::hosts::HostProvider;
 use crate::io::state_log::Purpose;
 use crate::io::tcp::TcpConnector;
 #[cfg(feature = "tls")]
@@ -19,6 +19,7 @@ use crate::proto::FRAME_LEN_MAX;
 use crate::sasl::SaslMechanism;
 use crate::session::{Ending, Limits};
 use crate::tap::WireTap;
+use crate::types::random::Random;
 use crate::types::secret::Secret;
 
 /// The session timeout that a client requests by default.
@@ -340,7 +341,7 @@ impl ConnectOptions {
         self.replaced = (!is_over).then(|| SessionTicket::of(last));
         // A supervisor tries until it is closed.
         self.fail_fast = false;
-        self.seed = self.seed.map(|seed| Seeded::new(seed).next());
+        self.seed = self.seed.map(|seed| Random::new(seed).next_u64());
     }
 
     /// Adds an identity that the client sends on every connection; see [`Client::add_auth`]. A

@@ -6,8 +6,6 @@ pub(crate) mod data_files;
 pub(crate) mod fault_proxy;
 mod inspection;
 pub(crate) mod lost_reply;
-#[cfg(any(test, feature = "simulation"))]
-pub(crate) mod random;
 pub(crate) mod server;
 #[cfg(feature = "simulation")]
 pub(crate) mod simulation;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
+use znode::Random;
 
-use crate::history::Rng;
 use crate::judge::agree;
 use crate::load::{Load, retry_lost};
 use crate::mixed::FIXED;
@@ -31,7 +31,7 @@ fn election(ensemble: &Ensemble) -> Duration {
 
 /// One server misses writes, and another one acknowledges them and loses its disk. These two start
 /// first.
-async fn lose_a_disk(ensemble: &mut Ensemble, load: &mut Load, rng: &mut Rng) {
+async fn lose_a_disk(ensemble: &mut Ensemble, load: &mut Load, random: &mut Random) {
     // The previous server without a disk must have all data again.
     for member in &ensemble.members {
         let client = member.connect().await;
@@ -40,21 +40,20 @@ async fn lose_a_disk(ensemble: &mut Ensemble, load: &mut Load, rng: &mut Rng) {
         let _ = soon(client.close()).await;
     }
     let mut numbers = vec![1, 2, 3];
-    let mut draw =
-        || numbers.swap_remove(usize::try_from(rng.below(numbers.len() as u64)).unwrap());
+    let mut draw = || numbers.swap_remove(random.below(numbers.len()));
     let (behind, lost, knows) = (draw(), draw(), draw());
     ensemble.member(behind).kill();
     load.goes_on(20).await;
-    let first = if rng.below(2) == 0 { lost } else { knows };
+    let first = if random.below(2) == 0 { lost } else { knows };
     for number in [first, lost + knows - first] {
-        match rng.below(2) {
+        match random.below(2) {
             0 => ensemble.member(number).kill(),
             _ => ensemble.member(number).stop().await,
         }
     }
     ensemble.member(lost).lose_data();
 
-    let first = if rng.below(2) == 0 { lost } else { behind };
+    let first = if random.below(2) == 0 { lost } else { behind };
     for number in [first, lost + behind - first] {
         ensemble.member(number).start();
     }
@@ -71,14 +70,14 @@ async fn rounds(kinds: [Kind; 3], rounds: u64) {
     let _turn = turn().await;
     let seed = number("ZNODE_TEST_SEED", 20_261_219);
     println!("ZNODE_TEST_SEED={seed} ZNODE_TEST_LOST_DISKS={rounds} {kinds:?}");
-    let mut rng = Rng::new(seed);
+    let mut random = Random::new(seed);
     for done in (0..rounds).step_by(ROUNDS_PER_ENSEMBLE.into()) {
         let rounds = (rounds - done).min(ROUNDS_PER_ENSEMBLE.into());
-        rounds_on_one_ensemble(kinds, rounds, &mut rng).await;
+        rounds_on_one_ensemble(kinds, rounds, &mut random).await;
     }
 }
 
-async fn rounds_on_one_ensemble(kinds: [Kind; 3], rounds: u64, rng: &mut Rng) {
+async fn rounds_on_one_ensemble(kinds: [Kind; 3], rounds: u64, random: &mut Random) {
     let lines = ["db.autocreate=false", FIXED, UNSYNCED, IMPATIENT[0], IMPATIENT[1]];
     let mut ensemble = Ensemble::prepare(&kinds, 0, &lines);
     for member in &mut ensemble.members {
@@ -89,7 +88,7 @@ async fn rounds_on_one_ensemble(kinds: [Kind; 3], rounds: u64, rng: &mut Rng) {
     let mut load = Load::start(ensemble.connect_string(), 2).await;
     load.goes_on(20).await;
     for _ in 0..rounds {
-        lose_a_disk(&mut ensemble, &mut load, rng).await;
+        lose_a_disk(&mut ensemble, &mut load, random).await;
     }
     println!("  {} writes were acknowledged", load.acknowledged());
     agree(&mut ensemble, load).await;

@@ -5,6 +5,7 @@ use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
+use znode::Random;
 use znode_testing::fuzzing::TARGETS;
 
 /// The folder with the programs for the fuzzer, and with the corpus.
@@ -19,43 +20,26 @@ fn runs() -> u64 {
     std::env::var("ZNODE_FUZZ_RUNS").map_or(200, |runs| runs.parse().expect("a number of runs"))
 }
 
-/// A random number generator (splitmix64) that returns the same numbers in every run.
-struct Numbers(u64);
-
-impl Numbers {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    fn below(&mut self, limit: usize) -> usize {
-        usize::try_from(self.next() % limit.max(1) as u64).expect("below a usize")
-    }
-}
-
 /// Applies one to four random changes. `other` is another file of the corpus, from which parts are
 /// copied.
-fn mutate(seed: &[u8], other: &[u8], numbers: &mut Numbers) -> Vec<u8> {
+fn mutate(seed: &[u8], other: &[u8], random: &mut Random) -> Vec<u8> {
     let mut bytes = seed.to_vec();
-    for _ in 0..=numbers.below(4) {
-        let at = numbers.below(bytes.len() + 1);
-        let end = (at + numbers.below(12)).min(bytes.len());
-        match numbers.below(7) {
-            0 if at < bytes.len() => bytes[at] ^= 1 << numbers.below(8),
-            1 if at < bytes.len() => bytes[at] = EDGES[numbers.below(EDGES.len())],
+    for _ in 0..=random.below(4) {
+        let at = random.below(bytes.len() + 1);
+        let end = (at + random.below(12)).min(bytes.len());
+        match random.below(7) {
+            0 if at < bytes.len() => bytes[at] ^= 1 << random.below(8),
+            1 if at < bytes.len() => bytes[at] = EDGES[random.below(EDGES.len())],
             2 => bytes.truncate(at),
             3 => drop(bytes.drain(at..end)),
-            4 => bytes.insert(at, EDGES[numbers.below(EDGES.len())]),
+            4 => bytes.insert(at, EDGES[random.below(EDGES.len())]),
             5 => {
                 let part = bytes[at..end].to_vec();
                 drop(bytes.splice(at..at, part));
             }
             _ => {
-                let from = numbers.below(other.len());
-                let part = other[from..].iter().take(numbers.below(64)).copied();
+                let from = random.below(other.len());
+                let part = other[from..].iter().take(random.below(64)).copied();
                 drop(bytes.splice(at..end, part.collect::<Vec<_>>()));
             }
         }
@@ -83,10 +67,10 @@ fn replay(share: usize, shares: usize) {
             target(seed);
             // Some mutations of a short file are equal. The result depends only on the bytes.
             let mut replayed = BTreeSet::from([seed.clone()]);
-            let mut numbers = Numbers(i as u64);
+            let mut random = Random::new(i as u64);
             for run in 0..runs() {
-                let other = &corpus[numbers.below(corpus.len())].1;
-                let bytes = mutate(seed, other, &mut numbers);
+                let other = &corpus[random.below(corpus.len())].1;
+                let bytes = mutate(seed, other, &mut random);
                 if !replayed.insert(bytes.clone()) {
                     continue;
                 }

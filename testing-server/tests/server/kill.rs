@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use znode::Random;
 use znode::{Client, CreateMode, Version};
 
 use crate::{Dir, Server, command};
@@ -17,16 +18,6 @@ const ACKS_MAX: u64 = 400;
 enum Ack {
     Created(String),
     Counted(u32, u64),
-}
-
-/// A random number generator that returns the same numbers for the same seed.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (self.0 >> 33) % limit
-    }
 }
 
 fn number(variable: &str, default: u64) -> u64 {
@@ -77,7 +68,7 @@ async fn no_acknowledged_write_is_lost_when_the_server_is_killed() {
     let seed = number("ZNODE_TEST_SEED", 20_261_120);
     let rounds = number("ZNODE_TEST_KILLS", 20);
     println!("ZNODE_TEST_SEED={seed} ZNODE_TEST_KILLS={rounds}");
-    let mut rng = Rng(seed);
+    let mut random = Random::new(seed);
     let dir = Dir::new();
     let purge = "autopurge.purgeInterval=1\nautopurge.snapRetainCount=3\n";
     let config = dir.config(&format!("tickTime=100\nsnapCount=300\n{purge}"));
@@ -111,7 +102,7 @@ async fn no_acknowledged_write_is_lost_when_the_server_is_killed() {
             writers.spawn(write(client, writer, round, from, sender.clone()));
         }
         drop(sender);
-        let kill_after = 1 + rng.below(ACKS_MAX);
+        let kill_after = 1 + random.below(ACKS_MAX);
         last_round.clear();
         let mut seen = 0;
         while let Some(ack) = acks.recv().await {

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex as StdMutex};
 
 use futures::future::join_all;
+use znode::Random;
 use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Outcome, Version, Zxid};
 use znode_recipes::{Guard, LockErrorKind, Mutex, ReadWriteLock, Semaphore, Upgrade};
 
@@ -14,18 +15,6 @@ use znode_tests::support::{Task, Wire, spawn};
 
 const CLIENTS: u64 = 4;
 const TURNS: u64 = 30;
-
-/// A generator of pseudo-random numbers, which follow from a seed.
-struct Dice(u64);
-
-impl Dice {
-    /// Returns `true` with a probability of one in `chances`.
-    fn one_in(&mut self, chances: u64) -> bool {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 31)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        (mixed ^ (mixed >> 29)).is_multiple_of(chances)
-    }
-}
 
 /// Reads the record and writes to it twice through the guard, so that a write of another holder in
 /// between would be noticed. Returns `None` if it is unknown whether a write has taken effect.
@@ -48,29 +37,29 @@ async fn write_twice(client: &Client, guard: &Guard) -> Option<bool> {
     Some(true)
 }
 
-async fn contend(client: Client, wire: Wire, mut dice: Dice, done: Arc<StdMutex<Vec<Zxid>>>) {
+async fn contend(client: Client, wire: Wire, mut random: Random, done: Arc<StdMutex<Vec<Zxid>>>) {
     let mutex = Mutex::new(&client, LOCK);
     for _ in 0..TURNS {
-        if dice.one_in(3) {
+        if random.once_in(3) {
             wire.cut();
         }
         let lock = mutex.lock();
-        if dice.one_in(5) {
-            let pending = if dice.one_in(2) { 1 } else { 3 };
+        if random.once_in(5) {
+            let pending = if random.once_in(2) { 1 } else { 3 };
             drop(crate::fixture::drop_at(pending, lock).await);
             continue;
         }
         let guard = lock.await.unwrap();
-        if dice.one_in(4) {
+        if random.once_in(4) {
             wire.cut();
         }
         if write_twice(&client, &guard).await.is_some() {
             done.lock().unwrap().push(guard.token());
         }
-        if dice.one_in(4) {
+        if random.once_in(4) {
             wire.cut();
         }
-        if dice.one_in(2) {
+        if random.once_in(2) {
             guard.release().await.unwrap();
         }
     }
@@ -86,8 +75,8 @@ async fn guarded_writes_never_interleave_while_connections_break() {
     for number in 0..CLIENTS {
         let options = ConnectOptions::new().seed(seed ^ number);
         let (client, wire) = fixture.connect_wired_with(options).await;
-        let dice = Dice(seed.wrapping_add(number << 32));
-        tasks.push(spawn(contend(client, wire, dice, Arc::clone(&done))));
+        let random = Random::new(seed.wrapping_add(number << 32));
+        tasks.push(spawn(contend(client, wire, random, Arc::clone(&done))));
     }
     finish(tasks).await;
     let done = done.lock().unwrap().clone();
@@ -106,22 +95,22 @@ async fn read_twice(client: &Client, guard: &Guard) {
     }
 }
 
-async fn read_and_write(client: Client, wire: Wire, mut dice: Dice, done: Arc<AtomicUsize>) {
+async fn read_and_write(client: Client, wire: Wire, mut random: Random, done: Arc<AtomicUsize>) {
     let lock = ReadWriteLock::new(&client, LOCK);
     for _ in 0..TURNS {
-        if dice.one_in(3) {
+        if random.once_in(3) {
             wire.cut();
         }
-        if dice.one_in(8) {
+        if random.once_in(8) {
             drop(crate::fixture::drop_at(2, lock.write()).await);
-        } else if dice.one_in(2) {
+        } else if random.once_in(2) {
             let writer = lock.write().await.unwrap();
             done.fetch_add(1, Ordering::SeqCst);
             write_twice(&client, &writer).await;
-            if dice.one_in(3) {
+            if random.once_in(3) {
                 wire.cut();
             }
-            if dice.one_in(3) {
+            if random.once_in(3) {
                 drop(crate::fixture::drop_at(2, writer.downgrade()).await);
             } else {
                 let reader = writer.downgrade().await.unwrap();
@@ -130,10 +119,10 @@ async fn read_and_write(client: Client, wire: Wire, mut dice: Dice, done: Arc<At
         } else {
             let reader = lock.read().await.unwrap();
             read_twice(&client, &reader).await;
-            if dice.one_in(3) {
+            if random.once_in(3) {
                 wire.cut();
             }
-            if dice.one_in(4) {
+            if random.once_in(4) {
                 drop(crate::fixture::drop_at(2, reader.try_upgrade()).await);
                 continue;
             }
@@ -157,8 +146,8 @@ async fn readers_and_writers_exclude_each_other_while_connections_break() {
     for number in 0..CLIENTS {
         let options = ConnectOptions::new().seed(seed ^ number);
         let (client, wire) = fixture.connect_wired_with(options).await;
-        let dice = Dice(seed.wrapping_add(number << 32));
-        tasks.push(spawn(read_and_write(client, wire, dice, Arc::clone(&done))));
+        let random = Random::new(seed.wrapping_add(number << 32));
+        tasks.push(spawn(read_and_write(client, wire, random, Arc::clone(&done))));
     }
     finish(tasks).await;
     assert!(done.load(Ordering::SeqCst) > 20, "too few writes were done");
@@ -166,16 +155,16 @@ async fn readers_and_writers_exclude_each_other_while_connections_break() {
     fixture.nothing_left().await;
 }
 
-async fn take_permits(client: Client, wire: Wire, mut dice: Dice, observer: Client) {
+async fn take_permits(client: Client, wire: Wire, mut random: Random, observer: Client) {
     const PERMITS: usize = 3;
 
     let semaphore = Semaphore::new(&client, "/limits/one", 3);
     for _ in 0..TURNS {
-        if dice.one_in(3) {
+        if random.once_in(3) {
             wire.cut();
         }
-        let count = 1 + u32::from(dice.one_in(2)) + u32::from(dice.one_in(2));
-        if dice.one_in(4) {
+        let count = 1 + u32::from(random.once_in(2)) + u32::from(random.once_in(2));
+        if random.once_in(4) {
             drop(crate::fixture::drop_at(4, semaphore.acquire_many(count)).await);
             continue;
         }
@@ -186,10 +175,10 @@ async fn take_permits(client: Client, wire: Wire, mut dice: Dice, observer: Clie
             let name = permit.path().rsplit('/').next().unwrap();
             assert!(permit.state().is_lost() || leases.iter().any(|lease| lease == name));
         }
-        if dice.one_in(4) {
+        if random.once_in(4) {
             wire.cut();
         }
-        if dice.one_in(2) {
+        if random.once_in(2) {
             permits.release().await.unwrap();
         }
     }
@@ -203,8 +192,8 @@ async fn permits_are_limited_and_never_lost_while_connections_break() {
     for number in 0..CLIENTS {
         let options = ConnectOptions::new().seed(seed ^ number);
         let (client, wire) = fixture.connect_wired_with(options).await;
-        let dice = Dice(seed.wrapping_add(number << 32));
-        tasks.push(spawn(take_permits(client, wire, dice, observer.clone())));
+        let random = Random::new(seed.wrapping_add(number << 32));
+        tasks.push(spawn(take_permits(client, wire, random, observer.clone())));
     }
     finish(tasks).await;
     let all = soon(Semaphore::new(&observer, "/limits/one", 3).acquire_many(3)).await.unwrap();

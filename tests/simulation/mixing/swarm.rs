@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use znode::Random;
 use znode_recipes::Layout;
 use znode_testing::{ClusterSpec, Faults, InstanceSpec};
 
 use super::views::{View, Views};
 use super::{FAULTS_END, ROOT};
 use crate::SECOND;
-use crate::deadlines::Draw;
 
 /// Long, because the pings between servers are most of the cost of a run.
 pub(super) const TICK: Duration = Duration::from_millis(500);
@@ -158,39 +158,44 @@ impl Recipe {
 
 impl Swarm {
     pub(super) fn draw(seed: u64) -> Self {
-        let draw = &mut Draw(seed);
-        let main = pick(draw, FAMILIES);
-        let recipes = (0..=draw.below(3)).map(|_| {
-            let family = if once_in(draw, 3) { pick(draw, FAMILIES) } else { main };
-            pick(draw, family)
+        let random = &mut Random::new(seed);
+        let main = *random.pick(FAMILIES);
+        let recipes = (0..=random.below(3)).map(|_| {
+            let family = if random.once_in(3) { *random.pick(FAMILIES) } else { main };
+            *random.pick(family)
         });
         let recipes = recipes.collect();
         // In half of the runs, all programs are instances of the same one.
-        let (count, first) = (pick(draw, &[2, 3, 4, 5]), Habits::draw(draw));
-        let programs = match once_in(draw, 2) {
+        let (count, first) = (*random.pick(&[2, 3, 4, 5]), Habits::draw(random));
+        let programs = match random.once_in(2) {
             true => vec![first; count],
-            false => (0..count).map(|_| Habits::draw(draw)).collect(),
+            false => (0..count).map(|_| Habits::draw(random)).collect(),
         };
         Self {
-            servers: pick(draw, &[1, 3]),
-            faults: faults(draw, count),
-            has_outages: once_in(draw, 2),
+            servers: *random.pick(&[1, 3]),
+            faults: faults(random, count),
+            has_outages: random.once_in(2),
             recipes,
             programs,
-            has_kazoo_layout: once_in(draw, 3),
-            has_lock_delay: once_in(draw, 3),
-            shares_paths: once_in(draw, 2),
-            permits: pick(draw, &[1, 2, 3]),
-            views: Views { main: view(draw, 4), next: view(draw, 2), dead: view(draw, 2) },
+            has_kazoo_layout: random.once_in(3),
+            has_lock_delay: random.once_in(3),
+            shares_paths: random.once_in(2),
+            permits: *random.pick(&[1, 2, 3]),
+            views: Views { main: view(random, 4), next: view(random, 2), dead: view(random, 2) },
             queues: QueueOptions {
-                order: pick(draw, &[Order::AsPut, Order::ById, Order::ByPriority, Order::Delayed]),
-                capacity: once_in(draw, 4).then(|| pick(draw, &[1, 4])),
-                attempts_max: once_in(draw, 3).then(|| pick(draw, &[1, 2, 4])),
-                has_one_worker: once_in(draw, 2),
+                order: *random.pick(&[
+                    Order::AsPut,
+                    Order::ById,
+                    Order::ByPriority,
+                    Order::Delayed,
+                ]),
+                capacity: random.once_in(4).then(|| *random.pick(&[1, 4])),
+                attempts_max: random.once_in(3).then(|| *random.pick(&[1, 2, 4])),
+                has_one_worker: random.once_in(2),
             },
-            ignores_restores: once_in(draw, 2),
-            has_witness: once_in(draw, 2),
-            edits_once_in: pick(draw, &[1, 3, 6]),
+            ignores_restores: random.once_in(2),
+            has_witness: random.once_in(2),
+            edits_once_in: *random.pick(&[1, 3, 6]),
         }
     }
 
@@ -210,33 +215,33 @@ impl Swarm {
 }
 
 impl Habits {
-    fn draw(draw: &mut Draw) -> Self {
+    fn draw(random: &mut Random) -> Self {
         Self {
-            session_timeout: pick(draw, &[2, 3, 6]) * SECOND,
-            chroot: pick(draw, &[Chroot::None, Chroot::InConnectString, Chroot::OfHandle]),
-            has_request_deadline: once_in(draw, 4),
-            is_supervised: once_in(draw, 2),
-            is_strict: once_in(draw, 3),
-            has_grace: once_in(draw, 4),
-            work_max: Duration::from_millis(pick(draw, &[0, 300, 1_000, 2_000, 3_000])),
-            idle_max: Duration::from_millis(pick(draw, &[500, 2_000])),
-            cancels: once_in(draw, 3),
-            gives_up: once_in(draw, 3),
-            drops: once_in(draw, 3),
-            asks: once_in(draw, 2),
-            writes: once_in(draw, 2),
-            renews: once_in(draw, 3),
-            failures: pick(draw, &[0, 3, 9]),
-            batch_max: pick(draw, &[1, 1, 5]),
+            session_timeout: *random.pick(&[2, 3, 6]) * SECOND,
+            chroot: *random.pick(&[Chroot::None, Chroot::InConnectString, Chroot::OfHandle]),
+            has_request_deadline: random.once_in(4),
+            is_supervised: random.once_in(2),
+            is_strict: random.once_in(3),
+            has_grace: random.once_in(4),
+            work_max: Duration::from_millis(*random.pick(&[0, 300, 1_000, 2_000, 3_000])),
+            idle_max: Duration::from_millis(*random.pick(&[500, 2_000])),
+            cancels: random.once_in(3),
+            gives_up: random.once_in(3),
+            drops: random.once_in(3),
+            asks: random.once_in(2),
+            writes: random.once_in(2),
+            renews: random.once_in(3),
+            failures: *random.pick(&[0, 3, 9]),
+            batch_max: *random.pick(&[1, 1, 5]),
         }
     }
 }
 
-fn view(draw: &mut Draw, times: u64) -> View {
-    View { is_private: once_in(draw, times), is_compressed: once_in(draw, 2 * times) }
+fn view(random: &mut Random, times: u64) -> View {
+    View { is_private: random.once_in(times), is_compressed: random.once_in(2 * times) }
 }
 
-fn faults(draw: &mut Draw, clients: usize) -> Faults {
+fn faults(random: &mut Random, clients: usize) -> Faults {
     /// The probability of each kind as "once in", and the method that adds it.
     type Kind = (u64, fn(Faults, Duration) -> Faults);
     let kinds: [Kind; 7] = [
@@ -249,21 +254,13 @@ fn faults(draw: &mut Draw, clients: usize) -> Faults {
         (8, |faults, every| faults.with_restores(4 * every)),
     ];
     let mut faults = Faults::random().until(FAULTS_END).clients(clients).every(1_000 * FAULTS_END);
-    if !once_in(draw, 4) {
+    if !random.once_in(4) {
         faults = faults.without_expiry();
     }
     for (times, add) in kinds {
-        if once_in(draw, times) {
-            faults = add(faults, Duration::from_millis(pick(draw, &[500, 1_000, 2_000])));
+        if random.once_in(times) {
+            faults = add(faults, Duration::from_millis(*random.pick(&[500, 1_000, 2_000])));
         }
     }
     faults
-}
-
-fn once_in(draw: &mut Draw, times: u64) -> bool {
-    draw.below(times) == 0
-}
-
-fn pick<T: Copy>(draw: &mut Draw, from: &[T]) -> T {
-    from[usize::try_from(draw.below(from.len() as u64)).unwrap()]
 }

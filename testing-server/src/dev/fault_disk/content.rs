@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::Rng;
+use znode::Random;
 
 /// The unit that a disk writes either completely or not at all.
 const SECTOR_LEN: usize = 512;
@@ -74,11 +74,11 @@ impl Content {
 
     /// Simulates a power failure. Each sector that was not synced is kept, lost, zero or garbage,
     /// at random.
-    pub(super) fn crash(&mut self, rng: &mut Rng) {
+    pub(super) fn crash(&mut self, random: &mut Random) {
         let lens = [self.synced.len(), self.visible.len()];
-        resize(&mut self.synced, lens[usize::from(rng.once_in(2))]);
+        resize(&mut self.synced, lens[usize::from(random.once_in(2))]);
         for dirty in std::mem::take(&mut self.dirty).into_values() {
-            let fate = rng.below(8);
+            let fate = random.below(8);
             if fate < 3 {
                 continue;
             }
@@ -89,7 +89,7 @@ impl Content {
             match fate {
                 3..6 => sector.copy_from_slice(&self.visible[dirty]),
                 6 => sector.fill(0),
-                _ => sector.fill_with(|| rng.next().to_le_bytes()[0]),
+                _ => sector.fill_with(|| random.next_u64().to_le_bytes()[0]),
             }
         }
         self.visible.clone_from(&self.synced);

@@ -28,6 +28,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use crate::io::disk::storage::{Storage, StoredFile};
 use content::Content;
 use names::{Entry, Names};
+use znode::Random;
 
 /// A simulated disk. All clones share the same data.
 #[derive(Debug, Clone)]
@@ -51,7 +52,7 @@ struct State {
     names: Names,
     files: BTreeMap<FileId, Content>,
     next_file: FileId,
-    rng: Rng,
+    random: Random,
     faults: Faults,
     /// The number of operations that were started.
     operations: u64,
@@ -63,10 +64,6 @@ struct State {
 
 /// The number of a file. It does not change when the file is renamed.
 type FileId = u64;
-
-/// A random number generator with a seed.
-#[derive(Debug, Clone)]
-pub(crate) struct Rng(u64);
 
 /// A file that is open for writing.
 #[derive(Debug)]
@@ -84,7 +81,7 @@ impl ModelDisk {
             names: Names::new(),
             files: BTreeMap::new(),
             next_file: 0,
-            rng: Rng::new(seed),
+            random: Random::new(seed),
             faults: Faults::default(),
             operations: 0,
             has_power: true,
@@ -113,11 +110,11 @@ impl ModelDisk {
     pub(crate) fn cut_power(&self) {
         let mut state = self.lock();
         let state = &mut *state;
-        state.names.crash(&mut state.rng);
+        state.names.crash(&mut state.random);
         let named = state.names.files();
         state.files.retain(|id, _| named.contains(id));
         for content in state.files.values_mut() {
-            content.crash(&mut state.rng);
+            content.crash(&mut state.random);
         }
         state.faults = Faults::default();
         state.has_power = true;
@@ -296,7 +293,7 @@ impl StoredFile for ModelFile {
     fn write_at(&mut self, at: u64, bytes: &[u8]) -> io::Result<()> {
         let mut state = self.disk.lock();
         let free = state.faults.capacity.map(|max| max.saturating_sub(state.used()));
-        let part = usize::try_from(state.rng.below(bytes.len() as u64 + 1)).unwrap_or(0);
+        let part = usize::try_from(state.random.below(bytes.len() as u64 + 1)).unwrap_or(0);
         let (fate, content) = self.begin(&mut state)?;
         let at = usize::try_from(at).map_err(|_| io::ErrorKind::FileTooLarge)?;
         let more =
@@ -338,31 +335,5 @@ impl StoredFile for ModelFile {
             Fate::Fails => content.lose_unsynced(),
         }
         fate.result()
-    }
-}
-
-impl Rng {
-    /// Creates a generator with this seed.
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    /// Returns the next random number (splitmix64).
-    pub(crate) fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// Returns a random number below `limit`, or zero if `limit` is zero.
-    pub(crate) fn below(&mut self, limit: u64) -> u64 {
-        self.next().checked_rem(limit).unwrap_or(0)
-    }
-
-    /// Returns `true` with a probability of 1 in `times`.
-    pub(crate) fn once_in(&mut self, times: u64) -> bool {
-        self.below(times) == 0
     }
 }

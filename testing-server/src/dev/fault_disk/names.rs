@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{FileId, Rng};
+use znode::Random;
+
+use super::FileId;
 
 /// What a name refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -120,11 +122,11 @@ impl Names {
 
     /// Simulates a power failure. Either the first few unsynced changes are kept, as on a file
     /// system with a journal, or each change is kept or lost independently.
-    pub(super) fn crash(&mut self, rng: &mut Rng) {
+    pub(super) fn crash(&mut self, random: &mut Random) {
         let pending = std::mem::take(&mut self.pending);
-        let in_order = rng.once_in(2).then(|| rng.below(pending.len() as u64 + 1));
+        let in_order = random.once_in(2).then(|| random.below(pending.len() as u64 + 1));
         for (number, change) in (0..).zip(&pending) {
-            let is_kept = in_order.map_or_else(|| rng.once_in(2), |first| number < first);
+            let is_kept = in_order.map_or_else(|| random.once_in(2), |first| number < first);
             if is_kept {
                 change.apply(&mut self.synced);
             }

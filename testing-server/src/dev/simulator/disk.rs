@@ -4,6 +4,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use znode::Random;
 use znode::proto::Zxid;
 
 use crate::core::ServerCore;
@@ -14,7 +15,6 @@ use crate::core::settings::Settings;
 use crate::ensemble::peer::Epochs;
 use crate::ensemble::quorum::{QuorumConfig, Quorums};
 use crate::ensemble::zab::history::Entry;
-use crate::testing::random::Random;
 
 /// A write operation.
 #[derive(Debug, Clone)]

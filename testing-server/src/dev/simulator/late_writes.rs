@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use znode::Moment;
+use znode::Random;
 use znode::proto::multi::{MultiOp, MultiRequest};
 use znode::proto::replies::{DataReply, NamesReply};
 use znode::proto::requests::{CreateRequest, ReadRequest, SetDataRequest};
@@ -20,7 +21,6 @@ use super::requests::{Asked, Request};
 use super::world::World;
 use crate::ensemble::peer::LocalSessions;
 use crate::ensemble::peer::injected_bugs::Bug;
-use crate::testing::random::Random;
 
 /// The maximum number of writes that a client sends at once.
 const WRITES_MAX: u64 = 3;
@@ -285,7 +285,7 @@ impl World {
         let mut world = Self::new(seed, injected);
         let has_local_sessions = world.local_sessions != LocalSessions::No;
         for (number, client) in world.clients.iter_mut().enumerate() {
-            let random = Random::new(seed, 200 + number as u64);
+            let random = Random::stream(seed, 200 + number as u64);
             client.lost_writes = Some(LostWrites::new(number, random, has_local_sessions));
         }
         world.faults_until = Moment::START + Duration::from_secs(8);

@@ -1,5 +1,6 @@
 //! The random requests of a simulated client.
 
+use znode::Random;
 use znode::proto::requests::{
     AuthRequest, CreateRequest, DeleteRequest, PathRequest, ReadRequest, SaslRequest,
     SetDataRequest,
@@ -8,7 +9,6 @@ use znode::proto::{AclRecord, Encode, OpCode, Perms, Version, Zxid};
 
 use super::late_writes::Step;
 use super::oracle::Oracle;
-use crate::testing::random::Random;
 
 /// The number of nodes that all clients write.
 const NODES: usize = 4;

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use znode::Moment;
+use znode::Random;
 
 use super::client::Client;
 use super::disk::Disk;
@@ -18,7 +19,6 @@ use crate::ensemble::peer::LocalSessions;
 use crate::ensemble::peer::injected_bugs::Bug;
 use crate::ensemble::quorum::member::{Member, Role};
 use crate::ensemble::quorum::{QuorumConfig, Sid};
-use crate::testing::random::Random;
 
 /// An event that happens at a certain time.
 #[derive(Debug)]
@@ -165,11 +165,11 @@ const TICK: Duration = Duration::from_millis(100);
 impl World {
     /// Creates a world with random faults from a seed.
     pub(super) fn new(seed: u64, injected: Option<Bug>) -> Self {
-        let mut random = Random::new(seed, 0);
+        let mut random = Random::stream(seed, 0);
         let layout = Layout::draw(&mut random);
         let (clients, timeout_ms) = (layout.clients, layout.timeout_ms);
         let mut world = Self::empty(&layout, injected, random);
-        let mut habits = Random::new(seed, 99);
+        let mut habits = Random::stream(seed, 99);
         if habits.once_in(4) {
             world.local_sessions = LocalSessions::Upgrade;
         }
@@ -177,10 +177,10 @@ impl World {
             world.read_only_after = Some(TICK * 3);
         }
         if habits.once_in(3) && !layout.in_memory && !layout.reconfigures {
-            world.losses = Some(Random::new(seed, 98));
+            world.losses = Some(Random::stream(seed, 98));
         }
         for client in 0..clients {
-            let random = Random::new(seed, 100 + client as u64);
+            let random = Random::stream(seed, 100 + client as u64);
             world.clients.push(Client::new(Requests::with_pipelines(client, random), timeout_ms));
         }
         for server in 0..world.servers.len() {
@@ -199,9 +199,9 @@ impl World {
     /// Creates a world without faults. Its servers are not started yet, and all messages between
     /// them are recorded.
     pub(super) fn quiet(layout: &Layout) -> Self {
-        let mut world = Self::empty(layout, None, Random::new(0, 0));
+        let mut world = Self::empty(layout, None, Random::stream(0, 0));
         for client in 0..layout.clients {
-            let random = Random::new(0, 100 + client as u64);
+            let random = Random::stream(0, 100 + client as u64);
             world.clients.push(Client::new(Requests::single(client, random), layout.timeout_ms));
         }
         world.script = Some(Vec::new());

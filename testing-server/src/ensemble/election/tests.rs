@@ -1,5 +1,7 @@
 //! Tests of elections with messages that arrive in any order.
 
+use znode::Random;
+
 use super::*;
 use crate::ensemble::quorum::text::parse;
 
@@ -62,14 +64,13 @@ impl Ensemble {
         self.mail.extend(messages.into_iter().map(|message| (sid, message)));
     }
 
-    /// Delivers all messages, and also the replies to them. `seed` determines their order.
-    fn deliver(&mut self, seed: &mut u64) {
+    /// Delivers all messages, and also the replies to them. `random` determines their order.
+    fn deliver(&mut self, random: &mut Random) {
         let mut delivered = 0;
         while !self.mail.is_empty() {
             delivered += 1;
             assert!(delivered < 10_000, "the servers exchange messages forever");
-            *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-            let at = usize::try_from(*seed >> 33).unwrap() % self.mail.len();
+            let at = random.below(self.mail.len());
             // Messages on one connection stay in order.
             let (from, to) = (self.mail[at].0, self.mail[at].1.to);
             let first = |(sender, message): &(Sid, Message)| *sender == from && message.to == to;
@@ -83,9 +84,10 @@ impl Ensemble {
     }
 
     /// Delivers all messages. Then lets time pass until all servers have a leader.
-    fn run(&mut self, mut seed: u64) {
+    fn run(&mut self, seed: u64) {
+        let mut random = Random::new(seed);
         for _ in 0..1000 {
-            self.deliver(&mut seed);
+            self.deliver(&mut random);
             let Some(next) = self.servers.values().map(Election::next_deadline).min() else {
                 return;
             };
@@ -166,7 +168,7 @@ fn without_the_third() -> (Ensemble, Election) {
     let third = ensemble.servers.remove(&Sid(3)).unwrap();
     ensemble.look(vote(1, 5, 1));
     ensemble.look(vote(1, 5, 2));
-    ensemble.deliver(&mut 1);
+    ensemble.deliver(&mut Random::new(1));
     (ensemble, third)
 }
 
@@ -213,7 +215,7 @@ fn election_waits_for_a_server_that_was_never_connected() {
     }
     ensemble.servers.insert(Sid(3), third);
     ensemble.look(vote(1, 5, 3));
-    ensemble.deliver(&mut 1);
+    ensemble.deliver(&mut Random::new(1));
     assert_eq!(ensemble.leader_of_all(), Sid(3));
 }
 
@@ -244,7 +246,7 @@ fn election_waits_for_a_server_that_has_reconnected() {
         assert_eq!(decided, None, "one vote is not a quorum");
     }
     ensemble.look(vote(1, 7, 2));
-    ensemble.deliver(&mut 1);
+    ensemble.deliver(&mut Random::new(1));
     assert!(ensemble.leaders.is_empty());
     ensemble.servers.insert(Sid(3), lost);
     ensemble.look(vote(1, 9, 3));
@@ -479,7 +481,7 @@ fn joining_servers_do_not_increase_the_election_round_forever() {
             assert_eq!(ensemble.servers[&Sid(3)].round(), round);
         }
         let dead = [1, 3].map(|sid| (Sid(sid), ensemble.servers.remove(&Sid(sid)).unwrap()));
-        let mut order = seed;
+        let mut order = Random::new(seed);
         ensemble.deliver(&mut order);
         // The crashed server restarts.
         ensemble.servers.extend(dead);
@@ -502,7 +504,7 @@ fn two_removed_servers_do_not_elect_each_other() {
     ensemble.look(vote(1, 5, 5));
     let lines = [1, 2, 3].map(|sid| format!("server.{sid}=a:1:2\n")).concat();
     ensemble.quorums = Quorums::new(parse(&lines).unwrap());
-    ensemble.deliver(&mut 1);
+    ensemble.deliver(&mut Random::new(1));
     assert!(ensemble.leaders.is_empty());
 }
 
@@ -530,7 +532,7 @@ fn observer_between_two_separated_voters_stops_sending() {
         // The votes of the two voters do not reach each other.
         ensemble.mail.clear();
         ensemble.look(vote(0, 0, 1));
-        ensemble.deliver(&mut 1);
+        ensemble.deliver(&mut Random::new(1));
         assert!(ensemble.leaders.is_empty());
     }
 }

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use znode::Moment;
+use znode::Random;
 use znode::proto::requests::{CreateRequest, DeleteRequest, SetDataRequest};
 use znode::proto::{
     AclRecord, ConnectRequest, Encode, JutePut, OpCode, Perms, RequestHeader, SessionId, Version,
@@ -24,7 +25,7 @@ use crate::core::input::{ConnId, Input};
 use crate::core::outbox::{Outbox, Output};
 use crate::core::settings::Settings;
 use crate::core::snapshots::SnapshotId;
-use crate::dev::fault_disk::{Faults, ModelDisk, Rng};
+use crate::dev::fault_disk::{Faults, ModelDisk};
 
 const PATHS: [&str; 6] = ["/a", "/b", "/c", "/d", "/e", "/f"];
 
@@ -35,7 +36,7 @@ type Tree = BTreeMap<&'static str, Vec<u8>>;
 struct Crashing {
     disk: ModelDisk,
     options: DiskOptions,
-    rng: Rng,
+    random: Random,
     /// The nodes at the last start.
     base: Tree,
     /// All writes since then, in order.
@@ -78,7 +79,7 @@ impl Crashing {
         Self {
             disk: ModelDisk::new(seed),
             options,
-            rng: Rng::new(!seed),
+            random: Random::new(!seed),
             base: Tree::new(),
             writes: Vec::new(),
             acknowledged: Zxid::ZERO,
@@ -92,7 +93,7 @@ impl Crashing {
     fn round(&mut self) -> Result<(), String> {
         let mut running = self.start()?;
         self.draw_faults();
-        let steps = self.rng.below(60);
+        let steps = self.random.below(60);
         for _ in 0..steps {
             if let Err(error) = self.step(&mut running) {
                 self.failures += u64::from(self.disk.has_power());
@@ -103,7 +104,7 @@ impl Crashing {
         }
         drop(running);
         // If only the process is killed, the disk keeps all visible data.
-        if self.rng.once_in(8) && self.disk.has_power() {
+        if self.random.once_in(8) && self.disk.has_power() {
             self.disk.set_faults(Faults::default());
         } else {
             self.disk.cut_power();
@@ -113,12 +114,12 @@ impl Crashing {
     }
 
     fn draw_faults(&mut self) {
-        let soon = self.disk.operations() + self.rng.below(80);
+        let soon = self.disk.operations() + self.random.below(80);
         let mut faults = Faults::default();
-        match self.rng.below(8) {
+        match self.random.below(8) {
             0 => {}
             1 => faults.error_at = Some(soon),
-            2 => faults.capacity = Some(self.disk.used() + self.rng.below(6000)),
+            2 => faults.capacity = Some(self.disk.used() + self.random.below(6000)),
             _ => faults.power_cut_at = Some(soon),
         }
         self.disk.set_faults(faults);
@@ -126,8 +127,8 @@ impl Crashing {
 
     /// Starts the server. Sometimes the power fails during the start.
     fn start(&mut self) -> Result<Running, String> {
-        while self.rng.once_in(5) {
-            let soon = self.disk.operations() + self.rng.below(12);
+        while self.random.once_in(5) {
+            let soon = self.disk.operations() + self.random.below(12);
             self.disk.set_faults(Faults { power_cut_at: Some(soon), ..Faults::default() });
             let _ = load(&self.disk, &self.options, &Settings::fixed());
             self.disk.cut_power();
@@ -180,10 +181,10 @@ impl Crashing {
     }
 
     fn step(&mut self, running: &mut Running) -> io::Result<()> {
-        match self.rng.below(16) {
+        match self.random.below(16) {
             0..8 => {
-                for _ in 0..=self.rng.below(5) {
-                    self.writes.push(running.write(&mut self.rng));
+                for _ in 0..=self.random.below(5) {
+                    self.writes.push(running.write(&mut self.random));
                 }
                 Ok(())
             }
@@ -267,12 +268,12 @@ impl Running {
     }
 
     /// Sends a write that succeeds, and returns its zxid, the path and the new data.
-    fn write(&mut self, rng: &mut Rng) -> (Zxid, &'static str, Option<Vec<u8>>) {
-        let path = PATHS[usize::try_from(rng.below(PATHS.len() as u64)).unwrap()];
+    fn write(&mut self, random: &mut Random) -> (Zxid, &'static str, Option<Vec<u8>>) {
+        let path = PATHS[random.below(PATHS.len())];
         self.next += 1;
         let mut data = format!("{path} {}", self.next).into_bytes();
         // Some writes are longer than a sector.
-        let len = if rng.once_in(6) { rng.below(2000) } else { rng.below(40) };
+        let len = if random.once_in(6) { random.below(2000) } else { random.below(40) };
         data.resize(data.len() + usize::try_from(len).unwrap(), b'.');
         let version = Version::ANY;
         let to = path.into();
@@ -283,7 +284,7 @@ impl Running {
                 self.send(OpCode::Create, &request);
                 Some(data)
             }
-            true if rng.once_in(4) => {
+            true if random.once_in(4) => {
                 self.send(OpCode::Delete, &DeleteRequest { path: to, version });
                 None
             }
@@ -354,7 +355,7 @@ fn restarted_server_syncs_earlier_writes_first() {
     for (seed, fails) in (0..60).zip([true, false].into_iter().cycle()) {
         let mut crashing = Crashing::new(seed, InjectedDiskBug::Nothing);
         let mut running = crashing.start().unwrap();
-        crashing.writes.push(running.write(&mut crashing.rng));
+        crashing.writes.push(running.write(&mut crashing.random));
         // The write is one operation, and its sync the next.
         let sync = crashing.disk.operations() + 1;
         let (error_at, power_cut_at) = if fails { (Some(sync), None) } else { (None, Some(sync)) };
@@ -363,7 +364,7 @@ fn restarted_server_syncs_earlier_writes_first() {
         crashing.disk.restore_power();
 
         let mut running = crashing.start().unwrap();
-        crashing.writes.push(running.write(&mut crashing.rng));
+        crashing.writes.push(running.write(&mut crashing.random));
         crashing.flush(&mut running).unwrap();
         crashing.disk.cut_power();
         crashing.start().unwrap_or_else(|why| panic!("seed {seed}: {why}"));
@@ -378,7 +379,7 @@ fn written(seed: u64) -> Crashing {
     crashing.options.compression = super::Compression::None;
     let mut running = crashing.start().unwrap();
     for _ in 0..12 {
-        crashing.writes.push(running.write(&mut crashing.rng));
+        crashing.writes.push(running.write(&mut crashing.random));
         crashing.flush(&mut running).unwrap();
     }
     running.store.settle().unwrap();

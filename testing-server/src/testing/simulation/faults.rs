@@ -3,9 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
+use znode::Random;
+
 use super::optional_faults::Optional;
 use crate::LostReply;
-use crate::testing::random::Random;
 
 /// A fault to inject, or the repair of an earlier fault.
 ///
@@ -276,10 +277,10 @@ impl Faults {
                 (*until, *pause, *clients, *expires, optional)
             }
         };
-        let mut draw = Draw { random: Random::new(seed, 0), servers, clients, plan: Vec::new() };
+        let mut draw = Draw { random: Random::stream(seed, 0), servers, clients, plan: Vec::new() };
         draw.repeat(pause, until, Draw::fault);
         for (kind, every) in optional {
-            draw.random = Random::new(seed, kind.stream());
+            draw.random = Random::stream(seed, kind.stream());
             draw.repeat(*every, until, |draw, now| kind.draw(draw, now));
         }
         let mut plan = draw.plan;

@@ -6,9 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use futures::future::BoxFuture;
+use znode::Random;
 use znode::task::{VirtualClock, Wrapper, replace_wall_clock, replace_wrapper};
-
-use crate::testing::random::Random;
 
 /// The tasks that are paused together, as the threads of one process are.
 #[derive(Debug, Default)]

@@ -11,6 +11,7 @@ use futures::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
+use znode::Random;
 use znode::{Connecting, Connector, HostPort, SessionId, Transport};
 
 use super::journal::Journal;
@@ -18,7 +19,6 @@ use super::programs::Program;
 use super::timeline::RecordedLink;
 use crate::io::boxed_task;
 use crate::testing::cluster::ClusterConnector;
-use crate::testing::random::Random;
 
 /// The buffer size at either end, in bytes. When the buffer is full, the writer waits.
 const BUFFER_LEN: usize = 64 * 1024;
@@ -424,7 +424,7 @@ mod tests {
         for byte in [1, 2] {
             let journal = Arc::new(Journal::new(None));
             let servers = ClusterConnector::default();
-            let link = SimulatedLink::new(0, servers, Arc::clone(&journal), Random::new(1, 2));
+            let link = SimulatedLink::new(0, servers, Arc::clone(&journal), Random::stream(1, 2));
             let mut pieces = Pieces::default();
             pieces.under_way.push_back((link.arrival(None), vec![byte; 100]));
             let (mut to, mut other) = duplex(BUFFER_LEN);
@@ -440,7 +440,8 @@ mod tests {
     #[test]
     fn wait_for_a_cut_ends_when_its_frame_is_reached() {
         let journal = Arc::new(Journal::new(None));
-        let link = SimulatedLink::new(0, ClusterConnector::default(), journal, Random::new(1, 2));
+        let link =
+            SimulatedLink::new(0, ClusterConnector::default(), journal, Random::stream(1, 2));
         link.cut_at(Direction::ToServer, 1);
         let mut waiting = Box::pin(link.after_planned_cuts());
         assert!((&mut waiting).now_or_never().is_none());

@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
+use znode::Random;
 use znode::task::boxed_task;
 use znode::{Client, ConnectOptions, Zxid};
 
@@ -22,7 +23,6 @@ use super::simulated_link::{Direction, LineConnector, SimulatedLink};
 use super::timeline::Recording;
 use crate::Write;
 use crate::testing::cluster::TestingCluster;
-use crate::testing::random::Random;
 
 /// A running simulation: its servers, clients, virtual time and random numbers.
 ///
@@ -87,10 +87,10 @@ impl World {
         recording: Option<Arc<Recording>>,
     ) -> Self {
         let state = State {
-            random: Random::new(seed, 1),
+            random: Random::stream(seed, 1),
             links: Vec::new(),
             expiring: Vec::new(),
-            resuming: Random::new(seed, u64::MAX),
+            resuming: Random::stream(seed, u64::MAX),
             member_changes: Vec::new(),
             injected: Vec::new(),
             happened: Vec::new(),
@@ -181,14 +181,14 @@ impl World {
     /// ```
     pub fn linked(&self, options: ConnectOptions) -> ConnectOptions {
         let number = self.lock().links.len();
-        let stream = |kind: u64| Random::new(self.inner.seed, 2 + 2 * number as u64 + kind);
+        let stream = |kind: u64| Random::stream(self.inner.seed, 2 + 2 * number as u64 + kind);
         let (servers, journal) = (self.inner.cluster.connector(), Arc::clone(&self.inner.journal));
         if let Some(recording) = journal.recording() {
             recording.client_added(number);
         }
         let link = Arc::new(SimulatedLink::new(number, servers, journal, stream(0)));
         self.change(|state| state.links.push(Arc::clone(&link)));
-        options.connector(LineConnector(link)).seed(stream(1).next())
+        options.connector(LineConnector(link)).seed(stream(1).next_u64())
     }
 
     /// Spawns a task that runs concurrently with the test. If the task panics, the whole run fails.

@@ -17,25 +17,11 @@ use crate::judge::no_mismatch;
 use crate::mixed::FIXED;
 use crate::processes::{Ensemble, IMPATIENT, Kind, UNSYNCED, number, turn};
 use record::Recorder;
+use znode::Random;
 
 /// The number of operations between two faults, and the number of faults in a history.
 const OPS: u64 = 150;
 const FAULTS: u64 = 6;
-
-/// A generator of pseudo-random numbers, which follow from a seed.
-pub(crate) struct Rng(u64);
-
-impl Rng {
-    pub(crate) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    pub(crate) fn below(&mut self, limit: u64) -> u64 {
-        self.0 =
-            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % limit
-    }
-}
 
 /// What happens to servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,9 +40,9 @@ impl Fault {
 
     /// Injects the fault, lets clients continue without the server in some cases, and repairs the
     /// fault.
-    async fn inject(self, ensemble: &mut Ensemble, recorder: &mut Recorder, rng: &mut Rng) {
+    async fn inject(self, ensemble: &mut Ensemble, recorder: &mut Recorder, random: &mut Random) {
         let voters = ensemble.members.len();
-        let any = 1 + usize::try_from(rng.below(voters as u64)).unwrap();
+        let any = 1 + random.below(voters);
         match self {
             Self::KillAll => {
                 ensemble.members.iter_mut().for_each(crate::processes::Member::kill);
@@ -66,7 +52,7 @@ impl Fault {
                 let leader = ensemble.leader().await;
                 let target = if self == Self::KillAny { any } else { leader };
                 ensemble.member(target).kill();
-                if rng.below(2) == 0 {
+                if random.below(2) == 0 {
                     recorder.goes_on(OPS).await;
                 }
                 ensemble.member(target).start();
@@ -89,15 +75,15 @@ async fn histories(mut ensemble: Ensemble, faults: &[Fault]) {
     let seed = number("ZNODE_TEST_SEED", 20_261_120);
     let limit = Duration::from_secs(number("ZNODE_TEST_HISTORY_SECONDS", 8));
     println!("ZNODE_TEST_SEED={seed} ZNODE_TEST_HISTORY_SECONDS={}", limit.as_secs());
-    let mut rng = Rng(seed);
+    let mut random = Random::new(seed);
     #[expect(clippy::disallowed_methods, reason = "the environment sets the real time to run")]
     let began = Instant::now();
     let (mut rounds, mut total) = (0, 0);
     while rounds == 0 || began.elapsed() < limit {
         let mut recorder = Recorder::start(&ensemble, rounds, seed).await;
         for _ in 0..FAULTS {
-            let fault = faults[usize::try_from(rng.below(faults.len() as u64)).unwrap()];
-            fault.inject(&mut ensemble, &mut recorder, &mut rng).await;
+            let fault = faults[random.below(faults.len())];
+            fault.inject(&mut ensemble, &mut recorder, &mut random).await;
         }
         ensemble.all_serve().await;
         let mut ops = recorder.finish(&ensemble).await;

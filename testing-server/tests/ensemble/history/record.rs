@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
+use znode::Random;
 use znode::{
     Client, ConnectOptions, CreateMode, Error, ErrorKind, ReadOp, ReadResult, Stat, Version,
 };
 
-use super::Rng;
 use super::checker::{Action, Op, Position, Seen};
 use crate::load::retry_lost;
 use crate::processes::{Ensemble, soon, until};
@@ -83,9 +83,9 @@ impl RecordingClient {
     }
 
     /// Sends a random operation.
-    async fn act(&mut self, rng: &mut Rng) {
-        let register = u32::try_from(rng.below(REGISTERS.into())).unwrap();
-        match rng.below(6) {
+    async fn act(&mut self, random: &mut Random) {
+        let register = random.below(REGISTERS);
+        match random.below(6) {
             0 => self.write(register, false, false).await,
             1 => self.write(register, true, false).await,
             2 => self.write(register, false, true).await,
@@ -169,9 +169,9 @@ impl RecordingClient {
     }
 
     async fn run(mut self, seed: u64, is_over: Arc<AtomicBool>, done: Arc<AtomicU64>) -> Vec<Op> {
-        let mut rng = Rng(seed);
+        let mut random = Random::new(seed);
         while !is_over.load(Ordering::Relaxed) {
-            self.act(&mut rng).await;
+            self.act(&mut random).await;
             done.fetch_add(1, Ordering::Relaxed);
         }
         soon(self.client.close()).await.ok();
