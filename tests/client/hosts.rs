@@ -145,14 +145,14 @@ async fn the_servers_of_a_client_can_be_listed_in_a_file() {
     let fixture = Fixture::start().await;
     let routes = Routes::to(fixture.address());
     let client = connect(&fixture, &routes, "a:1").await;
-    let file = std::env::temp_dir().join(format!("znode-hosts-{}", client.session_id()));
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("hosts");
     std::fs::write(&file, "b:1\n").unwrap();
     let _follower = client.follow_file(&file, Duration::from_millis(5));
     routes.until_tried("b").await;
     std::fs::write(&file, "no list at all").unwrap();
     std::fs::write(&file, "c:1/ignored").unwrap();
     routes.until_tried("c").await;
-    std::fs::remove_file(&file).unwrap();
 }
 
 #[tokio::test]

@@ -1,43 +1,22 @@
 //! Servers that keep their data in files, and lose what they have not written.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
+use tempfile::TempDir;
 use znode::CreateMode;
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster};
 
 use super::{connect_to, create, followers, retry_lost, soon};
 
-/// A temporary directory, which is deleted when this is dropped.
-pub(crate) struct Dir(PathBuf);
-
-impl Dir {
-    pub(crate) fn new(name: &str) -> Self {
-        let dir = std::env::temp_dir().join(format!("znode-{name}-{}", std::process::id()));
-        let _ = std::fs::remove_dir_all(&dir);
-        Self(dir)
-    }
-
-    pub(crate) fn path(&self) -> &std::path::Path {
-        &self.0
-    }
-}
-
-impl Drop for Dir {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
-async fn cluster(dir: &Dir) -> TestingCluster {
+async fn cluster(dir: &TempDir) -> TestingCluster {
     let each = InstanceSpec::new().tick(Duration::from_millis(40));
-    let spec = ClusterSpec::new(3).each(each.data_dir(&dir.0).snap_count(50));
+    let spec = ClusterSpec::new(3).each(each.data_dir(dir.path()).snap_count(50));
     soon(TestingCluster::start_with(spec)).await.expect("a cluster starts")
 }
 
 #[tokio::test]
 async fn a_new_cluster_loads_the_data_files_of_an_earlier_cluster() {
-    let dir = Dir::new("back");
+    let dir = TempDir::new().unwrap();
     let first = cluster(&dir).await;
     let client = soon(first.connect()).await.unwrap();
     for i in 0..120 {
@@ -58,7 +37,7 @@ async fn a_new_cluster_loads_the_data_files_of_an_earlier_cluster() {
 /// epoch. The log shows which epochs have begun.
 #[tokio::test]
 async fn a_server_without_epoch_files_reads_its_epoch_from_its_transaction_log() {
-    let dir = Dir::new("epochs");
+    let dir = TempDir::new().unwrap();
     let first = cluster(&dir).await;
     let client = soon(first.connect()).await.unwrap();
     soon(client.create("/a", "", CreateMode::Persistent)).await.unwrap();
@@ -78,7 +57,7 @@ async fn a_server_without_epoch_files_reads_its_epoch_from_its_transaction_log()
 /// With `db.autocreate=false`, Apache's server writes epoch -1 to an empty directory.
 #[tokio::test]
 async fn a_server_can_start_with_a_negative_epoch_in_its_files() {
-    let dir = Dir::new("untrusted");
+    let dir = TempDir::new().unwrap();
     let cluster = cluster(&dir).await;
     let client = soon(cluster.connect()).await.unwrap();
     soon(client.create("/a", "", CreateMode::Persistent)).await.unwrap();
@@ -97,7 +76,7 @@ async fn a_server_can_start_with_a_negative_epoch_in_its_files() {
 
 #[tokio::test]
 async fn the_cluster_continues_if_the_disk_of_one_server_is_full() {
-    let dir = Dir::new("full");
+    let dir = TempDir::new().unwrap();
     let cluster = cluster(&dir).await;
     let follower = followers(&cluster, 3).await[0];
     let client = connect_to(&cluster, soon(cluster.leader()).await).await;
@@ -117,7 +96,7 @@ async fn the_cluster_continues_if_the_disk_of_one_server_is_full() {
 /// The server also stores the snapshot, so another restart succeeds.
 #[tokio::test]
 async fn a_server_that_is_far_behind_gets_a_snapshot() {
-    let dir = Dir::new("away");
+    let dir = TempDir::new().unwrap();
     let cluster = cluster(&dir).await;
     let away = followers(&cluster, 3).await[0];
     soon(cluster.kill(away)).await;
@@ -138,7 +117,7 @@ async fn a_server_that_is_far_behind_gets_a_snapshot() {
 /// The error names the file.
 #[tokio::test]
 async fn a_server_with_a_damaged_file_refuses_to_start() {
-    let dir = Dir::new("damaged");
+    let dir = TempDir::new().unwrap();
     let cluster = cluster(&dir).await;
     let client = soon(cluster.connect()).await.unwrap();
     for i in 0..20 {
@@ -147,7 +126,7 @@ async fn a_server_with_a_damaged_file_refuses_to_start() {
     let victim = followers(&cluster, 3).await[0];
     soon(cluster.await_converged()).await;
     soon(cluster.kill(victim)).await;
-    let epoch = dir.0.join(victim.to_string()).join("version-2/currentEpoch");
+    let epoch = dir.path().join(victim.to_string()).join("version-2/currentEpoch");
     std::fs::write(&epoch, "seven").unwrap();
     let error = soon(cluster.restart(victim)).await.unwrap_err().to_string();
     assert!(error.contains("currentEpoch") && error.contains("number of an epoch"), "{error}");

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use tempfile::TempDir;
 use znode::{Client, ConnectOptions, CreateMode, Version};
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster};
 
-use super::files::Dir;
 use super::{followers, soon};
 
 const LEN: usize = 8_000_000;
@@ -40,7 +40,7 @@ async fn reads_everywhere(cluster: &TestingCluster, byte: u8) {
 
 #[tokio::test]
 async fn a_large_node_can_be_written_and_read_through_every_server() {
-    let dir = Dir::new("large-node");
+    let dir = TempDir::new().unwrap();
     let spec = spec(InstanceSpec::new().data_dir(dir.path()));
     let cluster = soon(TestingCluster::start_with(spec)).await.unwrap();
     let follower = followers(&cluster, 3).await[0];

@@ -5,6 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use futures::future::join_all;
+use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::yield_now;
@@ -12,7 +13,6 @@ use tokio::time::sleep;
 use znode::{Connector, CreateMode, HostPort};
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster, TestingServer};
 
-use super::files::Dir;
 use super::{connect_to, followers, soon};
 
 /// Figures that are measured, but that the work in the test of the manual can leave at zero: they
@@ -178,7 +178,7 @@ async fn manual_lists_exactly_the_figures_that_are_always_zero() {
     let rows = section.split("\n#").next().unwrap().lines().filter(|line| line.starts_with('|'));
     let listed: BTreeSet<&str> = rows.flat_map(|row| row.split('`').skip(1).step_by(2)).collect();
 
-    let dir = Dir::new("figures");
+    let dir = TempDir::new().unwrap();
     let each = InstanceSpec::new().metrics(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
     let each = each.data_dir(dir.path()).snap_count(100);
     let cluster = TestingCluster::start_with(ClusterSpec::new(3).observers(1).each(each));

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use tempfile::TempDir;
 use tokio::net::TcpStream;
 use znode::proto::ErrorCode;
 use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Reconfig};
 use znode_testing::{ClusterSpec, InstanceSpec, Role, TestingCluster};
 use znode_tests::support::{reserved_address, spawn};
 
-use super::files::Dir;
 use super::{cluster, connect_to, create, followers, retry_lost, soon};
 
 #[tokio::test]
@@ -178,7 +178,7 @@ async fn invalid_reconfigurations_are_refused() {
 
 #[tokio::test]
 async fn servers_keep_their_roles_after_a_restart() {
-    let dir = Dir::new("reconfigured");
+    let dir = TempDir::new().unwrap();
     let each = InstanceSpec::new().tick(Duration::from_millis(40)).data_dir(dir.path());
     let mut cluster =
         soon(TestingCluster::start_with(ClusterSpec::new(3).each(each))).await.unwrap();
@@ -233,7 +233,7 @@ async fn has_moved([from, to]: &[String; 2]) {
 
 #[tokio::test]
 async fn a_server_keeps_its_reconfigured_client_port_after_a_restart() {
-    let dir = Dir::new("moved");
+    let dir = TempDir::new().unwrap();
     let each = InstanceSpec::new()
         .tick(Duration::from_millis(40))
         .super_digest("super:xQJmxLMiHGwaqBvst5y6rkB6HQs=")

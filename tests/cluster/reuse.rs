@@ -3,12 +3,12 @@
 use std::net::{SocketAddr, TcpListener};
 
 use futures::FutureExt;
+use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 use znode::{Client, CreateMode};
 use znode_testing::{ClusterSpec, FaultProxy, InstanceSpec, Role, TestingCluster, TestingServer};
 use znode_tests::support::reserved_port;
 
-use super::files::Dir;
 use super::soon;
 
 fn runtime() -> Runtime {
@@ -29,19 +29,19 @@ async fn used_server(spec: InstanceSpec, earlier: usize) -> TestingServer {
 }
 
 /// Returns the specification of a server with small files, which it loads quickly.
-fn with_files(dir: &Dir) -> InstanceSpec {
+fn with_files(dir: &TempDir) -> InstanceSpec {
     let spec = InstanceSpec::new().data_dir(dir.path()).force_sync(false);
     spec.zoo_cfg("preAllocSize=64").unwrap()
 }
 
 /// Returns the specification of a server with files and a fixed port.
-fn fixed(dir: &Dir) -> InstanceSpec {
+fn fixed(dir: &TempDir) -> InstanceSpec {
     with_files(dir).port(reserved_port())
 }
 
 #[tokio::test]
 async fn server_starts_where_another_one_was_just_dropped() {
-    let dir = Dir::new("dropped");
+    let dir = TempDir::new().unwrap();
     let spec = fixed(&dir);
     for round in 0..10 {
         let spec = if round % 2 == 0 { spec.clone() } else { spec.clone().own_thread() };
@@ -51,7 +51,7 @@ async fn server_starts_where_another_one_was_just_dropped() {
 
 #[test]
 fn server_starts_where_another_one_has_ended_with_its_runtime() {
-    let dir = Dir::new("ended");
+    let dir = TempDir::new().unwrap();
     let spec = fixed(&dir);
     for round in 0..10 {
         runtime().block_on(async { drop(used_server(spec.clone(), round).await) });
@@ -60,7 +60,7 @@ fn server_starts_where_another_one_has_ended_with_its_runtime() {
 
 #[test]
 fn dropped_server_frees_its_port_and_data_although_its_runtime_does_not_run() {
-    let dir = Dir::new("idle-runtime");
+    let dir = TempDir::new().unwrap();
     let (spec, idle) = (fixed(&dir), runtime());
     drop(idle.block_on(used_server(spec.clone(), 0)));
     runtime().block_on(used_server(spec, 1));
@@ -68,7 +68,7 @@ fn dropped_server_frees_its_port_and_data_although_its_runtime_does_not_run() {
 
 #[test]
 fn server_restarts_after_its_runtime_has_ended() {
-    let dir = Dir::new("other-runtime");
+    let dir = TempDir::new().unwrap();
     let server = runtime().block_on(used_server(fixed(&dir), 0));
     runtime().block_on(async {
         server.restart().await.unwrap();
@@ -78,7 +78,7 @@ fn server_restarts_after_its_runtime_has_ended() {
 
 #[tokio::test]
 async fn server_restarts_after_a_stop_that_was_not_awaited_to_its_end() {
-    let dir = Dir::new("cancelled-stop");
+    let dir = TempDir::new().unwrap();
     let server = used_server(fixed(&dir), 0).await;
     assert!(server.stop().now_or_never().is_none());
     server.restart().await.unwrap();
@@ -94,7 +94,7 @@ async fn dropped_proxy_frees_its_port_at_once() {
     TcpListener::bind(address).unwrap();
 }
 
-async fn cluster_in(dir: &Dir) -> TestingCluster {
+async fn cluster_in(dir: &TempDir) -> TestingCluster {
     soon(TestingCluster::start_with(ClusterSpec::new(3).each(with_files(dir)))).await.unwrap()
 }
 
@@ -120,7 +120,7 @@ async fn stop_all(cluster: &TestingCluster) {
 
 #[tokio::test]
 async fn cluster_starts_on_the_data_of_a_dropped_cluster() {
-    let dir = Dir::new("dropped-cluster");
+    let dir = TempDir::new().unwrap();
     for round in 0..3 {
         let cluster = cluster_in(&dir).await;
         create_next(&soon(cluster.connect()).await.unwrap(), round).await;
@@ -129,7 +129,7 @@ async fn cluster_starts_on_the_data_of_a_dropped_cluster() {
 
 #[tokio::test]
 async fn cluster_on_old_data_has_its_real_addresses_also_after_restarts() {
-    let dir = Dir::new("old-ports");
+    let dir = TempDir::new().unwrap();
     stop_all(&cluster_in(&dir).await).await;
     let cluster = cluster_in(&dir).await;
     assert_real_addresses(&cluster).await;
@@ -145,7 +145,7 @@ async fn cluster_on_old_data_has_its_real_addresses_also_after_restarts() {
 
 #[tokio::test]
 async fn cluster_on_old_data_keeps_the_roles_and_corrects_the_address_of_a_server_that_joins() {
-    let dir = Dir::new("old-members");
+    let dir = TempDir::new().unwrap();
     let mut first = cluster_in(&dir).await;
     soon(first.join(Role::Observer)).await.unwrap();
     soon(first.change_role(1, Role::Observer)).await.unwrap();

@@ -4,13 +4,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join;
+use tempfile::TempDir;
 use tokio::runtime::Builder;
 use tokio::task::yield_now;
 use tokio::time::advance;
 use znode::{Client, CreateMode};
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster};
 
-use super::files::Dir;
 use super::{connect_to, followers, soon};
 
 /// Four times the default `syncLimit`.
@@ -102,7 +102,7 @@ async fn short_test_passes_wherever_its_thread_stalls() {
 /// Runs a short test on a runtime of its own. Some numbers get several threads, or files.
 fn run_short_test(number: u64) {
     let mut runtime = Builder::new_current_thread();
-    let dir = Dir::new(&format!("starved-{:?}", std::thread::current().id()));
+    let dir = TempDir::new().unwrap();
     let mut each = InstanceSpec::new();
     match number % 8 {
         0 => runtime = Builder::new_multi_thread(),

@@ -197,10 +197,8 @@ async fn replace_server(
 #[tokio::test]
 #[ignore = "needs Apache ZooKeeper"]
 async fn our_server_and_apaches_server_can_use_the_same_data_files() {
-    let (dir, kept) = match std::env::var_os("ZNODE_TEST_FILES") {
-        Some(dir) => (PathBuf::from(dir), true),
-        None => (std::env::temp_dir().join(format!("znode-files-{}", std::process::id())), false),
-    };
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = std::env::var_os("ZNODE_TEST_FILES").map_or(temporary.path().into(), PathBuf::from);
     let server = Server::ours(&dir, false).await;
     let client = server.connect(ConnectOptions::new()).await;
     fill(&client, "first").await;
@@ -213,7 +211,4 @@ async fn our_server_and_apaches_server_can_use_the_same_data_files() {
     state = replace_server(state, async || Server::ours(&dir, false).await, "fifth").await;
     assert!(state.1.contains_key("/first/m/n"));
     state.0.stop().await;
-    if !kept {
-        fs::remove_dir_all(dir).unwrap();
-    }
 }

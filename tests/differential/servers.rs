@@ -1,8 +1,9 @@
 //! Starts Apache's servers and ours with the same settings, standalone and as ensembles.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
+use tempfile::TempDir;
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster, TestingServer};
 use znode_tests::support::{Apache, zookeeper_script};
 
@@ -36,16 +37,13 @@ pub(crate) struct Settings {
     lines: Vec<String>,
     properties: Vec<(String, String)>,
     /// The directory of our data and of the login file, if the servers have files.
-    files: Option<Directory>,
+    files: Option<TempDir>,
 }
-
-/// A temporary directory.
-struct Directory(PathBuf);
 
 /// Apache's servers in the roles of an ensemble.
 pub(crate) struct ApacheEnsemble {
     addresses: Vec<String>,
-    directory: Directory,
+    directory: TempDir,
 }
 
 impl Settings {
@@ -58,8 +56,8 @@ impl Settings {
 
     /// Returns settings with files, and with a user for SASL.
     pub(crate) fn with_files() -> Self {
-        let files = Directory(Apache::directory());
-        let logins = files.0.join("logins.conf");
+        let files = TempDir::new().unwrap();
+        let logins = files.path().join("logins.conf");
         let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
         fs::write(&logins, format!("Server {{ {module} required user_bob=\"secret\"; }};"))
             .unwrap();
@@ -81,15 +79,15 @@ impl Settings {
     }
 
     pub(crate) fn apache_server(&self) -> Apache {
-        Apache::start(Apache::directory(), &self.lines, &self.flags())
+        Apache::start(TempDir::new().unwrap(), &self.lines, &self.flags())
     }
 
     pub(crate) fn apache_ensemble(&self) -> ApacheEnsemble {
         let mut ensemble =
-            ApacheEnsemble { addresses: Vec::new(), directory: Directory(Apache::directory()) };
+            ApacheEnsemble { addresses: Vec::new(), directory: TempDir::new().unwrap() };
         let output = zookeeper_script()
             .arg("ensemble")
-            .arg(&ensemble.directory.0)
+            .arg(ensemble.directory.path())
             .arg(SERVERS.to_string())
             .args(&self.lines)
             .arg("syncLimit=600")
@@ -106,7 +104,7 @@ impl Settings {
     fn spec(&self) -> InstanceSpec {
         let mut spec = InstanceSpec::new().own_thread();
         if let Some(files) = &self.files {
-            spec = spec.data_dir(files.0.join("data"));
+            spec = spec.data_dir(files.path().join("data"));
         }
         let spec = spec.system_properties(self.properties.clone()).unwrap();
         spec.zoo_cfg(&format!("{SCRIPT_LINES}\n{}", self.lines.join("\n"))).unwrap()
@@ -130,19 +128,10 @@ impl ApacheEnsemble {
 impl Drop for ApacheEnsemble {
     fn drop(&mut self) {
         let stop = |server: &Path| zookeeper_script().arg("stop").arg(server).status();
-        let servers = (1..=SERVERS).map(|number| self.directory.0.join(number.to_string()));
+        let servers = (1..=SERVERS).map(|number| self.directory.path().join(number.to_string()));
         let stopped: Vec<_> = servers.map(|server| stop(&server)).collect();
         if !std::thread::panicking() {
             assert!(stopped.into_iter().all(|status| status.unwrap().success()));
-        }
-    }
-}
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let removed = fs::remove_dir_all(&self.0);
-        if !std::thread::panicking() {
-            removed.unwrap();
         }
     }
 }

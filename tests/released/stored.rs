@@ -5,9 +5,10 @@
 //! `programs.sh write` creates such a directory. The tests of `cli/` read the other files there.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
+use tempfile::TempDir;
 use znode::{Acl, Client, Quota, Version};
 use znode_recipes::{
     AtomicValue, Configuration, Counter, HotStandby, Queue, Semaphore, ShardedQueue, SimpleQueue,
@@ -15,29 +16,18 @@ use znode_recipes::{
 };
 use znode_testing::{InstanceSpec, TestingServer};
 
-/// A copy of the stored directory, which the server may change. It is deleted at the end.
-struct Copy(PathBuf);
-
-impl Copy {
-    fn of(revision: &str) -> Self {
-        let directory =
-            std::env::temp_dir().join(format!("znode-released-{revision}-{}", std::process::id()));
-        let stored = Path::new(env!("CARGO_MANIFEST_DIR"))
-            .join(format!("released/stored/{revision}/version-2"));
-        fs::create_dir_all(directory.join("version-2")).unwrap();
-        for file in fs::read_dir(stored).unwrap() {
-            let file = file.unwrap();
-            let copy = directory.join("version-2").join(file.file_name());
-            fs::copy(file.path(), copy).unwrap();
-        }
-        Self(directory)
+/// Returns a copy of the stored directory, which the server may change.
+fn copy_of(revision: &str) -> TempDir {
+    let directory = TempDir::new().unwrap();
+    let stored =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("released/stored/{revision}/version-2"));
+    fs::create_dir_all(directory.path().join("version-2")).unwrap();
+    for file in fs::read_dir(stored).unwrap() {
+        let file = file.unwrap();
+        let copy = directory.path().join("version-2").join(file.file_name());
+        fs::copy(file.path(), copy).unwrap();
     }
-}
-
-impl Drop for Copy {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
+    directory
 }
 
 #[tokio::test]
@@ -53,8 +43,9 @@ async fn data_stored_by_0d719cc9_can_still_be_used() {
 /// Starts a server with the data of a revision. Checks what all revisions have stored, and what
 /// `check` adds.
 async fn open(revision: &str, check: impl AsyncFnOnce(&Client)) {
-    let copy = Copy::of(revision);
-    let server = TestingServer::start_with(InstanceSpec::new().data_dir(&copy.0)).await.unwrap();
+    let copy = copy_of(revision);
+    let server =
+        TestingServer::start_with(InstanceSpec::new().data_dir(copy.path())).await.unwrap();
     let client = server.connect().await.unwrap();
     check_nodes(&client).await;
     check_queues(&client).await;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
+use tempfile::TempDir;
 use znode::{Client, ConnectOptions, Error, ErrorKind, TlsOptions};
 use znode_testing::{ClientAuth, InstanceSpec, ServerTls, TestingServer};
 use znode_tests::support::Apache;
@@ -118,8 +119,9 @@ impl SecureApache {
     fn start(validity: Validity, asks_clients: bool) -> Self {
         let authority = Arc::new(Authority::new("znode tests"));
         let identity = authority.issue("server", &["localhost"], validity);
-        let directory = Apache::directory();
-        let (keys, trusted) = (directory.join("keys.pem"), directory.join("trusted.pem"));
+        let directory = TempDir::new().unwrap();
+        let (keys, trusted) =
+            (directory.path().join("keys.pem"), directory.path().join("trusted.pem"));
         fs::write(&keys, format!("{}{}", identity.key, identity.pem)).unwrap();
         fs::write(&trusted, &authority.pem).unwrap();
         let lines = [
@@ -144,24 +146,18 @@ impl SecureApache {
 }
 
 /// A temporary directory for files that a test replaces.
-pub(crate) struct Files(PathBuf);
+pub(crate) struct Files(TempDir);
 
 impl Files {
     pub(crate) fn new() -> Self {
-        Self(Apache::directory())
+        Self(TempDir::new().unwrap())
     }
 
     /// Writes a file, and returns its path.
     pub(crate) fn put(&self, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
-        let path = self.0.join(name);
+        let path = self.0.path().join(name);
         fs::write(&path, content).unwrap();
         path
-    }
-}
-
-impl Drop for Files {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use tempfile::TempDir;
 use znode::{ConnectOptions, ErrorKind, KeyStore, TlsFault, TlsOptions};
 use znode_tests::support::{Apache, zookeeper_script};
 
@@ -116,13 +117,14 @@ fn zkcli_connects(to: &str, trusted: &Path) -> bool {
 }
 
 fn start(origin: &Origin) -> Apache {
-    let directory = Apache::directory();
+    let directory = TempDir::new().unwrap();
     for command in origin.commands {
-        run(&directory, command);
+        run(directory.path(), command);
     }
     let keys = if origin.keys.contains('+') {
-        let parts = origin.keys.split('+').map(|part| fs::read(directory.join(part)).unwrap());
-        fs::write(directory.join("keys.pem"), parts.collect::<Vec<_>>().concat()).unwrap();
+        let parts =
+            origin.keys.split('+').map(|part| fs::read(directory.path().join(part)).unwrap());
+        fs::write(directory.path().join("keys.pem"), parts.collect::<Vec<_>>().concat()).unwrap();
         "keys.pem"
     } else {
         origin.keys
@@ -132,7 +134,7 @@ fn start(origin: &Origin) -> Apache {
         "secureClientPortAddress=127.0.0.1".to_owned(),
         "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory".to_owned(),
         "ssl.clientAuth=none".to_owned(),
-        format!("ssl.keyStore.location={}", directory.join(keys).display()),
+        format!("ssl.keyStore.location={}", directory.path().join(keys).display()),
     ];
     // If there is a password, Apache's server expects an encrypted PEM key.
     if keys.ends_with(".jks") {
@@ -147,11 +149,11 @@ async fn our_client_accepts_the_server_certificates_that_zkcli_accepts() {
     for origin in &ORIGINS {
         let server = start(origin);
         let port = server.configured("secureClientPort");
-        let trusted = server.directory.join(origin.trusted);
+        let trusted = server.directory.path().join(origin.trusted);
         let made_by = origin.commands;
         assert!(zkcli_connects(&format!("localhost:{port}"), &trusted), "{made_by:?}");
 
-        let pem = fs::read(server.directory.join(origin.pem)).unwrap();
+        let pem = fs::read(server.directory.path().join(origin.pem)).unwrap();
         let plain = TlsOptions::new().root_certificates(pem);
         let accepting = plain.clone().accept_common_name();
         let to = format!("tls://localhost:{port}");
@@ -184,30 +186,30 @@ async fn our_client_accepts_the_server_certificates_that_zkcli_accepts() {
 #[tokio::test]
 #[ignore = "needs Apache ZooKeeper"]
 async fn apaches_server_accepts_client_certificates_of_x509_version_1() {
-    let directory = Apache::directory();
+    let directory = TempDir::new().unwrap();
     for command in [
         "openssl req -x509 -newkey rsa:2048 -nodes -keyout key.pem -out cert.pem \
          -subj /CN=localhost",
         "openssl req -newkey rsa:2048 -nodes -keyout client.key -out client.csr -subj /CN=billing",
         "openssl x509 -req -in client.csr -signkey client.key -out client.pem",
     ] {
-        run(&directory, command);
+        run(directory.path(), command);
     }
-    let keys = ["key.pem", "cert.pem"].map(|part| fs::read(directory.join(part)).unwrap());
-    fs::write(directory.join("keys.pem"), keys.concat()).unwrap();
+    let keys = ["key.pem", "cert.pem"].map(|part| fs::read(directory.path().join(part)).unwrap());
+    fs::write(directory.path().join("keys.pem"), keys.concat()).unwrap();
     let lines = [
         "secureClientPort=free".to_owned(),
         "secureClientPortAddress=127.0.0.1".to_owned(),
         "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory".to_owned(),
-        format!("ssl.keyStore.location={}", directory.join("keys.pem").display()),
-        format!("ssl.trustStore.location={}", directory.join("client.pem").display()),
+        format!("ssl.keyStore.location={}", directory.path().join("keys.pem").display()),
+        format!("ssl.trustStore.location={}", directory.path().join("client.pem").display()),
     ];
     let server = Apache::start(directory, &lines, "");
-    let us = KeyStore::file(server.directory.join("client.pem"));
+    let us = KeyStore::file(server.directory.path().join("client.pem"));
     let tls = TlsOptions::new()
-        .trust_store(KeyStore::file(server.directory.join("cert.pem")))
+        .trust_store(KeyStore::file(server.directory.path().join("cert.pem")))
         .accept_common_name()
-        .key_store(us.key_file(server.directory.join("client.key")));
+        .key_store(us.key_file(server.directory.path().join("client.key")));
     let to = format!("tls://localhost:{}", server.configured("secureClientPort"));
     let client = soon(ConnectOptions::new().tls(tls).connect(&to)).await.unwrap();
     let known = soon(client.who_am_i()).await.unwrap();

@@ -4,6 +4,7 @@ use std::error::Error as _;
 use std::fs;
 
 use futures::StreamExt;
+use tempfile::TempDir;
 use znode::{
     Acl, Client, ClientEvent, ConnectOptions, CreateMode, DigestMd5, ErrorCode, ErrorKind, Perms,
     State,
@@ -21,23 +22,14 @@ struct BobsServer {
 
 /// Keeps the server running.
 enum Backend {
-    Ours { _server: Box<TestingServer>, _directory: Directory },
+    Ours { _server: Box<TestingServer>, _directory: TempDir },
     Apache { _server: Apache },
-}
-
-/// A directory that is deleted when this is dropped.
-struct Directory(std::path::PathBuf);
-
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
 }
 
 /// Starts our server or Apache's, with additional lines in `zoo.cfg`.
 async fn bobs_server(lines: &[&str]) -> BobsServer {
-    let directory = Apache::directory();
-    let logins = directory.join("jaas.conf");
+    let directory = TempDir::new().unwrap();
+    let logins = directory.path().join("jaas.conf");
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
     let users = r#"user_bob="secret" user_jürgen="pässwörd π" user_super="tip-top""#;
     fs::write(&logins, format!("Server {{ {module} required {users}; }};\n")).unwrap();
@@ -57,7 +49,7 @@ async fn bobs_server(lines: &[&str]) -> BobsServer {
     let text = format!(
         "dataDir={}\nclientPort=0\nclientPortAddress=127.0.0.1\npreAllocSize=64\ntickTime=100\n\
          maxSessionTimeout=60000\nfips-mode=false\njava.security.auth.login.config={}\n{}",
-        directory.join("data").display(),
+        directory.path().join("data").display(),
         logins.display(),
         lines.join("\n")
     );
@@ -65,7 +57,7 @@ async fn bobs_server(lines: &[&str]) -> BobsServer {
     assert!(config.notes().is_empty(), "{:?}", config.notes());
     let server = Box::new(TestingServer::start_with(config.into_spec()).await.unwrap());
     let address = server.connect_string();
-    let _backend = Backend::Ours { _server: server, _directory: Directory(directory) };
+    let _backend = Backend::Ours { _server: server, _directory: directory };
     BobsServer { address, _backend }
 }
 
@@ -135,7 +127,7 @@ async fn clients_with_a_wrong_password_are_refused() {
 async fn a_client_that_requires_sasl_refuses_a_server_without_sasl() {
     let (ours, theirs);
     let address = if uses_apache() {
-        theirs = Apache::start(Apache::directory(), &[], "");
+        theirs = Apache::start(TempDir::new().unwrap(), &[], "");
         theirs.address.clone()
     } else {
         ours = TestingServer::start().await.unwrap();
@@ -208,8 +200,8 @@ async fn access_control_lists_can_name_sasl_users() {
 /// Apache ZooKeeper 3.9.6 refuses DIGEST-MD5 in this mode, which is its default.
 #[test]
 fn users_of_digest_md5_cause_a_note_in_fips_mode() {
-    let directory = Directory(Apache::directory());
-    let logins = directory.0.join("jaas.conf");
+    let directory = TempDir::new().unwrap();
+    let logins = directory.path().join("jaas.conf");
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
     fs::write(&logins, format!("Server {{ {module} required user_bob=\"secret\"; }};")).unwrap();
     let parse = |line: &str| {

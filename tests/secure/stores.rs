@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use tempfile::TempDir;
 use znode::{Client, ConnectOptions, TlsOptions};
 use znode_testing::{ClientAuth, Config, InstanceSpec, ServerTls, ServerTlsError, TestingServer};
 use znode_tests::support::Apache;
@@ -82,10 +83,10 @@ async fn our_server_accepts_key_stores_written_by_keytool() {
         // Java also writes PKCS12 stores to files with the extension `jks`.
         ("PKCS12", "modern.jks", "modern-trusted.jks"),
     ] {
-        let directory = Apache::directory();
-        let pem = make_stores(&directory, kind, keys, trusted);
-        let lines = lines(&directory, keys, trusted);
-        let server = ours(&directory, &lines).await.unwrap();
+        let directory = TempDir::new().unwrap();
+        let pem = make_stores(directory.path(), kind, keys, trusted);
+        let lines = lines(directory.path(), keys, trusted);
+        let server = ours(directory.path(), &lines).await.unwrap();
         check(server.secure_address().unwrap().port(), &pem).await;
         drop(server);
         let theirs = Apache::start(directory, &lines, "");
@@ -97,15 +98,14 @@ async fn our_server_accepts_key_stores_written_by_keytool() {
 #[ignore = "needs Apache ZooKeeper"]
 async fn error_for_a_wrong_password_names_the_setting_and_the_file() {
     for kind in ["PKCS12", "JKS"] {
-        let directory = Apache::directory();
-        make_stores(&directory, kind, "keys.jks", "trusted.jks");
-        let lines = lines(&directory, "keys.jks", "trusted.jks");
+        let directory = TempDir::new().unwrap();
+        make_stores(directory.path(), kind, "keys.jks", "trusted.jks");
+        let lines = lines(directory.path(), "keys.jks", "trusted.jks");
         let lines: Vec<_> = lines.iter().map(|line| line.replace(PASSWORD, "wrong")).collect();
-        let error = ours(&directory, &lines).await.unwrap_err();
+        let error = ours(directory.path(), &lines).await.unwrap_err();
         let error: &ServerTlsError = error.get_ref().unwrap().downcast_ref().unwrap();
         assert!(error.place().starts_with("ssl.trustStore.location=/"), "{error}");
         assert!(error.place().ends_with("/trusted.jks"), "{error}");
-        fs::remove_dir_all(&directory).unwrap();
     }
 }
 
@@ -161,11 +161,12 @@ async fn one_port_can_accept_both_plain_text_and_tls() {
 async fn a_zoo_cfg_can_enable_plain_text_and_tls_on_one_port() {
     let authority = Authority::new("a");
     let identity = authority.issue("zk", &["localhost"], Validity::Now);
-    let directory = Apache::directory();
-    fs::write(directory.join("zk.pem"), format!("{}{}", identity.pem, identity.key)).unwrap();
-    let keys = format!("ssl.keyStore.location={}/zk.pem", directory.display());
+    let directory = TempDir::new().unwrap();
+    fs::write(directory.path().join("zk.pem"), format!("{}{}", identity.pem, identity.key))
+        .unwrap();
+    let keys = format!("ssl.keyStore.location={}/zk.pem", directory.path().display());
     let lines = ["client.portUnification=true", "ssl.clientAuth=none", &keys];
-    let server = ours(&directory, &lines.map(str::to_owned)).await.unwrap();
+    let server = ours(directory.path(), &lines.map(str::to_owned)).await.unwrap();
     assert_eq!(server.secure_address(), None);
     soon(Client::connect(&server.connect_string())).await.unwrap();
     let port = server.connect_string().rsplit_once(':').unwrap().1.to_owned();
@@ -173,19 +174,19 @@ async fn a_zoo_cfg_can_enable_plain_text_and_tls_on_one_port() {
     let options = ConnectOptions::new().tls(tls);
     soon(options.connect(&format!("tls://localhost:{port}"))).await.unwrap();
     drop(server);
-    fs::remove_dir_all(&directory).unwrap();
 }
 
 #[tokio::test]
 async fn a_server_that_accepts_only_tls_keeps_its_port_after_a_restart() {
     let authority = Authority::new("a");
     let identity = authority.issue("zk", &["127.0.0.1"], Validity::Now);
-    let directory = Apache::directory();
-    fs::write(directory.join("zk.pem"), format!("{}{}", identity.pem, identity.key)).unwrap();
+    let directory = TempDir::new().unwrap();
+    fs::write(directory.path().join("zk.pem"), format!("{}{}", identity.pem, identity.key))
+        .unwrap();
     let text = format!(
         "dataDir={0}/data\nsecureClientPort=0\nsecureClientPortAddress=127.0.0.1\n\
          preAllocSize=64\nssl.clientAuth=none\nssl.keyStore.location={0}/zk.pem\n",
-        directory.display()
+        directory.path().display()
     );
     let spec = Config::parse("zoo.cfg", &text).unwrap().into_spec();
     let server = TestingServer::start_with(spec).await.unwrap();
@@ -198,5 +199,4 @@ async fn a_server_that_accepts_only_tls_keeps_its_port_after_a_restart() {
     // The first requests fail if the previous connection breaks.
     while soon(client.exists("/")).await.is_err() {}
     drop(server);
-    fs::remove_dir_all(&directory).unwrap();
 }

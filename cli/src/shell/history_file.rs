@@ -113,30 +113,12 @@ fn is_open_to_others(file: &fs::Metadata) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::process;
-
     use super::*;
-
-    /// A folder for one test, which is deleted at the end of the test.
-    struct Folder(PathBuf);
-
-    impl Folder {
-        fn new(name: &str) -> Self {
-            let folder = env::temp_dir().join(format!("znode-{name}-{}", process::id()));
-            Self(folder)
-        }
-    }
-
-    impl Drop for Folder {
-        fn drop(&mut self) {
-            let _ = fs::remove_dir_all(&self.0);
-        }
-    }
 
     #[test]
     fn history_file_is_private_and_contains_no_passwords() {
-        let folder = Folder::new("history");
-        let history = HistoryFile(folder.0.join("state/znode/history"));
+        let folder = tempfile::tempdir().unwrap();
+        let history = HistoryFile(folder.path().join("state/znode/history"));
         assert_eq!(history.load().unwrap(), [""; 0]);
         for line in ["ls /", "addauth digest bob:secret", " set /password x", "", "get /a"] {
             history.add(line).unwrap();
@@ -163,9 +145,9 @@ mod tests {
 
     #[test]
     fn long_history_file_is_shortened() {
-        let folder = Folder::new("long-history");
-        fs::create_dir_all(&folder.0).unwrap();
-        let history = HistoryFile(folder.0.join("history"));
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir_all(&folder.path()).unwrap();
+        let history = HistoryFile(folder.path().join("history"));
         let text: String =
             (0..2 * LINES_MAX + 1).map(|number| format!("get /{number}\n")).collect();
         fs::write(&history.0, text + "get /\x1b[2J\n").unwrap();

@@ -103,8 +103,8 @@ async fn two_locked_commands_never_run_at_the_same_time() {
     println!("ZNODE_TEST_SEED={seed}");
     let mut random = Random::new(seed);
     let fixture = Fixture::start().await;
-    let file = env::temp_dir().join(format!("znode-tokens-{}", std::process::id()));
-    let _ = fs::remove_file(&file);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("tokens");
     let (server, chroot) = fixture.connect_string().split_once('/').unwrap();
     let mut proxies = Vec::new();
     for _ in 0..count {
@@ -164,7 +164,6 @@ async fn two_locked_commands_never_run_at_the_same_time() {
     let client = fixture.client().await;
     soon(soon(Mutex::new(&client, "/l").lock()).await.unwrap().release()).await.unwrap();
     let tokens = tokens(&file);
-    let _ = fs::remove_file(&file);
     let mut holders = tokens.clone();
     holders.dedup();
     println!("{} commands, {} lines, {blows} blows", holders.len(), tokens.len());

@@ -5,28 +5,17 @@ use std::fs;
 use std::net::Ipv4Addr;
 #[cfg(unix)]
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::PathBuf;
 
+use tempfile::NamedTempFile;
 use tokio::net::TcpSocket;
 use znode_testing::TestingServer;
 
 use crate::fixture::{Fixture, Running, program, run, soon};
 
-/// A file that is deleted when it is dropped.
-struct ConfigFile(PathBuf);
-
-impl ConfigFile {
-    fn new(name: &str, text: impl AsRef<[u8]>) -> Self {
-        let path = std::env::temp_dir().join(format!("znode-{}-{name}", std::process::id()));
-        fs::write(&path, text).unwrap();
-        Self(path)
-    }
-}
-
-impl Drop for ConfigFile {
-    fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0);
-    }
+fn config_file(text: impl AsRef<[u8]>) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    fs::write(&file, text).unwrap();
+    file
 }
 
 #[tokio::test]
@@ -129,10 +118,10 @@ async fn servers_and_credentials_of_an_ensemble_are_read_from_the_config_file() 
         "[default]\nconnect = {connect:?}\n\n[ann]\nconnect = {connect:?}\n\
          auth = [\"digest:ann:secret\"]\n"
     );
-    let file = ConfigFile::new("ensembles", &text);
+    let file = config_file(&text);
     let znode = async |arguments: &[&str]| {
         let mut command = program(arguments);
-        command.env("ZNODE_CONFIG", &file.0);
+        command.env("ZNODE_CONFIG", file.path());
         run(command, b"").await
     };
     let create = ["--ensemble", "ann", "create", "/hers", "x", "--acl", "auth::cdrwa"];
@@ -147,14 +136,14 @@ async fn servers_and_credentials_of_an_ensemble_are_read_from_the_config_file() 
 #[tokio::test]
 async fn no_settings_are_read_from_the_working_directory_if_home_is_relative() {
     let fixture = Fixture::start().await;
-    let folder = std::env::temp_dir().join(format!("znode-{}-home", std::process::id()));
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path();
     fs::create_dir_all(folder.join(".config/znode")).unwrap();
     let text = format!("[default]\nconnect = {:?}\n", fixture.connect_string());
     fs::write(folder.join(".config/znode/ensembles.toml"), text).unwrap();
     let mut list = program(&["ls"]);
-    list.env("HOME", ".").current_dir(&folder);
+    list.env("HOME", ".").current_dir(folder);
     let refused = run(list, b"").await;
-    fs::remove_dir_all(&folder).unwrap();
     refused.failed(2, "the home directory is unknown");
 }
 
@@ -237,17 +226,17 @@ async fn settings_that_would_be_ignored_or_misread_are_refused_with_their_cause(
         ([plain.as_bytes(), b"# \xe4"].concat(), None, "line 3: the text is not UTF-8"),
         (utf_16, None, "the file is in UTF-16"),
     ] {
-        let file = ConfigFile::new("refused", text);
+        let file = config_file(text);
         let mut list = program(&["ls"]);
-        list.env("ZNODE_CONFIG", &file.0).envs(variable.map(|name| (name, "digest:a:hidden")));
+        list.env("ZNODE_CONFIG", file.path()).envs(variable.map(|name| (name, "digest:a:hidden")));
         let refused = run(list, b"").await;
         refused.failed(2, part);
         assert!(!refused.errors.contains("hidden"), "{refused:?}");
     }
-    let file = ConfigFile::new("refused", with(&plain, "[prod.eu]\nconnect = 'localhost'"));
+    let file = config_file(with(&plain, "[prod.eu]\nconnect = 'localhost'"));
     let list = |name: &str| {
         let mut list = fixture.program(&["ls", "--ensemble", name]);
-        list.env("ZNODE_CONFIG", &file.0).env("ZNODE_AUTH", "digest:a:b");
+        list.env("ZNODE_CONFIG", file.path()).env("ZNODE_AUTH", "digest:a:b");
         run(list, b"")
     };
     list("prod.eu").await.failed(2, "write [\"prod.eu\"]");

@@ -3,9 +3,10 @@
 //! The tests put a folder of their own in place of `/zookeeper`.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 #[cfg(target_os = "linux")]
+use tempfile::TempDir;
 use znode::Client;
 
 use crate::Config;
@@ -156,46 +157,38 @@ const MEANINGS: [(&str, u64, &[&str]); 15] = [
 const PACKAGE: &str = env!("CARGO_MANIFEST_DIR");
 
 /// The folder that takes the place of `/zookeeper`, with all files of one server.
-struct Folder(PathBuf);
+struct Folder(TempDir);
 
 impl Folder {
     /// Creates the files. `address` takes the place of 127.0.0.1.
     fn new(name: &str, my_id: u64, address: &str) -> Self {
-        let folder = format!("znode-{name}-{address}-{}", std::process::id());
-        let folder = Self(std::env::temp_dir().join(folder));
+        let folder = Self(tempfile::tempdir().unwrap());
         for inner in ["conf", "data", "tls"] {
-            fs::create_dir_all(folder.0.join(inner)).unwrap();
+            fs::create_dir_all(folder.0.path().join(inner)).unwrap();
         }
-        fs::write(folder.0.join("data/myid"), format!("{my_id}\n")).unwrap();
+        fs::write(folder.0.path().join("data/myid"), format!("{my_id}\n")).unwrap();
         let configurations = Path::new(PACKAGE).join("tests/testdata/configurations");
         for file in ["cfg", "cfg.dynamic", "jaas"].map(|ending| format!("{name}.{ending}")) {
             let Ok(text) = fs::read_to_string(configurations.join(&file)) else { continue };
-            let text = text.replace("/zookeeper", &folder.0.display().to_string());
+            let text = text.replace("/zookeeper", &folder.0.path().display().to_string());
             let text = text.replace("127.0.0.1", address);
-            fs::write(folder.0.join("conf").join(&file), text).unwrap();
+            fs::write(folder.0.path().join("conf").join(&file), text).unwrap();
         }
         let stores = Path::new(PACKAGE).join("../tests/secure/testdata");
         for store in ["keytool.jks", "keytool.p12", "trust.jks", "trust.p12"] {
-            fs::copy(stores.join(store), folder.0.join("tls").join(store)).unwrap();
+            fs::copy(stores.join(store), folder.0.path().join("tls").join(store)).unwrap();
         }
-        fs::write(folder.0.join("tls/password"), "tip-top\n").unwrap();
+        fs::write(folder.0.path().join("tls/password"), "tip-top\n").unwrap();
         folder
     }
 
     fn config(&self, name: &str) -> Config {
-        let conf = self.0.join("conf");
+        let conf = self.0.path().join("conf");
         let logins = conf.join(format!("{name}.jaas"));
         let property = ("java.security.auth.login.config".to_owned(), logins.display().to_string());
         let properties = logins.exists().then_some(property);
         let config = Config::read_with_properties(conf.join(format!("{name}.cfg")), properties);
         config.unwrap_or_else(|error| panic!("{name}: {error}"))
-    }
-}
-
-impl Drop for Folder {
-    fn drop(&mut self) {
-        // The next run of this test does not need the folder either.
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

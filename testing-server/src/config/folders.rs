@@ -89,17 +89,15 @@ mod tests {
 
     #[test]
     fn error_names_a_data_folder_with_a_wrongly_decoded_name() {
-        let name = format!("znode-größe-{}", std::process::id());
-        let folder = std::env::temp_dir().join(&name);
+        let temporary = tempfile::tempdir().unwrap();
+        let folder = temporary.path().join("größe");
         let path = folder.to_str().unwrap();
         assert_eq!(check(path), Ok(None));
-        let of_apache = std::env::temp_dir().join(name.replace("öß", "Ã¶Ã\u{9f}"));
+        let of_apache = temporary.path().join("grÃ¶Ã\u{9f}e");
         std::fs::create_dir(&of_apache).unwrap();
         let error = check(path).unwrap_err();
         assert!(error.contains(&format!("in {}; rename", of_apache.display())), "{error}");
         std::fs::create_dir(&folder).unwrap();
         assert_eq!(check(path), Ok(None));
-        std::fs::remove_dir(&folder).unwrap();
-        std::fs::remove_dir(&of_apache).unwrap();
     }
 }

@@ -114,8 +114,8 @@ mod tests {
 
     #[test]
     fn running_server_is_found_with_an_invalid_zoo_cfg() {
-        let dir = std::env::temp_dir().join(format!("znode-running-{}", std::process::id()));
-        std::fs::create_dir_all(&dir).unwrap();
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path().to_owned();
         std::fs::write(dir.join("myid"), "1\n").unwrap();
         let dynamic = dir.join("zoo.cfg.dynamic");
         std::fs::write(&dynamic, "server.1=h:1:2;127.0.0.3:7\nserver.2=h\n").unwrap();
@@ -134,7 +134,6 @@ mod tests {
             let found = server.client_address().unwrap().map(|found| found.to_string());
             assert_eq!(found.as_deref(), address, "{lines}");
         }
-        std::fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]

@@ -101,8 +101,8 @@ fn single_member_of_an_ensemble_runs_as_a_standalone_server() {
 
 #[test]
 fn ensemble_member_reads_its_number_from_the_file_myid() {
-    let dir = std::env::temp_dir().join(format!("znode-config-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).unwrap();
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_owned();
     let base = format!("dataDir={}\ninitLimit=5\nsyncLimit=2\n", dir.display());
     let read = |more: &str| Config::parse("z", &format!("{base}{more}"));
     let lines = "server.1=h:1:2;8\nserver.2=h:3:4:participant;9\n";
@@ -138,7 +138,6 @@ fn ensemble_member_reads_its_number_from_the_file_myid() {
     assert!(
         read(lines).unwrap_err().to_string().contains("must contain the number of this server")
     );
-    std::fs::remove_dir_all(&dir).unwrap();
 }
 
 #[test]
@@ -296,8 +295,8 @@ fn protective_settings_also_work_with_the_prefix_zookeeper() {
 
 #[test]
 fn lines_of_a_zoo_cfg_override_system_properties() {
-    let dir = std::env::temp_dir().join(format!("znode-properties-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).unwrap();
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_owned();
     let file = dir.join("zoo.cfg");
     let logins = dir.join("jaas.conf");
     let module = "org.apache.zookeeper.server.auth.DigestLoginModule";
@@ -327,14 +326,13 @@ fn lines_of_a_zoo_cfg_override_system_properties() {
     assert!(unset.contains("jaas.conf: line 1: user_admin: ${ADMIN}: there is no such"), "{unset}");
     let wrong = read(&[("zookeeper.ssl.crl", "true")]).unwrap_err().to_string();
     assert!(wrong.starts_with("-Dzookeeper.ssl.crl=true: must be false: "), "{wrong}");
-    std::fs::remove_dir_all(&dir).unwrap();
 }
 
 /// The same files as different editors and systems save them.
 #[test]
 fn encoding_and_line_ends_do_not_change_the_meaning_of_configuration_files() {
-    let dir = std::env::temp_dir().join(format!("znode-forms-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).unwrap();
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_owned();
     let file = |name: &str| dir.join(name);
     let [config, dynamic, logins] = ["zoo.cfg", "zoo.cfg.dynamic", "jaas.conf"].map(file);
     let [folder, members, users] = [&dir, &dynamic, &logins].map(|path| path.display().to_string());
@@ -373,13 +371,12 @@ fn encoding_and_line_ends_do_not_change_the_meaning_of_configuration_files() {
         assert_eq!(spec.rules.logins.users["bob"].expose(), b"s", "{name}");
         assert_eq!(spec.ensemble.unwrap().members().count(), 2, "{name}");
     }
-    std::fs::remove_dir_all(&dir).unwrap();
 }
 
 #[test]
 fn error_about_an_unreadable_file_names_its_line_and_the_cause() {
-    let dir = std::env::temp_dir().join(format!("znode-unreadable-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).unwrap();
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_owned();
     let [config, my_id, logins] = ["zoo.cfg", "myid", "jaas.conf"].map(|name| dir.join(name));
     let text = format!("dataDir={}\nclientPort=1\n", dir.display());
     let with_logins = format!("{text}java.security.auth.login.config={}\n", logins.display());
@@ -403,5 +400,4 @@ fn error_about_an_unreadable_file_names_its_line_and_the_cause() {
     // PowerShell writes this for `echo 1 > myid`.
     std::fs::write(&my_id, utf_16("\u{feff}1\r\n")).unwrap();
     assert!(error().contains("myid:1: the file is in UTF-16"), "{}", error());
-    std::fs::remove_dir_all(&dir).unwrap();
 }

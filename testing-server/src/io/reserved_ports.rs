@@ -75,7 +75,8 @@ mod tests {
     /// A test may damage the data of a server, and repair it after a restart has failed.
     #[tokio::test]
     async fn port_stays_reserved_if_a_restart_fails() {
-        let dir = std::env::temp_dir().join(format!("znode-reserved-{}", std::process::id()));
+        let temporary = tempfile::tempdir().unwrap();
+        let dir = temporary.path().to_owned();
         let start = || TestingServer::start_with(InstanceSpec::new().data_dir(&dir));
         let server = start().await.unwrap();
         let address: SocketAddr = server.connect_string().parse().unwrap();
@@ -85,7 +86,6 @@ mod tests {
         let chosen = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         let taken = chosen.bind(&address.into());
         other.stop().await;
-        std::fs::remove_dir_all(&dir).unwrap();
         assert!(refused.contains("another server uses this data directory"), "{refused}");
         assert_eq!(taken.unwrap_err().kind(), io::ErrorKind::AddrInUse);
     }

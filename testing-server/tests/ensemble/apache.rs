@@ -1,11 +1,11 @@
 //! Reconfiguration, and a server that was cut off from its quorum, with Apache's servers.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::PathBuf;
 use std::process::Output;
 
 use futures::StreamExt;
+use tempfile::TempDir;
 use znode::proto::OpCode;
 use znode::{ConnectOptions, ConnectString, CreateMode, ErrorKind, Reconfig, State};
 use znode_recipes::Group;
@@ -13,18 +13,18 @@ use znode_tests::support::{GUARD, Wire, soon, spawn, zookeeper_script};
 
 /// Three of Apache's servers.
 struct Ensemble {
-    directory: PathBuf,
+    directory: TempDir,
     /// The `host:port` of each server.
     members: Vec<String>,
 }
 
 impl Ensemble {
     /// Starts the servers.
-    fn start(name: &str, lines: &[&str]) -> Self {
-        let directory = std::env::temp_dir().join(format!("znode-{name}-{}", std::process::id()));
+    fn start(lines: &[&str]) -> Self {
+        let directory = tempfile::tempdir().unwrap();
         let flags = "-Dreadonlymode.enabled=true";
         let started = zookeeper_script()
-            .args(["ensemble".as_ref(), directory.as_os_str(), "3".as_ref()])
+            .args(["ensemble".as_ref(), directory.path().as_os_str(), "3".as_ref()])
             .args(lines)
             .env("ZK_JVM_EXTRA", flags)
             .output()
@@ -49,7 +49,7 @@ impl Ensemble {
     }
 
     fn member(&self, member: usize) -> PathBuf {
-        self.directory.join((member + 1).to_string())
+        self.directory.path().join((member + 1).to_string())
     }
 }
 
@@ -58,7 +58,6 @@ impl Drop for Ensemble {
         for member in 0..self.members.len() {
             let _ = zookeeper_script().arg("stop").arg(self.member(member)).output();
         }
-        let _ = fs::remove_dir_all(&self.directory);
     }
 }
 
@@ -71,7 +70,7 @@ fn output_of(output: &Output) -> String {
 #[ignore = "needs Apache ZooKeeper"]
 async fn a_client_connects_to_the_new_servers_after_a_reconfiguration() {
     let _turn = crate::processes::turn().await;
-    let ensemble = Ensemble::start("reconfig", &[]);
+    let ensemble = Ensemble::start(&[]);
     let options = ConnectOptions::new().auth("digest", "super:secret");
     // This client knows only the third server, which is about to leave.
     let client = soon(options.connect(&ensemble.members[2])).await.unwrap();
@@ -104,7 +103,7 @@ async fn a_read_only_session_finds_a_server_that_accepts_writes() {
     let _turn = crate::processes::turn().await;
     // A server that is cut off from its quorum can only create local sessions.
     let local = ["localSessionsEnabled=true", "localSessionsUpgradingEnabled=true"];
-    let ensemble = Ensemble::start("readonly", &local);
+    let ensemble = Ensemble::start(&local);
     let list: ConnectString = ensemble.connect_string().parse().unwrap();
     assert_eq!(list.hosts().len(), 3);
     ensemble.stop(1);
@@ -131,7 +130,7 @@ async fn a_read_only_session_finds_a_server_that_accepts_writes() {
 async fn a_read_only_client_that_joins_a_group_sends_few_requests() {
     let _turn = crate::processes::turn().await;
     let local = ["localSessionsEnabled=true", "localSessionsUpgradingEnabled=true"];
-    let ensemble = Ensemble::start("member", &local);
+    let ensemble = Ensemble::start(&local);
     ensemble.stop(1);
     ensemble.stop(2);
 

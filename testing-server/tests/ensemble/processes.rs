@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::interval;
 use znode::{Client, ConnectOptions};
@@ -217,10 +217,8 @@ impl Ensemble {
     /// Prepares the directories of servers of these kinds, and starts none. The last `observers` of
     /// them do not vote.
     pub(crate) fn prepare(kinds: &[Kind], observers: usize, lines: &[&str]) -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("znode-ensemble-{}-{number}", std::process::id());
-        let directory = std::env::temp_dir().join(name);
+        // `Drop` deletes the directory, unless the test has failed.
+        let directory = TempDir::with_prefix("znode-ensemble-").unwrap().keep();
         let output = zookeeper_script()
             .arg("prepare")
             .arg(&directory)

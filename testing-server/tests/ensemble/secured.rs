@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
-use std::{env, fs, process};
+use std::{fs, process};
 
+use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use znode_tests::support::pki::{Authority, BRIEF, Identity, Validity, replacements};
@@ -14,17 +15,15 @@ use crate::mixed::FIXED;
 use crate::processes::{Ensemble, Kind, Member, soon, turn, until};
 
 /// A temporary directory for keys and certificates.
-struct Safe(PathBuf);
+struct KeyFiles(TempDir);
 
-impl Safe {
-    fn new(name: &str) -> Self {
-        let directory = env::temp_dir().join(format!("znode-{name}-{}", process::id()));
-        fs::create_dir_all(&directory).unwrap();
-        Self(directory)
+impl KeyFiles {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
     }
 
     fn put(&self, name: &str, text: &str) -> PathBuf {
-        let path = self.0.join(name);
+        let path = self.0.path().join(name);
         fs::write(&path, text).unwrap();
         path
     }
@@ -33,15 +32,6 @@ impl Safe {
     fn identity(&self, file: &str, issuer: &Authority, name: &str) -> PathBuf {
         let identity = issuer.issue("server", &[name], Validity::Now);
         self.put(file, &format!("{}{}", identity.key, identity.pem))
-    }
-}
-
-impl Drop for Safe {
-    fn drop(&mut self) {
-        let removed = fs::remove_dir_all(&self.0);
-        if !std::thread::panicking() {
-            removed.unwrap();
-        }
     }
 }
 
@@ -77,7 +67,7 @@ async fn serve(mut ensemble: Ensemble) {
 #[tokio::test]
 async fn our_servers_accept_only_tls_connections_from_other_servers() {
     let _turn = turn().await;
-    let directory = Safe::new("quorum-tls");
+    let directory = KeyFiles::new();
     let authority = Authority::new("znode tests");
     let keys = directory.identity("keys.pem", &authority, "127.0.0.1");
     let mut lines = stores(&keys, &directory.put("trusted.pem", &authority.pem));
@@ -123,7 +113,7 @@ async fn joins_only_with(mut ensemble: Ensemble, right: &str, wrong: &str) {
 #[tokio::test]
 async fn a_server_with_a_wrong_certificate_cannot_join() {
     let _turn = turn().await;
-    let directory = Safe::new("quorum-strangers");
+    let directory = KeyFiles::new();
     let authority = Authority::new("znode tests");
     let trusted = directory.put("trusted.pem", &authority.pem);
     let keys = directory.identity("keys.pem", &authority, "127.0.0.1");
@@ -149,7 +139,7 @@ async fn a_server_with_a_wrong_certificate_cannot_join() {
 #[tokio::test]
 async fn a_server_can_join_with_a_certificate_for_its_host_name() {
     let _turn = turn().await;
-    let directory = Safe::new("quorum-hosts");
+    let directory = KeyFiles::new();
     let authority = Authority::new("znode tests");
     let trusted = directory.put("trusted.pem", &authority.pem);
     let keys = directory.identity("keys.pem", &authority, "127.0.0.1");
@@ -178,7 +168,7 @@ async fn a_server_can_join_with_a_certificate_for_its_host_name() {
 #[tokio::test]
 async fn host_names_in_server_certificates_are_checked_by_default() {
     let _turn = turn().await;
-    let directory = Safe::new("quorum-any-host");
+    let directory = KeyFiles::new();
     let authority = Authority::new("znode tests");
     let keys = directory.identity("keys.pem", &authority, "elsewhere.invalid");
     let mut lines = stores(&keys, &directory.put("trusted.pem", &authority.pem));
@@ -208,7 +198,7 @@ async fn host_names_in_server_certificates_are_checked_by_default() {
 #[tokio::test]
 async fn an_ensemble_can_change_to_tls_while_it_serves_clients() {
     let _turn = turn().await;
-    let directory = Safe::new("quorum-both");
+    let directory = KeyFiles::new();
     let authority = Authority::new("znode tests");
     let keys = directory.identity("keys.pem", &authority, "127.0.0.1");
     let mut lines = stores(&keys, &directory.put("trusted.pem", &authority.pem));
@@ -236,10 +226,10 @@ async fn an_ensemble_can_change_to_tls_while_it_serves_clients() {
 #[tokio::test]
 async fn changed_certificates_are_used_for_new_connections_between_servers() {
     let _turn = turn().await;
-    let safe = Safe::new("quorum-replaced");
+    let directory = KeyFiles::new();
     let mut authority = Authority::new("znode tests");
-    let keys = safe.identity("keys.pem", &authority, "127.0.0.1");
-    let mut lines = stores(&keys, &safe.put("trusted.pem", &authority.pem));
+    let keys = directory.identity("keys.pem", &authority, "127.0.0.1");
+    let mut lines = stores(&keys, &directory.put("trusted.pem", &authority.pem));
     lines.extend(["sslQuorum=true", "sslQuorumReloadCertFiles=true"].map(str::to_owned));
     let mut ensemble = start(&[Kind::Ours; 3], &lines).await;
     let mut load = Load::start(ensemble.connect_string(), 3).await;
@@ -250,9 +240,9 @@ async fn changed_certificates_are_used_for_new_connections_between_servers() {
         let next = Authority::new("znode tests");
         let identity = next.issue("server", &["127.0.0.1"], Validity::For(BRIEF));
         // Both issuers are trusted until the new certificate is there.
-        safe.put("trusted.pem", &format!("{}{}", authority.pem, next.pem));
-        safe.put("keys.pem", &format!("{}{}", identity.key, identity.pem));
-        safe.put("trusted.pem", &next.pem);
+        directory.put("trusted.pem", &format!("{}{}", authority.pem, next.pem));
+        directory.put("keys.pem", &format!("{}{}", identity.key, identity.pem));
+        directory.put("trusted.pem", &next.pem);
         authority = next;
         ensemble.member(number).stop().await;
         ensemble.member(number).start();
@@ -285,7 +275,7 @@ async fn serve_with_own_keys(kinds: &[Kind; 3], keys: [PathBuf; 3], lines: &[Str
 #[tokio::test]
 async fn servers_can_use_self_signed_certificates() {
     let _turn = turn().await;
-    let directory = Safe::new("quorum-self-signed");
+    let directory = KeyFiles::new();
     let identities = [(); 3].map(|()| Identity::self_signed("localhost", &[], Validity::Now));
     let trusted: String = identities.iter().map(|identity| &*identity.pem).collect();
     let mut number = 0;
@@ -299,9 +289,9 @@ async fn servers_can_use_self_signed_certificates() {
 }
 
 /// Runs `keytool` with the arguments of a command in ZooKeeper's guide.
-fn keytool(directory: &Safe, command: &str) {
+fn keytool(directory: &KeyFiles, command: &str) {
     let mut keytool = process::Command::new("keytool");
-    keytool.current_dir(&directory.0).args(command.split_whitespace());
+    keytool.current_dir(directory.0.path()).args(command.split_whitespace());
     let output = keytool.args(["-storepass", "password", "-noprompt"]).output().unwrap();
     assert!(output.status.success(), "{command}: {}", String::from_utf8_lossy(&output.stdout));
 }
@@ -311,7 +301,7 @@ fn keytool(directory: &Safe, command: &str) {
 #[ignore = "needs Apache ZooKeeper"]
 async fn servers_accept_the_key_stores_of_zookeepers_guide() {
     let _turn = turn().await;
-    let directory = Safe::new("quorum-guide");
+    let directory = KeyFiles::new();
     let keys = ["host1", "host2", "host3"].map(|host| {
         keytool(
             &directory,
@@ -328,14 +318,17 @@ async fn servers_accept_the_key_stores_of_zookeepers_guide() {
             &directory,
             &format!("-importcert -alias {host} -file {host}.cer -keystore truststore.jks"),
         );
-        directory.0.join(format!("{host}.jks"))
+        directory.0.path().join(format!("{host}.jks"))
     });
     let lines = [
         "sslQuorum=true".to_owned(),
         // The certificates are for a host name, but the servers know each other by addresses.
         "ssl.quorum.hostnameVerification=false".to_owned(),
         "ssl.quorum.keyStore.password=password".to_owned(),
-        format!("ssl.quorum.trustStore.location={}", directory.0.join("truststore.jks").display()),
+        format!(
+            "ssl.quorum.trustStore.location={}",
+            directory.0.path().join("truststore.jks").display()
+        ),
         "ssl.quorum.trustStore.password=password".to_owned(),
     ];
     serve_with_own_keys(&[Kind::Ours, Kind::Apache, Kind::Ours], keys, &lines).await;
@@ -345,7 +338,7 @@ async fn servers_accept_the_key_stores_of_zookeepers_guide() {
 #[ignore = "needs Apache ZooKeeper"]
 async fn our_and_apaches_servers_connect_to_each_other_over_tls() {
     let _turn = turn().await;
-    let directory = Safe::new("quorum-mixed");
+    let directory = KeyFiles::new();
     let authority = Authority::new("znode tests");
     let keys = directory.identity("keys.pem", &authority, "127.0.0.1");
     let mut lines = stores(&keys, &directory.put("trusted.pem", &authority.pem));

@@ -18,44 +18,32 @@ use std::fs;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStderr, ChildStdin, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A temporary directory, deleted at the end of the test.
-pub(crate) struct Dir(PathBuf);
+use tempfile::TempDir;
+
+/// The directory of a server, deleted at the end of the test.
+pub(crate) struct Dir(TempDir);
 
 impl Dir {
     pub(crate) fn new() -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("znode-server-{}-{number}", std::process::id());
-        let dir = std::env::temp_dir().join(name);
-        // A killed process with the same process id may have left this directory behind.
-        let _ = fs::remove_dir_all(&dir);
-        fs::create_dir_all(&dir).unwrap();
-        Self(dir)
+        Self(tempfile::tempdir().unwrap())
     }
 
     pub(crate) fn path(&self) -> &Path {
-        &self.0
+        self.0.path()
     }
 
     /// Writes a `zoo.cfg` with a free port into the directory. `lines` follow the required
     /// settings.
     pub(crate) fn config(&self, lines: &str) -> PathBuf {
-        let file = self.0.join("zoo.cfg");
-        let data = self.0.join("data");
+        let file = self.path().join("zoo.cfg");
+        let data = self.path().join("data");
         let text = format!(
             "dataDir={}\nclientPort=0\nclientPortAddress=127.0.0.1\npreAllocSize=64\n{lines}",
             data.display()
         );
         fs::write(&file, text).unwrap();
         file
-    }
-}
-
-impl Drop for Dir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 

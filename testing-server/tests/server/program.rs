@@ -158,7 +158,7 @@ fn server_with_invalid_files_reports_the_error_and_exits() {
     assert_eq!(command().output().unwrap().status.code(), Some(2));
 
     let config = dir.config("");
-    let version = dir.0.join("data/version-2");
+    let version = dir.path().join("data/version-2");
     fs::create_dir_all(&version).unwrap();
     fs::write(version.join("snapshot.1"), "no snapshot").unwrap();
     let refused = command().arg(&config).output().unwrap();

@@ -74,14 +74,10 @@ async fn server_with_next_number(dir: &Path, next: i32) -> TestingServer {
     TestingServer::start_with(spec()).await.unwrap()
 }
 
-fn folder(name: &str) -> PathBuf {
-    std::env::temp_dir().join(format!("znode-{name}-{}", std::process::id()))
-}
-
 #[tokio::test]
 async fn a_queue_loses_no_item_when_its_sequence_numbers_are_exhausted() {
-    let dir = folder("rollover");
-    let server = server_with_next_number(&dir, i32::MAX - 1).await;
+    let dir = tempfile::tempdir().unwrap();
+    let server = server_with_next_number(dir.path(), i32::MAX - 1).await;
     let client = server.connect().await.unwrap();
     let queue = SimpleQueue::new(&client, ALL);
     for item in ["second", "third"] {
@@ -103,13 +99,12 @@ async fn a_queue_loses_no_item_when_its_sequence_numbers_are_exhausted() {
     assert_eq!(soon(client.get_children(ALL)).await.unwrap(), Vec::<String>::new());
     soon(client.delete(ALL, Version::ANY)).await.unwrap();
     server.stop().await;
-    fs::remove_dir_all(dir).unwrap();
 }
 
 #[tokio::test]
 async fn lock_logs_a_warning_before_its_sequence_numbers_are_exhausted() {
-    let dir = folder("few-numbers");
-    let server = server_with_next_number(&dir, 2_100_000_000).await;
+    let dir = tempfile::tempdir().unwrap();
+    let server = server_with_next_number(dir.path(), 2_100_000_000).await;
     let client = server.connect().await.unwrap();
     delete(&client, FIRST).await.unwrap();
     let (capture, _recording) = Capture::start();
@@ -123,14 +118,13 @@ async fn lock_logs_a_warning_before_its_sequence_numbers_are_exhausted() {
     assert!(warnings[0].contains("few sequence numbers are left"), "{warnings:?}");
     assert!(warnings[0].contains("left=47483647"), "{warnings:?}");
     server.stop().await;
-    fs::remove_dir_all(dir).unwrap();
 }
 
 #[tokio::test]
 async fn every_way_to_put_an_item_warns_before_the_sequence_numbers_are_exhausted() {
     for way in ["put", "put_all", "simple", "ack_and_put"] {
-        let dir = folder(&format!("few-numbers-{way}"));
-        let server = server_with_next_number(&dir, 2_099_999_999).await;
+        let dir = tempfile::tempdir().unwrap();
+        let server = server_with_next_number(dir.path(), 2_099_999_999).await;
         let client = server.connect().await.unwrap();
         let (queue, source) = (Queue::new(&client, ALL), Queue::new(&client, "/source"));
         soon(source.put("a")).await.unwrap();
@@ -145,14 +139,13 @@ async fn every_way_to_put_an_item_warns_before_the_sequence_numbers_are_exhauste
         put.unwrap();
         assert_eq!(capture.text().matches("few sequence numbers are left").count(), 1, "{way}");
         server.stop().await;
-        fs::remove_dir_all(dir).unwrap();
     }
 }
 
 #[tokio::test]
 async fn queue_without_sequence_numbers_refuses_items_that_it_cannot_order() {
-    let dir = folder("no-numbers");
-    let server = server_with_next_number(&dir, i32::MAX).await;
+    let dir = tempfile::tempdir().unwrap();
+    let server = server_with_next_number(dir.path(), i32::MAX).await;
     let client = server.connect().await.unwrap();
     // The names of items with ids differ although their numbers are equal.
     let named = Queue::by_id(&client, ALL);
@@ -168,7 +161,6 @@ async fn queue_without_sequence_numbers_refuses_items_that_it_cannot_order() {
     assert_eq!(moved.unwrap_err().kind(), RecipeErrorKind::Exhausted);
     assert_eq!(soon(source.take()).await.unwrap().data(), b"c");
     server.stop().await;
-    fs::remove_dir_all(dir).unwrap();
 }
 
 /// Starts a server whose nodes `/a` and `/b` have the version -1, which follows after 2³² - 1
@@ -200,8 +192,8 @@ async fn server_with_overflowed_versions(dir: &Path) -> TestingServer {
 /// A request with the version -1 accepts every version.
 #[tokio::test]
 async fn updates_notice_a_conflict_at_the_version_minus_one() {
-    let dir = folder("versions");
-    let server = server_with_overflowed_versions(&dir).await;
+    let dir = tempfile::tempdir().unwrap();
+    let server = server_with_overflowed_versions(dir.path()).await;
     let client = server.connect().await.unwrap();
     let is_first = Cell::new(true);
     let interfere = |path: &str| {
@@ -227,5 +219,4 @@ async fn updates_notice_a_conflict_at_the_version_minus_one() {
         assert_eq!(soon(client.get_data(path)).await.unwrap().0, "theirs, ours", "{path}");
     }
     server.stop().await;
-    fs::remove_dir_all(dir).unwrap();
 }

@@ -120,16 +120,15 @@ async fn commands_report_the_role_of_an_ensemble_member() {
 
 #[tokio::test]
 async fn commands_report_slow_syncs_and_compressed_snapshots() {
-    let dir = std::env::temp_dir().join(format!("znode-admin-{}", std::process::id()));
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_owned();
     // A killed process with the same process id may have left this directory behind.
-    let _ = std::fs::remove_dir_all(&dir);
     let mut spec = InstanceSpec::new().data_dir(&dir).compress_snapshots(true);
     spec.disk_options().sync_warning = Duration::ZERO;
     let (server, _client) = started(spec).await;
     let snapshot = command(&server, "last_snapshot").await;
     let stats = command(&server, "server_stats").await;
     server.stop().await;
-    std::fs::remove_dir_all(&dir).unwrap();
     assert!(snapshot.starts_with("{\n  \"zxid\" : \"0\",\n  \"timestamp\" : 1"), "{snapshot}");
     assert!(!stats.contains("\"fsync_threshold_exceed_count\" : 0,"), "{stats}");
 }

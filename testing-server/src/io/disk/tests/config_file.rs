@@ -1,7 +1,7 @@
 //! Tests of the configuration files beside the `zoo.cfg`.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use znode::proto::Zxid;
 
@@ -12,12 +12,6 @@ use super::faulty_files::{FaultyFiles, Operation};
 use crate::core::input::ConfigKind;
 use crate::ensemble::quorum::text::parse;
 use crate::ensemble::quorum::{QuorumConfig, Sid};
-
-fn folder(name: &str) -> PathBuf {
-    let dir = std::env::temp_dir().join(format!("znode-{name}-{}", std::process::id()));
-    std::fs::create_dir_all(&dir).unwrap();
-    dir
-}
 
 fn options(dir: &Path) -> DiskOptions {
     let config_file = Some(ConfigFile { path: dir.join("zoo.cfg"), me: Sid(1) });
@@ -34,7 +28,8 @@ const LINES: &str = "server.10=h:1:2:participant;0.0.0.0:3\n\
 
 #[test]
 fn proposed_and_committed_configurations_are_restored() {
-    let dir = folder("dynamic");
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_owned();
     let (files, options) = (Files::default(), options(&dir));
     let static_file = dir.join("zoo.cfg");
     let before = "# mine\ntickTime=9\nserver.1=h:4:5\nclientPort=6\ndataDir=\\\n  /d\n\
@@ -73,13 +68,13 @@ fn proposed_and_committed_configurations_are_restored() {
     assert_eq!(loaded.proposed, Some(second));
     let after = std::fs::read_to_string(&static_file).unwrap();
     assert_eq!(after.matches("dynamicConfigFile").count(), 1, "{after}");
-    std::fs::remove_dir_all(&dir).unwrap();
 }
 
 /// The first leader gives the initial configuration a version.
 #[test]
 fn zoo_cfg_must_be_replaced_only_if_the_voters_change() {
-    let dir = folder("mounted");
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_owned();
     let options = options(&dir);
     let files = FaultyFiles(|operation| {
         let is_replaced = matches!(operation, Operation::Rename(to) if to.ends_with("zoo.cfg"));
@@ -96,13 +91,13 @@ fn zoo_cfg_must_be_replaced_only_if_the_voters_change() {
         let error = save(&files, &options, kind, &more).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::ResourceBusy, "{kind:?}: {error}");
     }
-    std::fs::remove_dir_all(&dir).unwrap();
 }
 
 /// Kubernetes mounts configuration files as a folder that a container cannot change.
 #[test]
 fn server_starts_with_a_zoo_cfg_in_a_read_only_folder() {
-    let dir = folder("read-only");
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_owned();
     let options = options(&dir);
     let files = FaultyFiles(|operation| {
         let is_change = matches!(operation, Operation::Create(_));
@@ -114,13 +109,13 @@ fn server_starts_with_a_zoo_cfg_in_a_read_only_folder() {
     for kind in [ConfigKind::Next, ConfigKind::Committed] {
         save(&files, &options, kind, &config(0x1_0000_0000, LINES)).unwrap();
     }
-    std::fs::remove_dir_all(&dir).unwrap();
 }
 
 /// The `zoo.cfg` of a server that joins an ensemble can contain other voters.
 #[test]
 fn proposed_configuration_is_restored_even_if_none_was_committed() {
-    let dir = folder("first-proposal");
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_owned();
     let (files, options) = (Files::default(), options(&dir));
     let lines = "tickTime=9\nserver.1=h:4:5\nserver.3=h:9:10\n";
     std::fs::write(dir.join("zoo.cfg"), lines).unwrap();
@@ -130,18 +125,17 @@ fn proposed_configuration_is_restored_even_if_none_was_committed() {
     assert_eq!(loaded.committed.version, Zxid::ZERO);
     assert_eq!(loaded.committed.voters().collect::<Vec<_>>(), [Sid(1), Sid(3)]);
     assert_eq!(loaded.proposed, Some(proposed));
-    std::fs::remove_dir_all(&dir).unwrap();
 }
 
 /// Returns the lines about the address of clients in a `zoo.cfg` after a reconfiguration.
 fn client_lines(before: &str, line_of_server: &str) -> String {
-    let dir = folder("client-address");
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_owned();
     let (files, options) = (Files::default(), options(&dir));
     std::fs::write(dir.join("zoo.cfg"), before).unwrap();
     let config = config(7, &format!("server.1=h:4:5:participant{line_of_server}\n"));
     save(&files, &options, ConfigKind::Committed, &config).unwrap();
     let after = std::fs::read_to_string(dir.join("zoo.cfg")).unwrap();
-    std::fs::remove_dir_all(&dir).unwrap();
     let lines = after.lines().filter(|line| line.starts_with("clientPort"));
     lines.collect::<Vec<_>>().join(" ")
 }
@@ -169,7 +163,8 @@ fn reconfiguration_keeps_the_restriction_by_client_port_address() {
 
 #[test]
 fn changed_zoo_cfg_keeps_its_encoding_and_its_line_ends() {
-    let dir = folder("gr\u{f6}\u{df}e");
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_owned();
     let (files, options) = (Files::default(), options(&dir));
     let static_file = dir.join("zoo.cfg");
     let kept = b"# Gr\xf6\xdfe\r\ndataLogDir=/gr\xc3\xb6\xc3\x9fe\r\n";
@@ -188,12 +183,12 @@ fn changed_zoo_cfg_keeps_its_encoding_and_its_line_ends() {
     std::fs::write(dir.join("zoo.cfg.dynamic.7"), b"\xff\xfes\0e\0").unwrap();
     let refused = load(&files, &options).unwrap_err().to_string();
     assert!(refused.contains("zoo.cfg.dynamic.7: line 1: the file is in UTF-16"), "{refused}");
-    std::fs::remove_dir_all(&dir).unwrap();
 }
 
 #[test]
 fn error_names_the_invalid_or_missing_configuration_file() {
-    let dir = folder("no-config");
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().to_owned();
     let (files, options) = (Files::default(), options(&dir));
     save(&files, &options, ConfigKind::Committed, &config(5, LINES)).unwrap();
     let made = std::fs::read_to_string(dir.join("zoo.cfg")).unwrap();
@@ -204,5 +199,4 @@ fn error_names_the_invalid_or_missing_configuration_file() {
     std::fs::remove_file(dir.join("zoo.cfg.dynamic.5")).unwrap();
     let missing = load(&files, &options).unwrap_err().to_string();
     assert!(missing.contains("zoo.cfg.dynamic.5: the file does not exist"), "{missing}");
-    std::fs::remove_dir_all(&dir).unwrap();
 }

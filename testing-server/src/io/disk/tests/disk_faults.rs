@@ -8,11 +8,11 @@ use super::*;
 #[tokio::test]
 async fn incomplete_files_that_a_crash_has_left_are_ignored() {
     let dir = written(2).await;
-    fs::write(folder(&dir.0).join("snapshot.7.tmp"), b"half").unwrap();
-    fs::write(file(&dir.0, Kind::Log, Zxid(4)), b"").unwrap();
+    fs::write(folder(&dir.path).join("snapshot.7.tmp"), b"half").unwrap();
+    fs::write(file(&dir.path, Kind::Log, Zxid(4)), b"").unwrap();
     assert_eq!(dir.load().unwrap().core.last_processed, Zxid(3));
     assert_eq!(dir.files(Kind::Log).len(), 1);
-    assert_eq!(fs::read_dir(folder(&dir.0)).unwrap().count(), 2);
+    assert_eq!(fs::read_dir(folder(&dir.path)).unwrap().count(), 2);
 }
 
 /// The old files of a server may have filled its disk. Apache's server also deletes them before it
@@ -22,7 +22,7 @@ async fn server_with_a_full_disk_deletes_old_files_and_starts() {
     let dir = written(5).await;
     let mut core = dir.load().unwrap().core;
     for zxid in 4..=6 {
-        fs::write(file(&dir.0, Kind::Snapshot, Zxid(zxid)), core.snapshot()).unwrap();
+        fs::write(file(&dir.path, Kind::Snapshot, Zxid(zxid)), core.snapshot()).unwrap();
     }
     // The last write is incomplete, so the server has to write the log again.
     let log = dir.files(Kind::Log).remove(0).1;
@@ -32,7 +32,7 @@ async fn server_with_a_full_disk_deletes_old_files_and_starts() {
         let Operation::Create(path) = operation else { return None };
         path.with_file_name("snapshot.0").exists().then_some(io::ErrorKind::StorageFull)
     });
-    let mut options = DiskOptions::new(dir.0.clone());
+    let mut options = DiskOptions::new(dir.path.clone());
     let refused = load(&files, &options, &Settings::fixed()).unwrap_err();
     assert_eq!(refused.kind(), io::ErrorKind::StorageFull, "no file may be deleted");
     options.snapshots_kept = Some(3);
@@ -47,10 +47,10 @@ async fn server_starts_below_a_folder_that_it_may_not_read() {
     let dir = written(1).await;
     let files = FaultyFiles(|operation| {
         let Operation::SyncFolder(path) = operation else { return None };
-        // All data directories of these tests are in this folder.
+        // All data directories of these tests are below this folder.
         (path == std::env::temp_dir()).then_some(io::ErrorKind::PermissionDenied)
     });
-    let loaded = load(&files, &DiskOptions::new(dir.0.clone()), &Settings::fixed()).unwrap();
+    let loaded = load(&files, &DiskOptions::new(dir.path.clone()), &Settings::fixed()).unwrap();
     assert_eq!(loaded.core.last_processed, Zxid(2));
 }
 
@@ -58,7 +58,7 @@ async fn server_starts_below_a_folder_that_it_may_not_read() {
 async fn server_stops_with_an_error_when_its_disk_fails() {
     let dir = written(1).await;
     let server = dir.start().await;
-    fs::remove_dir_all(&dir.0).unwrap();
+    fs::remove_dir_all(&dir.path).unwrap();
     let options = ConnectOptions::new()
         .connect_timeout(Duration::from_millis(300))
         .session_timeout(Duration::from_secs(1));
@@ -83,10 +83,10 @@ fn in_use(error: &io::Error) -> &Path {
 #[test]
 fn dropped_directory_lock_is_free() {
     let dir = Dir::new();
-    let options = DiskOptions::new(dir.0.clone());
+    let options = DiskOptions::new(dir.path.clone());
     let lock = DirectoryLock::take(&options).unwrap();
     let _inherited: Vec<_> = lock.files.iter().map(|file| file.try_clone().unwrap()).collect();
-    assert_eq!(in_use(&DirectoryLock::take(&options).unwrap_err()), dir.0);
+    assert_eq!(in_use(&DirectoryLock::take(&options).unwrap_err()), dir.path);
     drop(lock);
     DirectoryLock::take(&options).unwrap();
 }
@@ -96,23 +96,23 @@ async fn second_server_on_the_same_files_is_refused() {
     let (dir, logs) = (Dir::new(), Dir::new());
     let spec = || {
         let mut spec = dir.spec();
-        spec.disk_options().log_dir.clone_from(&logs.0);
+        spec.disk_options().log_dir.clone_from(&logs.path);
         spec
     };
     let first = TestingServer::start_with(spec()).await.unwrap();
     let refused = TestingServer::start_with(spec()).await.unwrap_err();
-    assert_eq!(in_use(&refused), dir.0);
+    assert_eq!(in_use(&refused), dir.path);
     assert!(refused.to_string().contains("another server uses this data directory"), "{refused}");
     // Sharing only the log directory is refused, too.
-    let mut other = InstanceSpec::new().data_dir(dir.0.join("other"));
-    other.disk_options().log_dir.clone_from(&logs.0);
-    assert_eq!(in_use(&TestingServer::start_with(other).await.unwrap_err()), logs.0);
+    let mut other = InstanceSpec::new().data_dir(dir.path.join("other"));
+    other.disk_options().log_dir.clone_from(&logs.path);
+    assert_eq!(in_use(&TestingServer::start_with(other).await.unwrap_err()), logs.path);
     create(&first.connect().await.unwrap(), "/unharmed").await;
     first.restart().await.unwrap();
     first.stop().await;
     let second = TestingServer::start_with(spec()).await.unwrap();
     assert!(second.node("/unharmed").await.is_some());
-    assert_eq!(in_use(&first.restart().await.unwrap_err()), dir.0);
+    assert_eq!(in_use(&first.restart().await.unwrap_err()), dir.path);
 }
 
 /// A container can mount one folder as `/data` and as `/datalog`. There is no other server then.
@@ -120,12 +120,12 @@ async fn second_server_on_the_same_files_is_refused() {
 #[test]
 fn error_says_that_both_data_directories_are_the_same() {
     let (dir, link) = (Dir::new(), Dir::new());
-    fs::create_dir_all(&dir.0).unwrap();
-    std::os::unix::fs::symlink(&dir.0, &link.0).unwrap();
-    let mut options = DiskOptions::new(dir.0.clone());
-    options.log_dir.clone_from(&link.0);
+    fs::create_dir_all(&dir.path).unwrap();
+    std::os::unix::fs::symlink(&dir.path, &link.path).unwrap();
+    let mut options = DiskOptions::new(dir.path.clone());
+    options.log_dir.clone_from(&link.path);
     let refused = DirectoryLock::take(&options).unwrap_err().to_string();
-    fs::remove_file(&link.0).unwrap();
+    fs::remove_file(&link.path).unwrap();
     assert!(refused.contains("is the same directory; use another one"), "{refused}");
 }
 
@@ -174,7 +174,7 @@ async fn full_or_broken_disk_stops_the_server_without_data_loss() {
 #[tokio::test]
 async fn tests_can_change_and_delete_the_data_files_of_a_server() {
     let dir = written(2).await;
-    let files = DataFiles::in_dir(&dir.0);
+    let files = DataFiles::in_dir(&dir.path);
     let log = files.logs().unwrap().remove(0);
     let before = fs::read(log.path()).unwrap();
     log.flip_bit(100, 5).unwrap();
@@ -194,8 +194,8 @@ async fn tests_can_change_and_delete_the_data_files_of_a_server() {
 #[test]
 fn server_without_data_needs_an_initialize_file() {
     let (dir, logs) = (Dir::new(), Dir::new());
-    let mut options = DiskOptions::new(dir.0.clone());
-    options.log_dir.clone_from(&logs.0);
+    let mut options = DiskOptions::new(dir.path.clone());
+    options.log_dir.clone_from(&logs.path);
     options.trust_missing = false;
     let load = || load(&Files::default(), &options, &Settings::fixed()).unwrap();
     for _ in 0..2 {
@@ -204,12 +204,12 @@ fn server_without_data_needs_an_initialize_file() {
     }
     // Apache's server looks for the file beside the logs, but its script creates it beside the
     // snapshots.
-    for place in [&dir.0, &logs.0] {
+    for place in [&dir.path, &logs.path] {
         fs::write(place.join("initialize"), "").unwrap();
         assert!(load().is_trusted);
         assert!(!place.join("initialize").exists());
         assert!(load().is_trusted, "the server now has files");
-        fs::remove_dir_all(folder(&dir.0)).unwrap();
+        fs::remove_dir_all(folder(&dir.path)).unwrap();
         assert!(!load().is_trusted);
     }
 }

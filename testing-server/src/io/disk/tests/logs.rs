@@ -132,12 +132,15 @@ async fn new_log_starts_after_a_truncated_log() {
 #[tokio::test]
 async fn logs_without_a_snapshot_are_refused_by_default() {
     let dir = written(3).await;
-    for snapshot in DataFiles::in_dir(&dir.0).snapshots().unwrap() {
+    for snapshot in DataFiles::in_dir(&dir.path).snapshots().unwrap() {
         snapshot.remove().unwrap();
     }
     assert!(dir.refusal().contains("log.1: the log contains transactions, but there is no"));
-    assert!(DataFiles::in_dir(&dir.0).snapshots().unwrap().is_empty(), "unexpected new snapshot");
-    let mut options = DiskOptions::new(dir.0.clone());
+    assert!(
+        DataFiles::in_dir(&dir.path).snapshots().unwrap().is_empty(),
+        "unexpected new snapshot"
+    );
+    let mut options = DiskOptions::new(dir.path.clone());
     options.trust_empty = true;
     let loaded = load(&Files::default(), &options, &Settings::fixed()).unwrap();
     assert_eq!(loaded.core.tree.len(), 7);
@@ -157,9 +160,9 @@ async fn record_can_be_longer_than_the_padding() {
             client.create(&format!("/n{i}"), data, CreateMode::Persistent).await.unwrap();
         }
         server.stop().await;
-        let empty = file(&dir.0, Kind::Log, Zxid(7));
+        let empty = file(&dir.path, Kind::Log, Zxid(7));
         for len in [0, 10, 16, 48] {
-            let log = fs::read(file(&dir.0, Kind::Log, Zxid(1))).unwrap();
+            let log = fs::read(file(&dir.path, Kind::Log, Zxid(1))).unwrap();
             fs::write(&empty, &log[..len]).unwrap();
             let loaded = dir.load().unwrap();
             assert_eq!((loaded.replayed, loaded.core.tree.len()), (6, 9), "{preallocate}");
@@ -182,7 +185,7 @@ async fn gap_between_two_logs_is_refused() {
         server.restart().await.unwrap();
     }
     server.stop().await;
-    let files = DataFiles::in_dir(&dir.0);
+    let files = DataFiles::in_dir(&dir.path);
     let middle = &files.logs().unwrap()[1];
     let whole = fs::read(middle.path()).unwrap();
     middle.truncate(starts(middle.path())[3] as u64 + 20).unwrap();
@@ -213,7 +216,7 @@ async fn gap_at_the_start_of_an_epoch_is_reported_and_not_passed_on() {
         entry[12..20].copy_from_slice(&zxid.0.to_be_bytes());
         let mut log = bytes[..starts[0]].to_vec();
         put_entry(&entry, &mut log);
-        let next = file(&dir.0, Kind::Log, zxid);
+        let next = file(&dir.path, Kind::Log, zxid);
         fs::write(&next, log).unwrap();
         let loaded = dir.load().unwrap();
         assert_eq!(loaded.after_gap, (!is_complete).then_some(zxid));

@@ -8,9 +8,9 @@ mod snapshots;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -27,22 +27,21 @@ use crate::core::log::txn_log::{LogReader, Next, put_entry, put_mark};
 use crate::core::settings::Settings;
 use crate::{DataFiles, InstanceSpec, TestingServer};
 
-/// A temporary directory, deleted at the end of the test.
-struct Dir(PathBuf);
+/// The data directory of a server, deleted at the end of the test.
+struct Dir {
+    /// Does not exist before the first start of a server.
+    path: PathBuf,
+    _parent: TempDir,
+}
 
 impl Dir {
     fn new() -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
-        let name = format!("znode-disk-{}-{number}", std::process::id());
-        let dir = std::env::temp_dir().join(name);
-        // A killed process with the same process id may have left this directory behind.
-        let _ = fs::remove_dir_all(&dir);
-        Self(dir)
+        let parent = tempfile::tempdir().unwrap();
+        Self { path: parent.path().join("server"), _parent: parent }
     }
 
     fn spec(&self) -> InstanceSpec {
-        let mut spec = InstanceSpec::new().data_dir(&self.0);
+        let mut spec = InstanceSpec::new().data_dir(&self.path);
         spec.disk_options().preallocate = 16 * 1024;
         spec
     }
@@ -52,12 +51,12 @@ impl Dir {
     }
 
     fn files(&self, kind: Kind) -> Vec<(Zxid, PathBuf)> {
-        let files = files(&Files::default(), &self.0, kind).unwrap();
+        let files = files(&Files::default(), &self.path, kind).unwrap();
         files.into_iter().map(|named| (named.zxid, named.path)).collect()
     }
 
     fn load(&self) -> std::io::Result<Loaded> {
-        load(&Files::default(), &DiskOptions::new(self.0.clone()), &Settings::fixed())
+        load(&Files::default(), &DiskOptions::new(self.path.clone()), &Settings::fixed())
     }
 
     /// Returns the error of a start with these files.
@@ -66,12 +65,6 @@ impl Dir {
             Ok(loaded) => panic!("it starts, with {} transactions", loaded.replayed),
             Err(error) => error.to_string(),
         }
-    }
-}
-
-impl Drop for Dir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
     }
 }
 
@@ -137,7 +130,7 @@ fn epoch_file_with_too_high_a_number_is_refused() {
 #[test]
 fn file_with_a_negative_zxid_in_its_name_is_ignored() {
     let dir = Dir::new();
-    let folder = folder(&dir.0);
+    let folder = folder(&dir.path);
     fs::create_dir_all(&folder).unwrap();
     for name in ["snapshot.-1", "snapshot.7"] {
         fs::write(folder.join(name), b"").unwrap();
@@ -255,27 +248,27 @@ async fn metrics_report_syncs_snapshots_and_open_files() {
 #[tokio::test]
 async fn conf_and_dirs_commands_report_file_sizes() {
     let (dir, logs) = (written(3).await, Dir::new());
-    fs::create_dir_all(&logs.0).unwrap();
-    fs::rename(folder(&dir.0), logs.0.join("version-2")).unwrap();
-    fs::create_dir_all(folder(&dir.0)).unwrap();
-    let snapshot = file(&logs.0, Kind::Snapshot, Zxid::ZERO);
-    fs::rename(&snapshot, file(&dir.0, Kind::Snapshot, Zxid::ZERO)).unwrap();
+    fs::create_dir_all(&logs.path).unwrap();
+    fs::rename(folder(&dir.path), logs.path.join("version-2")).unwrap();
+    fs::create_dir_all(folder(&dir.path)).unwrap();
+    let snapshot = file(&logs.path, Kind::Snapshot, Zxid::ZERO);
+    fs::rename(&snapshot, file(&dir.path, Kind::Snapshot, Zxid::ZERO)).unwrap();
     let mut spec = dir.spec();
-    spec.disk_options().log_dir.clone_from(&logs.0);
+    spec.disk_options().log_dir.clone_from(&logs.path);
     let server = TestingServer::start_with(spec).await.unwrap();
     let size = |dir: &Path| {
         let sizes = fs::read_dir(folder(dir)).unwrap();
         sizes.map(|entry| entry.unwrap().metadata().unwrap().len()).sum::<u64>()
     };
-    let (data_size, log_size) = (size(&dir.0), size(&logs.0));
+    let (data_size, log_size) = (size(&dir.path), size(&logs.path));
     assert!(data_size > 100 && log_size > 16 * 1024);
     let answer = word(&server, "dirs").await;
     assert_eq!(answer, format!("datadir_size: {data_size}\nlogdir_size: {log_size}\n"));
     let answer = word(&server, "conf").await;
     let expected = format!(
         "dataDir={}\ndataDirSize={data_size}\ndataLogDir={}\ndataLogSize={log_size}\n",
-        folder(&dir.0).display(),
-        folder(&logs.0).display()
+        folder(&dir.path).display(),
+        folder(&logs.path).display()
     );
     assert!(answer.contains(&expected), "{answer}");
 }

@@ -67,10 +67,10 @@ async fn truncating_the_log_keeps_the_first_snapshot_of_the_epoch() {
     let start = Zxid(2 << 32);
     for at in [start, Zxid(start.0 + 1)] {
         core.last_processed = at;
-        fs::write(file(&dir.0, Kind::Snapshot, at), core.snapshot()).unwrap();
+        fs::write(file(&dir.path, Kind::Snapshot, at), core.snapshot()).unwrap();
     }
-    assert!(truncate(&Files::default(), &DiskOptions::new(dir.0.clone()), last).unwrap());
-    assert_eq!(dir.files(Kind::Snapshot), [(start, file(&dir.0, Kind::Snapshot, start))]);
+    assert!(truncate(&Files::default(), &DiskOptions::new(dir.path.clone()), last).unwrap());
+    assert_eq!(dir.files(Kind::Snapshot), [(start, file(&dir.path, Kind::Snapshot, start))]);
     assert!(dir.load().unwrap().core.node_view("/n9").is_some());
 }
 
@@ -82,7 +82,7 @@ async fn truncation_does_not_delete_the_only_snapshot() {
     let dir = written(10).await;
     let mut core = dir.load().unwrap().core;
     let last = core.last_processed;
-    let options = DiskOptions::new(dir.0.clone());
+    let options = DiskOptions::new(dir.path.clone());
     replace(&Files::default(), &options, last, &core.snapshot()).unwrap();
     let before = dir.files(Kind::Snapshot);
     assert!(!truncate(&Files::default(), &options, Zxid(last.0 - 1)).unwrap());
@@ -152,9 +152,9 @@ async fn incomplete_snapshots_do_not_replace_complete_snapshots() {
 async fn writes_continue_while_old_snapshots_are_checked() {
     let dir = written(2).await;
     let mut core = dir.load().unwrap().core;
-    fs::write(file(&dir.0, Kind::Snapshot, Zxid(3)), core.snapshot()).unwrap();
+    fs::write(file(&dir.path, Kind::Snapshot, Zxid(3)), core.snapshot()).unwrap();
     // The server reads this snapshot until the other side of the pipe is closed.
-    let pipe = folder(&dir.0).join("snapshot.1.gz");
+    let pipe = folder(&dir.path).join("snapshot.1.gz");
     let made = std::process::Command::new("mkfifo").arg(&pipe).status().unwrap();
     assert!(made.success());
     let mut spec = dir.spec().snapshots_kept(3);
