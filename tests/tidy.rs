@@ -226,6 +226,18 @@ fn modules_that_must_be_separable_do_not_import_each_other() {
 }
 
 #[test]
+fn front_page_of_the_recipes_names_each_public_type() {
+    let (page, exports) =
+        include_str!("../recipes/src/lib.rs").split_once("\nmod ").expect("it has modules");
+    let exports: Vec<&str> = exports.lines().map(code).collect();
+    let words = exports.iter().flat_map(|line| line.split(|c: char| !c.is_alphanumeric()));
+    let types: Vec<&str> = words.filter(|word| word.starts_with(char::is_uppercase)).collect();
+    assert!(!types.is_empty(), "no exported type was found");
+    let missing = types.iter().filter(|name| !has_word(page, name));
+    assert_none(&missing.map(|name| format!("the front page lacks {name}")).collect::<Vec<_>>());
+}
+
+#[test]
 fn public_functions_document_errors_and_cancel_safety() {
     let mut violations = Vec::new();
     let mut functions = 0;

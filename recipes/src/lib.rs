@@ -27,7 +27,8 @@
 //!   node of this client.
 //! - The holder of a lock has a [`Guard`], with a fencing token, with writes that fail once the
 //!   lock is lost, and with a report of the loss. Dropping the guard releases the lock.
-//! - If a server refuses a request, the caller gets an error.
+//! - If a server refuses a request, the caller gets an error: a [`LockError`] from locks and
+//!   elections, and a [`RecipeError`] with its [`RecipeErrorKind`] from the other recipes.
 //! - Each stream has a method `recv`, and implements `futures::Stream`.
 //!
 //! # Locks
@@ -40,6 +41,17 @@
 //! | [`MultiLock`] | one client, which holds several locks together | |
 //! | [`ReentrantGuard`] | one client, which can acquire its lock again | |
 //!
+//! The types that belong to them:
+//!
+//! - all locks: [`LockOptions`], [`Layout`], [`Mode`], [`LockError`], [`LockErrorKind`];
+//! - while a client waits: [`Waiting`], [`Progress`], [`Place`];
+//! - [`Guard`]: [`GuardState`], [`GuardStates`], [`Lost`], [`LostReason`], [`Revoked`], [`Run`],
+//!   [`UncleanDeath`];
+//! - writes of a holder: [`GuardedClient`], [`GuardedReply`], [`Sequencer`], [`InvalidSequencer`];
+//! - [`ReadWriteLock`]: [`ReadGuard`], [`WriteGuard`], [`Upgrade`];
+//! - [`Semaphore`]: [`Permits`];
+//! - [`MultiLock`]: [`MultiGuard`].
+//!
 //! # Leader elections
 //!
 //! | recipe | purpose | compatible with |
@@ -50,6 +62,13 @@
 //! | [`ColdStandby`] | distribute many jobs over few workers | [`HotStandby`], for each job |
 //!
 //! A leadership is a [`Guard`], and its token is the epoch of the leader.
+//!
+//! The types that belong to them:
+//!
+//! - all elections: [`Participant`], [`LeaderChanges`];
+//! - [`LeaderLatch`]: [`Candidacy`], [`CloseMode`], [`LeaderEvent`], [`LeaderEvents`];
+//! - [`LeaderSelector`]: [`Term`];
+//! - [`HotStandby`], [`ColdStandby`]: [`Shift`].
 //!
 //! # Shared data
 //!
@@ -72,6 +91,16 @@
 //! that makes the change also writes another node. After a lost reply, that node shows the client
 //! whether the change was made.
 //!
+//! The types that belong to them:
+//!
+//! - [`Counter`], [`AtomicValue`]: [`Number`], [`Values`];
+//! - [`Cache`]: [`CacheBuilder`], [`CachedNode`], [`CacheChange`], [`CacheChanges`], [`Current`];
+//! - [`Queue`], [`ShardedQueue`]: [`Item`], [`Delivery`], [`Deliveries`];
+//! - [`Configuration`]: [`Settings`], [`PublishedSettings`], [`Subscription`], [`Latest`],
+//!   [`Rollout`];
+//! - [`TwoPhaseCommit`]: [`Proposal`], [`Transaction`], [`Ballot`], [`Ballots`], [`Vote`],
+//!   [`Voted`], [`Decision`], [`Decided`], [`AbortReason`], [`TransactionRole`].
+//!
 //! # Waiting for other clients
 //!
 //! | recipe | purpose | compatible with |
@@ -79,6 +108,8 @@
 //! | [`Barrier`] | a gate that a client opens | Curator's `DistributedBarrier`, kazoo's |
 //! | [`DoubleBarrier`] | begin and end some work together | Curator's `DistributedDoubleBarrier` |
 //! | [`CountdownLatch`] | wait until something has happened a number of times | [`Counter`] |
+//!
+//! A client that has entered a [`DoubleBarrier`] gets an [`Inside`].
 //!
 //! # Membership
 //!
@@ -89,6 +120,15 @@
 //! | [`Group`] | join a group, and list its members | Curator's `GroupMember`; kazoo's `Party` |
 //! | [`Partitioner`] | divide parts among the members of a group | kazoo's `SetPartitioner` |
 //! | `Discovery` | offer and find services; needs the feature `discovery` | Curator's |
+//!
+//! The types that belong to them:
+//!
+//! - [`PersistentNode`], [`TtlNode`]: [`NodeState`], [`NodeStates`];
+//! - [`Group`]: [`Membership`], [`GroupChanges`];
+//! - [`Partitioner`]: [`Division`], [`Share`], [`Part`], [`ShareState`], [`ShareStates`],
+//!   [`ShareEvent`], [`ShareEvents`];
+//! - `Discovery`: `ServiceInstance`, `ServiceType`, `UriSpec`, `UriPart`, `Registration`,
+//!   `InstanceChanges`, `Provider`, `Strategy`.
 //!
 //! # What a guard proves
 //! A guard in the state [`Held`](GuardState::Held) is no proof that the lock is still held: a
@@ -101,6 +141,9 @@
 //! - No other client can get the lock before the [deadline](Guard::deadline) of the guard, unless a
 //!   client deletes the lock's node. A [strict](LockOptions::strict) guard extends its deadline
 //!   regularly, and is lost if the deadline passes.
+//!
+//! # Former names
+//! `Party` and `Release` are deprecated names of [`TransactionRole`] and [`PublishedSettings`].
 
 // docs.rs builds with a nightly compiler, which can show the feature that an item needs.
 #![forbid(unsafe_code)]
@@ -157,7 +200,8 @@ pub use partition::{
     Division, Part, Partitioner, Share, ShareEvent, ShareEvents, ShareState, ShareStates,
 };
 pub use queue::{Deliveries, Delivery, Item, Queue, ShardedQueue, SimpleQueue};
-/// The former name of [`TransactionRole`].
+// A type alias would get a warning from the compiler, but variants cannot be imported through it.
+#[deprecated(note = "use `TransactionRole`")]
 #[doc(no_inline)]
 pub use transaction::TransactionRole as Party;
 pub use transaction::{

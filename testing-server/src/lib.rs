@@ -50,6 +50,8 @@
 //! - `admin`: [`InstanceSpec::admin`] and [`InstanceSpec::metrics`], HTTP for operators
 //! - `program`: the program `znode-server`, with `tls` and `admin`. Install it with
 //!   `cargo install --path testing-server --features program`
+//!
+//! `Release` and `Scheme` are deprecated names of [`ServerVersion`] and [`AuthScheme`].
 
 // docs.rs builds with a nightly compiler, which can show the feature that an item needs.
 #![forbid(unsafe_code)]
@@ -64,12 +66,16 @@ mod testing;
 
 #[doc(hidden)]
 pub use crate::core::admin::text::timestamp;
-// The former name.
-pub use crate::core::auth::AuthScheme as Scheme;
+// A trait cannot have an alias, so the compiler does not warn of this name.
+#[deprecated(note = "use `AuthScheme`")]
+#[doc(no_inline)]
+pub use crate::AuthScheme as Scheme;
 pub use crate::core::auth::{AuthScheme, Identity};
 pub use crate::core::server_version::ServerVersion;
-// The former name.
-pub use crate::core::server_version::ServerVersion as Release;
+// A type alias would get a warning from the compiler, but variants cannot be imported through it.
+#[deprecated(note = "use `ServerVersion`")]
+#[doc(no_inline)]
+pub use crate::ServerVersion as Release;
 #[cfg(feature = "simulation")]
 #[doc(hidden)]
 pub use crate::core::writes::Write;
