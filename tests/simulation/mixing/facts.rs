@@ -17,6 +17,8 @@ pub(super) struct Facts {
     /// The newest transaction that is known to be committed, and when it became known.
     committed: Mutex<(Zxid, Duration)>,
     history: Mutex<History>,
+    /// The nodes that the [operator](super::operator) has tried to delete.
+    deleted: Mutex<Vec<String>>,
 }
 
 /// The newest committed state of the ensemble.
@@ -30,7 +32,13 @@ impl Facts {
     pub(super) fn new(world: World) -> Self {
         // Starts the recording.
         world.take_writes();
-        Self { world, committed: Mutex::default(), history: Mutex::default() }
+        let (committed, history, deleted) = Default::default();
+        Self { world, committed, history, deleted }
+    }
+
+    /// Notes that the operator is about to delete these nodes.
+    pub(super) fn note_deletions(&self, paths: &[String]) {
+        locked(&self.deleted).extend_from_slice(paths);
     }
 
     /// Returns all committed writes, unless the ensemble was wiped or restored.
@@ -63,12 +71,13 @@ impl Facts {
 
     /// Returns whether no fault was injected so far, so that each request is answered at once.
     pub(super) fn is_calm(&self) -> bool {
-        !self.any(|_, fault| *fault != Fault::MendAll)
+        !self.any(|_, fault| *fault != Fault::MendAll) && locked(&self.deleted).is_empty()
     }
 
     /// Returns whether the operator has deleted a node whose path begins with this text.
     pub(super) fn is_deleted(&self, prefix: &str) -> bool {
         self.any(|_, fault| matches!(fault, Fault::Delete(path) if path.starts_with(prefix)))
+            || locked(&self.deleted).iter().any(|path| path.starts_with(prefix))
     }
 
     /// Returns whether the operator has deleted a witness node whose path begins with this text. A

@@ -11,9 +11,14 @@ use znode_recipes::GuardedClient;
 use znode_testing::Holding;
 
 use super::facts::Committed;
-use super::locked;
+use super::history::{History, Life};
 use super::program::Program;
+use super::{Run, locked};
 use crate::contenders::now;
+
+/// The text before the sequence number in the name of a contender.
+const EXCLUSIVE_MARKERS: [&str; 4] = ["lock-", "__lock__", "latch-", "__WRIT__"];
+const SHARED_MARKERS: [&str; 2] = ["__READ__", "__rlock__"];
 
 /// With whom a holder may share what it holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -224,6 +229,41 @@ impl Drop for Hold<'_> {
         }
         self.program.run.holders.records()[self.index].is_held = false;
     }
+}
+
+/// Checks that each lock was granted for a node whose turn it was after some transaction. Curator
+/// grants a lock only for a list that shows such a state.
+pub(super) fn audit(run: &Run, history: &History) {
+    for Record { grant, .. } in run.holders.records().iter() {
+        if matches!(grant.access, Access::Permit(_)) {
+            continue;
+        }
+        let contenders = history.children(&grant.lock);
+        let is_own = |life: &&Life<'_>| match &grant.node {
+            Some(node) => life.node.path == *node,
+            None => life.created() == grant.token,
+        };
+        let own = contenders.iter().find(is_own).expect("the node of a grant has existed");
+        let is_ahead = |other: &&Life<'_>| {
+            let is_shared = SHARED_MARKERS.iter().any(|marker| other.name().contains(marker));
+            sequence(other.name()).is_some_and(|number| Some(number) < sequence(own.name()))
+                && !(is_shared && grant.access == Access::Shared)
+        };
+        let ahead: Vec<_> = contenders.iter().filter(is_ahead).collect();
+        let mut moments = ahead.iter().filter_map(|other| other.deleted).chain([own.created()]);
+        assert!(
+            moments.any(|at| own.exists_at(at) && !ahead.iter().any(|other| other.exists_at(at))),
+            "{} was granted for a node that was never the first in the queue",
+            grant.lock
+        );
+    }
+}
+
+/// Returns the sequence number in the name of a contender, or `None` for any other name.
+pub(super) fn sequence(name: &str) -> Option<u32> {
+    let (stem, digits) = name.split_at_checked(name.len().checked_sub(10)?)?;
+    let mut markers = EXCLUSIVE_MARKERS.iter().chain(&SHARED_MARKERS);
+    digits.parse().ok().filter(|_| markers.any(|marker| stem.ends_with(marker)))
 }
 
 /// Compares a grant with an earlier one that excludes it. A grant may be on its way while its node

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`swarm`] | what a seed draws |
 //! | [`program`] | a program with a supervisor, which uses its recipes concurrently |
+//! | [`operator`] | an operator who deletes several nodes of a lock together |
 //! | [`calls`] | how a program cancels calls, judges errors, and waits for handles to converge |
 //! | [`facts`], [`history`] | what the servers have committed, and which faults were injected |
 //! | [`views`] | access control lists and compression, for all recipes |
@@ -31,6 +32,7 @@ mod item_audit;
 mod items;
 mod leaders;
 mod locks;
+mod operator;
 mod program;
 mod queues;
 mod registrations;
@@ -96,11 +98,16 @@ async fn judge(world: World, swarm: Swarm) -> u64 {
             .for_each(|client| drop(run.world.spawn(outages(run.world.clone(), client))));
     }
     let programs = programs.map(|number| run.world.spawn(program::run(Arc::clone(&run), number)));
+    let programs: Vec<_> = programs.collect();
+    if run.swarm.has_operator {
+        drop(run.world.spawn(operator::run(Arc::clone(&run))));
+    }
     let uses = try_join_all(programs).await.unwrap().into_iter().sum();
     if let Some(history) = run.facts.history() {
         views::audit(&run, &history);
         barriers::audit(&run, &history);
         counters::audit(&run, &history);
+        holders::audit(&run, &history);
         item_audit::audit(&run, &history);
         settings::audit(&run, &history);
         transactions::audit(&run, &history);

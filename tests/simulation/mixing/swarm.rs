@@ -97,6 +97,8 @@ pub(super) struct Swarm {
     pub(super) faults: Faults,
     /// Whether the clients often lose their connections, for less than a session timeout.
     pub(super) has_outages: bool,
+    /// Whether an operator deletes neighbours in the queues of locks.
+    pub(super) has_operator: bool,
     pub(super) recipes: Vec<Recipe>,
     pub(super) programs: Vec<Habits>,
     pub(super) has_kazoo_layout: bool,
@@ -196,6 +198,7 @@ impl Swarm {
             ignores_restores: random.once_in(2),
             has_witness: random.once_in(2),
             edits_once_in: *random.pick(&[1, 3, 6]),
+            has_operator: random.once_in(3),
         }
     }
 
