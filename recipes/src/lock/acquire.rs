@@ -57,6 +57,8 @@ pub(crate) struct LockQueue {
     pub(crate) makes_parents: bool,
     /// Gets the name of each queue node, if the caller has to confirm their deletion.
     pub(crate) created: Option<CandidateNodes>,
+    /// The node whose children a new holder needs at once; see [`QueueNode::with_second_list`].
+    pub(crate) second_list: Option<Path>,
 }
 
 /// How long a request for a lock waits in the queue.
@@ -121,6 +123,7 @@ impl LockQueue {
             lock_delay: None,
             makes_parents: true,
             created: None,
+            second_list: None,
         }
     }
 
@@ -190,6 +193,9 @@ impl LockQueue {
             let mut queue_node = QueueNode::new(client, &parent, self.naming, self.mode, options);
             if !self.makes_parents {
                 queue_node = queue_node.without_parents();
+            }
+            if let Some(path) = &self.second_list {
+                queue_node = queue_node.with_second_list(path.clone());
             }
             if let Some(created) = &self.created {
                 created.add(queue_node.name());

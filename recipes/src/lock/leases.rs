@@ -5,7 +5,8 @@ use std::future::pending;
 use std::sync::Arc;
 
 use znode::{
-    ChildNames, Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Path, Version, Zxid,
+    ChildNames, Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Path, Reply, Version,
+    Zxid,
 };
 
 use super::acquire::{LockQueue, Wait};
@@ -39,7 +40,7 @@ const SEVERAL: &str = "several";
 pub(super) struct Leases {
     /// The path of the semaphore, as the caller gave it.
     pub(super) semaphore: Arc<str>,
-    /// The mutex under which leases are counted and created.
+    /// The mutex under which leases are counted and created. Its second list is that of the leases.
     pub(super) queue: LockQueue,
     /// The path of the node whose children are the leases.
     pub(super) parent: Path,
@@ -136,7 +137,8 @@ impl Leases {
 
     /// Returns the mutex for which requests for several leases wait before they join the queue.
     fn several(&self) -> LockQueue {
-        LockQueue { path: znode::path::join(&self.semaphore, SEVERAL).into(), ..self.queue.clone() }
+        let path = znode::path::join(&self.semaphore, SEVERAL).into();
+        LockQueue { path, second_list: None, ..self.queue.clone() }
     }
 
     /// Returns how the request may wait for the head of the queue. Returns `None` if it must not
@@ -150,7 +152,7 @@ impl Leases {
         if wait != Wait::Never {
             return Ok(Some(wait));
         }
-        Ok(match self.glance(count).await? {
+        Ok(match self.glance(count, None).await? {
             Look::Fits { spare } => {
                 let ahead_max = usize::try_from(spare).unwrap_or(usize::MAX);
                 Some(Wait::WhileItMoves { ahead_max })
@@ -168,7 +170,9 @@ impl Leases {
         wait: Wait,
         courtesy: Courtesy,
     ) -> Result<Option<Look>, LockError> {
-        let look = self.glance(count).await?;
+        // The server has executed this list after the one that has granted the mutex. No other
+        // client creates a lease while the node of the mutex exists, and `grant` checks that node.
+        let look = self.glance(count, head.queue_node().take_second_list()).await?;
         let fits = matches!(look, Look::Fits { .. });
         if fits || wait == Wait::Never || courtesy.lets_through(&look) {
             return Ok(Some(look));
@@ -177,19 +181,25 @@ impl Leases {
             biased;
             // After the end of the session, the next request returns the client's error.
             reason = head.until_lost() => match reason.is_session_over() {
-                true => self.glance(count).await.map(Some),
+                true => self.glance(count, None).await.map(Some),
                 false => Ok(None),
             },
             look = self.watch(count, courtesy, usize::MAX) => look.map(Some),
         }
     }
 
-    /// Reads the leases once, without setting a watch.
-    async fn glance(&self, count: u32) -> Result<Look, LockError> {
+    /// Reads the leases once, without setting a watch. `sent` is the reply to a request for them
+    /// that was already sent.
+    async fn glance(
+        &self,
+        count: u32,
+        mut sent: Option<Reply<ChildNames>>,
+    ) -> Result<Look, LockError> {
         let client = &self.queue.client;
         let limit = self.limit.glance(client).await?;
         let parent = self.parent.as_str();
-        match client.retry_idempotent(|| client.child_names(parent)).await {
+        let list = || sent.take().unwrap_or_else(|| client.child_names(parent));
+        match client.retry_idempotent(list).await {
             Ok(children) => self.judge(count, limit, &children),
             Err(error) if error.kind() == ErrorKind::NoNode => {
                 self.make_parent().await?;

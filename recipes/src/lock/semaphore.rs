@@ -75,10 +75,11 @@ use crate::support::recipe_span::RecipeSpan;
 /// ```
 ///
 /// # What it costs
-/// If permits are free, acquiring them takes three round trips with four requests. The first call
-/// also lists the children of the path, to check that no other recipe uses it. A release wakes only
-/// the client whose request is the first in the queue, and the clients that have let smaller
-/// requests go first.
+/// If permits are free, acquiring them takes two round trips with four requests, and one more of
+/// each if the limit is stored in a node. The first call also lists the children of the path, to
+/// check that no other recipe uses it. A release wakes only the client whose request is the first
+/// in the queue, and the clients that have let smaller requests go first. If all permits are held,
+/// three round trips pass from a release to the next grant.
 ///
 /// Requests for several permits first wait for each other below the child `several` of the path,
 /// which takes one more round trip and three more requests.
@@ -302,6 +303,7 @@ impl Semaphore {
         // The mutex need not be strict: the transaction that creates the leases fails if the mutex
         // is lost.
         queue.options = LockOptions { strict: false, ..options.clone() };
+        queue.second_list = Some(leases.clone());
         let (semaphore, limit) = (self.path.as_str().into(), self.limit.clone());
         let leases = Arc::new(Leases { semaphore, queue, parent: leases, limit, options });
         Ok(leases.acquire(count, wait).await?.map(Permits::new))

@@ -16,6 +16,7 @@ use znode::{
     Client, Created, Error, ErrorKind, Op, OpResult, Outcome, Parents, Path, Reply, Version, Zxid,
 };
 
+use self::entry::SecondList;
 use super::mode::Mode;
 use super::sequence::Naming;
 use crate::guard::LockOptions;
@@ -57,6 +58,8 @@ struct Node {
     /// deletes the queue node. If the queue node is deleted in another way, for example by the end
     /// of the session, the record stays for the next holder.
     tombstone: Option<Tombstone>,
+    /// Boxed, because only semaphores have one.
+    second_list: Option<Box<SecondList>>,
 }
 
 #[derive(Debug)]
@@ -124,7 +127,8 @@ impl QueueNode {
 
     fn absent(client: &Client, prefix: String) -> Self {
         let (client, state) = (client.clone(), State::Absent);
-        let node = Node { client, prefix, parents: None, state, tombstone: None };
+        let node =
+            Node { client, prefix, parents: None, state, tombstone: None, second_list: None };
         Self { node: Box::new(node) }
     }
 
@@ -383,7 +387,8 @@ impl Node {
             return None;
         }
         let (prefix, tombstone) = (mem::take(&mut self.prefix), self.tombstone.take());
-        Some(Self { client: self.client.clone(), prefix, parents: self.parents, state, tombstone })
+        let (client, parents) = (self.client.clone(), self.parents);
+        Some(Self { client, prefix, parents, state, tombstone, second_list: None })
     }
 
     fn parent(&self) -> &str {

@@ -14,5 +14,6 @@ mod mutex;
 mod paused;
 mod processes;
 mod read_write;
+mod round_trips;
 mod semaphore;
 mod timeout;

@@ -383,7 +383,7 @@ async fn mutex_and_semaphore_cannot_use_the_same_path() {
 }
 
 #[tokio::test]
-async fn acquiring_a_free_permit_takes_four_requests_and_three_round_trips() {
+async fn acquiring_a_free_permit_takes_four_requests() {
     let fixture = Fixture::start().await;
     let (client, wire) = fixture.connect_wired().await;
     let semaphore = semaphore(&client, 2);

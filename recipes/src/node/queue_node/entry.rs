@@ -1,13 +1,43 @@
 //! Creates a queue node, finds it again after a lost reply, and lists the other contenders.
 
-use znode::{ChildNames, CreateMode, Created, Error, ErrorKind, Outcome};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use znode::{ChildNames, CreateMode, Created, Error, ErrorKind, Outcome, Path, Reply};
 
 use super::{Node, QueueNode, State, name};
 use crate::node::exhaustion;
 use crate::node::read_after_sync::{find_own, read_after_sync};
 use crate::support::retry::{ATTEMPTS_MAX, none_without_node};
 
+/// The children of another node, which are listed directly after each list of the contenders.
+#[derive(Debug)]
+pub(super) struct SecondList {
+    path: Path,
+    /// The reply to the newest request, until it is taken.
+    reply: Mutex<Option<Reply<ChildNames>>>,
+}
+
+impl SecondList {
+    fn reply(&self) -> MutexGuard<'_, Option<Reply<ChildNames>>> {
+        self.reply.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl QueueNode {
+    /// Sends a request for the children of `path` directly after each request for the contenders.
+    /// The server executes them in this order. So if the first list grants a lock, the second one
+    /// was read after the grant, and needs no round trip of its own.
+    pub(crate) fn with_second_list(mut self, path: Path) -> Self {
+        self.node.second_list = Some(Box::new(SecondList { path, reply: Mutex::default() }));
+        self
+    }
+
+    /// Takes the reply to the [second list](Self::with_second_list) that has followed the newest
+    /// list of the contenders.
+    pub(crate) fn take_second_list(&self) -> Option<Reply<ChildNames>> {
+        self.node.second_list.as_ref()?.reply().take()
+    }
+
     /// Creates the node, and its parents if they are missing. Returns the names of all children of
     /// the parent, as they were directly after the creation or later.
     ///
@@ -29,7 +59,7 @@ impl QueueNode {
             // If a reply was lost, the request itself may break the connection, because its data is
             // too long for the server. So later attempts list the children only after the node was
             // created.
-            let children = (!is_lost).then(|| node.client.child_names(node.parent()));
+            let children = (!is_lost).then(|| node.list());
             match node.created().await {
                 Ok(()) => {
                     let Some(children) = children else { return self.siblings().await };
@@ -65,8 +95,7 @@ impl QueueNode {
     /// # Errors
     /// Returns the client's error if a server refuses the request or the session ends.
     pub(crate) async fn siblings(&self) -> Result<ChildNames, Error> {
-        let (client, parent) = (&self.node.client, self.parent());
-        none_without_node(client.retry_idempotent(|| client.child_names(parent)).await)
+        none_without_node(self.node.client.retry_idempotent(|| self.node.list()).await)
     }
 }
 
@@ -74,6 +103,15 @@ impl Node {
     fn create(&mut self, data: &[u8]) {
         let mode = CreateMode::EphemeralSequential;
         self.state = State::Creating(self.client.create(&self.prefix, data, mode));
+    }
+
+    /// Sends the request for the contenders, and then that for the second list.
+    fn list(&self) -> Reply<ChildNames> {
+        let contenders = self.client.child_names(self.parent());
+        if let Some(second) = &self.second_list {
+            *second.reply() = Some(self.client.child_names(second.path.as_str()));
+        }
+        contenders
     }
 
     /// Waits for the reply to the create request, if there is a pending one.
