@@ -269,6 +269,10 @@ impl LockQueue {
     /// by `get_data`, since `exists` would leave a watch behind if the node is already deleted.
     /// After each event, the queue is listed again. Only a list that contains this client's node
     /// grants the lock: another client may have deleted that node during the wait.
+    ///
+    /// A watch on this client's own node could not replace the list. If one transaction deletes the
+    /// node ahead and then this one, the server sends two events, and the first one looks like a
+    /// release. Newer servers also withhold the event of a node that the client may not read.
     async fn wait_for_turn(
         &self,
         queue_node: &mut QueueNode,
