@@ -17,7 +17,7 @@ use crate::client::session_ticket::SessionTicket;
 use crate::connect::options::ConnectOptions;
 use crate::error::Error;
 use crate::io::shared::Shared;
-use crate::proto::OpCode;
+use crate::proto::{OpCode, SessionId};
 use crate::session::{Ending, WatchEffect};
 use crate::types::acl::Acl;
 use crate::types::chroot::Chroot;
@@ -264,6 +264,8 @@ impl Client {
         async move {
             shared.ended().await;
             match shared.ending() {
+                // No server has confirmed a session, so no request was sent.
+                _ if shared.established().session_id == SessionId::NONE => Ok(()),
                 Some(Ending::LeftToExpire) => Err(Error::close_not_told()),
                 Some(Ending::Expired | Ending::AuthFailed)
                     if was_open && !shared.handover.is_end_confirmed() =>

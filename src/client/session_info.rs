@@ -19,7 +19,8 @@ use crate::types::event::ClientEvent;
 use crate::types::state::{State, StateChange, StateListener};
 
 impl Client {
-    /// Returns the id of the session.
+    /// Returns the id of the session. It is [`SessionId::NONE`] while a
+    /// [started](crate::Supervisor::start) supervisor waits for its first session.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

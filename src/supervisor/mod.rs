@@ -5,6 +5,7 @@
 //! | file | content |
 //! |---|---|
 //! | `task` | the task that opens one session after the other |
+//! | `start` | a supervisor that has no session yet |
 //! | `session` | a session and its generation |
 //! | `next_session` | the options, servers and identities for the next session |
 //! | `identities` pure | which identities are replaced, or given up after refusals |
@@ -22,6 +23,7 @@ mod keep;
 mod next_session;
 mod refusals;
 mod session;
+mod start;
 mod task;
 mod view;
 mod watch;
@@ -230,11 +232,14 @@ struct Shared {
 struct Present {
     client: Client,
     generation: u64,
+    /// Whether the supervisor opens no further session.
+    is_closed: bool,
     listeners: Vec<EventSender<SupervisorEvent>>,
 }
 
 impl Supervisor {
-    /// Opens the first session, and returns its supervisor.
+    /// Opens the first session, and returns its supervisor. [`start`](Self::start) does not wait
+    /// for a server.
     ///
     /// # Errors
     /// Those of [`ConnectOptions::connect`], for the first session. To open later sessions, the
@@ -249,24 +254,31 @@ impl Supervisor {
         options.purpose = Purpose::Supervised;
         let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
         let client = options.clone().connect_to(&ensemble).await?;
+        let (supervisor, task) = Self::new(&client, NextSession::new(options, ensemble));
+        tokio::spawn(boxed_task(task.run(client)));
+        Ok(supervisor)
+    }
+
+    /// Returns a supervisor whose first session is that of `client`, and its task.
+    fn new(client: &Client, next: NextSession) -> (Self, Task) {
         let (commands, receiver) = mpsc::unbounded_channel();
-        let (first, view) = (client.clone(), View::of(&client));
-        let present = Mutex::new(Present { client, generation: 0, listeners: Vec::new() });
-        let (next_id, ancestors) = (AtomicU64::new(0), Ancestors::default());
-        let opened = Arc::new(Notify::new());
-        let sender = Arc::clone(&opened);
-        let identity_replaced = Arc::default();
-        let shared =
-            Arc::new(Shared { present, opened, identity_replaced, commands, next_id, ancestors });
-        let next = NextSession::new(options, ensemble);
-        tokio::spawn(boxed_task(
-            Task::new(Arc::downgrade(&shared), next, receiver, sender).run(first),
-        ));
-        Ok(Self { shared, view })
+        let (client, view) = (client.clone(), View::of(client));
+        let present = Present { client, generation: 0, is_closed: false, listeners: Vec::new() };
+        let shared = Arc::new(Shared {
+            present: Mutex::new(present),
+            opened: Arc::default(),
+            identity_replaced: Arc::default(),
+            commands,
+            next_id: AtomicU64::new(0),
+            ancestors: Ancestors::default(),
+        });
+        let task = Task::new(Arc::downgrade(&shared), next, receiver, Arc::clone(&shared.opened));
+        (Self { shared, view }, task)
     }
 
     /// Returns a client for the present session. While the supervisor opens a new session, this
     /// method returns the client of the previous session, and all requests of that client fail.
+    /// Before the [first session](Self::start), the requests of the client wait for that session.
     pub fn client(&self) -> Client {
         self.view.apply(&self.shared.present().client)
     }
@@ -367,7 +379,7 @@ impl Supervisor {
     }
 
     /// Closes the present session, and ends the supervisor. Returns `Ok` if the supervisor was
-    /// already closed.
+    /// already closed, or has never had a session.
     ///
     /// # Errors
     /// `ConnectionLoss` if no server has confirmed the end of the last session, for example during

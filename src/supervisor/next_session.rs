@@ -24,10 +24,12 @@ impl NextSession {
         Self { options, identities, configured, known: None, failed: 0 }
     }
 
-    /// Adopts the servers and identities that were replaced in a session that has ended, before or
-    /// after its end.
+    /// Adopts the servers and identities that were replaced in the session of `last`, before or
+    /// after its end. If that session has ended, the next one replaces it.
     pub(super) fn learn(&mut self, last: &Client) {
-        self.options.prepare_next(last);
+        if last.shared().ending().is_some() {
+            self.options.prepare_next(last);
+        }
         self.known = last.shared().hosts().or_else(|| self.known.take());
         for identity in last.shared().handover.take_replacements() {
             self.identities.replace(identity);

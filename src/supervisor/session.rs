@@ -4,6 +4,7 @@ use std::pin::pin;
 
 use super::Supervisor;
 use crate::client::Client;
+use crate::types::state::State;
 
 /// One session of a [`Supervisor`]: the client and the generation; see [`Supervisor::session`].
 ///
@@ -25,8 +26,30 @@ pub struct SupervisedSession {
 }
 
 impl Supervisor {
+    /// Returns the state of the supervisor, without a request:
+    ///
+    /// - `Connecting` while it has no session, before the first one or between two;
+    /// - `Connected`, `ConnectedReadOnly` or `Suspect`: the [state](Client::state) of the present
+    ///   session, by the clock;
+    /// - `Closed` once it is closed, or its runtime has stopped. This is its only terminal state.
+    ///
+    /// ```no_run
+    /// # fn example(supervisor: znode::Supervisor) {
+    /// println!("ZooKeeper: {}", supervisor.state()); // for a status page
+    /// # }
+    /// ```
+    pub fn state(&self) -> State {
+        let present = self.shared.present();
+        match present.client.state() {
+            _ if present.is_closed => State::Closed,
+            state if state.is_terminal() => State::Connecting,
+            state => state,
+        }
+    }
+
     /// Returns the client and the generation of the present session. While the supervisor opens a
     /// new session, this method returns the previous session, and all requests of its client fail.
+    /// Before the [first session](Self::start), it returns that session, whose requests wait.
     ///
     /// ```no_run
     /// # async fn serve(client: &znode::Client) {}

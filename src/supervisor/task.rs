@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::pin::pin;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use crate::types::state::State;
-use futures::future::{BoxFuture, Shared as SharedFuture};
+use futures::future::{BoxFuture, Shared as SharedFuture, try_join_all};
 use futures::{FutureExt, StreamExt};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -20,9 +20,15 @@ use super::refusals::{Consequence, Refusals};
 use super::watch::WatchSpec;
 use super::{Shared, SupervisorEvent};
 use crate::client::Client;
+use crate::connect::options::background::Starting;
 use crate::error::Error;
 use crate::io::boxed_task;
+use crate::session::Ending;
 use crate::types::path::Path;
+use crate::types::state::State;
+
+/// The shortest time between two checks why the first session is not open yet.
+const CHECK_PERIOD_MIN: Duration = Duration::from_secs(1);
 
 /// The channel to the caller that waits until the supervisor is closed.
 type Closer = oneshot::Sender<Result<(), Error>>;
@@ -56,6 +62,8 @@ pub(super) struct Task {
     commands: mpsc::UnboundedReceiver<Command>,
     /// Notified after each new session.
     opened: Arc<Notify>,
+    /// Whether servers have accepted all identities with which the present session was opened.
+    is_authenticated: bool,
     specs: BTreeMap<u64, Spec>,
     /// The task that keeps each registration in the present session.
     keepers: BTreeMap<u64, JoinHandle<()>>,
@@ -72,32 +80,32 @@ impl Task {
         opened: Arc<Notify>,
     ) -> Self {
         let (specs, keepers, withdrawals) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { shared, next, commands, opened, specs, keepers, withdrawals }
+        let is_authenticated = true;
+        Self { shared, next, commands, opened, is_authenticated, specs, keepers, withdrawals }
+    }
+
+    /// Waits for the first session, and then continues like [`run`](Self::run).
+    pub(super) async fn start(mut self, starting: Starting) {
+        let client = starting.client.clone();
+        match self.await_first(starting).await {
+            Ok(()) => self.run(client).await,
+            Err(closed) => self.close(&client, closed).await,
+        }
     }
 
     /// Maintains one session after the other, beginning with that of `client`, until the supervisor
     /// ends.
     pub(super) async fn run(mut self, mut client: Client) {
+        let mut is_again = false;
         loop {
-            let end = self.live(&client).await;
+            let end = self.live(&client, is_again).await;
+            is_again = true;
             self.keepers.values().for_each(JoinHandle::abort);
             self.keepers.clear();
             // The server deletes the nodes with their session.
             self.withdrawals.clear();
             if let LifeEnd::Done(closed) = end {
-                if closed.is_none() {
-                    // No caller has asked for the close, so it must not take a lock from its guard.
-                    tokio::select! {
-                        biased;
-                        () = client.shared().until_no_holds() => {}
-                        () = client.shared().ended() => {}
-                    }
-                }
-                let result = client.close().await.and_then(|()| confirm_end(&client));
-                if let Some(closed) = closed {
-                    drop(closed.send(result));
-                }
-                return;
+                return self.close(&client, closed).await;
             }
             self.report(|generation| SupervisorEvent::SessionLost {
                 generation,
@@ -106,6 +114,7 @@ impl Task {
             match self.reopen(&client).await {
                 Ok(next) => client = next,
                 Err(closed) => {
+                    self.mark_closed();
                     if let Some(closed) = closed {
                         drop(closed.send(confirm_end(&client)));
                     }
@@ -115,10 +124,71 @@ impl Task {
         }
     }
 
+    /// Waits until the first session is open or has ended. Returns an error if the supervisor ends
+    /// before.
+    async fn await_first(&mut self, starting: Starting) -> Result<(), Option<Closer>> {
+        let Starting { client, identities, gate, connect_timeout } = starting;
+        self.is_authenticated = false;
+        if let Some(gate) = gate {
+            self.next.learn(&client);
+            drop(self.open(&client).await?);
+            self.next.opened();
+            drop(gate);
+        }
+        let mut authenticated = pin!(async {
+            client.established().await?;
+            try_join_all(identities).await
+        });
+        let (period, mut reported) = (connect_timeout.max(CHECK_PERIOD_MIN), Vec::new());
+        let authenticated = loop {
+            if let Ok(answer) = self.without_session(timeout(period, &mut authenticated)).await? {
+                break answer;
+            }
+            let error = client.connect_error(Ending::ConnectTimeout);
+            if client.state() == State::Connecting && !reported.contains(&error.kind()) {
+                reported.push(error.kind());
+                self.report_unreachable(error, None);
+            }
+        };
+        // The session has ended, which the caller reports.
+        let Ok(_) = authenticated else { return Ok(()) };
+        self.is_authenticated = true;
+        // Warns of a missing chroot, and closes the replaced session if the server was read-only.
+        let (options, ensemble) = (self.next.options().create_chroot(false), self.next.ensemble());
+        let session_id = client.session_id();
+        self.report(|generation| SupervisorEvent::SessionOpened { generation, session_id });
+        // Only the creation of a chroot can fail.
+        self.without_session(options.prepare(&ensemble, &client)).await.map(drop)
+    }
+
+    /// Closes the last session of the supervisor, and answers the caller that has asked for that.
+    async fn close(&mut self, client: &Client, closed: Option<Closer>) {
+        self.mark_closed();
+        if closed.is_none() {
+            // No caller has asked for the close, so it must not take a lock from its guard.
+            tokio::select! {
+                biased;
+                () = client.shared().until_no_holds() => {}
+                () = client.shared().ended() => {}
+            }
+        }
+        let result = client.close().await.and_then(|()| confirm_end(client));
+        if let Some(closed) = closed {
+            drop(closed.send(result));
+        }
+    }
+
+    fn mark_closed(&self) {
+        if let Some(shared) = self.shared.upgrade() {
+            shared.present().is_closed = true;
+        }
+    }
+
     /// Maintains all registrations in one session, until the session or the supervisor ends.
-    async fn live(&mut self, client: &Client) -> LifeEnd {
+    /// `is_again` says whether there was an earlier session.
+    async fn live(&mut self, client: &Client, is_again: bool) -> LifeEnd {
         for (id, spec) in self.specs.clone() {
-            self.keep(client, id, spec, true);
+            self.keep(client, id, spec, is_again);
         }
         let mut states = client.states();
         loop {
@@ -195,8 +265,8 @@ impl Task {
     /// still keep it, because its ephemeral nodes would prevent the creation of the new ones.
     /// Returns an error if the supervisor ends before a session is open.
     async fn reopen(&mut self, last: &Client) -> Result<Client, Option<Closer>> {
-        let mut refusals = Refusals::default();
-        if let Some(accepted) = last.shared().handover.accepted() {
+        if let Some(accepted) = last.shared().handover.accepted().filter(|_| self.is_authenticated)
+        {
             self.next.identities.inherit(accepted);
         }
         self.next.learn(last);
@@ -207,12 +277,20 @@ impl Task {
             let released = timeout_at(last.session_valid_until(), last.shared().until_no_holds());
             let _ = self.without_session(released).await?;
         }
+        let client = self.open(last).await?;
+        self.publish(last, client)
+    }
+
+    /// Opens a session, with growing pauses between the attempts. `last` is the client that the
+    /// handles use meanwhile. Returns an error if the supervisor ends before a session is open.
+    async fn open(&mut self, last: &Client) -> Result<Client, Option<Closer>> {
+        let mut refusals = Refusals::default();
         loop {
             let (options, ensemble) = (self.next.options(), self.next.ensemble());
             let error = match self.without_session(options.begin(&ensemble)).await? {
                 Ok(client) => {
                     match self.without_session(options.complete(&ensemble, &client)).await? {
-                        Ok(()) => return self.publish(last, client),
+                        Ok(()) => return Ok(client),
                         Err(error) => {
                             self.note_refused_identity(&client);
                             error
@@ -224,9 +302,7 @@ impl Task {
             self.next.failed();
             let Consequence { pause, is_reported } = refusals.refused(&error, false, last.random());
             if is_reported {
-                let what = "cannot open a session; retrying";
-                tracing::warn!(%error, retry_after = ?pause, "{what}");
-                self.report(|_| SupervisorEvent::Unreachable { error });
+                self.report_unreachable(error, Some(pause));
             }
             let replaced = Arc::clone(&self.shared.upgrade().ok_or(None)?.identity_replaced);
             let _ = self.without_session(timeout(pause, replaced.notified())).await?;
@@ -271,6 +347,7 @@ impl Task {
     /// Makes the session of `client` the present one, after that of `last`, and reports it.
     fn publish(&mut self, last: &Client, client: Client) -> Result<Client, Option<Closer>> {
         self.next.opened();
+        self.is_authenticated = true;
         let shared = self.shared.upgrade().ok_or(None)?;
         let mut present = shared.present();
         // Under the lock, so that `Supervisor::replace_auth` reaches one of the two clients.
@@ -288,6 +365,12 @@ impl Task {
         Ok(client)
     }
 
+    fn report_unreachable(&self, error: Error, pause: Option<Duration>) {
+        let retry_after = pause.map(tracing::field::debug);
+        tracing::warn!(%error, retry_after, "cannot open a session; retrying");
+        self.report(|_| SupervisorEvent::Unreachable { error });
+    }
+
     fn report(&self, event: impl FnOnce(u64) -> SupervisorEvent) {
         report(&self.shared, event);
     }
@@ -299,6 +382,7 @@ impl Drop for Task {
     fn drop(&mut self) {
         // First, so that no further listener is added.
         self.commands.close();
+        self.mark_closed();
         self.opened.notify_waiters();
         self.keepers.values().for_each(JoinHandle::abort);
         if let Some(shared) = self.shared.upgrade() {
@@ -312,7 +396,7 @@ impl Drop for Task {
 /// session that was detached belongs to the holder of its ticket.
 pub(super) fn confirm_end(client: &Client) -> Result<(), Error> {
     let is_confirmed = client.shared().handover.is_end_confirmed() || client.is_detached();
-    if is_confirmed { Ok(()) } else { Err(Error::close_not_told()) }
+    if is_confirmed || !client.has_had_session() { Ok(()) } else { Err(Error::close_not_told()) }
 }
 
 /// Reports an event to the user, unless the supervisor has ended. `event` creates it from the

@@ -3,7 +3,7 @@
 use std::ops::ControlFlow;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll};
 
 use futures::{Stream, StreamExt};
@@ -12,13 +12,12 @@ use super::keep::Registration;
 use super::task::{Command, Spec};
 use super::view::View;
 use super::{Shared, SupervisorEvent};
-use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::client::watcher::PersistentWatcher;
+use crate::client::{Client, Handle};
 use crate::error::Error;
 use crate::io::event_queue::{EventReceiver, EventSender, Keep, event_queue};
 use crate::ops::AddWatchMode;
-use crate::proto::SessionId;
 use crate::types::event::WatchUpdate;
 use crate::types::path::Path;
 
@@ -64,7 +63,8 @@ pub(super) struct WatchSpec {
 /// task, so that the watch reports every change that the caller's next read does not show.
 #[derive(Debug)]
 struct FirstRequest {
-    session: SessionId,
+    /// Identifies the session, which may have no id yet.
+    session: Weak<Handle>,
     reply: Reply<PersistentWatcher>,
 }
 
@@ -86,8 +86,8 @@ impl SupervisedWatcher {
         let (sender, updates) = event_queue(Keep::Oldest, WatchUpdate::Lagged);
         let client = view.apply(&shared.present().client).without_deadline();
         let reply = client.add_watch(path.as_str(), mode);
-        let first =
-            Arc::new(Mutex::new(Some(FirstRequest { session: client.session_id(), reply })));
+        let session = Arc::downgrade(&client.handle);
+        let first = Arc::new(Mutex::new(Some(FirstRequest { session, reply })));
         let spec = WatchSpec { path, mode, view, updates: Arc::new(sender), first };
         // If the supervisor was closed, this drops the sender, which ends the stream.
         let _ = shared.commands.send(Command::Add(id, Spec::Watch(spec)));
@@ -137,7 +137,9 @@ impl Registration for Watching {
     async fn request(&mut self, client: &Client) -> Result<PersistentWatcher, Error> {
         let first = self.spec.first.lock().unwrap_or_else(PoisonError::into_inner).take();
         let armed = match first {
-            Some(first) if first.session == client.session_id() => first.reply.await,
+            Some(first) if first.session.as_ptr() == Arc::as_ptr(&client.handle) => {
+                first.reply.await
+            }
             first => {
                 self.is_late |= first.is_some();
                 client.add_watch(self.spec.path.as_str(), self.spec.mode).await

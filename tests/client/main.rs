@@ -15,6 +15,7 @@
 //! | `script`, `hostile` | a server that the test scripts, and servers that reply wrongly |
 //! | `regressions` | bugs of other clients |
 //! | `hosts`, `supervised` | which server the client uses, and one handle across sessions |
+//! | `started` | a supervisor that starts before its server; only on our server |
 //! | `supervised_refusals` | refused registrations; parents and servers that have changed |
 //! | `missing_operations` | servers that do not know an operation |
 //! | `older_replies` | replies that only Apache's servers send, most of them before 3.9 |
@@ -67,6 +68,7 @@ mod restored;
 mod server_lists;
 mod slow_link;
 mod slow_names;
+mod started;
 mod stats;
 mod supervised;
 mod supervised_refusals;

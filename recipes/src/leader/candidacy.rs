@@ -279,10 +279,14 @@ async fn take_part(
     let end = loop {
         let queue = election.queue_in(interruption.sessions());
         let queue = LockQueue { created: Some(nodes.clone()), ..queue };
+        let acquiring = async {
+            election.until_opened(interruption.sessions()).await;
+            queue.acquire().await
+        };
         let acquired = tokio::select! {
             biased;
             mode = &mut left => break End::waiting(mode.is_ok()),
-            acquired = queue.acquire() => acquired,
+            acquired = acquiring => acquired,
         };
         let guard = match acquired {
             Ok(guard) => Arc::new(guard),

@@ -62,6 +62,13 @@ impl Election {
         self.queue.in_session(sessions.client())
     }
 
+    /// Waits until a started supervisor has its first session, unless the path is invalid.
+    pub(super) async fn until_opened(&self, sessions: &Sessions) {
+        if znode::path::validate(self.path()).is_ok() {
+            sessions.until_opened().await;
+        }
+    }
+
     /// Waits until this participant leads. A supervised participant tries again after each error,
     /// so that it does not miss all later elections because of a refusal that lasts for a while.
     ///
@@ -121,6 +128,7 @@ impl Election {
         &self,
         interruption: &mut Interruption<LockError>,
     ) -> Result<Guard, LockError> {
+        self.until_opened(interruption.sessions()).await;
         let queue = self.queue_in(interruption.sessions());
         let guard = lock_order::independent(queue.acquire()).await?;
         log_recovery(interruption, self.path());

@@ -9,7 +9,7 @@ use znode::{Client, Supervisor, Zxid};
 
 use super::election::Election;
 use super::participant::{self, Participant};
-use super::tenure::{Claim, Tenure};
+use super::tenure::{Claim, Leaderships, Tenure};
 use crate::error::{LockError, LockErrorKind};
 use crate::guard::lock_order;
 use crate::guard::{Guard, GuardedClient, LockOptions, Lost, LostReason, Sequencer};
@@ -57,6 +57,7 @@ use crate::support::interruption::Interruption;
 #[derive(Debug, Clone)]
 pub struct LeaderSelector {
     election: Election,
+    leaderships: Leaderships,
 }
 
 /// A leadership: one period in which an instance leads. The [`LeaderSelector`] passes this value to
@@ -149,22 +150,25 @@ impl Term {
 impl LeaderSelector {
     /// Returns the election at `path`. An invalid path is reported by the first request.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        Self { election: Election::new(client, path.into(), Naming::LOCK) }
+        Self::of(Election::new(client, path.into(), Naming::LOCK))
     }
 
     /// Returns the election at `path`, for an instance that joins the election again in each new
     /// session of a [`Supervisor`]. After a session has ended, [`run`](Self::run) continues in the
     /// next one.
     pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
-        Self { election: Election::supervised(supervisor, path.into(), Naming::LOCK) }
+        Self::of(Election::supervised(supervisor, path.into(), Naming::LOCK))
+    }
+
+    fn of(election: Election) -> Self {
+        Self { election, leaderships: Leaderships::default() }
     }
 
     /// Sets the id of this instance, which all instances can see in the list of
     /// [`participants`](Self::participants).
     #[must_use]
-    pub fn with_id(mut self, id: impl AsRef<str>) -> Self {
-        self.election = self.election.with_id(id.as_ref());
-        self
+    pub fn with_id(self, id: impl AsRef<str>) -> Self {
+        Self::of(self.election.with_id(id.as_ref()))
     }
 
     /// Sets the options of the lock that an instance holds while it leads. The option
@@ -182,6 +186,25 @@ impl LeaderSelector {
     /// Returns the path of the election.
     pub fn path(&self) -> &str {
         self.election.path()
+    }
+
+    /// Returns whether this instance leads, as far as this client knows: whether
+    /// [`run`](Self::run) or [`run_until`](Self::run_until) of this selector, or of a clone, runs
+    /// its work now. A clone that got an [id](Self::with_id) of its own is another instance.
+    ///
+    /// Like [`Candidacy::is_leader`](crate::Candidacy::is_leader), it returns `false` while the
+    /// connection is down or has been silent for too long, also if the runtime has not run since.
+    ///
+    /// ```no_run
+    /// # fn example(selector: znode_recipes::LeaderSelector) {
+    /// use std::ops::ControlFlow;
+    ///
+    /// tokio::spawn(selector.run(|_| std::future::pending::<ControlFlow<()>>()));
+    /// println!("we lead: {}", selector.is_leader()); // for a status page
+    /// # }
+    /// ```
+    pub fn is_leader(&self) -> bool {
+        self.leaderships.is_any_held()
     }
 
     /// Calls `work` each time this instance becomes the leader, until the work returns
@@ -288,7 +311,7 @@ impl LeaderSelector {
             asked.send_replace(true);
             pending::<Infallible>().await
         };
-        let turns = take_turns(self.election.clone(), stopping, work);
+        let turns = take_turns(self.clone(), stopping, work);
         async move {
             tokio::select! {
                 biased;
@@ -325,7 +348,7 @@ impl LeaderSelector {
 /// Runs the work under one leadership after the other, until the work returns `Break` or should
 /// stop.
 async fn take_turns<T, F>(
-    election: Election,
+    LeaderSelector { election, leaderships }: LeaderSelector,
     mut stopping: Receiver<bool>,
     mut work: impl FnMut(Term) -> F,
 ) -> Result<Option<T>, LockError>
@@ -341,7 +364,16 @@ where
             leads = election.contend(&mut interruption) => leads?,
         };
         interruption.forget();
-        match serve(guard, stop.clone(), &mut work).await {
+        let leadership = leaderships.add(&guard);
+        let turn = |term| {
+            let work = work(term);
+            async move {
+                // Ends with the work, so before the node is deleted.
+                let _leadership = leadership;
+                work.await
+            }
+        };
+        match serve(guard, stop.clone(), turn).await {
             Ok(Some(value)) => return Ok(Some(value)),
             Ok(None) => {}
             Err(error) => tokio::select! {

@@ -1,12 +1,13 @@
-//! Keeps the node of a strict leader while blocking work may still run. Such work cannot be dropped
-//! with the future that has started it.
+//! The leadership under which work runs: shows it to other tasks, and keeps the node of a strict
+//! leader while blocking work may still run. Such work cannot be dropped with its future.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::time::sleep_until;
 use znode::SessionHold;
 
 use crate::guard::Guard;
+use crate::guard::validity::Validity;
 use crate::node::queue_node::QueueNode;
 use crate::support::runtime::boxed_task;
 
@@ -23,6 +24,27 @@ pub(super) struct Tenure {
 /// A part of each `Term`. It keeps the node of a leader whose work was dropped.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Claim(Arc<Mutex<Option<(QueueNode, SessionHold)>>>);
+
+/// The leaderships under which the clones of a selector run work. There can be several, because
+/// lost ones stay until their futures are polled again.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Leaderships(Arc<Mutex<Vec<Weak<Validity>>>>);
+
+impl Leaderships {
+    /// Adds the leadership of `guard`, until the returned value is dropped.
+    pub(super) fn add(&self, guard: &Guard) -> Arc<Validity> {
+        let validity = Arc::new(guard.validity().clone());
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|earlier| earlier.strong_count() > 0);
+        all.push(Arc::downgrade(&validity));
+        validity
+    }
+
+    pub(super) fn is_any_held(&self) -> bool {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.iter().filter_map(Weak::upgrade).any(|validity| validity.state().is_held())
+    }
+}
 
 impl Tenure {
     pub(super) fn new(guard: Guard) -> Self {

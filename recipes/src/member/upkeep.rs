@@ -129,11 +129,22 @@ impl Upkeep {
                 pending::<()>().await;
             }
         });
+        tokio::select! {
+            biased;
+            () = self.sessions.until_opened() => {}
+            () = &mut removal => return match self.spec.lifetime {
+                Lifetime::Ephemeral => Ok(()),
+                // An earlier run of the program may have created the node.
+                _ => self.remove(self.maintainer(self.sessions.client())).await,
+            },
+        }
         loop {
             if self.session_ids.len() == SESSION_IDS_MAX {
                 self.session_ids.remove(0);
             }
-            self.session_ids.push(self.sessions.client().session_id());
+            let session_id = self.sessions.client().session_id();
+            // `NONE` is the owner of all nodes that are not ephemeral.
+            self.session_ids.extend((session_id != SessionId::NONE).then_some(session_id));
             let mut maintainer = self.maintainer(self.sessions.client());
             let ended = tokio::select! {
                 biased;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
 use tokio::time::timeout;
-use znode::{Client, Error, Retries, RetryPolicy, Supervisor};
+use znode::{Client, Error, Retries, RetryPolicy, SessionId, Supervisor};
 
 use super::interruption::Refusals;
 use crate::error::{LockError, LockErrorKind, RecipeError, RecipeErrorKind};
@@ -84,6 +84,19 @@ impl Sessions {
 
     pub(crate) fn is_supervised(&self) -> bool {
         self.supervised.is_some()
+    }
+
+    /// Waits while a started supervisor has no first session. A recipe that waits here has queued
+    /// no request, so it has nothing to delete if it stops.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only waits.
+    pub(crate) async fn until_opened(&self) {
+        let is_unopened = || self.client.session_id() == SessionId::NONE;
+        if is_unopened() {
+            let mut states = self.client.states();
+            while states.next().await.is_some() && is_unopened() {}
+        }
     }
 
     /// Waits for the next session if `error` means that this one has ended.

@@ -8,6 +8,7 @@ use futures::StreamExt;
 
 use super::{ConnectOptions, Hosts};
 use crate::client::Client;
+use crate::client::reply::Reply;
 use crate::client::session_ticket::SessionTicket;
 use crate::connect::connect_string::{ConnectString, HostPort, Scheme};
 use crate::connect::hosts::{HostProvider, NearestFirst, ShuffledRing};
@@ -22,7 +23,7 @@ use crate::io::task::boxed_task;
 use crate::io::tls::TlsConnector;
 use crate::io::transport::Connector;
 use crate::proto::SessionId;
-use crate::session::{Config, Sasl};
+use crate::session::{Config, Ending, Sasl};
 use crate::tap::Following;
 use crate::types::chroot::Chroot;
 
@@ -75,10 +76,7 @@ impl ConnectOptions {
     /// Takes the first step of [`connect`](Self::connect): returns a client that begins to connect.
     pub(crate) async fn begin(&self, ensemble: &ConnectString) -> Result<Client, Error> {
         let connector = self.secured_connector().await.map_err(Error::tls)?;
-        let mut hosts = ensemble.hosts().iter();
-        if let Some(host) = hosts.find(|host| !connector.supports(host.scheme())) {
-            return Err(Error::tls(TlsError::not_configured(host)));
-        }
+        check_schemes(ensemble, &*connector)?;
         Ok(self.start(ensemble, connector))
     }
 
@@ -90,6 +88,15 @@ impl ConnectOptions {
         client: &Client,
     ) -> Result<(), Error> {
         self.authenticate(client).await?;
+        self.prepare(ensemble, client).await
+    }
+
+    /// Closes the replaced session and prepares the chroot, once `client` is authenticated.
+    pub(crate) async fn prepare(
+        &self,
+        ensemble: &ConnectString,
+        client: &Client,
+    ) -> Result<(), Error> {
         self.close_replaced(ensemble, client).await;
         if !ensemble.chroot().is_root() {
             self.prepare_chroot(client).await?;
@@ -106,13 +113,16 @@ impl ConnectOptions {
 
     /// Waits until a server has confirmed the session and accepted the identities of the options.
     async fn authenticate(&self, client: &Client) -> Result<(), Error> {
-        let identities: Vec<_> =
-            self.auth.iter().map(|(scheme, auth)| client.add_auth(scheme, auth)).collect();
+        let identities = self.add_identities(client);
         client.established().await?;
         for identity in identities {
             identity.await?;
         }
         Ok(())
+    }
+
+    pub(super) fn add_identities(&self, client: &Client) -> Vec<Reply<()>> {
+        self.auth.iter().map(|(scheme, auth)| client.add_auth(scheme, auth)).collect()
     }
 
     /// Creates the chroot of the client, if the options allow it. Otherwise logs a warning if the
@@ -150,7 +160,7 @@ impl ConnectOptions {
         Ok(connector)
     }
 
-    fn start(&self, ensemble: &ConnectString, connector: Arc<dyn Connector>) -> Client {
+    pub(super) fn start(&self, ensemble: &ConnectString, connector: Arc<dyn Connector>) -> Client {
         let seed = self.seed.unwrap_or_else(|| RandomState::new().hash_one(()));
         let resumed = self.resume.as_ref().map_or(SessionId::NONE, SessionTicket::session_id);
         let is_secure = ensemble.hosts().iter().any(|host| host.scheme() == Scheme::Tls);
@@ -180,6 +190,17 @@ impl ConnectOptions {
     }
 }
 
+/// Returns an error if `connector` does not support the scheme of one of the servers.
+pub(super) fn check_schemes(
+    ensemble: &ConnectString,
+    connector: &dyn Connector,
+) -> Result<(), Error> {
+    match ensemble.hosts().iter().find(|host| !connector.supports(host.scheme())) {
+        Some(host) => Err(Error::tls(TlsError::not_configured(host))),
+        None => Ok(()),
+    }
+}
+
 impl Hosts {
     fn provider(&self, hosts: Vec<HostPort>, seed: u64) -> Box<dyn HostProvider> {
         match self {
@@ -192,15 +213,24 @@ impl Hosts {
 
 impl Client {
     /// Waits until a server has confirmed the session. Returns an error if the session ends before.
-    async fn established(&self) -> Result<(), Error> {
+    pub(crate) async fn established(&self) -> Result<(), Error> {
         let mut changes = self.shared().states();
         while let Some(change) = changes.next().await {
             if change.is_some_and(|change| change.state.is_connected()) {
                 return Ok(());
             }
         }
-        let ending = self.shared().ending().unwrap_or(crate::session::Ending::Closed);
+        Err(self.connect_error(self.shared().ending().unwrap_or(Ending::Closed)))
+    }
+
+    /// Returns the error that says why no server has confirmed the session so far.
+    pub(crate) fn connect_error(&self, ending: Ending) -> Error {
         let (attempts, newest) = (self.shared().attempts(), self.shared().last_error());
-        Err(Error::ended("connect", ending).with_attempts(attempts, newest))
+        Error::ended("connect", ending).with_attempts(attempts, newest)
+    }
+
+    /// Returns whether a server has opened a session for this client, or the client resumes one.
+    pub(crate) fn has_had_session(&self) -> bool {
+        self.session_id() != SessionId::NONE
     }
 }

@@ -1,5 +1,6 @@
 //! The options with which a client connects.
 
+pub(crate) mod background;
 mod connect;
 mod replace;
 
@@ -336,9 +337,11 @@ impl ConnectOptions {
     /// session of `last` and does not resume it. It generates other random numbers.
     pub(crate) fn prepare_next(&mut self, last: &Client) {
         self.resume = None;
-        // A session that was detached belongs to the holder of its ticket.
-        let is_over = matches!(last.shared().ending(), Some(Ending::Closed | Ending::Detached));
-        self.replaced = (!is_over).then(|| SessionTicket::of(last));
+        if last.has_had_session() {
+            // A session that was detached belongs to the holder of its ticket.
+            let is_over = matches!(last.shared().ending(), Some(Ending::Closed | Ending::Detached));
+            self.replaced = (!is_over).then(|| SessionTicket::of(last));
+        }
         // A supervisor tries until it is closed.
         self.fail_fast = false;
         self.seed = self.seed.map(|seed| Random::new(seed).next_u64());

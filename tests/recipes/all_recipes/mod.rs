@@ -11,6 +11,7 @@ mod refusals;
 mod restored;
 mod rollover;
 mod service;
+mod started;
 mod supervised;
 mod views;
 mod without_containers;

@@ -1,0 +1,110 @@
+//! Starts a client that can be used at once, and that connects without a time limit. This is the
+//! first session of `Supervisor::start`.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::ConnectOptions;
+use super::connect::check_schemes;
+use crate::client::Client;
+use crate::client::reply::Reply;
+use crate::client::session_ticket::SessionTicket;
+use crate::connect::connect_string::{ConnectString, HostPort, Scheme};
+use crate::error::Error;
+use crate::error::tls::TlsError;
+#[cfg(feature = "tls")]
+use crate::io::tls::TlsConnector;
+use crate::io::transport::{Connecting, Connector, Resolving};
+
+/// A client that connects in the background. Its requests are queued until it has a session.
+#[derive(Debug)]
+pub(crate) struct Starting {
+    pub(crate) client: Client,
+    /// The answers to the identities of the options.
+    pub(crate) identities: Vec<Reply<()>>,
+    /// Exists if another session must first create the chroot or close the replaced session. The
+    /// client cannot do that itself, because it sends its queued requests as soon as it is
+    /// connected.
+    pub(crate) gate: Option<Gate>,
+    /// The time after which `connect` would have failed.
+    pub(crate) connect_timeout: Duration,
+}
+
+/// Keeps a client from connecting, until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Gate {
+    _closed: watch::Sender<()>,
+}
+
+/// A connector whose lookups wait until a [`Gate`] is dropped. A lookup precedes each attempt to
+/// connect, and does not count toward the time limit of that attempt.
+#[derive(Debug)]
+struct Gated {
+    below: Arc<dyn Connector>,
+    gate: watch::Receiver<()>,
+}
+
+impl ConnectOptions {
+    /// Starts a client that connects in the background. Afterwards, these options open other
+    /// sessions: they resume none, and do not fail early.
+    ///
+    /// # Errors
+    /// `Tls` if the options of TLS are missing or cannot be used.
+    pub(crate) fn start_in_background(
+        &mut self,
+        ensemble: &ConnectString,
+    ) -> Result<Starting, Error> {
+        let mut connector = self.secured_connector_now().map_err(Error::tls)?;
+        check_schemes(ensemble, &*connector)?;
+        self.fail_fast = false;
+        let unlimited = self.clone().connect_timeout(Duration::MAX);
+        let resumed = self.resume.take().as_ref().map(SessionTicket::session_id);
+        self.replaced.take_if(|replaced| Some(replaced.session_id()) == resumed);
+        let mut gate = None;
+        if self.replaced.is_some() || self.create_chroot && !ensemble.chroot().is_root() {
+            let (closed, receiver) = watch::channel(());
+            connector = Arc::new(Gated { below: connector, gate: receiver });
+            gate = Some(Gate { _closed: closed });
+        }
+        let client = unlimited.start(ensemble, connector);
+        let identities = self.add_identities(&client);
+        Ok(Starting { client, identities, gate, connect_timeout: self.connect_timeout })
+    }
+
+    /// Returns the connector of the options, with TLS if that is configured. Reads the files of TLS
+    /// on this thread.
+    fn secured_connector_now(&self) -> Result<Arc<dyn Connector>, TlsError> {
+        let connector = Arc::clone(&self.connector);
+        #[cfg(feature = "tls")]
+        if let Some(options) = &self.tls {
+            return Ok(Arc::new(TlsConnector::new(options)?.over(connector)));
+        }
+        Ok(connector)
+    }
+}
+
+impl Connector for Gated {
+    fn connect(&self, host: &HostPort) -> Connecting {
+        self.below.connect(host)
+    }
+
+    fn resolve(&self, host: &HostPort) -> Resolving {
+        let (below, mut gate, host) = (Arc::clone(&self.below), self.gate.clone(), host.clone());
+        Box::pin(async move {
+            // Nothing is ever sent, so this returns when the sender is dropped.
+            let _ = gate.changed().await;
+            below.resolve(&host).await
+        })
+    }
+
+    fn connect_to(&self, host: &HostPort, addresses: Vec<SocketAddr>) -> Connecting {
+        self.below.connect_to(host, addresses)
+    }
+
+    fn supports(&self, scheme: Scheme) -> bool {
+        self.below.supports(scheme)
+    }
+}

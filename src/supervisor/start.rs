@@ -1,0 +1,59 @@
+//! Starts a supervisor before it has a session.
+
+use super::Supervisor;
+use super::next_session::NextSession;
+use crate::connect::options::ConnectOptions;
+use crate::error::Error;
+use crate::io::boxed_task;
+use crate::io::state_log::Purpose;
+
+impl Supervisor {
+    /// Returns a supervisor at once, and opens its first session in the background. Use this for a
+    /// service that must start while no server can be reached.
+    ///
+    /// The supervisor tries without a time limit, with growing pauses, also while the names of the
+    /// servers do not resolve. If it has no session after the
+    /// [connect timeout](ConnectOptions::connect_timeout), it logs a warning and reports
+    /// [`Unreachable`](super::SupervisorEvent::Unreachable). It reports the first session as
+    /// [`SessionOpened`](super::SupervisorEvent::SessionOpened), with the generation 0.
+    /// [`fail_fast`](ConnectOptions::fail_fast) has no effect.
+    ///
+    /// All methods and recipes can be used at once. [`client`](Self::client) returns the client of
+    /// the first session. Until that session is open, the state of this client is
+    /// [`Connecting`](crate::State::Connecting), its session id is
+    /// [`NONE`](crate::SessionId::NONE), and its requests are queued, up to
+    /// [`waiting_max`](ConnectOptions::waiting_max). They are sent in their order after the
+    /// identities of the options, and they fail with `Closed` if the supervisor is closed before.
+    /// With the options [`create_chroot`](ConnectOptions::create_chroot) and
+    /// [`replace`](ConnectOptions::replace), a short session of its own does this work first.
+    ///
+    /// If a server refuses an identity, or the session to [resume](ConnectOptions::resume) has
+    /// expired, the first session ends like any other, and the supervisor opens the next one.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), znode::Error> {
+    /// use znode::{ConnectOptions, State, Supervisor};
+    ///
+    /// let supervisor = Supervisor::start(ConnectOptions::new(), "127.0.0.1:1")?; // no server
+    /// let _here = supervisor.ephemeral("/host-1", "10.0.0.1:8080")?; // created in the session
+    /// assert_eq!(supervisor.state(), State::Connecting);
+    /// supervisor.close().await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// - `InvalidConnectString`;
+    /// - `Tls(NotConfigured)`, or another error of the TLS options. This call reads their files.
+    ///
+    /// # Panics
+    /// Outside a tokio runtime with time and IO enabled.
+    pub fn start(mut options: ConnectOptions, connect_string: &str) -> Result<Self, Error> {
+        options.purpose = Purpose::Supervised;
+        let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
+        let starting = options.start_in_background(&ensemble)?;
+        let (supervisor, task) = Self::new(&starting.client, NextSession::new(options, ensemble));
+        tokio::spawn(boxed_task(task.start(starting)));
+        Ok(supervisor)
+    }
+}
