@@ -43,14 +43,15 @@
 //!
 //! The types that belong to them:
 //!
-//! - all locks: [`LockOptions`], [`Layout`], [`Mode`], [`LockError`], [`LockErrorKind`];
+//! - for all locks: [`LockOptions`], [`Layout`], [`Mode`], [`LockError`], [`LockErrorKind`];
 //! - while a client waits: [`Waiting`], [`Progress`], [`Place`];
-//! - [`Guard`]: [`GuardState`], [`GuardStates`], [`Lost`], [`LostReason`], [`Revoked`], [`Run`],
-//!   [`UncleanDeath`];
-//! - writes of a holder: [`GuardedClient`], [`GuardedReply`], [`Sequencer`], [`InvalidSequencer`];
-//! - [`ReadWriteLock`]: [`ReadGuard`], [`WriteGuard`], [`Upgrade`];
-//! - [`Semaphore`]: [`Permits`];
-//! - [`MultiLock`]: [`MultiGuard`].
+//! - for [`Guard`]: [`GuardState`], [`GuardStates`], [`Lost`], [`LostReason`], [`Revoked`],
+//!   [`Run`], [`UncleanDeath`];
+//! - for the writes of a holder: [`GuardedClient`], [`GuardedReply`], [`Sequencer`],
+//!   [`InvalidSequencer`];
+//! - for [`ReadWriteLock`]: [`ReadGuard`], [`WriteGuard`], [`Upgrade`];
+//! - for [`Semaphore`]: [`Permits`];
+//! - for [`MultiLock`]: [`MultiGuard`].
 //!
 //! # Leader elections
 //!
@@ -65,10 +66,10 @@
 //!
 //! The types that belong to them:
 //!
-//! - all elections: [`Participant`], [`LeaderChanges`];
-//! - [`LeaderLatch`]: [`Candidacy`], [`CloseMode`], [`LeaderEvent`], [`LeaderEvents`];
-//! - [`LeaderSelector`]: [`Term`];
-//! - [`HotStandby`], [`ColdStandby`]: [`Shift`].
+//! - for all elections: [`Participant`], [`LeaderChanges`];
+//! - for [`LeaderLatch`]: [`Candidacy`], [`CloseMode`], [`LeaderEvent`], [`LeaderEvents`];
+//! - for [`LeaderSelector`]: [`Term`];
+//! - for [`HotStandby`], [`ColdStandby`]: [`Shift`].
 //!
 //! # Shared data
 //!
@@ -93,12 +94,13 @@
 //!
 //! The types that belong to them:
 //!
-//! - [`Counter`], [`AtomicValue`]: [`Number`], [`Values`];
-//! - [`Cache`]: [`CacheBuilder`], [`CachedNode`], [`CacheChange`], [`CacheChanges`], [`Current`];
-//! - [`Queue`], [`ShardedQueue`]: [`Item`], [`Delivery`], [`Deliveries`];
-//! - [`Configuration`]: [`Settings`], [`PublishedSettings`], [`Subscription`], [`Latest`],
+//! - for [`Counter`], [`AtomicValue`]: [`Number`], [`Values`];
+//! - for [`Cache`]: [`CacheBuilder`], [`CachedNode`], [`CacheChange`], [`CacheChanges`],
+//!   [`Current`];
+//! - for [`Queue`], [`ShardedQueue`]: [`Item`], [`Delivery`], [`Deliveries`];
+//! - for [`Configuration`]: [`Settings`], [`PublishedSettings`], [`Subscription`], [`Latest`],
 //!   [`Rollout`];
-//! - [`TwoPhaseCommit`]: [`Proposal`], [`Transaction`], [`Ballot`], [`Ballots`], [`Vote`],
+//! - for [`TwoPhaseCommit`]: [`Proposal`], [`Transaction`], [`Ballot`], [`Ballots`], [`Vote`],
 //!   [`Voted`], [`Decision`], [`Decided`], [`AbortReason`], [`TransactionRole`].
 //!
 //! # Waiting for other clients
@@ -123,11 +125,11 @@
 //!
 //! The types that belong to them:
 //!
-//! - [`PersistentNode`], [`TtlNode`]: [`NodeState`], [`NodeStates`];
-//! - [`Group`]: [`Membership`], [`GroupChanges`];
-//! - [`Partitioner`]: [`Division`], [`Share`], [`Part`], [`ShareState`], [`ShareStates`],
+//! - for [`PersistentNode`], [`TtlNode`]: [`NodeState`], [`NodeStates`];
+//! - for [`Group`]: [`Membership`], [`GroupChanges`];
+//! - for [`Partitioner`]: [`Division`], [`Share`], [`Part`], [`ShareState`], [`ShareStates`],
 //!   [`ShareEvent`], [`ShareEvents`];
-//! - `Discovery`: `ServiceInstance`, `ServiceType`, `UriSpec`, `UriPart`, `Registration`,
+//! - for `Discovery`: `ServiceInstance`, `ServiceType`, `UriSpec`, `UriPart`, `Registration`,
 //!   `InstanceChanges`, `Provider`, `Strategy`.
 //!
 //! # What a guard proves
