@@ -72,8 +72,9 @@ pub(crate) struct Connection {
     pub(crate) requests: RequestQueue,
     /// The number of requests that the request throttle holds.
     pub(crate) held: usize,
-    /// Whether the connect request contained the field `readOnly`, which older clients omit.
-    pub(crate) sent_read_only: bool,
+    /// The field `readOnly` of the connect response. It is omitted if the request did not have it,
+    /// since such a client does not expect it.
+    pub(crate) read_only: Option<bool>,
     pub(crate) stats: ConnectionStats,
 }
 
@@ -110,7 +111,7 @@ impl Connections {
             sasl: Conversation::default(),
             requests: RequestQueue::default(),
             held: 0,
-            sent_read_only: false,
+            read_only: None,
             stats: ConnectionStats::NONE,
         });
         self.len += 1;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use znode::proto::Zxid;
 
-use super::ServerCore;
+use super::Replica;
 use crate::core::log::snapshot::StoredDigest;
 use crate::core::tree::digest::DIGEST_VERSION;
 
@@ -72,7 +72,7 @@ impl Digests {
     }
 }
 
-impl ServerCore {
+impl Replica {
     /// Prepares the comparison of digests after a snapshot was loaded. `stored` is the digest in
     /// the snapshot, and `zxid` is the last transaction that the snapshot contains completely. A
     /// snapshot that was received from a leader has no digest.

@@ -24,7 +24,7 @@ pub(crate) enum Output {
     },
     /// Send a snapshot to a learner, and bytes of the [`Outbox`] before and after it. The snapshot
     /// is taken piece by piece with
-    /// [`learner_snapshot_piece`](super::ServerCore::learner_snapshot_piece).
+    /// [`learner_snapshot_piece`](super::Replica::learner_snapshot_piece).
     SendSnapshot {
         /// The connection to the learner.
         conn: ConnId,

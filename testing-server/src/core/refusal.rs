@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use znode::Moment;
 use znode::proto::SessionId;
 
-use super::ServerCore;
+use super::Replica;
 use super::input::ConnId;
 use super::log_limit::{Admitted, LogLimits};
 use super::outbox::Outbox;
@@ -177,7 +177,7 @@ impl Refusal {
     }
 }
 
-impl ServerCore {
+impl Replica {
     /// Closes the connection of a client without a reply, and logs why.
     #[cold]
     pub(crate) fn refuse(&mut self, conn: ConnId, why: Refusal, out: &mut Outbox) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use znode::Moment;
 use znode::proto::{AclRecord, IdRecord, Perms, SessionId, Zxid};
 
-use super::ServerCore;
+use super::Replica;
 use super::settings::Settings;
 use crate::core::log::record::{Body, Logged};
 use crate::core::log::snapshot::Snapshot;
@@ -23,7 +23,7 @@ const NOBODY: AclRecord<'static> = AclRecord {
     id: IdRecord { scheme: Some(Cow::Borrowed("world")), id: Some(Cow::Borrowed("anyone")) },
 };
 
-impl ServerCore {
+impl Replica {
     /// Creates a server with the content of a snapshot. `zxid` is the zxid in the name of the
     /// snapshot file.
     ///
@@ -37,19 +37,19 @@ impl ServerCore {
         snapshot: &Snapshot<'_>,
         zxid: Zxid,
     ) -> Result<Self, String> {
-        let mut core = Self::new(settings);
+        let mut replica = Self::new(settings);
         for (session, timeout_ms) in &snapshot.sessions {
-            core.session_was_opened(*session, *timeout_ms);
+            replica.session_was_opened(*session, *timeout_ms);
         }
         for (path, record) in &snapshot.nodes {
             let path_text = || String::from_utf8_lossy(path).into_owned();
             let acl = match record.acl {
                 -1 => {
-                    core.tree.acls.retain(AclId::OPEN);
+                    replica.tree.acls.retain(AclId::OPEN);
                     AclId::OPEN
                 }
                 number => match snapshot.acls.get(&number) {
-                    Some(list) => core.tree.acls.intern(list),
+                    Some(list) => replica.tree.acls.intern(list),
                     // Apache's server writes access control lists before nodes, and applies
                     // transactions in the meantime. The transaction that set this node's list is
                     // replayed later and contains the list.
@@ -61,14 +61,14 @@ impl ServerCore {
                              transaction log does not contain the list either, no client can \
                              access the node until the superuser sets the list again"
                         );
-                        core.tree.acls.intern(&[NOBODY])
+                        replica.tree.acls.intern(&[NOBODY])
                     }
                 },
             };
             let path: &[u8] = if path.is_empty() { b"/" } else { path };
             let stat = &record.stat;
-            let loaded = core.tree.load(StoredNode {
-                image: core.image(path, record.data),
+            let loaded = replica.tree.load(StoredNode {
+                image: replica.image(path, record.data),
                 acl,
                 owner: stat.owner,
                 zxids: (stat.czxid, stat.mzxid, stat.pzxid),
@@ -82,13 +82,13 @@ impl ServerCore {
                 ));
             }
         }
-        core.tree.settle_quotas();
-        if core.settings.rules.digest {
-            core.tree.keep_digest();
+        replica.tree.settle_quotas();
+        if replica.settings.rules.digest {
+            replica.tree.keep_digest();
         }
-        core.passed(zxid);
-        core.loaded_digest(snapshot.digest, zxid);
-        Ok(core)
+        replica.passed(zxid);
+        replica.loaded_digest(snapshot.digest, zxid);
+        Ok(replica)
     }
 
     /// Replays a transaction from the log. An effect of the transaction that is already in the

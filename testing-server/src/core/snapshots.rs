@@ -7,7 +7,7 @@
 
 use znode::proto::Zxid;
 
-use super::ServerCore;
+use super::Replica;
 use super::input::ConnId;
 use crate::core::log::snapshot::{FILE_HEADER_LEN, Seal, StoredDigest, put_head, put_node};
 use crate::core::tree::digest::DIGEST_VERSION;
@@ -40,7 +40,7 @@ pub(crate) struct SnapshotId {
     pub(crate) digest: StoredDigest,
 }
 
-impl ServerCore {
+impl Replica {
     /// Starts a snapshot of the current state. The snapshot ends when its last piece has been taken
     /// or [`end_snapshot`](Self::end_snapshot) is called.
     pub(crate) fn begin_snapshot(&mut self) -> SnapshotId {

@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use znode::proto::SessionId;
 
-use super::ServerCore;
+use super::Replica;
 use crate::core::tree::Tree;
 use crate::core::tree::containers::OwnerKind;
 use crate::core::tree::watches::Modes;
 use crate::testing::views::{NodeView, SessionView, WatchView};
 
-impl ServerCore {
+impl Replica {
     /// Returns all sessions, sorted by id.
     pub(crate) fn session_views(&self) -> Vec<SessionView> {
         self.sessions

@@ -110,7 +110,7 @@ impl Acceptor {
         match self.listeners.into_iter().map(Listener::open).collect::<io::Result<Vec<_>>>() {
             Ok(listeners) => {
                 self.shared.begin();
-                let has_files = self.shared.lock().core.settings.durable;
+                let has_files = self.shared.lock().core.replica.settings.durable;
                 let has_servers = matches!(self.peers, Some((Network::Tcp(_), _)));
                 let descriptors = Descriptors::read(has_files || has_servers);
                 let mut tasks = JoinSet::new();
@@ -333,7 +333,7 @@ mod tests {
     async fn server_continues_while_it_looks_up_its_new_client_address() {
         let shared = Shared::new(Settings::fixed());
         shared.begin();
-        let port = || shared.lock().core.settings.client_port;
+        let port = || shared.lock().core.replica.settings.client_port;
         let old_port = port();
         let options = SocketOptions::default();
         let socket = options.listen(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();

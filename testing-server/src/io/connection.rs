@@ -130,7 +130,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                 Talk::Election { greeting: greets.then(|| Box::pin(sleep(GREETING))) }
             }
             LinkKind::Quorum => {
-                let frame_len_max = shared.lock().core.settings.rules.frame_len_max;
+                let frame_len_max = shared.lock().core.replica.settings.rules.frame_len_max;
                 Talk::Quorum(stream::Reader::new(PacketLimits::new(frame_len_max)))
             }
         };
@@ -263,18 +263,18 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         }
         if let Some(word) = word {
             let mut sizes = (0, 0);
-            if engine.core.settings.words.needs_sizes(word) {
+            if engine.core.replica.settings.words.needs_sizes(word) {
                 // A slow disk must not stop other clients, so the engine is not locked meanwhile.
-                let settings = engine.core.settings.clone();
+                let settings = engine.core.replica.settings.clone();
                 drop(engine);
                 sizes = files::sizes(&settings);
                 engine = self.shared.lock();
             }
-            if engine.core.settings.words.needs_open_files(word) {
+            if engine.core.replica.settings.words.needs_open_files(word) {
                 drop(engine);
                 let open_files = open_files();
                 engine = self.shared.lock();
-                engine.core.open_files = open_files;
+                engine.core.replica.open_files = open_files;
             }
             engine.input(Input::FourLetterWord { conn: self.conn, word, sizes });
         }

@@ -47,7 +47,7 @@ impl Shared {
         if let Some(disk) = &mut engine.disk {
             disk.abandon();
         }
-        engine.core.abandon_snapshots();
+        engine.core.replica.abandon_snapshots();
         for conn in engine.buffers.ids() {
             engine.cut(conn);
         }

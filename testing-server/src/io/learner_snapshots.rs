@@ -14,7 +14,7 @@ impl Engine {
             return output.append(&mut std::mem::take(&mut buffer.bytes));
         };
         output.extend(buffer.bytes.drain(..at));
-        match self.core.learner_snapshot_piece(conn, PIECE_LEN, output) {
+        match self.core.replica.learner_snapshot_piece(conn, PIECE_LEN, output) {
             Some(true) => buffer.snapshot_at = Some(0),
             Some(false) => {
                 buffer.snapshot_at = None;
@@ -36,9 +36,9 @@ impl Engine {
 
         for path in paths {
             let image = Image::new(path.as_bytes(), Some(&[7; PIECE_LEN]));
-            self.core.tree.acls.retain(AclId::OPEN);
+            self.core.replica.tree.acls.retain(AclId::OPEN);
             let node = NewNode { image, acl: AclId::OPEN, owner: 0, parent_cversion: 1 };
-            self.core.tree.create(node, znode::proto::Zxid(1), 0);
+            self.core.replica.tree.create(node, znode::proto::Zxid(1), 0);
         }
     }
 }
@@ -60,10 +60,12 @@ mod tests {
         let mut engine = shared.lock();
         engine.create_long_nodes(["/a", "/b", "/c"]);
         let mut expected = b"before".to_vec();
-        engine.core.begin_learner_snapshot(link);
-        while engine.core.learner_snapshot_piece(link, PIECE_LEN, &mut expected) == Some(true) {}
+        engine.core.replica.begin_learner_snapshot(link);
+        while engine.core.replica.learner_snapshot_piece(link, PIECE_LEN, &mut expected)
+            == Some(true)
+        {}
         expected.extend_from_slice(b"after, later");
-        engine.core.begin_learner_snapshot(link);
+        engine.core.replica.begin_learner_snapshot(link);
         engine.buffer(link).unwrap().push_snapshot(b"before", b"after");
         expected
     }
@@ -84,13 +86,13 @@ mod tests {
         let mut received = vec![0; expected.len()];
         let (first, rest) = received.split_at_mut(PIECE_LEN);
         learner.read_exact(first).await.unwrap();
-        let is_copied = shared.lock().core.tree.keeps_nothing_back();
+        let is_copied = shared.lock().core.replica.tree.keeps_nothing_back();
         assert!(!is_copied, "the whole snapshot was copied at once");
         shared.lock().create_long_nodes(["/later"]);
         assert!(shared.lock().buffer(link).unwrap().push(b", later"));
         learner.read_exact(rest).await.unwrap();
         assert!(received == expected);
-        assert!(shared.lock().core.tree.keeps_nothing_back());
+        assert!(shared.lock().core.replica.tree.keeps_nothing_back());
     }
 
     #[tokio::test]
@@ -101,7 +103,7 @@ mod tests {
         let mut learner = connect(&shared, link);
         let mut received = vec![0; PIECE_LEN];
         learner.read_exact(&mut received).await.unwrap();
-        shared.lock().core.end_learner_snapshots(|_| true);
+        shared.lock().core.replica.end_learner_snapshots(|_| true);
         learner.read_to_end(&mut received).await.unwrap();
         assert!(received.len() < expected.len(), "the snapshot is complete");
         assert!(expected.starts_with(&received), "bytes of the snapshot are missing");

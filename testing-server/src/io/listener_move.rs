@@ -235,7 +235,7 @@ mod tests {
         }
         let found = listener_move.looked_up().await;
         listener_move.finish(&shared, &mut listeners, found);
-        assert!(connect(shared.lock().core.settings.client_port).is_ok());
+        assert!(connect(shared.lock().core.replica.settings.client_port).is_ok());
         assert!(connect(old_port).is_err(), "the old address is still open");
         let next = timeout(60 * MINUTE, listener_move.looked_up()).await;
         assert!(next.is_err(), "the listener has nowhere else to move");

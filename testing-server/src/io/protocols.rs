@@ -114,11 +114,11 @@ fn client_frames<'a>(
     word: &mut Option<Word>,
     mut bytes: &'a [u8],
 ) -> &'a [u8] {
-    let len_max = engine.core.settings.rules.frame_len_max;
+    let len_max = engine.core.replica.settings.rules.frame_len_max;
     let mut prefetched = 0;
     loop {
         if prefetched == 0 {
-            engine.core.prefetch(bytes);
+            engine.core.replica.prefetch(bytes);
             prefetched = PREFETCH_MAX;
         }
         prefetched -= 1;

@@ -33,7 +33,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::core::CLOCK_ROUNDING_MS;
+    use crate::core::replica::CLOCK_ROUNDING_MS;
     use crate::core::settings::Settings;
     use crate::io::engine::Shared;
 
@@ -54,7 +54,7 @@ mod tests {
             SYSTEM_MS.store(system_ms, Ordering::Relaxed);
             shared.accept(SocketAddr::from(([127, 0, 0, 1], 7)));
             let engine = shared.lock();
-            let wall_ms = engine.core.wall_ms(engine.core.now).cast_unsigned();
+            let wall_ms = engine.core.replica.wall_ms(engine.core.replica.now).cast_unsigned();
             assert!(wall_ms.abs_diff(system_ms) <= CLOCK_ROUNDING_MS, "{wall_ms} {system_ms}");
         }
     }

@@ -14,7 +14,7 @@ impl TestingServer {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn sessions(&self) -> Vec<SessionView> {
-        self.shared().lock().core.session_views()
+        self.shared().lock().core.replica.session_views()
     }
 
     /// Returns the paths of the ephemeral nodes, sorted, for every session that has any.
@@ -22,7 +22,7 @@ impl TestingServer {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn ephemerals(&self) -> BTreeMap<SessionId, Vec<String>> {
-        self.shared().lock().core.ephemeral_views()
+        self.shared().lock().core.replica.ephemeral_views()
     }
 
     /// Returns all watches, sorted by path and session.
@@ -30,7 +30,7 @@ impl TestingServer {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn watches(&self) -> Vec<WatchView> {
-        self.shared().lock().core.watch_views()
+        self.shared().lock().core.replica.watch_views()
     }
 
     /// Returns the number of nodes, including ZooKeeper's own four (`/` and the nodes under
@@ -39,7 +39,7 @@ impl TestingServer {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn znode_count(&self) -> usize {
-        self.shared().lock().core.tree.len()
+        self.shared().lock().core.replica.tree.len()
     }
 
     /// Returns the zxid of the newest transaction that the server has applied.
@@ -47,7 +47,7 @@ impl TestingServer {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn zxid(&self) -> Zxid {
-        self.shared().lock().core.last_processed
+        self.shared().lock().core.replica.last_processed
     }
 
     /// Returns the digest of the tree. Servers with the same nodes have the same digest, and
@@ -58,7 +58,7 @@ impl TestingServer {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn digest(&self) -> i64 {
-        self.shared().lock().core.tree.digest().cast_signed()
+        self.shared().lock().core.replica.tree.digest().cast_signed()
     }
 
     /// Returns the node at `path`, even if its access control list allows nobody to read it.
@@ -66,6 +66,6 @@ impl TestingServer {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn node(&self, path: &str) -> Option<NodeView> {
-        self.shared().lock().core.node_view(path)
+        self.shared().lock().core.replica.node_view(path)
     }
 }

@@ -349,15 +349,16 @@ impl TestingServer {
         let Some(options) = &self.disk else { return Ok(()) };
         let lock = DirectoryLock::take(options)?;
         let files = Files::new(&options.faults);
-        let mut loaded = load(&files, options, &self.settings)?;
+        let loaded = load(&files, options, &self.settings)?;
+        let mut core = ServerCore::standalone(loaded.replica);
         if self.membership.is_some() {
             let quorums = match self.settings.rules.reconfig_enabled {
                 true => config_file::load(&files, options)?,
                 false => None,
             };
-            let epochs = epochs(&files, options, loaded.core.last_processed)?;
-            self.join(&mut loaded.core, quorums, epochs);
-            if let Some(peer) = loaded.core.peer.as_deref_mut() {
+            let epochs = epochs(&files, options, core.replica.last_processed)?;
+            self.join(&mut core, quorums, epochs);
+            if let Some(peer) = core.peer.as_deref_mut() {
                 peer.history.recall(loaded.committed_log);
                 peer.trust_data(loaded.is_trusted);
             }
@@ -368,7 +369,7 @@ impl TestingServer {
         let shared = Arc::downgrade(&self.shared);
         let seed = self.settings.hash_seed;
         let disk = Disk::start(options.clone(), lock, seed, loaded.replayed, shared)?;
-        self.shared.install(loaded.core, disk);
+        self.shared.install(core, disk);
         Ok(())
     }
 
@@ -377,7 +378,7 @@ impl TestingServer {
     /// it was created with.
     fn join(&self, core: &mut ServerCore, quorums: Option<Quorums>, epochs: Epochs) {
         let Some(Membership { me, config, settings, .. }) = &self.membership else { return };
-        let last = core.last_processed;
+        let last = core.replica.last_processed;
         let quorums = quorums.unwrap_or_else(|| Quorums::new(config.clone()));
         let peer = QuorumPeer::new(*me, settings.clone(), quorums, config, epochs, last);
         core.peer = Some(Box::new(peer));
@@ -385,11 +386,12 @@ impl TestingServer {
 
     /// Replaces the data of a stopped server that has no files.
     #[cfg(feature = "simulation")]
-    pub(crate) fn replace_core(&self, mut core: ServerCore, quorums: Option<Quorums>) {
-        let epochs = Epochs::default().with_log(core.last_processed);
+    pub(crate) fn replace_data(&self, replica: crate::core::Replica, quorums: Option<Quorums>) {
+        let mut core = ServerCore::standalone(replica);
+        let epochs = Epochs::default().with_log(core.replica.last_processed);
         self.join(&mut core, quorums, epochs);
         let mut engine = self.shared.lock();
-        core.session_ids.follow(&engine.core.session_ids);
+        core.replica.session_ids.follow(&engine.core.replica.session_ids);
         engine.core = core;
     }
 

@@ -9,12 +9,12 @@ use super::four_letter_words::{NOT_SERVING, environment, short_name, version};
 use super::json::{Json, Map};
 use super::stats::{ConnectionStats, OpenFiles};
 use super::text::mean;
-use crate::core::ServerCore;
 use crate::core::auth::Identity;
 use crate::core::auth::check::check_acl;
 use crate::core::connection::{Connection, Phase, Wire};
 use crate::core::outbox::Outbox;
 use crate::core::tree::digest::DIGEST_VERSION;
+use crate::core::{Replica, ServerCore};
 use crate::ensemble::peer::QuorumPeer;
 use crate::ensemble::peer::status::ProposalSizes;
 
@@ -154,31 +154,31 @@ impl ServerCore {
 
     /// Returns the entries in the reply to a command.
     pub(crate) fn command(&mut self, command: Command, facts: &Facts, out: &mut Outbox) -> Map {
-        (self.sent, self.open_files) = (out.sent(), facts.open_files);
+        (self.replica.sent, self.replica.open_files) = (out.sent(), facts.open_files);
         match command {
             Command::Configuration => self.configuration_entries(),
             Command::ConnectionStatReset => {
-                self.reset_connections(out);
+                self.replica.reset_connections(out);
                 Map::new()
             }
-            Command::Connections => self.all_connections(out, false),
+            Command::Connections => self.replica.all_connections(out, false),
             Command::Dirs => vec![
                 entry("datadir_size", Json::whole(facts.sizes.0)),
                 entry("logdir_size", Json::whole(facts.sizes.1)),
             ],
-            Command::Dump => self.dump_entries(),
+            Command::Dump => self.replica.dump_entries(),
             Command::Environment => {
-                let pairs = environment(self.settings.rules.server_version).into_iter();
+                let pairs = environment(self.replica.settings.rules.server_version).into_iter();
                 pairs.map(|(name, value)| (name.to_owned(), Json::text(value))).collect()
             }
             Command::GetTraceMask => {
                 vec![entry("tracemask", Json::whole(super::four_letter_words::TRACE_MASK))]
             }
-            Command::Hash => self.past_digest_entries(),
+            Command::Hash => self.replica.past_digest_entries(),
             Command::InitialConfiguration => {
                 vec![entry(
                     "initial_configuration",
-                    Json::text(&*self.settings.rules.initial_config),
+                    Json::text(&*self.replica.settings.rules.initial_config),
                 )]
             }
             Command::IsReadOnly => vec![entry("read_only", Json::Flag(self.is_read_only()))],
@@ -196,23 +196,23 @@ impl ServerCore {
             }
             Command::Stats => {
                 let mut entries = self.server_entries(facts);
-                entries.extend(self.all_connections(out, true));
+                entries.extend(self.replica.all_connections(out, true));
                 entries
             }
             Command::SystemProperties => {
-                let properties = self.settings.rules.system_properties.iter();
+                let properties = self.replica.settings.rules.system_properties.iter();
                 properties.map(|(name, value)| (name.clone(), Json::text(value))).collect()
             }
-            Command::WatchSummary => self.watch_summary_entries(),
+            Command::WatchSummary => self.replica.watch_summary_entries(),
             Command::Watches => {
-                let by_session = self.data_watches().into_iter().map(|(session, paths)| {
+                let by_session = self.replica.data_watches().into_iter().map(|(session, paths)| {
                     let paths = paths.into_iter().map(Json::Text).collect();
                     (session.0.to_string(), Json::List(paths))
                 });
                 vec![entry("session_id_to_watched_paths", Json::Map(by_session.collect()))]
             }
             Command::WatchesByPath => {
-                let by_path = self.data_watches_by_path().into_iter();
+                let by_path = self.replica.data_watches_by_path().into_iter();
                 let by_path = by_path.map(|(path, sessions)| (path, ids(&sessions)));
                 vec![entry("path_to_session_ids", Json::Map(by_path.collect()))]
             }
@@ -221,18 +221,8 @@ impl ServerCore {
         }
     }
 
-    /// Returns whether a client with these identities has every permission on the root node.
-    /// Different entries of its access control list can grant the permissions.
-    pub(crate) fn may_administer(&self, identities: &[Identity]) -> bool {
-        let Some(root) = self.tree.node(b"/") else { return false };
-        let all = [Perms::READ, Perms::WRITE, Perms::CREATE, Perms::DELETE, Perms::ADMIN];
-        all.into_iter().all(|wanted| {
-            check_acl(&self.schemes, &self.tree.acls, root.acl, wanted, identities).is_ok()
-        })
-    }
-
     fn configuration_entries(&self) -> Map {
-        let settings = &self.settings;
+        let settings = &self.replica.settings;
         let ms = |time: std::time::Duration| Json::whole(time.as_millis());
         let (data_dir, log_dir) = settings.version_dirs();
         vec![
@@ -251,6 +241,55 @@ impl ServerCore {
         ]
     }
 
+    fn server_entries(&self, facts: &Facts) -> Map {
+        let latency = self.replica.stats.latency();
+        let responses = self.replica.response_entries();
+        let stats = vec![
+            entry("packets_sent", Json::whole(self.replica.sent.frames)),
+            entry("packets_received", Json::whole(self.replica.stats.received)),
+            entry("fsync_threshold_exceed_count", Json::whole(self.replica.stats.slow_syncs)),
+            entry("client_response_stats", Json::Map(responses.clone())),
+            entry("data_dir_size", Json::whole(facts.sizes.0)),
+            entry("log_dir_size", Json::whole(facts.sizes.1)),
+            entry("provider_null", Json::Flag(false)),
+            entry("last_processed_zxid", Json::whole(self.replica.last_processed.0)),
+            entry("outstanding_requests", Json::whole(self.replica.order.in_progress())),
+            entry("server_state", Json::text(self.mode())),
+            entry("avg_latency", Json::Number(mean(latency.mean_ms()))),
+            entry("max_latency", Json::whole(latency.max_ms)),
+            entry("min_latency", Json::whole(latency.min_ms())),
+            entry("num_alive_client_connections", Json::whole(self.replica.connections.len())),
+            entry("uptime", Json::whole(self.replica.now.since(self.replica.started).as_millis())),
+            entry("auth_failed_count", Json::whole(self.replica.stats.auth_failed)),
+            entry("non_mtlsremote_conn_count", Json::whole(0)),
+            entry("non_mtlslocal_conn_count", Json::whole(0)),
+        ];
+        let mut entries = vec![
+            entry("version", Json::text(version(self.replica.settings.rules.server_version))),
+            entry("read_only", Json::Flag(self.is_read_only())),
+            entry("server_stats", Json::Map(stats)),
+            entry("client_response", Json::Map(responses)),
+        ];
+        let proposals = self.peer.as_deref().and_then(QuorumPeer::proposal_sizes);
+        entries.extend(proposals.map(|ProposalSizes { last, min, max }| {
+            entry("proposal_stats", Json::Map(buffer_sizes(last, min, max)))
+        }));
+        entries.push(entry("node_count", Json::whole(self.replica.tree.len() + 1)));
+        entries
+    }
+}
+
+impl Replica {
+    /// Returns whether a client with these identities has every permission on the root node.
+    /// Different entries of its access control list can grant the permissions.
+    pub(crate) fn may_administer(&self, identities: &[Identity]) -> bool {
+        let Some(root) = self.tree.node(b"/") else { return false };
+        let all = [Perms::READ, Perms::WRITE, Perms::CREATE, Perms::DELETE, Perms::ADMIN];
+        all.into_iter().all(|wanted| {
+            check_acl(&self.schemes, &self.tree.acls, root.acl, wanted, identities).is_ok()
+        })
+    }
+
     fn past_digest_entries(&self) -> Map {
         let digest = |(zxid, digest): (Zxid, u64)| {
             Json::Map(vec![
@@ -260,43 +299,6 @@ impl ServerCore {
             ])
         };
         vec![entry("digests", Json::List(self.digests.history().map(digest).collect()))]
-    }
-
-    fn server_entries(&self, facts: &Facts) -> Map {
-        let latency = self.stats.latency();
-        let responses = self.response_entries();
-        let stats = vec![
-            entry("packets_sent", Json::whole(self.sent.frames)),
-            entry("packets_received", Json::whole(self.stats.received)),
-            entry("fsync_threshold_exceed_count", Json::whole(self.stats.slow_syncs)),
-            entry("client_response_stats", Json::Map(responses.clone())),
-            entry("data_dir_size", Json::whole(facts.sizes.0)),
-            entry("log_dir_size", Json::whole(facts.sizes.1)),
-            entry("provider_null", Json::Flag(false)),
-            entry("last_processed_zxid", Json::whole(self.last_processed.0)),
-            entry("outstanding_requests", Json::whole(self.order.in_progress())),
-            entry("server_state", Json::text(self.mode())),
-            entry("avg_latency", Json::Number(mean(latency.mean_ms()))),
-            entry("max_latency", Json::whole(latency.max_ms)),
-            entry("min_latency", Json::whole(latency.min_ms())),
-            entry("num_alive_client_connections", Json::whole(self.connections.len())),
-            entry("uptime", Json::whole(self.now.since(self.started).as_millis())),
-            entry("auth_failed_count", Json::whole(self.stats.auth_failed)),
-            entry("non_mtlsremote_conn_count", Json::whole(0)),
-            entry("non_mtlslocal_conn_count", Json::whole(0)),
-        ];
-        let mut entries = vec![
-            entry("version", Json::text(version(self.settings.rules.server_version))),
-            entry("read_only", Json::Flag(self.is_read_only())),
-            entry("server_stats", Json::Map(stats)),
-            entry("client_response", Json::Map(responses)),
-        ];
-        let proposals = self.peer.as_deref().and_then(QuorumPeer::proposal_sizes);
-        entries.extend(proposals.map(|ProposalSizes { last, min, max }| {
-            entry("proposal_stats", Json::Map(buffer_sizes(last, min, max)))
-        }));
-        entries.push(entry("node_count", Json::whole(self.tree.len() + 1)));
-        entries
     }
 
     fn response_entries(&self) -> Map {

@@ -8,12 +8,12 @@ use znode::proto::{OpCode, SessionId};
 use super::stats::ConnectionStats;
 use super::text::{date, mean};
 use super::{Whitelist, Word};
-use crate::core::ServerCore;
 use crate::core::connection::{Connection, Phase};
 use crate::core::outbox::Outbox;
 use crate::core::server_version::ServerVersion;
 use crate::core::session::Session;
 use crate::core::tree::watches::Modes;
+use crate::core::{Replica, ServerCore};
 
 /// Returns the version text in the replies, such as `3.9.6-znode-…, built on 11/20/2026 00:00 UTC`.
 /// It starts with the version of Apache ZooKeeper that this server imitates, because some clients
@@ -56,11 +56,11 @@ impl ServerCore {
         sizes: (u64, u64),
         out: &mut Outbox,
     ) -> String {
-        if !self.settings.words.allows(word) {
+        if !self.replica.settings.words.allows(word) {
             let name = word.name();
             return format!("{name} is not executed because it is not in the whitelist.\n");
         }
-        self.sent = out.sent();
+        self.replica.sent = out.sent();
         match &word.name {
             b"ruok" => "imok".to_owned(),
             b"isro" if self.is_read_only() => "ro".to_owned(),
@@ -74,15 +74,20 @@ impl ServerCore {
             }
             b"srvr" => self.title() + &self.server(),
             b"stat" => {
-                format!("{}Clients:\n{}\n{}", self.title(), self.clients(out, true), self.server())
+                format!(
+                    "{}Clients:\n{}\n{}",
+                    self.title(),
+                    self.replica.clients(out, true),
+                    self.server()
+                )
             }
-            b"cons" => self.clients(out, false) + "\n",
-            b"crst" => self.reset_connections(out),
+            b"cons" => self.replica.clients(out, false) + "\n",
+            b"crst" => self.replica.reset_connections(out),
             b"srst" => self.reset_server(out),
             b"conf" => self.configuration(sizes),
             b"envi" => {
                 let mut text = "Environment:\n".to_owned();
-                for (key, value) in environment(self.settings.rules.server_version) {
+                for (key, value) in environment(self.replica.settings.rules.server_version) {
                     _ = writeln!(text, "{key}={value}");
                 }
                 text
@@ -91,16 +96,16 @@ impl ServerCore {
                 let (data, logs) = sizes;
                 format!("datadir_size: {data}\nlogdir_size: {logs}\n")
             }
-            b"dump" => self.dump(),
-            b"wchs" => self.watch_summary(),
-            b"wchc" => self.watches_by_session(),
-            b"wchp" => self.watches_by_path(),
+            b"dump" => self.replica.dump(),
+            b"wchs" => self.replica.watch_summary(),
+            b"wchc" => self.replica.watches_by_session(),
+            b"wchp" => self.replica.watches_by_path(),
             b"mntr" => self.monitor(),
             b"gtmk" => TRACE_MASK.to_string(),
             // This server has no trace mask. As in Apache ZooKeeper, the reply repeats the
             // requested value.
             b"stmk" => word.argument.to_string(),
-            b"hash" => self.past_digests(),
+            b"hash" => self.replica.past_digests(),
             _ => String::new(),
         }
     }
@@ -110,24 +115,27 @@ impl ServerCore {
             true => "READ-ONLY mode; serving only read-only clients\n",
             false => "",
         };
-        format!("Zookeeper version: {}\n{restriction}", version(self.settings.rules.server_version))
+        format!(
+            "Zookeeper version: {}\n{restriction}",
+            version(self.replica.settings.rules.server_version)
+        )
     }
 
     fn server(&self) -> String {
-        let latency = self.stats.latency();
+        let latency = self.replica.stats.latency();
         format!(
             "Latency min/avg/max: {}/{}/{}\nReceived: {}\nSent: {}\nConnections: {}\n\
              Outstanding: {}\nZxid: {:#x}\nMode: {}\nNode count: {}\n{}",
             latency.min_ms(),
             mean(latency.mean_ms()),
             latency.max_ms,
-            self.stats.received,
-            self.sent.frames,
-            self.connections.len(),
-            self.order.in_progress(),
-            self.last_processed.0,
+            self.replica.stats.received,
+            self.replica.sent.frames,
+            self.replica.connections.len(),
+            self.replica.order.in_progress(),
+            self.replica.last_processed.0,
             self.mode(),
-            self.tree.len() + 1,
+            self.replica.tree.len() + 1,
             self.proposals(),
         )
     }
@@ -140,6 +148,39 @@ impl ServerCore {
         format!("Proposal sizes last/min/max: {}/{}/{}\n", sizes.last, sizes.min, sizes.max)
     }
 
+    pub(super) fn reset_server(&mut self, out: &mut Outbox) -> String {
+        self.replica.stats.reset();
+        if let Some(peer) = self.peer.as_deref_mut() {
+            peer.reset_proposal_sizes();
+        }
+        out.forget_sent();
+        "Server stats reset.\n".to_owned()
+    }
+
+    fn configuration(&self, sizes: (u64, u64)) -> String {
+        let settings = &self.replica.settings;
+        let ms = |time: std::time::Duration| time.as_millis();
+        let (data_dir, log_dir) = settings.version_dirs();
+        let per_address = settings.rules.connections_per_address_max.unwrap_or(0);
+        format!(
+            "clientPort={}\nsecureClientPort={}\ndataDir={data_dir}\ndataDirSize={}\n\
+             dataLogDir={log_dir}\ndataLogSize={}\ntickTime={}\n\
+             maxClientCnxns={per_address}\nminSessionTimeout={}\n\
+             maxSessionTimeout={}\nclientPortListenBacklog=-1\nserverId={}\n{}",
+            settings.client_port,
+            settings.secure_client_port.map_or(-1, i32::from),
+            sizes.0,
+            sizes.1,
+            ms(settings.rules.tick),
+            ms(settings.rules.session_timeout_min),
+            ms(settings.rules.session_timeout_max),
+            self.own_number(),
+            self.ensemble_configuration(),
+        )
+    }
+}
+
+impl Replica {
     fn clients(&self, out: &Outbox, brief: bool) -> String {
         let mut text = String::new();
         for connection in self.connections.iter() {
@@ -188,37 +229,6 @@ impl ServerCore {
             out.forget_sent_to(connection.id);
         }
         "Connection stats reset.\n".to_owned()
-    }
-
-    pub(super) fn reset_server(&mut self, out: &mut Outbox) -> String {
-        self.stats.reset();
-        if let Some(peer) = self.peer.as_deref_mut() {
-            peer.reset_proposal_sizes();
-        }
-        out.forget_sent();
-        "Server stats reset.\n".to_owned()
-    }
-
-    fn configuration(&self, sizes: (u64, u64)) -> String {
-        let settings = &self.settings;
-        let ms = |time: std::time::Duration| time.as_millis();
-        let (data_dir, log_dir) = settings.version_dirs();
-        let per_address = settings.rules.connections_per_address_max.unwrap_or(0);
-        format!(
-            "clientPort={}\nsecureClientPort={}\ndataDir={data_dir}\ndataDirSize={}\n\
-             dataLogDir={log_dir}\ndataLogSize={}\ntickTime={}\n\
-             maxClientCnxns={per_address}\nminSessionTimeout={}\n\
-             maxSessionTimeout={}\nclientPortListenBacklog=-1\nserverId={}\n{}",
-            settings.client_port,
-            settings.secure_client_port.map_or(-1, i32::from),
-            sizes.0,
-            sizes.1,
-            ms(settings.rules.tick),
-            ms(settings.rules.session_timeout_min),
-            ms(settings.rules.session_timeout_max),
-            self.own_number(),
-            self.ensemble_configuration(),
-        )
     }
 
     fn past_digests(&self) -> String {

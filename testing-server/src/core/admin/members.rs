@@ -116,8 +116,8 @@ impl ServerCore {
             return vec![entry("voting", Json::Flag(false)), entry("zabstate", Json::text(""))];
         };
         let QuorumPeer { me, addresses, quorums, .. } = peer;
-        let client = client_address(quorums.committed.client_address(*me), &self.settings);
-        let zxid = self.last_processed;
+        let client = client_address(quorums.committed.client_address(*me), &self.replica.settings);
+        let zxid = self.replica.last_processed;
         vec![
             entry("myid", Json::whole(me.0)),
             entry("is_leader", Json::Flag(matches!(peer.role, Role::Leading(_)))),

@@ -4,8 +4,8 @@ use super::distribution::Distribution;
 use super::figures::{Figures, Summary};
 use super::four_letter_words::version;
 use super::text::mean;
-use crate::core::ServerCore;
 use crate::core::connection::{Connection, Wire};
+use crate::core::{Replica, ServerCore};
 
 impl ServerCore {
     /// Returns the reply to `mntr`.
@@ -17,7 +17,7 @@ impl ServerCore {
     pub(crate) fn figures(&self) -> Figures {
         let mut figures = Figures::default();
         self.put_gauges(&mut figures);
-        self.put_counters(&mut figures);
+        self.replica.put_counters(&mut figures);
         for name in COUNTERS {
             figures.counter(name, 0);
         }
@@ -27,57 +27,59 @@ impl ServerCore {
         for name in DISTRIBUTIONS {
             figures.summary(name, Summary::Distribution, &Distribution::NONE);
         }
-        figures.summary("readlatency", Summary::Distribution, &self.stats.reads);
-        figures.summary("updatelatency", Summary::Distribution, &self.stats.updates);
-        figures.summary("fsynctime", Summary::Plain, &self.stats.syncs);
-        figures.summary("snapshottime", Summary::Plain, &self.stats.snapshots);
-        figures.summary("election_time", Summary::Plain, &self.stats.elections);
-        figures.summary("unavailable_time", Summary::Plain, &self.stats.unavailable);
-        let as_leader = &self.stats.unavailable_as_leader;
+        figures.summary("readlatency", Summary::Distribution, &self.replica.stats.reads);
+        figures.summary("updatelatency", Summary::Distribution, &self.replica.stats.updates);
+        figures.summary("fsynctime", Summary::Plain, &self.replica.stats.syncs);
+        figures.summary("snapshottime", Summary::Plain, &self.replica.stats.snapshots);
+        figures.summary("election_time", Summary::Plain, &self.replica.stats.elections);
+        figures.summary("unavailable_time", Summary::Plain, &self.replica.stats.unavailable);
+        let as_leader = &self.replica.stats.unavailable_as_leader;
         figures.summary("leader_unavailable_time", Summary::Plain, as_leader);
         figures
     }
 
     fn put_gauges(&self, figures: &mut Figures) {
-        let latency = self.stats.latency();
-        figures.text("version", version(self.settings.rules.server_version));
+        let latency = self.replica.stats.latency();
+        figures.text("version", version(self.replica.settings.rules.server_version));
         figures.text("server_state", self.mode());
-        figures.gauge("ephemerals_count", self.tree.ephemerals().len());
-        figures.gauge("num_alive_connections", self.connections.len());
+        figures.gauge("ephemerals_count", self.replica.tree.ephemerals().len());
+        figures.gauge("num_alive_connections", self.replica.connections.len());
         figures.gauge("avg_latency", mean(latency.mean_ms()));
-        figures.gauge("outstanding_requests", self.order.in_progress());
-        figures.gauge("znode_count", self.tree.len() + 1);
-        let local = self.sessions.local_count();
-        figures.gauge("global_sessions", self.sessions.iter().count() - local);
+        figures.gauge("outstanding_requests", self.replica.order.in_progress());
+        figures.gauge("znode_count", self.replica.tree.len() + 1);
+        let local = self.replica.sessions.local_count();
+        figures.gauge("global_sessions", self.replica.sessions.iter().count() - local);
         figures.gauge("local_sessions", local);
         figures.gauge("non_mtls_remote_conn_count", 0);
         figures.gauge("non_mtls_local_conn_count", 0);
-        let [last, max, min] = self.response_sizes();
+        let [last, max, min] = self.replica.response_sizes();
         figures.gauge("last_client_response_size", last);
         figures.gauge("max_client_response_size", max);
         figures.gauge("min_client_response_size", min);
-        figures.gauge("packets_sent", self.sent.frames);
-        figures.gauge("packets_received", self.stats.received);
-        let drop_share = self.connection_throttle.drop_share();
+        figures.gauge("packets_sent", self.replica.sent.frames);
+        figures.gauge("packets_received", self.replica.stats.received);
+        let drop_share = self.replica.connection_throttle.drop_share();
         figures.gauge("connection_drop_probability", format_args!("{drop_share:?}"));
-        figures.gauge("watch_count", self.watches.count());
-        figures.gauge("auth_failed_count", self.stats.auth_failed);
+        figures.gauge("watch_count", self.replica.watches.count());
+        figures.gauge("auth_failed_count", self.replica.stats.auth_failed);
         figures.gauge("min_latency", latency.min_ms());
         figures.gauge("max_latency", latency.max_ms);
         // Apache's server also reports -1 if a number is unknown.
         let known = |count: Option<usize>| count.map_or(-1, usize::cast_signed);
-        figures.gauge("open_file_descriptor_count", known(self.open_files.count));
-        figures.gauge("max_file_descriptor_count", known(self.open_files.max));
-        figures.gauge("approximate_data_size", self.tree.data_size());
-        figures.gauge("uptime", self.now.since(self.started).as_millis());
+        figures.gauge("open_file_descriptor_count", known(self.replica.open_files.count));
+        figures.gauge("max_file_descriptor_count", known(self.replica.open_files.max));
+        figures.gauge("approximate_data_size", self.replica.tree.data_size());
+        figures.gauge("uptime", self.replica.now.since(self.replica.started).as_millis());
         let securing = |connection: &&Connection| connection.wire == Wire::Securing;
-        let securing = self.connections.iter().filter(securing).count();
+        let securing = self.replica.connections.iter().filter(securing).count();
         figures.gauge("outstanding_tls_handshake", securing);
         if let Some(peer) = &self.peer {
-            peer.put_figures(self.now, figures);
+            peer.put_figures(self.replica.now, figures);
         }
     }
+}
 
+impl Replica {
     /// Returns the sizes of the latest, the longest and the shortest reply in bytes, or -1 for each
     /// before the first reply.
     pub(super) fn response_sizes(&self) -> [i64; 3] {

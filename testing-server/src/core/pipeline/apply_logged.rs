@@ -6,17 +6,106 @@
 //! This module then applies the remaining effects, and does not notify watchers.
 
 use znode::proto::multi::MultiResult;
-use znode::proto::{Encode, ErrorCode, JutePut, MultiHeader, OpCode};
+use znode::proto::{DecodeError, Encode, ErrorCode, JutePut, MultiHeader, OpCode, SessionId, Zxid};
 
-use super::apply::{Applier, Outcome};
-use crate::core::log::record::Body;
+use super::apply::{Applier, Outcome, put_body};
+use crate::core::Replica;
+use crate::core::injected_bugs::InjectedBug;
+use crate::core::log::record::{Body, Logged};
+use crate::core::outbox::{Outbox, ReplyTo};
 use crate::core::tree::node::Image;
 use crate::core::tree::{NewNode, parent};
+
+impl Replica {
+    /// Decodes the log record of a committed transaction, applies it, and replies to the request
+    /// that waited for it. Returns the session that the transaction has opened, if any.
+    pub(crate) fn apply_logged(
+        &mut self,
+        zxid: Zxid,
+        bytes: &[u8],
+        injected: InjectedBug,
+        out: &mut Outbox,
+    ) -> Option<SessionId> {
+        let logged = match Logged::read(bytes) {
+            Ok(logged) => logged,
+            Err(error) => {
+                out.halt(undecodable(zxid, &error));
+                return None;
+            }
+        };
+        let header = logged.header;
+        let to = self.request_of(&logged);
+        let write = to.and_then(|to| self.take_write(to.conn, injected, out));
+        self.last_processed = zxid;
+        self.applied_count += 1;
+        match &logged.body {
+            Body::CreateSession(timeout_ms) => {
+                self.session_was_opened(header.session, *timeout_ms);
+                if let (Some(slot), Some(to)) = (self.sessions.find(header.session), to) {
+                    self.sessions.touch(self.now, slot);
+                    self.send_connect_response(to.conn, Some(slot), out);
+                }
+            }
+            Body::CloseSession(paths) => {
+                let left = self.tree.ephemerals().of(header.session);
+                let left: Vec<Box<[u8]>> =
+                    left.map(|id| self.tree.at(id).image.path().into()).collect();
+                let paths = paths.iter().map(|path| Box::from(*path));
+                let paths: Vec<Box<[u8]>> = paths.chain(left).collect();
+                self.applier(zxid, header.time_ms, out).close_session(&paths);
+                if let Some(to) = to {
+                    out.reply(to, zxid, ErrorCode::Ok);
+                }
+                self.session_closed(header.session, to, out);
+            }
+            body => {
+                let mut results = std::mem::take(&mut self.results);
+                results.clear();
+                let outcome =
+                    self.applier(zxid, header.time_ms, out).apply_body(body, &mut results);
+                let outcome = outcome.map(|outcome| outcome.of_kind(header.kind));
+                let error = outcome.map_or(ErrorCode::Ok, Outcome::error);
+                if let Some(to) = to
+                    && (error == ErrorCode::SessionMoved || is_moved_multi(body))
+                {
+                    // The client has connected to another server, so this connection gets no reply.
+                    self.close(to.conn, out);
+                } else if let Some(to) = to {
+                    out.reply_with(to, zxid, error, |body| match outcome {
+                        Some(outcome) => put_body(&self.tree, outcome, body),
+                        None => body.extend_from_slice(&results),
+                    });
+                }
+                self.results = results;
+            }
+        }
+        let expected = logged.digest.map(|logged| logged.digest.cast_unsigned());
+        self.digest_applied(zxid, expected);
+        if let (Some(to), Some(write)) = (to, write) {
+            self.finish_write(to.conn, &write, out);
+        }
+        matches!(logged.body, Body::CreateSession(_)).then_some(header.session)
+    }
+
+    /// Returns the request of a client of this server that waits for this transaction, if there is
+    /// one.
+    fn request_of(&self, logged: &Logged<'_>) -> Option<ReplyTo> {
+        let slot = self.sessions.find(logged.header.session)?;
+        let conn = self.sessions.get(slot)?.conn?;
+        let write = self.connections.get(conn)?.requests.first_write()?;
+        // A client that resumed its session here before the session was created on this server
+        // already has its connect response, and must not get a second one.
+        let opens = matches!(logged.body, Body::CreateSession(_));
+        let is_same =
+            write.xid == logged.header.cxid && (write.op == OpCode::CreateSession) == opens;
+        is_same.then_some(ReplyTo { conn, xid: write.xid })
+    }
+}
 
 impl Applier<'_> {
     /// Applies one logged transaction and returns its result. For a multi, the results of its
     /// operations are appended to `results` instead, and the method returns `None`.
-    pub(crate) fn apply_body(&mut self, body: &Body<'_>, results: &mut Vec<u8>) -> Option<Outcome> {
+    fn apply_body(&mut self, body: &Body<'_>, results: &mut Vec<u8>) -> Option<Outcome> {
         match body {
             Body::Multi(bodies) => {
                 for body in bodies {
@@ -99,4 +188,20 @@ impl Applier<'_> {
 
 fn code(error: i32) -> ErrorCode {
     ErrorCode::from(error)
+}
+
+/// Returns whether a multi was refused because its client has connected to another server. Apache's
+/// leader reports this as the error of one operation of the multi.
+fn is_moved_multi(body: &Body<'_>) -> bool {
+    let moved = ErrorCode::SessionMoved.code();
+    matches!(body, Body::FailedMulti(errors) if errors.contains(&moved))
+}
+
+/// Returns the error text for a committed transaction that cannot be decoded, so that this server
+/// must stop.
+fn undecodable(zxid: Zxid, error: &DecodeError) -> String {
+    format!(
+        "cannot decode the committed transaction {zxid}: {error}; check that all servers run the \
+         same version"
+    )
 }

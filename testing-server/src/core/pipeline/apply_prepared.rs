@@ -4,11 +4,25 @@ use znode::proto::{SessionId, Zxid};
 
 use super::apply::{Applier, Delivery, Outcome, header_error, put_body, put_failed};
 use super::txn::{Change, Prepared, Txn};
-use crate::core::ServerCore;
+use crate::core::injected_bugs::InjectedBug;
 use crate::core::outbox::{Outbox, ReplyTo};
 use crate::core::session::Standing;
+use crate::core::{Replica, ServerCore};
 
 impl ServerCore {
+    /// Applies the transactions of a standalone server that are on its disk, up to `zxid`.
+    pub(crate) fn persisted(&mut self, zxid: Zxid, out: &mut Outbox) {
+        while self.replica.prepared.front().is_some_and(|first| first.txn.zxid <= zxid) {
+            self.replica.apply_prepared(InjectedBug::default(), out);
+            self.replica.advance_readers(out);
+        }
+        if !self.replica.sessions.closing.is_empty() {
+            self.continue_closing(out);
+        }
+    }
+}
+
+impl Replica {
     /// Returns the [`Applier`] for the transaction with this zxid and time.
     pub(crate) fn applier<'a>(
         &'a mut self,
@@ -30,22 +44,11 @@ impl ServerCore {
         }
     }
 
-    /// Applies the transactions of a standalone server that are on its disk, up to `zxid`.
-    pub(crate) fn persisted(&mut self, zxid: Zxid, out: &mut Outbox) {
-        while self.prepared.front().is_some_and(|first| first.txn.zxid <= zxid) {
-            self.apply_prepared(out);
-            self.advance_readers(out);
-        }
-        if !self.sessions.closing.is_empty() {
-            self.continue_closing(out);
-        }
-    }
-
     /// Applies the oldest prepared transaction, and answers the requests of its client up to the
     /// next one that must wait. If the client has disconnected, it gets no reply.
-    pub(crate) fn apply_prepared(&mut self, out: &mut Outbox) {
+    pub(crate) fn apply_prepared(&mut self, injected: InjectedBug, out: &mut Outbox) {
         let Some(Prepared { to, txn }) = self.prepared.pop_front() else { return };
-        let write = to.and_then(|to| Some((to, self.take_write(to.conn, out)?)));
+        let write = to.and_then(|to| Some((to, self.take_write(to.conn, injected, out)?)));
         self.apply(txn, write.as_ref().map(|(to, _)| *to), out);
         if let Some((to, write)) = write {
             self.finish_write(to.conn, &write, out);

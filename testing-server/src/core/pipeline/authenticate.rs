@@ -7,7 +7,7 @@ use std::sync::Arc;
 use znode::proto::requests::{AuthRequest, SaslRequest};
 use znode::proto::{Decoder, ErrorCode, JutePut, Zxid};
 
-use crate::core::ServerCore;
+use crate::core::Replica;
 use crate::core::auth::Identity;
 use crate::core::auth::sasl::{Step, nonce};
 use crate::core::connection::Wire;
@@ -26,7 +26,7 @@ const IDENTITIES_LEN_MAX: usize = 64 * 1024;
 /// a name with a million characters.
 const SCHEME_LOGGED_MAX: usize = 32;
 
-impl ServerCore {
+impl Replica {
     /// Records that a connection has started a TLS handshake.
     pub(crate) fn securing(&mut self, conn: ConnId) {
         if let Some(connection) = self.connections.get_mut(conn) {

@@ -11,20 +11,22 @@
 
 use znode::proto::{OpCode, SessionId, Xid, Zxid};
 
-use crate::core::ServerCore;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::{Outbox, ReplyTo};
 use crate::core::pipeline::txn::{Change, Txn};
 use crate::core::session::SessionSlot;
 use crate::core::session::closing::Closing;
+use crate::core::{Replica, ServerCore};
 use crate::ensemble::zab::packet::{Kind, SessionVerdict, put_record};
 
 impl ServerCore {
     /// Returns whether this server can expire a session, or can request this from its leader.
     pub(crate) fn can_expire(&self, session: SessionId) -> bool {
-        let slot = self.sessions.find(session);
+        let slot = self.replica.sessions.find(session);
         slot.is_some_and(|slot| {
-            self.is_local(slot) || self.is_deciding() || (self.is_learning() && self.is_serving())
+            self.replica.is_local(slot)
+                || self.is_deciding()
+                || (self.is_learning() && self.is_serving())
         })
     }
 
@@ -33,18 +35,18 @@ impl ServerCore {
     /// had closed the session. If `is_urgent` is set, other requests wait until all ephemeral nodes
     /// of the session are deleted.
     pub(crate) fn expire(&mut self, session: SessionId, is_urgent: bool, out: &mut Outbox) {
-        let Some(slot) = self.sessions.find(session) else {
+        let Some(slot) = self.replica.sessions.find(session) else {
             return;
         };
-        if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Sessions) {
+        if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Sessions) {
             tracing::info!(
                 session_id = %session,
                 similar_lines_omitted = suppressed,
                 "session expired; deleting the session and its ephemeral nodes"
             );
         }
-        if self.is_local(slot) {
-            self.session_closed(session, None, out);
+        if self.replica.is_local(slot) {
+            self.replica.session_closed(session, None, out);
         } else if self.is_deciding() {
             self.begin_close(slot, None, Xid(0), is_urgent, out);
         } else if self.is_learning() {
@@ -56,7 +58,7 @@ impl ServerCore {
     /// is already closing, nothing else is necessary: the transaction that closes it also completes
     /// this request.
     pub(crate) fn close_session_for(&mut self, session: SessionId, cxid: Xid, out: &mut Outbox) {
-        let slot = self.sessions.find(session).filter(|slot| !self.is_local(*slot));
+        let slot = self.replica.sessions.find(session).filter(|slot| !self.replica.is_local(*slot));
         if let Some(slot) = slot {
             self.close_session(slot, None, cxid, out);
         }
@@ -81,7 +83,8 @@ impl ServerCore {
         is_urgent: bool,
         out: &mut Outbox,
     ) {
-        let Some(session) = self.sessions.get_mut(slot).filter(|session| !session.closing) else {
+        let Some(session) = self.replica.sessions.get_mut(slot).filter(|session| !session.closing)
+        else {
             return;
         };
         session.closing = true;
@@ -92,18 +95,10 @@ impl ServerCore {
     /// Prepares the next transaction for a closing session that has many ephemeral nodes, if this
     /// transaction is due.
     pub(crate) fn continue_closing(&mut self, out: &mut Outbox) {
-        if let Some(closing) = self.sessions.closing.next(self.now, self.last_processed) {
+        if let Some(closing) =
+            self.replica.sessions.closing.next(self.replica.now, self.replica.last_processed)
+        {
             self.prepare_close(closing, out);
-        }
-    }
-
-    /// Tells the learners that have asked about this session that it no longer exists. The client
-    /// may then open a new session. It does not find nodes of the old session there, because the
-    /// transaction that creates the new session comes later.
-    fn tell_session_ended(&mut self, session: SessionId, out: &mut Outbox) {
-        for link in self.sessions.closing.take_asking(session) {
-            let verdict = SessionVerdict { session, is_valid: false };
-            out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &verdict, out));
         }
     }
 
@@ -114,19 +109,31 @@ impl ServerCore {
             return;
         }
         let Closing { session, to, cxid, .. } = closing;
-        let (zxid, time_ms) = (self.next_zxid(), self.wall_ms(self.now));
+        let (zxid, time_ms) = (self.replica.next_zxid(), self.replica.wall_ms(self.replica.now));
         let change = self.preparer(session, zxid, &[]).close_session();
         let txn = Txn { zxid, time_ms, session, change, digest: None };
         if matches!(txn.change, Change::CloseSession(_)) {
             self.append(to, cxid, txn, out);
-            return self.tell_session_ended(session, out);
+            return self.replica.tell_session_ended(session, out);
         }
         // This comes first: a leader that has used its last zxid gives up its role, and forgets all
         // closing sessions.
-        self.sessions.closing.push(self.now, Closing { after: zxid, ..closing });
+        self.replica.sessions.closing.push(self.replica.now, Closing { after: zxid, ..closing });
         // The transaction has no session id. Otherwise, a server might take it for the reply to the
         // client's request.
         let txn = Txn { session: SessionId::NONE, ..txn };
         self.append(None, Xid(0), txn, out);
+    }
+}
+
+impl Replica {
+    /// Tells the learners that have asked about this session that it no longer exists. The client
+    /// may then open a new session. It does not find nodes of the old session there, because the
+    /// transaction that creates the new session comes later.
+    fn tell_session_ended(&mut self, session: SessionId, out: &mut Outbox) {
+        for link in self.sessions.closing.take_asking(session) {
+            let verdict = SessionVerdict { session, is_valid: false };
+            out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &verdict, out));
+        }
     }
 }

@@ -7,8 +7,8 @@ use tracing::field::display;
 use znode::Moment;
 use znode::proto::{ConnectRequest, ConnectResponse, Decoder, JutePut, SessionId, Xid};
 
-use crate::core::ServerCore;
 use crate::core::connection::Phase;
+use crate::core::injected_bugs::Bug;
 use crate::core::input::ConnId;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::{Outbox, ReplyTo};
@@ -18,13 +18,13 @@ use crate::core::pipeline::txn::Change;
 use crate::core::refusal::Refusal;
 use crate::core::session::identity::{PASSWORD_LEN, admits, password};
 use crate::core::session::{Owner, SessionSlot};
-use crate::ensemble::peer::injected_bugs::Bug;
+use crate::core::{Replica, ServerCore};
 
 impl ServerCore {
     /// Processes the connect request of a client, which is the first frame of its connection.
     pub(super) fn handshake(&mut self, now: Moment, conn: ConnId, bytes: &[u8], out: &mut Outbox) {
         let Ok(request) = Decoder::new(bytes).read::<ConnectRequest<'_>>() else {
-            return self.refuse(conn, Refusal::INVALID_REQUEST, out);
+            return self.replica.refuse(conn, Refusal::INVALID_REQUEST, out);
         };
         // A read-only server accepts only clients that allow a read-only connection.
         let is_content = self.is_read_only() && request.read_only == Some(true);
@@ -34,36 +34,137 @@ impl ServerCore {
                 (false, true) => Refusal::LEADER,
                 (false, false) => Refusal::NO_QUORUM,
             };
-            return self.refuse(conn, why, out);
+            return self.replica.refuse(conn, why, out);
         }
         let opening = match request.session_id == SessionId::NONE {
             true if self.begins_locally() => Opening::Local,
             true => Opening::Global,
             false => Opening::Renewal,
         };
-        if !self.connection_throttle.admits(now, opening) {
-            self.stats.rejected += 1;
-            return self.refuse(conn, Refusal::FAST_CLIENTS, out);
+        if !self.replica.connection_throttle.admits(now, opening) {
+            self.replica.stats.rejected += 1;
+            return self.replica.refuse(conn, Refusal::FAST_CLIENTS, out);
         }
         // The client has seen a newer state than this server has, so it must connect to another
         // server.
-        if request.last_zxid_seen > self.last_processed {
-            self.log_newer_client(conn, &request);
-            return self.close(conn, out);
+        if request.last_zxid_seen > self.replica.last_processed {
+            self.replica.log_newer_client(conn, &request);
+            return self.replica.close(conn, out);
         }
-        self.stats.handshakes += 1;
-        if let Some(connection) = self.connections.get_mut(conn) {
-            connection.sent_read_only = request.read_only.is_some();
+        self.replica.stats.handshakes += 1;
+        let read_only = request.read_only.map(|_| self.is_read_only());
+        if let Some(connection) = self.replica.connections.get_mut(conn) {
+            connection.read_only = read_only;
         }
-        let timeout = self.negotiate(request.timeout_ms);
+        let timeout = self.replica.negotiate(request.timeout_ms);
         match opening {
-            Opening::Local => self.open_local(now, conn, timeout, out),
+            Opening::Local => self.replica.open_local(now, conn, timeout, out),
             Opening::Global => self.open_session(now, conn, timeout, out),
             Opening::Renewal => self.resume_session(now, conn, timeout, &request, out),
         }
-        self.forget_handshakes();
+        self.replica.forget_handshakes();
     }
 
+    /// Opens a new session. The client gets the response when the transaction is applied.
+    fn open_session(&mut self, now: Moment, conn: ConnId, timeout: Duration, out: &mut Outbox) {
+        let session = self.replica.session_ids.next();
+        let slot = self.replica.sessions.track(now, session, timeout, Some(conn));
+        if let Some(connection) = self.replica.connections.get_mut(conn) {
+            connection.phase = Phase::Open(slot);
+        }
+        self.replica.enqueue_handshake(conn, Work::Commit, out);
+        if self.is_learning() {
+            return self.forward_session(session, timeout, out);
+        }
+        let to = Some(ReplyTo { conn, xid: Xid(0) });
+        self.put_in_order(to, Xid(0), session, out, |_, _| Change::CreateSession(timeout));
+    }
+
+    fn resume_session(
+        &mut self,
+        now: Moment,
+        conn: ConnId,
+        timeout: Duration,
+        request: &ConnectRequest<'_>,
+        out: &mut Outbox,
+    ) {
+        let here = self
+            .replica
+            .sessions
+            .find(request.session_id)
+            .filter(|slot| self.replica.is_local(*slot));
+        if self.is_read_only() && here.is_none() {
+            // The session may exist on another server, but this cannot be checked now.
+            return self.replica.refuse(conn, Refusal::SESSION_OF_QUORUM, out);
+        }
+        let is_admitted = admits(request.session_id, request.password);
+        if self.is_learning() && is_admitted && here.is_none() {
+            // Close the old connection before the leader is asked. After the leader has assigned
+            // the session to this server again, requests that still arrive on the old connection
+            // would be accepted. The client may already have checked through another server, not
+            // found their effects, and concluded that they were lost.
+            if !self.has_bug(Bug::OldConnectionKept) {
+                self.replica.close_connection_of(request.session_id, out);
+            }
+            if let Some(connection) = self.replica.connections.get_mut(conn) {
+                connection.phase = Phase::Moving;
+            }
+            return self.move_session(conn, request.session_id, timeout, out);
+        }
+        let known =
+            is_admitted.then(|| self.replica.sessions.find(request.session_id)).flatten().filter(
+                |slot| self.replica.sessions.get(*slot).is_some_and(|session| !session.closing),
+            );
+        let Some(slot) = known else {
+            // The client connects again, and learns that its session has ended when all its nodes
+            // are deleted.
+            if self.replica.sessions.closing.contains(request.session_id) {
+                return self.replica.refuse(conn, Refusal::SESSION_ENDS, out);
+            }
+            self.replica.send_connect_response(conn, None, out);
+            return self.replica.close(conn, out);
+        };
+        if let Some(session) = self.replica.sessions.get_mut(slot) {
+            session.timeout = timeout;
+            session.owner = Some(Owner::Here);
+            // Close the old connection only after the password has been checked. Apache closes it
+            // before the check, so anyone who knows a session id can disconnect its client.
+            if let Some(before) = session.conn.replace(conn) {
+                self.replica.close(before, out);
+            }
+        }
+        self.replica.stats.revalidated += 1;
+        let client = self.replica.client_address(conn).map(display);
+        tracing::debug!(session_id = %request.session_id, client, "session resumed");
+        self.replica.sessions.touch(now, slot);
+        if let Some(connection) = self.replica.connections.get_mut(conn) {
+            connection.phase = Phase::Open(slot);
+        }
+        self.replica.send_connect_response(conn, Some(slot), out);
+        self.await_stray_writes(conn, slot, out);
+    }
+
+    /// Makes the requests of a resumed session wait for earlier writes of the same session. Such
+    /// writes may have arrived over an earlier connection and still be in progress. Without the
+    /// wait, the client might not see their effects and conclude that the writes were lost. A
+    /// standalone server does not need this, since its reads wait for all earlier writes.
+    pub(crate) fn await_stray_writes(&mut self, conn: ConnId, slot: SessionSlot, out: &mut Outbox) {
+        let Some(session) = self.replica.sessions.get_mut(slot) else { return };
+        let has_some = std::mem::take(&mut session.has_stray_writes);
+        // A leader may have received such writes through any server.
+        let is_leading = self.peer.is_some() && self.orders_writes();
+        let is_needed = self.is_learning() && has_some || is_leading && !self.is_settled();
+        if !is_needed || self.has_bug(Bug::StrayWritesIgnored) {
+            return;
+        }
+        self.replica.enqueue_handshake(conn, Work::StrayWrites, out);
+        let mut path = Vec::new();
+        path.put_string("/");
+        self.request_sync(ReplyTo { conn, xid: Xid(0) }, slot, &path, out);
+    }
+}
+
+impl Replica {
     #[cold]
     fn log_newer_client(&mut self, conn: ConnId, request: &ConnectRequest<'_>) {
         let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Clients) else { return };
@@ -88,105 +189,11 @@ impl ServerCore {
         asked.max(settings.rules.session_timeout_min).min(settings.rules.session_timeout_max)
     }
 
-    /// Opens a new session. The client gets the response when the transaction is applied.
-    fn open_session(&mut self, now: Moment, conn: ConnId, timeout: Duration, out: &mut Outbox) {
-        let session = self.session_ids.next();
-        let slot = self.sessions.track(now, session, timeout, Some(conn));
-        if let Some(connection) = self.connections.get_mut(conn) {
-            connection.phase = Phase::Open(slot);
-        }
-        self.enqueue_handshake(conn, Work::Commit, out);
-        if self.is_learning() {
-            return self.forward_session(session, timeout, out);
-        }
-        let to = Some(ReplyTo { conn, xid: Xid(0) });
-        self.put_in_order(to, Xid(0), session, out, |_, _| Change::CreateSession(timeout));
-    }
-
-    fn resume_session(
-        &mut self,
-        now: Moment,
-        conn: ConnId,
-        timeout: Duration,
-        request: &ConnectRequest<'_>,
-        out: &mut Outbox,
-    ) {
-        let here = self.sessions.find(request.session_id).filter(|slot| self.is_local(*slot));
-        if self.is_read_only() && here.is_none() {
-            // The session may exist on another server, but this cannot be checked now.
-            return self.refuse(conn, Refusal::SESSION_OF_QUORUM, out);
-        }
-        let is_admitted = admits(request.session_id, request.password);
-        if self.is_learning() && is_admitted && here.is_none() {
-            // Close the old connection before the leader is asked. After the leader has assigned
-            // the session to this server again, requests that still arrive on the old connection
-            // would be accepted. The client may already have checked through another server, not
-            // found their effects, and concluded that they were lost.
-            if !self.has_bug(Bug::OldConnectionKept) {
-                self.close_connection_of(request.session_id, out);
-            }
-            if let Some(connection) = self.connections.get_mut(conn) {
-                connection.phase = Phase::Moving;
-            }
-            return self.move_session(conn, request.session_id, timeout, out);
-        }
-        let known = is_admitted
-            .then(|| self.sessions.find(request.session_id))
-            .flatten()
-            .filter(|slot| self.sessions.get(*slot).is_some_and(|session| !session.closing));
-        let Some(slot) = known else {
-            // The client connects again, and learns that its session has ended when all its nodes
-            // are deleted.
-            if self.sessions.closing.contains(request.session_id) {
-                return self.refuse(conn, Refusal::SESSION_ENDS, out);
-            }
-            self.send_connect_response(conn, None, out);
-            return self.close(conn, out);
-        };
-        if let Some(session) = self.sessions.get_mut(slot) {
-            session.timeout = timeout;
-            session.owner = Some(Owner::Here);
-            // Close the old connection only after the password has been checked. Apache closes it
-            // before the check, so anyone who knows a session id can disconnect its client.
-            if let Some(before) = session.conn.replace(conn) {
-                self.close(before, out);
-            }
-        }
-        self.stats.revalidated += 1;
-        let client = self.client_address(conn).map(display);
-        tracing::debug!(session_id = %request.session_id, client, "session resumed");
-        self.sessions.touch(now, slot);
-        if let Some(connection) = self.connections.get_mut(conn) {
-            connection.phase = Phase::Open(slot);
-        }
-        self.send_connect_response(conn, Some(slot), out);
-        self.await_stray_writes(conn, slot, out);
-    }
-
     fn close_connection_of(&mut self, session: SessionId, out: &mut Outbox) {
         let session = self.sessions.find(session).and_then(|slot| self.sessions.get(slot));
         if let Some(conn) = session.and_then(|session| session.conn) {
             self.close(conn, out);
         }
-    }
-
-    /// Makes the requests of a resumed session wait for earlier writes of the same session. Such
-    /// writes may have arrived over an earlier connection and still be in progress. Without the
-    /// wait, the client might not see their effects and conclude that the writes were lost. A
-    /// standalone server does not need this, since its reads wait for all earlier writes.
-    pub(crate) fn await_stray_writes(&mut self, conn: ConnId, slot: SessionSlot, out: &mut Outbox) {
-        let Some(session) = self.sessions.get_mut(slot) else { return };
-        let has_some = std::mem::take(&mut session.has_stray_writes);
-        // A leader may have received such writes through any server.
-        let is_leading = self.peer.is_some() && self.orders_writes();
-        let is_needed = self.is_learning() && has_some || is_leading && !self.is_settled();
-        if !is_needed || self.has_bug(Bug::StrayWritesIgnored) {
-            return;
-        }
-        self.enqueue_handshake(conn, Work::StrayWrites, out);
-        let mut path = Vec::new();
-        path.put_string("/");
-        self.request_sync(ReplyTo { conn, xid: Xid(0) }, slot, &path, out);
     }
 
     /// Sends a connect response. `slot` is the session of the connection. If it is `None`, all
@@ -211,9 +218,7 @@ impl ServerCore {
                 timeout_ms: i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX),
                 session_id,
                 password: Some(&password),
-                // The field is omitted if the request did not have it, since such a client does not
-                // expect it.
-                read_only: connection.sent_read_only.then_some(self.is_read_only()),
+                read_only: connection.read_only,
             });
         });
     }

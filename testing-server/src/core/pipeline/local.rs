@@ -12,12 +12,12 @@ use znode::proto::requests::CreateRequest;
 use znode::proto::{Decoder, ErrorCode, OpCode, Xid};
 
 use super::prepare::read_multi;
-use crate::core::ServerCore;
 use crate::core::connection::Phase;
 use crate::core::input::ConnId;
 use crate::core::outbox::{Outbox, ReplyTo};
 use crate::core::pipeline::txn::Change;
 use crate::core::session::{Session, SessionSlot, Standing};
+use crate::core::{Replica, ServerCore};
 use crate::ensemble::peer::LocalSessions;
 
 impl ServerCore {
@@ -30,6 +30,58 @@ impl ServerCore {
         self.peer.as_ref().map_or(LocalSessions::No, |peer| peer.settings.local_sessions)
     }
 
+    /// Returns whether this server expires sessions. A leader or a standalone server expires all
+    /// sessions, and other servers expire only their local sessions.
+    pub(crate) fn ends_sessions(&self) -> bool {
+        self.is_deciding() || self.begins_locally()
+    }
+
+    /// Expires all sessions that have timed out and that this server may expire.
+    pub(crate) fn expire_due(&mut self, now: Moment, out: &mut Outbox) {
+        // When the last zxid of the epoch has been used, another leader must expire the remaining
+        // sessions.
+        while self.ends_sessions()
+            && let Some(session) = self.replica.sessions.expired(now)
+        {
+            let is_local =
+                self.replica.sessions.find(session).is_some_and(|slot| self.replica.is_local(slot));
+            if is_local || self.is_deciding() {
+                self.replica.stats.expired += 1;
+                self.expire(session, false, out);
+            }
+        }
+    }
+
+    /// Turns a local session into a global session if the request would create an ephemeral node.
+    /// Returns `false` if this is necessary but disabled. The request must then be refused.
+    pub(super) fn upgrade(
+        &mut self,
+        slot: SessionSlot,
+        op: OpCode,
+        from: &Decoder<'_>,
+        out: &mut Outbox,
+    ) -> bool {
+        if !self.replica.is_local(slot) || !wants_ephemeral(op, from.clone()) {
+            return true;
+        }
+        let Some(session) = self.replica.sessions.get_mut(slot) else { return true };
+        if self.peer.as_ref().map(|peer| peer.settings.local_sessions)
+            != Some(LocalSessions::Upgrade)
+        {
+            return false;
+        }
+        session.standing = Standing::Asked;
+        let (session, timeout) = (session.id, session.timeout);
+        if self.is_learning() {
+            self.forward_session(session, timeout, out);
+        } else {
+            self.put_in_order(None, Xid(0), session, out, |_, _| Change::CreateSession(timeout));
+        }
+        true
+    }
+}
+
+impl Replica {
     /// Returns whether a session is local.
     pub(crate) fn is_local(&self, slot: SessionSlot) -> bool {
         self.sessions.get(slot).is_some_and(Session::is_local)
@@ -59,55 +111,6 @@ impl ServerCore {
         let Some(session) = self.sessions.get(slot).map(|session| session.id) else { return };
         out.reply(to, self.last_processed, ErrorCode::Ok);
         self.session_closed(session, Some(to), out);
-    }
-
-    /// Returns whether this server expires sessions. A leader or a standalone server expires all
-    /// sessions, and other servers expire only their local sessions.
-    pub(crate) fn ends_sessions(&self) -> bool {
-        self.is_deciding() || self.begins_locally()
-    }
-
-    /// Expires all sessions that have timed out and that this server may expire.
-    pub(crate) fn expire_due(&mut self, now: Moment, out: &mut Outbox) {
-        // When the last zxid of the epoch has been used, another leader must expire the remaining
-        // sessions.
-        while self.ends_sessions()
-            && let Some(session) = self.sessions.expired(now)
-        {
-            let is_local = self.sessions.find(session).is_some_and(|slot| self.is_local(slot));
-            if is_local || self.is_deciding() {
-                self.stats.expired += 1;
-                self.expire(session, false, out);
-            }
-        }
-    }
-
-    /// Turns a local session into a global session if the request would create an ephemeral node.
-    /// Returns `false` if this is necessary but disabled. The request must then be refused.
-    pub(super) fn upgrade(
-        &mut self,
-        slot: SessionSlot,
-        op: OpCode,
-        from: &Decoder<'_>,
-        out: &mut Outbox,
-    ) -> bool {
-        if !self.is_local(slot) || !wants_ephemeral(op, from.clone()) {
-            return true;
-        }
-        let Some(session) = self.sessions.get_mut(slot) else { return true };
-        if self.peer.as_ref().map(|peer| peer.settings.local_sessions)
-            != Some(LocalSessions::Upgrade)
-        {
-            return false;
-        }
-        session.standing = Standing::Asked;
-        let (session, timeout) = (session.id, session.timeout);
-        if self.is_learning() {
-            self.forward_session(session, timeout, out);
-        } else {
-            self.put_in_order(None, Xid(0), session, out, |_, _| Change::CreateSession(timeout));
-        }
-        true
     }
 }
 

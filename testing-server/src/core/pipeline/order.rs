@@ -20,11 +20,11 @@ use std::collections::VecDeque;
 use znode::proto::{OpCode, Xid, Zxid};
 
 use super::queue::{Received, RequestQueue, Started, Work};
-use crate::core::ServerCore;
 use crate::core::connection::{Connection, Phase};
+use crate::core::injected_bugs::{Bug, InjectedBug};
 use crate::core::input::ConnId;
 use crate::core::outbox::{Outbox, REPLIES_LEN_MAX, ReplyTo};
-use crate::ensemble::peer::injected_bugs::Bug;
+use crate::core::{Replica, ServerCore};
 
 /// What the queues of all connections have in common.
 #[derive(Debug, Default)]
@@ -65,44 +65,37 @@ impl ServerCore {
         is_late: bool,
         out: &mut Outbox,
     ) {
-        let Some(connection) = self.connections.get(conn) else { return };
-        if connection.requests.inbox_count() == 0 && self.may_start(connection, bytes, out) {
+        let Some(connection) = self.replica.connections.get(conn) else { return };
+        if connection.requests.inbox_count() == 0 && self.replica.may_start(connection, bytes, out)
+        {
             return self.start(conn, bytes, is_late, out);
         }
         self.touch_connection(conn);
-        if let Some(requests) = self.requests_mut(conn) {
+        if let Some(requests) = self.replica.requests_mut(conn) {
             requests.push_received(Received { bytes: bytes.into(), is_late });
         }
-    }
-
-    fn may_start(&self, connection: &Connection, bytes: &[u8], out: &Outbox) -> bool {
-        let requests = &connection.requests;
-        connection.phase != Phase::Moving
-            && out.unsent(connection.id) + requests.reserved() <= REPLIES_LEN_MAX
-            && requests
-                .first_started()
-                .is_none_or(|first| !first.is_handshake() && self.can_overlap(connection, bytes))
     }
 
     /// Starts requests from the inboxes that may have become ready during this step, and closes the
     /// connections that have nothing more to answer.
     pub(crate) fn resume(&mut self, out: &mut Outbox) {
-        while let Some(conn) = self.order.resumable.pop_front() {
-            while let Some(connection) = self.connections.get(conn)
+        while let Some(conn) = self.replica.order.resumable.pop_front() {
+            while let Some(connection) = self.replica.connections.get(conn)
                 && let Some(first) = connection.requests.first_received()
-                && self.may_start(connection, &first.bytes, out)
-                && let Some(first) = self.requests_mut(conn).and_then(RequestQueue::pop_received)
+                && self.replica.may_start(connection, &first.bytes, out)
+                && let Some(first) =
+                    self.replica.requests_mut(conn).and_then(RequestQueue::pop_received)
             {
                 self.start(conn, &first.bytes, first.is_late, out);
             }
-            let is_done = self.connections.get(conn).is_some_and(|connection| {
+            let is_done = self.replica.connections.get(conn).is_some_and(|connection| {
                 let requests = &connection.requests;
                 requests.is_ended
                     && requests.started_count() + requests.inbox_count() == 0
                     && connection.phase != Phase::Moving
             });
             if is_done {
-                self.close(conn, out);
+                self.replica.close(conn, out);
             }
         }
     }
@@ -113,19 +106,44 @@ impl ServerCore {
     }
 
     /// Returns the write of any client for which a new read waits, or zero.
-    fn read_barrier(&self) -> Zxid {
-        let last = self.prepared.back().filter(|_| self.peer.is_none());
+    pub(super) fn read_barrier(&self) -> Zxid {
+        let last = self.replica.prepared.back().filter(|_| self.peer.is_none());
         last.map_or(Zxid::ZERO, |last| last.txn.zxid)
     }
 
+    /// Processes the report that `unsent` bytes are left of all that was sent to a client.
+    pub(crate) fn written(&mut self, conn: ConnId, unsent: usize, out: &mut Outbox) {
+        if self.replica.connections.get(conn).is_none() {
+            return;
+        }
+        // The server cannot see the pings of a connection that it does not read.
+        if unsent < out.unsent(conn) && self.replica.is_throttled(conn) {
+            self.touch_connection(conn);
+        }
+        out.set_unsent(conn, unsent);
+        self.replica.advance(conn, out);
+    }
+}
+
+impl Replica {
+    fn may_start(&self, connection: &Connection, bytes: &[u8], out: &Outbox) -> bool {
+        let requests = &connection.requests;
+        connection.phase != Phase::Moving
+            && out.unsent(connection.id) + requests.reserved() <= REPLIES_LEN_MAX
+            && requests
+                .first_started()
+                .is_none_or(|first| !first.is_handshake() && self.can_overlap(connection, bytes))
+    }
+
     /// Adds a request that has started to the queue of its connection. `len` is its length in
-    /// bytes.
+    /// bytes. Unless it is a write, it is answered after the transaction `barrier` is applied.
     pub(super) fn enqueue(
         &mut self,
         ReplyTo { conn, xid }: ReplyTo,
         op: OpCode,
         len: usize,
         work: Work,
+        barrier: Zxid,
         out: &mut Outbox,
     ) {
         let Some(connection) = self.connections.get(conn) else { return };
@@ -134,7 +152,7 @@ impl ServerCore {
             _ => 0,
         };
         let is_write = matches!(work, Work::Commit);
-        let after = if is_write { Zxid::ZERO } else { self.read_barrier() };
+        let after = if is_write { Zxid::ZERO } else { barrier };
         if after != Zxid::ZERO && self.order.readers.back() != Some(&(after, conn)) {
             self.order.readers.push_back((after, conn));
         }
@@ -150,7 +168,7 @@ impl ServerCore {
     /// Makes all requests of a connection wait until its session is ready.
     pub(super) fn enqueue_handshake(&mut self, conn: ConnId, work: Work, out: &mut Outbox) {
         let op = if matches!(work, Work::Commit) { OpCode::CreateSession } else { OpCode::Sync };
-        self.enqueue(ReplyTo { conn, xid: Xid(0) }, op, 0, work, out);
+        self.enqueue(ReplyTo { conn, xid: Xid(0) }, op, 0, work, Zxid::ZERO, out);
     }
 
     /// Answers the oldest requests of a connection, up to the first one that must wait.
@@ -175,10 +193,15 @@ impl ServerCore {
     ///
     /// A `sync` among these requests needs its confirmation no longer. The leader has proposed the
     /// write after the `sync` arrived, so the commit proves that it still led then.
-    pub(crate) fn take_write(&mut self, conn: ConnId, out: &mut Outbox) -> Option<Started> {
+    pub(crate) fn take_write(
+        &mut self,
+        conn: ConnId,
+        injected: InjectedBug,
+        out: &mut Outbox,
+    ) -> Option<Started> {
         loop {
             let first = self.pop_started(conn)?;
-            if matches!(first.work, Work::Commit) || self.has_bug(Bug::WriteAssumedFirst) {
+            if matches!(first.work, Work::Commit) || injected.is(Bug::WriteAssumedFirst) {
                 return Some(first);
             }
             self.answer_started(conn, &first, out);
@@ -206,19 +229,6 @@ impl ServerCore {
         if let Some(requests) = self.requests_mut(conn) {
             requests.confirm_sync();
         }
-        self.advance(conn, out);
-    }
-
-    /// Processes the report that `unsent` bytes are left of all that was sent to a client.
-    pub(crate) fn written(&mut self, conn: ConnId, unsent: usize, out: &mut Outbox) {
-        if self.connections.get(conn).is_none() {
-            return;
-        }
-        // The server cannot see the pings of a connection that it does not read.
-        if unsent < out.unsent(conn) && self.is_throttled(conn) {
-            self.touch_connection(conn);
-        }
-        out.set_unsent(conn, unsent);
         self.advance(conn, out);
     }
 

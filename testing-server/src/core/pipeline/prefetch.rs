@@ -1,12 +1,12 @@
 //! Loads the nodes of requests that have arrived together into the processor's caches, before the
 //! first of these requests is processed.
 
-use crate::core::ServerCore;
+use crate::core::Replica;
 
 /// The number of bytes before the path in most requests. They contain the xid and the operation.
 const HEADER_LEN: usize = 8;
 
-impl ServerCore {
+impl Replica {
     /// Loads the nodes of the next requests into the processor's caches. `bytes` contains the
     /// frames of these requests, each with its length prefix.
     pub(crate) fn prefetch(&self, bytes: &[u8]) {

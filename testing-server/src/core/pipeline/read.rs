@@ -6,7 +6,7 @@ use znode::proto::multi::{MultiOp, MultiRequest};
 use znode::proto::requests::PathRequest;
 use znode::proto::{Decoder, ErrorCode, JutePut, MultiHeader, OpCode, Perms, Xid};
 
-use crate::core::ServerCore;
+use crate::core::Replica;
 use crate::core::auth::Identity;
 use crate::core::auth::check::{check_acl, redact};
 use crate::core::outbox::{Outbox, REPLIES_LEN_MAX, ReplyTo};
@@ -41,7 +41,7 @@ pub(super) fn path<'a>(from: &mut Decoder<'a>) -> Result<&'a [u8], ErrorCode> {
     from.buffer().ok().flatten().ok_or(ErrorCode::MarshallingError)
 }
 
-impl ServerCore {
+impl Replica {
     /// Processes one read of a client with these identities.
     pub(crate) fn read(
         &mut self,

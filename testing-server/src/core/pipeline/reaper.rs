@@ -8,10 +8,10 @@ use znode::Moment;
 use znode::proto::{SessionId, Xid};
 
 use super::txn::Change;
-use crate::core::ServerCore;
 use crate::core::outbox::Outbox;
 use crate::core::tree::containers::OwnerKind;
 use crate::core::tree::node::DataNode;
+use crate::core::{Replica, ServerCore};
 
 /// The minimum length of a jump of the wall clock that the reaper takes into account, in
 /// milliseconds. A shorter one makes no difference for times to live.
@@ -65,6 +65,61 @@ impl Reaper {
 }
 
 impl ServerCore {
+    /// Searches for nodes to delete at every multiple of the interval, and deletes them one at a
+    /// time. The rate is limited, since many deletions at once would delay all clients.
+    pub(crate) fn reap(&mut self, now: Moment, out: &mut Outbox) {
+        if self.replica.reaper.found.is_empty() && now >= self.replica.reaper.due {
+            self.replica.reaper.due =
+                following(now, self.replica.settings.rules.container_check_interval);
+            self.replica.reaper.next = now;
+            let wall_ms = self.replica.wall_ms(now);
+            let nodes = self.replica.tree.may_be_reaped().map(|id| self.replica.tree.at(id));
+            let candidates = nodes.filter(|node| self.replica.is_candidate(node, wall_ms));
+            self.replica.reaper.found = candidates.map(|node| node.image.path().into()).collect();
+        }
+        let spacing =
+            Duration::from_secs(60) / self.replica.settings.rules.containers_per_minute_max.max(1);
+        // When the last zxid of the epoch has been used, another leader must delete the remaining
+        // nodes.
+        while self.is_deciding()
+            && now >= self.replica.reaper.next
+            && let Some(path) = self.replica.reaper.found.pop_front()
+        {
+            // Check again, since the node may be in use again or may have been replaced by another
+            // node.
+            let wall_ms = self.replica.wall_ms(now);
+            let node = self.replica.tree.lookup(&path).map(|id| self.replica.tree.at(id));
+            if node.is_some_and(|node| self.replica.is_candidate(node, wall_ms)) {
+                self.replica.reaper.next += spacing;
+                self.delete_container(&path, out);
+            }
+        }
+    }
+
+    /// Deletes any node without children, for the operator of a simulation. The transaction belongs
+    /// to no session. Only a leader can do this.
+    #[cfg(feature = "simulation")]
+    pub(crate) fn delete_as_operator(&mut self, now: Moment, path: &[u8], out: &mut Outbox) {
+        self.replica.now = now;
+        let nobody = SessionId::NONE;
+        self.put_in_order(None, Xid(0), nobody, out, |core, zxid| {
+            let deleted = core.preparer(nobody, zxid, &[]).delete_as_operator(path);
+            deleted.unwrap_or_else(Change::Error)
+        });
+    }
+
+    /// Deletes a node with a transaction that belongs to no session. If a child was created in the
+    /// meantime, the transaction fails and changes nothing.
+    fn delete_container(&mut self, path: &[u8], out: &mut Outbox) {
+        let nobody = SessionId::NONE;
+        self.put_in_order(None, Xid(0), nobody, out, |core, zxid| {
+            let deleted = core.preparer(nobody, zxid, &[]).delete_container(path);
+            deleted.unwrap_or_else(Change::Error)
+        });
+    }
+}
+
+impl Replica {
     /// Returns the time at which the server must call [`reap`](Self::reap) again. This is never if
     /// there are no containers and no nodes with a time to live.
     pub(crate) fn reaper_deadline(&self) -> Moment {
@@ -74,36 +129,6 @@ impl ServerCore {
             self.reaper.due
         } else {
             Moment::NEVER
-        }
-    }
-
-    /// Searches for nodes to delete at every multiple of the interval, and deletes them one at a
-    /// time. The rate is limited, since many deletions at once would delay all clients.
-    pub(crate) fn reap(&mut self, now: Moment, out: &mut Outbox) {
-        if self.reaper.found.is_empty() && now >= self.reaper.due {
-            self.reaper.due = following(now, self.settings.rules.container_check_interval);
-            self.reaper.next = now;
-            let wall_ms = self.wall_ms(now);
-            let nodes = self.tree.may_be_reaped().map(|id| self.tree.at(id));
-            let candidates = nodes.filter(|node| self.is_candidate(node, wall_ms));
-            self.reaper.found = candidates.map(|node| node.image.path().into()).collect();
-        }
-        let spacing =
-            Duration::from_secs(60) / self.settings.rules.containers_per_minute_max.max(1);
-        // When the last zxid of the epoch has been used, another leader must delete the remaining
-        // nodes.
-        while self.is_deciding()
-            && now >= self.reaper.next
-            && let Some(path) = self.reaper.found.pop_front()
-        {
-            // Check again, since the node may be in use again or may have been replaced by another
-            // node.
-            let wall_ms = self.wall_ms(now);
-            let node = self.tree.lookup(&path).map(|id| self.tree.at(id));
-            if node.is_some_and(|node| self.is_candidate(node, wall_ms)) {
-                self.reaper.next += spacing;
-                self.delete_container(&path, out);
-            }
         }
     }
 
@@ -124,28 +149,6 @@ impl ServerCore {
                 OwnerKind::Ttl(ttl_ms) => elapsed_ms > ttl_ms,
                 _ => false,
             }
-    }
-
-    /// Deletes any node without children, for the operator of a simulation. The transaction belongs
-    /// to no session. Only a leader can do this.
-    #[cfg(feature = "simulation")]
-    pub(crate) fn delete_as_operator(&mut self, now: Moment, path: &[u8], out: &mut Outbox) {
-        self.now = now;
-        let nobody = SessionId::NONE;
-        self.put_in_order(None, Xid(0), nobody, out, |core, zxid| {
-            let deleted = core.preparer(nobody, zxid, &[]).delete_as_operator(path);
-            deleted.unwrap_or_else(Change::Error)
-        });
-    }
-
-    /// Deletes a node with a transaction that belongs to no session. If a child was created in the
-    /// meantime, the transaction fails and changes nothing.
-    fn delete_container(&mut self, path: &[u8], out: &mut Outbox) {
-        let nobody = SessionId::NONE;
-        self.put_in_order(None, Xid(0), nobody, out, |core, zxid| {
-            let deleted = core.preparer(nobody, zxid, &[]).delete_container(path);
-            deleted.unwrap_or_else(Change::Error)
-        });
     }
 }
 

@@ -7,10 +7,10 @@ use znode::proto::requests::ReconfigRequest;
 use znode::proto::{ErrorCode, SessionId, Xid, Zxid};
 
 use super::txn::{Change, Txn};
-use crate::core::ServerCore;
 use crate::core::auth::Identity;
 use crate::core::log_limit::{Admitted, LogTopic, shortened};
 use crate::core::outbox::Outbox;
+use crate::core::{Replica, ServerCore};
 use crate::ensemble::quorum::QuorumConfig;
 
 impl ServerCore {
@@ -43,13 +43,13 @@ impl ServerCore {
         request: &ReconfigRequest<'_>,
         out: &mut Outbox,
     ) -> Result<Zxid, ErrorCode> {
-        self.now = now;
-        let zxid = self.next_zxid();
+        self.replica.now = now;
+        let zxid = self.replica.next_zxid();
         let decided = self
             .next_config(SessionId::NONE, zxid, request)
             .and_then(|config| self.preparer(SessionId::NONE, zxid, &[]).reconfig(config, false));
-        let change = decided.inspect_err(|_| self.take_back_zxid())?;
-        let (time_ms, session) = (self.wall_ms(now), SessionId::NONE);
+        let change = decided.inspect_err(|_| self.replica.take_back_zxid())?;
+        let (time_ms, session) = (self.replica.wall_ms(now), SessionId::NONE);
         let txn = Txn { zxid, time_ms, session, change, digest: None };
         self.append(None, Xid(0), txn, out);
         Ok(zxid)
@@ -61,7 +61,7 @@ impl ServerCore {
         zxid: Zxid,
         request: &ReconfigRequest<'_>,
     ) -> Result<QuorumConfig, ErrorCode> {
-        if !self.settings.rules.reconfig_enabled {
+        if !self.replica.settings.rules.reconfig_enabled {
             return Err(ErrorCode::ReconfigDisabled);
         }
         let peer = self.peer.as_deref().ok_or(ErrorCode::Unimplemented)?;
@@ -72,21 +72,23 @@ impl ServerCore {
         if request.current_config_id != -1 && request.current_config_id != now.version.0 {
             return Err(ErrorCode::BadVersion);
         }
-        match now.changed(request, zxid, self.settings.standalone_enabled) {
+        match now.changed(request, zxid, self.replica.settings.standalone_enabled) {
             Ok(next) if self.is_quorum_synced(&next) => Ok(next),
             Ok(_) => {
                 let error = "too few voting servers of the new configuration are running and \
                              synchronized with this leader";
-                self.log_refusal(session, &error);
+                self.replica.log_refusal(session, &error);
                 Err(ErrorCode::NewConfigNoQuorum)
             }
             Err(error) => {
-                self.log_refusal(session, &error);
+                self.replica.log_refusal(session, &error);
                 Err(error.code())
             }
         }
     }
+}
 
+impl Replica {
     fn log_refusal(&mut self, session: SessionId, error: &dyn Display) {
         if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Writes) {
             let error = error.to_string();

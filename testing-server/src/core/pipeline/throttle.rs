@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use znode::Moment;
 
-use crate::core::ServerCore;
 use crate::core::input::ConnId;
 use crate::core::outbox::Outbox;
 use crate::core::refusal::Refusal;
+use crate::core::{Replica, ServerCore};
 
 /// The settings of the request throttle.
 #[derive(Debug, Clone, Default)]
@@ -66,40 +66,38 @@ impl Throttle {
 }
 
 impl ServerCore {
-    /// Returns whether the throttle must hold back a new request.
-    pub(super) fn must_hold(&self) -> bool {
-        !self.throttle.is_empty() || self.is_at_throttle_limit()
-    }
-
-    fn is_at_throttle_limit(&self) -> bool {
-        self.settings.rules.throttle.requests_max.is_some_and(|max| self.order.in_progress() >= max)
-    }
-
     /// Holds back a request.
     pub(super) fn hold(&mut self, conn: ConnId, bytes: &[u8]) {
         self.touch_connection(conn);
-        if let Some(connection) = self.connections.get_mut(conn) {
+        if let Some(connection) = self.replica.connections.get_mut(conn) {
             connection.held += 1;
         }
-        self.throttle.queue.push_back(Held { conn, bytes: bytes.into(), since: self.now });
+        self.replica.throttle.queue.push_back(Held {
+            conn,
+            bytes: bytes.into(),
+            since: self.replica.now,
+        });
     }
 
     /// Passes held requests on, until too many requests are in progress again.
     pub(crate) fn release_held(&mut self, out: &mut Outbox) {
-        while let Some(held) = self.throttle.queue.front() {
-            if self.connections.get(held.conn).is_some() && self.is_at_throttle_limit() {
+        while let Some(held) = self.replica.throttle.queue.front() {
+            if self.replica.connections.get(held.conn).is_some()
+                && self.replica.is_at_throttle_limit()
+            {
                 return;
             }
-            let Some(held) = self.throttle.queue.pop_front() else { return };
-            let Some(connection) = self.connections.get_mut(held.conn) else { continue };
+            let Some(held) = self.replica.throttle.queue.pop_front() else { return };
+            let Some(connection) = self.replica.connections.get_mut(held.conn) else { continue };
             connection.held -= 1;
-            let session = connection.phase.session().and_then(|slot| self.sessions.get(slot));
-            let waited = self.now.since(held.since);
-            let ThrottleSettings { wait_max, drop_late, .. } = self.settings.rules.throttle;
+            let session =
+                connection.phase.session().and_then(|slot| self.replica.sessions.get(slot));
+            let waited = self.replica.now.since(held.since);
+            let ThrottleSettings { wait_max, drop_late, .. } = self.replica.settings.rules.throttle;
             if drop_late
                 && session.is_some_and(|session| !session.closing && waited > session.timeout)
             {
-                self.refuse(held.conn, Refusal::LATE_REQUEST, out);
+                self.replica.refuse(held.conn, Refusal::LATE_REQUEST, out);
             } else {
                 self.start_in_turn(
                     held.conn,
@@ -109,5 +107,16 @@ impl ServerCore {
                 );
             }
         }
+    }
+}
+
+impl Replica {
+    /// Returns whether the throttle must hold back a new request.
+    pub(super) fn must_hold(&self) -> bool {
+        !self.throttle.is_empty() || self.is_at_throttle_limit()
+    }
+
+    fn is_at_throttle_limit(&self) -> bool {
+        self.settings.rules.throttle.requests_max.is_some_and(|max| self.order.in_progress() >= max)
     }
 }

@@ -6,7 +6,7 @@ use znode::proto::requests::{SetWatches2Request, SetWatchesRequest, WatchesReque
 use znode::proto::{Decoder, ErrorCode, EventType, JutePut, OpCode, Perms, WatcherType, Zxid};
 
 use super::read::path;
-use crate::core::ServerCore;
+use crate::core::Replica;
 use crate::core::auth::Identity;
 use crate::core::outbox::{Outbox, ReplyTo};
 use crate::core::tree::node::DataNode;
@@ -16,7 +16,7 @@ use crate::core::tree::watches::Modes;
 /// Such an event belongs to no single transaction.
 const NO_ZXID: Zxid = Zxid(-1);
 
-impl ServerCore {
+impl Replica {
     /// Processes one request about watches.
     pub(super) fn watching(
         &mut self,

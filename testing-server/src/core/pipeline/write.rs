@@ -54,8 +54,8 @@ impl ServerCore {
         if !self.upgrade(slot, op, &from, out) {
             return Some(Work::Refuse(ErrorCode::EphemeralOnLocalSession));
         }
-        let identities = Arc::clone(&self.connections.get(to.conn)?.identities);
-        let session = self.sessions.get(slot)?.id;
+        let identities = Arc::clone(&self.replica.connections.get(to.conn)?.identities);
+        let session = self.replica.sessions.get(slot)?.id;
         if self.is_learning() {
             // The leader would not reply to a request that it cannot decode.
             if let Err(Unprepared::Unreadable) = readable(op, from.clone()) {
@@ -64,16 +64,22 @@ impl ServerCore {
             self.forward(session, to.xid, op, from.rest(), &identities, out);
             return Some(Work::Commit);
         }
-        let zxid = self.next_zxid();
+        let zxid = self.replica.next_zxid();
         let change = match self.prepare(session, zxid, &identities, op, from) {
             Ok(change) => change,
             Err(Unprepared::Refused(error)) => Change::Error(error),
             Err(Unprepared::Unreadable) => {
-                self.take_back_zxid();
+                self.replica.take_back_zxid();
                 return Some(Work::Refuse(ErrorCode::MarshallingError));
             }
         };
-        let txn = Txn { zxid, time_ms: self.wall_ms(self.now), session, change, digest: None };
+        let txn = Txn {
+            zxid,
+            time_ms: self.replica.wall_ms(self.replica.now),
+            session,
+            change,
+            digest: None,
+        };
         self.append(Some(to), to.xid, txn, out);
         Some(Work::Commit)
     }
@@ -107,7 +113,7 @@ impl ServerCore {
             let request = from.read::<ReconfigRequest<'_>>()?;
             return Ok(self.prepare_reconfig(session, zxid, identities, &request)?);
         }
-        let version = self.settings.rules.server_version;
+        let version = self.replica.settings.rules.server_version;
         let mut preparer = self.preparer(session, zxid, identities);
         let change = match op {
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => {

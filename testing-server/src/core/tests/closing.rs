@@ -36,7 +36,7 @@ fn closing_a_session_with_many_nodes_does_not_delay_other_clients() {
     assert!(world.children(other, "/p").is_empty());
     assert_eq!(world.take(c).unwrap().header.xid, xid);
     assert!(world.is_closed(c));
-    assert_eq!(world.core.session_views().len(), 1);
+    assert_eq!(world.core.replica.session_views().len(), 1);
 }
 
 #[test]
@@ -86,8 +86,8 @@ fn closing_a_session_keeps_the_nodes_of_other_sessions() {
 #[test]
 fn session_with_few_ephemeral_nodes_is_closed_in_one_transaction() {
     let (mut world, c, _) = start(CLOSE_COUNT_MAX);
-    let before = world.core.last_processed;
+    let before = world.core.replica.last_processed;
     world.send(c, OpCode::CloseSession.code(), &Empty);
     assert!(world.is_closed(c));
-    assert_eq!(world.core.last_processed, Zxid(before.0 + 1));
+    assert_eq!(world.core.replica.last_processed, Zxid(before.0 + 1));
 }

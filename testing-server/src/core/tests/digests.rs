@@ -9,11 +9,11 @@ use crate::core::log::record::Logged;
 use crate::core::log::snapshot::{Snapshot, StoredDigest};
 use crate::core::tree::digest::DIGEST_VERSION;
 
-fn replayed(snapshot: &[u8], log: &[Vec<u8>]) -> ServerCore {
+fn replayed(snapshot: &[u8], log: &[Vec<u8>]) -> Replica {
     let snapshot = Snapshot::read(snapshot).unwrap();
-    let mut core = ServerCore::from_snapshot(Settings::fixed(), &snapshot, Zxid::ZERO).unwrap();
-    log.iter().for_each(|entry| core.replay(&Logged::read(entry).unwrap()));
-    core
+    let mut replica = Replica::from_snapshot(Settings::fixed(), &snapshot, Zxid::ZERO).unwrap();
+    log.iter().for_each(|entry| replica.replay(&Logged::read(entry).unwrap()));
+    replica
 }
 
 proptest! {
@@ -24,7 +24,7 @@ proptest! {
         every in 1_usize..20,
     ) {
         let mut world = World::new();
-        let empty = world.core.snapshot();
+        let empty = world.core.replica.snapshot();
         let mut c = world.connect();
         world.slow_disk = true;
         for (i, write) in writes.into_iter().enumerate() {
@@ -32,16 +32,16 @@ proptest! {
             random_write(&mut world, &mut c, write);
             if i % every == 0 {
                 world.persist_all();
-                let digest = world.core.tree.digest();
-                prop_assert_eq!(world.core.outstanding.digest(), Some(digest));
+                let digest = world.core.replica.tree.digest();
+                prop_assert_eq!(world.core.replica.outstanding.digest(), Some(digest));
             }
         }
         world.persist_all();
-        prop_assert_eq!(world.core.stats.digest_mismatches, 0);
-        prop_assert_eq!(world.core.outstanding.digest(), Some(world.core.tree.digest()));
-        let digest = world.core.tree.digest();
-        world.core.tree.keep_digest();
-        prop_assert_eq!(world.core.tree.digest(), digest, "computed again");
+        prop_assert_eq!(world.core.replica.stats.digest_mismatches, 0);
+        prop_assert_eq!(world.core.replica.outstanding.digest(), Some(world.core.replica.tree.digest()));
+        let digest = world.core.replica.tree.digest();
+        world.core.replica.tree.keep_digest();
+        prop_assert_eq!(world.core.replica.tree.digest(), digest, "computed again");
         for entry in &world.log {
             let logged = Logged::read(entry).unwrap();
             // Refused writes have no digest, as in Apache's logs.
@@ -49,24 +49,24 @@ proptest! {
         }
         let mut replayed = replayed(&empty, &world.log);
         prop_assert_eq!(replayed.stats.digest_mismatches, 0);
-        prop_assert_eq!(replayed.tree.digest(), world.core.tree.digest());
+        prop_assert_eq!(replayed.tree.digest(), world.core.replica.tree.digest());
     }
 }
 
 #[test]
 fn digest_mismatch_in_a_log_is_counted_and_reported() {
     let mut world = World::new();
-    let empty = world.core.snapshot();
+    let empty = world.core.replica.snapshot();
     let c = world.connect();
     for path in ["/a", "/b", "/c"] {
         world.create(c, path);
     }
     let last = world.log[2].len() - 1;
     world.log[2][last] ^= 1;
-    let mut core = replayed(&empty, &world.log);
-    assert_eq!(core.stats.digest_mismatches, 1);
-    assert_eq!(core.digests.take_mismatch(), Some(Zxid(3)));
-    assert_eq!(core.last_processed, Zxid(4));
+    let mut replica = replayed(&empty, &world.log);
+    assert_eq!(replica.stats.digest_mismatches, 1);
+    assert_eq!(replica.digests.take_mismatch(), Some(Zxid(3)));
+    assert_eq!(replica.last_processed, Zxid(4));
     // A digest of another version is not compared.
     let version = world.log[2].len() - 9;
     world.log[2][version] = 3;
@@ -78,12 +78,12 @@ fn digest_mismatch_in_a_snapshot_is_counted() {
     let mut world = World::new();
     let c = world.connect();
     world.create(c, "/a");
-    let bytes = world.core.snapshot();
+    let bytes = world.core.replica.snapshot();
     let mut snapshot = Snapshot::read(&bytes).unwrap();
-    let zxid = world.core.last_processed;
+    let zxid = world.core.replica.last_processed;
     let load = |snapshot: &Snapshot<'_>| {
-        let core = ServerCore::from_snapshot(Settings::fixed(), snapshot, zxid).unwrap();
-        core.stats.digest_mismatches
+        let replica = Replica::from_snapshot(Settings::fixed(), snapshot, zxid).unwrap();
+        replica.stats.digest_mismatches
     };
     assert_eq!(load(&snapshot), 0);
     let digest = snapshot.digest.as_mut().unwrap();
@@ -102,18 +102,18 @@ fn fuzzy_snapshot_causes_no_digest_mismatch() {
     let mut world = World::new();
     let c = world.connect();
     world.create(c, "/a");
-    let bytes = world.core.snapshot();
+    let bytes = world.core.replica.snapshot();
     let from = world.log.len();
     for i in 0..4 {
         world.create(c, &format!("/b{i}"));
     }
     let mut snapshot = Snapshot::read(&bytes).unwrap();
-    let reached = Zxid(world.core.last_processed.0 - 1);
+    let reached = Zxid(world.core.replica.last_processed.0 - 1);
     let load = |digest: i64, snapshot: &mut Snapshot<'_>, log: &[Vec<u8>]| {
         snapshot.digest = Some(StoredDigest { zxid: reached, version: DIGEST_VERSION, digest });
-        let mut core = ServerCore::from_snapshot(Settings::fixed(), snapshot, Zxid(2)).unwrap();
-        log.iter().for_each(|entry| core.replay(&Logged::read(entry).unwrap()));
-        (core.stats.digest_mismatches, core.digests.awaited(), core.tree.digest())
+        let mut replica = Replica::from_snapshot(Settings::fixed(), snapshot, Zxid(2)).unwrap();
+        log.iter().for_each(|entry| replica.replay(&Logged::read(entry).unwrap()));
+        (replica.stats.digest_mismatches, replica.digests.awaited(), replica.tree.digest())
     };
     // Digests in the log before that transaction are not compared.
     let mut log = world.log[from..].to_vec();
@@ -135,35 +135,35 @@ fn fuzzy_snapshot_from_a_leader_causes_no_digest_mismatch() {
     let mut world = World::new();
     let c = world.connect();
     world.create(c, "/a");
-    let before = world.core.last_processed;
+    let before = world.core.replica.last_processed;
     for i in 0..2 {
         world.create(c, &format!("/b{i}"));
     }
-    let body = world.core.snapshot_body();
-    let end = world.core.last_processed;
+    let body = world.core.replica.snapshot_body();
+    let end = world.core.replica.last_processed;
     world.create(c, "/c");
     let last = world.log.len() - 1;
     let digest = world.log[last].len() - 1;
     let mut wrong = world.log.clone();
     wrong[last][digest] ^= 1;
-    let whole = world.core.tree.digest();
+    let whole = world.core.replica.tree.digest();
     let learn = |log: &[Vec<u8>], serves: usize| {
         let snapshot = Snapshot::read_body(&body).unwrap();
-        let mut core = ServerCore::new(Settings::fixed());
-        core.adopt(ServerCore::from_snapshot(Settings::fixed(), &snapshot, before).unwrap());
+        let mut replica = Replica::new(Settings::fixed());
+        replica.adopt(Replica::from_snapshot(Settings::fixed(), &snapshot, before).unwrap());
         // A snapshot taken before that point has no digest either.
-        let saved = core.snapshot();
+        let saved = replica.snapshot();
         assert_eq!(Snapshot::read(&saved).unwrap().digest.unwrap().zxid, Zxid::ZERO);
         let missing = log.iter().map(|entry| Logged::read(entry).unwrap());
         let missing = missing.filter(|logged| logged.header.zxid > before);
         for (i, logged) in missing.enumerate() {
             if i == serves {
-                core.end_fuzzy_range(end);
+                replica.end_fuzzy_range(end);
             }
-            core.replay(&logged);
+            replica.replay(&logged);
         }
-        assert_eq!(core.tree.digest(), whole);
-        core.stats.digest_mismatches
+        assert_eq!(replica.tree.digest(), whole);
+        replica.stats.digest_mismatches
     };
     for serves in 0..3 {
         assert_eq!(learn(&world.log, serves), 0);
@@ -208,11 +208,11 @@ fn disabled_digests_are_neither_written_nor_compared() {
     let mut world = World::with(settings);
     let c = world.connect();
     world.create(c, "/a");
-    assert_eq!(world.core.tree.digest(), 0);
+    assert_eq!(world.core.replica.tree.digest(), 0);
     assert!(world.log.iter().all(|entry| Logged::read(entry).unwrap().digest.is_none()));
     // The digest field must always be written, since a reader would otherwise interpret the next
     // field as the digest.
-    let bytes = world.core.snapshot();
+    let bytes = world.core.replica.snapshot();
     let snapshot = Snapshot::read(&bytes).unwrap();
     assert_eq!(snapshot.digest.unwrap().zxid, Zxid::ZERO);
     assert_eq!(snapshot.last_processed, Some(Zxid(2)));
@@ -225,11 +225,11 @@ fn hash_command_reports_digests_of_the_tree() {
     let c = world.connect();
     world.create(c, "/a");
     let mut lines = Vec::new();
-    while world.core.last_processed < Zxid(300) {
+    while world.core.replica.last_processed < Zxid(300) {
         world.set_data(c, "/a", b"x");
-        if world.core.last_processed.0 % 128 == 0 {
-            let zxid = world.core.last_processed.0;
-            lines.push(format!("{zxid:x}: {}\n", world.core.tree.digest().cast_signed()));
+        if world.core.replica.last_processed.0 % 128 == 0 {
+            let zxid = world.core.replica.last_processed.0;
+            lines.push(format!("{zxid:x}: {}\n", world.core.replica.tree.digest().cast_signed()));
         }
     }
     let other = world.accept();

@@ -10,7 +10,7 @@ fn stat_of_containers_and_ttl_nodes_contains_no_ephemeral_owner() {
     world.call(c, OpCode::CreateTtl, &create_ttl("/ttl", 5, 1000));
     for path in ["/container", "/ttl"] {
         assert_eq!(world.stat(c, path).unwrap().ephemeral_owner, SessionId::NONE);
-        assert_ne!(world.core.tree.node(path.as_bytes()).unwrap().owner, 0);
+        assert_ne!(world.core.replica.tree.node(path.as_bytes()).unwrap().owner, 0);
     }
 }
 

@@ -62,7 +62,7 @@ fn multi_can_fill_a_frame_of_the_maximum_length() {
     let check = || MultiOp::Check(CheckVersionRequest { path: "/".into(), version: Version::ANY });
     let count = znode::proto::FRAME_LEN_MAX / 18 - 10;
     let ops: Vec<_> = (0..count).map(|_| check()).collect();
-    let zxid = world.core.last_processed;
+    let zxid = world.core.replica.last_processed;
     let answer = world.call(bad, OpCode::Multi, &MultiRequest { ops });
     assert_eq!(answer.header.error, ErrorCode::Ok);
     assert_eq!(answer.header.zxid, Zxid(zxid.0 + 1));
@@ -83,10 +83,10 @@ fn closing_a_connection_removes_all_its_watches() {
         world.frame(bad, &super::request(Xid::SET_WATCHES, OpCode::SetWatches.code(), &request));
         world.take_bytes(bad);
     }
-    assert_eq!(world.core.watch_views().len(), 100_000);
+    assert_eq!(world.core.replica.watch_views().len(), 100_000);
     is_served(&mut world, good);
     world.step(Input::Closed { conn: bad });
-    assert!(world.core.watch_views().is_empty());
+    assert!(world.core.replica.watch_views().is_empty());
 }
 
 #[test]
@@ -96,7 +96,7 @@ fn persistent_watch_that_is_added_repeatedly_is_stored_once() {
         let add = AddWatchRequest { path: "/a".into(), mode: 1 };
         assert_eq!(world.error(bad, OpCode::AddWatch, &add), ErrorCode::Ok);
     }
-    assert_eq!(world.core.watch_views().len(), 1);
+    assert_eq!(world.core.replica.watch_views().len(), 1);
     is_served(&mut world, good);
 }
 
@@ -120,13 +120,13 @@ fn thousands_of_abandoned_sessions_expire() {
         let (conn, ..) = world.connect_for(200);
         world.step(Input::Closed { conn });
     }
-    assert!(world.core.session_views().len() > 3000);
+    assert!(world.core.replica.session_views().len() > 3000);
     for _ in 0..12 {
         world.frame(good, &request(Xid::PING, OpCode::Ping.code(), &Empty));
         world.pass(Duration::from_millis(100));
     }
     while world.take(good).is_some() {}
-    assert_eq!(world.core.session_views().len(), 2);
+    assert_eq!(world.core.replica.session_views().len(), 2);
     is_served(&mut world, good);
 }
 
@@ -196,13 +196,13 @@ fn containers_and_ttl_nodes_are_deleted_at_a_limited_rate() {
         let path = format!("/t{i}");
         assert_eq!(world.error(good, OpCode::CreateTtl, &create_ttl(&path, 5, 1)), ErrorCode::Ok);
     }
-    let all = world.core.tree.len();
+    let all = world.core.replica.tree.len();
     let mut steps = 0;
-    while world.core.tree.len() > all - 50 {
-        let before = world.core.tree.len();
+    while world.core.replica.tree.len() > all - 50 {
+        let before = world.core.replica.tree.len();
         world.pass(Duration::from_millis(100));
         world.frame(good, &request(Xid::PING, OpCode::Ping.code(), &Empty));
-        assert!(before - world.core.tree.len() <= 1, "ten in a second");
+        assert!(before - world.core.replica.tree.len() <= 1, "ten in a second");
         steps += 1;
         assert!(steps < 1000);
     }

@@ -91,7 +91,7 @@ impl World {
             faults.push(format!("{name}: one frame too many, {frame:02x?}"));
         }
         // Close all remaining sessions, oldest first, as the recorder does.
-        for session in self.core.session_views() {
+        for session in self.core.replica.session_views() {
             self.step(Input::Expire(session.id));
         }
         faults

@@ -31,7 +31,7 @@ fn lost_reply_closes_the_connection() {
     world.handshake(again, &hello(10_000, session, &password));
     assert_eq!(world.connect_response(again).0, session);
     world.create_mode(again, "/a/n-", 2).unwrap();
-    assert!(world.core.watch_views().is_empty());
+    assert!(world.core.replica.watch_views().is_empty());
 }
 
 #[test]

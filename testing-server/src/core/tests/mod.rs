@@ -38,10 +38,10 @@ use znode::proto::{
     Xid, Zxid,
 };
 
-use super::ServerCore;
 use super::input::{ConnId, Input};
 use super::outbox::{Outbox, Output};
 use super::settings::Settings;
+use super::{Replica, ServerCore};
 
 /// A test environment. It consists of a server with a simulated clock and disk, and of the data
 /// that each client has received.
@@ -152,7 +152,7 @@ impl World {
 
     /// Completes all pending writes, and the writes that have waited for them.
     pub(super) fn persist_all(&mut self) {
-        while !self.core.prepared.is_empty() {
+        while !self.core.replica.prepared.is_empty() {
             self.persist();
         }
     }

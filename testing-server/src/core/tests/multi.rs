@@ -119,7 +119,7 @@ fn create_in_a_multi_can_create_a_container() {
     let answer = multi(&mut world, c, vec![op("/c", 4)]);
     let results = answer.read::<MultiResponse<'_>>().results;
     assert!(matches!(&results[0], MultiResult::Create2(_)));
-    assert!(world.core.node_view("/c").unwrap().is_container);
+    assert!(world.core.replica.node_view("/c").unwrap().is_container);
     // A `createTTL` with a mode that does not support a time to live is an ordinary create.
     let answer = multi(&mut world, c, vec![MultiOp::CreateTtl(create_ttl("/p", 0, 77))]);
     assert_eq!(answer.read::<MultiResponse<'_>>().results, [MultiResult::Create("/p".into())]);
@@ -159,7 +159,7 @@ fn failed_multi_with_a_null_acl_uses_no_zxid() {
         (vec![op("/a", 0), get()], 1),
         (vec![get(), no_acl()], 0),
     ] {
-        let before = world.core.last_processed;
+        let before = world.core.replica.last_processed;
         let answer = multi(&mut world, c, ops);
         assert_eq!(answer.header.zxid, Zxid(before.0 + taken));
     }
@@ -216,7 +216,7 @@ fn truncated_multi_can_use_a_zxid() {
         let mut body = Vec::new();
         MultiRequest { ops: vec![first, second] }.encode(&mut body);
         body.truncate(body.len() - 9);
-        let before = world.core.last_processed;
+        let before = world.core.replica.last_processed;
         let answer = world.call(c, OpCode::Multi, &Raw(&body));
         assert_eq!(answer.header.error, ErrorCode::MarshallingError);
         assert_eq!(answer.header.zxid, Zxid(before.0 + taken));
@@ -235,5 +235,5 @@ fn create_ttl_in_a_multi_can_create_a_container() {
     assert_eq!(errors(&refused), [ErrorCode::InvalidAcl.code()]);
     let made = multi(&mut world, c, vec![ttl(4)]);
     assert!(matches!(made.read::<MultiResponse<'_>>().results[..], [MultiResult::Create2(_)]));
-    assert!(world.core.node_view("/a").unwrap().is_container);
+    assert!(world.core.replica.node_view("/a").unwrap().is_container);
 }

@@ -82,7 +82,7 @@ fn requests_that_wait_for_a_slow_client_keep_its_session_and_throttle_nobody() {
     }
     for _ in 0..10 {
         world.pass(Duration::from_millis(500));
-        assert!(!world.core.is_throttled(c) && !world.core.is_full());
+        assert!(!world.core.replica.is_throttled(c) && !world.core.replica.is_full());
         world.send(c, OpCode::Ping.code(), &Empty);
     }
     assert!(!world.is_closed(c));
@@ -100,7 +100,7 @@ fn client_with_a_full_inbox_keeps_its_session_while_it_reads() {
     for _ in 0..20 {
         world.send(c, OpCode::SetData.code(), &set_data("/", &vec![0; LARGE], -1));
     }
-    assert!(world.core.is_throttled(c));
+    assert!(world.core.replica.is_throttled(c));
     for written in 0..10 {
         world.pass(Duration::from_millis(500));
         world.step(Input::Written { conn: c, unsent: 4 * LARGE - written });
@@ -214,6 +214,6 @@ proptest! {
             pipeline.run(Step::ReadReplies);
         }
         prop_assert_eq!(pipeline.expected, []);
-        prop_assert_eq!(pipeline.world.core.order.in_progress(), 0);
+        prop_assert_eq!(pipeline.world.core.replica.order.in_progress(), 0);
     }
 }

@@ -33,7 +33,7 @@ fn reading_a_missing_node_requires_no_permission() {
         assert_eq!(world.error(c, op, &at("/missing")), ErrorCode::NoNode, "{op:?}");
     }
     // A read without permission sets no watch.
-    assert!(world.core.watch_views().is_empty());
+    assert!(world.core.replica.watch_views().is_empty());
 }
 
 /// Only `exists` refuses an invalid path.
@@ -193,7 +193,7 @@ fn multi_read_continues_after_a_failed_read() {
     assert_eq!(results[1], MultiResult::Error(ErrorCode::NoNode));
     assert!(matches!(&results[2], MultiResult::GetData(reply) if reply.data == Some(b"data")));
     // The watch flags of the reads in a `multiRead` have no effect.
-    assert!(world.core.watch_views().is_empty());
+    assert!(world.core.replica.watch_views().is_empty());
 }
 
 #[test]

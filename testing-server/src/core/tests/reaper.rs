@@ -9,7 +9,7 @@ fn container(world: &mut World, conn: ConnId, path: &str) {
 }
 
 fn exists(world: &World, path: &str) -> bool {
-    world.core.tree.node(path.as_bytes()).is_some()
+    world.core.replica.tree.node(path.as_bytes()).is_some()
 }
 
 /// Lets time pass in steps that keep the session alive. Returns the events that the client
@@ -106,9 +106,9 @@ fn jump_of_the_wall_clock_does_not_shorten_the_time_to_live() {
     };
     create(&mut world, "/before");
     pass(&mut world, c, Duration::from_secs(10));
-    let right_ms = world.core.wall_ms(world.now) + HOUR_MS;
-    world.core.correct_clock(world.now, right_ms.cast_unsigned());
-    assert_eq!(world.core.wall_ms(world.now), right_ms);
+    let right_ms = world.core.replica.wall_ms(world.now) + HOUR_MS;
+    world.core.replica.correct_clock(world.now, right_ms.cast_unsigned());
+    assert_eq!(world.core.replica.wall_ms(world.now), right_ms);
     create(&mut world, "/after");
     pass(&mut world, c, Duration::from_secs(50));
     assert!(exists(&world, "/before"), "only a minute has passed");
@@ -127,23 +127,23 @@ fn reaper_spreads_its_deletions_over_a_minute() {
         world.create(c, &format!("/c{n}/child"));
         world.delete(c, &format!("/c{n}/child"));
     }
-    let before = world.core.tree.len();
+    let before = world.core.replica.tree.len();
     pass(&mut world, c, CHECK);
-    assert_eq!(before - world.core.tree.len(), 1);
+    assert_eq!(before - world.core.replica.tree.len(), 1);
     assert_eq!(world.core.next_deadline().since(world.now), Duration::from_millis(100));
     pass(&mut world, c, Duration::from_secs(3));
-    assert_eq!(before - world.core.tree.len(), 4);
+    assert_eq!(before - world.core.replica.tree.len(), 4);
 }
 
 #[test]
 fn reaper_needs_no_timer_if_there_are_no_containers() {
     let mut world = World::new();
-    assert_eq!(world.core.reaper_deadline(), Moment::NEVER);
+    assert_eq!(world.core.replica.reaper_deadline(), Moment::NEVER);
     let c = world.connect();
     container(&mut world, c, "/c");
-    assert_ne!(world.core.reaper_deadline(), Moment::NEVER);
+    assert_ne!(world.core.replica.reaper_deadline(), Moment::NEVER);
     world.delete(c, "/c");
-    assert_eq!(world.core.reaper_deadline(), Moment::NEVER);
+    assert_eq!(world.core.replica.reaper_deadline(), Moment::NEVER);
 }
 
 #[test]
@@ -155,12 +155,12 @@ fn container_is_kept_while_a_child_is_being_created() {
     world.delete(c, "/c/child");
     world.slow_disk = true;
     world.send(c, OpCode::Create.code(), &create("/c/late", 0));
-    let zxid = world.core.last_processed;
+    let zxid = world.core.replica.last_processed;
     pass_slowly(&mut world, CHECK);
     world.persist();
     assert!(exists(&world, "/c/late"));
     assert!(
-        world.core.last_processed > Zxid(zxid.0 + 1),
+        world.core.replica.last_processed > Zxid(zxid.0 + 1),
         "the transaction that deletes the container was refused"
     );
 }

@@ -10,13 +10,13 @@ use crate::core::tree::acl_cache::AclId;
 
 /// Returns a server that was restored from a snapshot and a log. `zxid` is the zxid in the name of
 /// the snapshot file.
-fn restored(snapshot: &[u8], zxid: Zxid, log: &[Vec<u8>]) -> ServerCore {
+fn restored(snapshot: &[u8], zxid: Zxid, log: &[Vec<u8>]) -> Replica {
     let snapshot = Snapshot::read(snapshot).unwrap();
-    let mut core = ServerCore::from_snapshot(Settings::fixed(), &snapshot, zxid).unwrap();
+    let mut replica = Replica::from_snapshot(Settings::fixed(), &snapshot, zxid).unwrap();
     for entry in log {
-        core.replay(&Logged::read(entry).unwrap());
+        replica.replay(&Logged::read(entry).unwrap());
     }
-    core
+    replica
 }
 
 fn every_kind_of_write(world: &mut World) {
@@ -53,17 +53,18 @@ fn every_kind_of_write(world: &mut World) {
 #[test]
 fn state_can_be_restored_from_a_snapshot_or_a_log() {
     let mut world = World::new();
-    let empty = world.core.snapshot();
+    let empty = world.core.replica.snapshot();
     every_kind_of_write(&mut world);
-    let now = world.core.snapshot();
-    let mut core = restored(&empty, Zxid::ZERO, &world.log);
-    assert!(core.snapshot() == now, "restored from the log");
-    assert_eq!(core.session_views().len(), 1);
-    assert_eq!(core.ephemeral_views(), world.core.ephemeral_views());
-    let core = restored(&now, world.core.last_processed, &[]);
-    assert_eq!(core.last_processed, world.core.last_processed);
+    let now = world.core.replica.snapshot();
+    let mut replica = restored(&empty, Zxid::ZERO, &world.log);
+    assert!(replica.snapshot() == now, "restored from the log");
+    assert_eq!(replica.session_views().len(), 1);
+    assert_eq!(replica.ephemeral_views(), world.core.replica.ephemeral_views());
+    let replica = restored(&now, world.core.replica.last_processed, &[]);
+    assert_eq!(replica.last_processed, world.core.replica.last_processed);
     for path in ["/", "/a", "/b", "/c", "/t", "/m/n", "/zookeeper/config"] {
-        let (ours, theirs) = (core.node_view(path).unwrap(), world.core.node_view(path).unwrap());
+        let (ours, theirs) =
+            (replica.node_view(path).unwrap(), world.core.replica.node_view(path).unwrap());
         assert_eq!(format!("{ours:?}"), format!("{theirs:?}"));
     }
 }
@@ -71,28 +72,28 @@ fn state_can_be_restored_from_a_snapshot_or_a_log() {
 #[test]
 fn transactions_in_the_snapshot_are_not_applied_twice() {
     let mut world = World::new();
-    let empty = world.core.snapshot();
+    let empty = world.core.replica.snapshot();
     every_kind_of_write(&mut world);
     let mut once = restored(&empty, Zxid::ZERO, &world.log);
-    let now = world.core.snapshot();
-    let twice = restored(&now, world.core.last_processed, &world.log);
-    assert_eq!(digest(&mut once), digest(&mut world.core));
+    let now = world.core.replica.snapshot();
+    let twice = restored(&now, world.core.replica.last_processed, &world.log);
+    assert_eq!(digest(&mut once), digest(&mut world.core.replica));
     assert_eq!(twice.session_views(), once.session_views());
     assert_eq!(twice.ephemeral_views(), once.ephemeral_views());
     assert_eq!(twice.tree.len(), once.tree.len());
 }
 
-fn digest(core: &mut ServerCore) -> i64 {
-    let digest = core.tree.digest();
-    core.tree.keep_digest();
-    assert_eq!(core.tree.digest(), digest, "the stored digest differs from that of the nodes");
+fn digest(replica: &mut Replica) -> i64 {
+    let digest = replica.tree.digest();
+    replica.tree.keep_digest();
+    assert_eq!(replica.tree.digest(), digest, "the stored digest differs from that of the nodes");
     digest.cast_signed()
 }
 
 #[test]
 fn digest_of_the_tree_is_the_same_as_in_apache_zookeeper() {
     let mut world = World::new();
-    assert_eq!(digest(&mut world.core), 1_371_985_504);
+    assert_eq!(digest(&mut world.core.replica), 1_371_985_504);
     let log = |kind: i32, zxid: i64, time_ms: i64, body: &dyn Fn(&mut Vec<u8>)| {
         let mut out = Vec::new();
         for long in [1, 0, zxid, time_ms] {
@@ -111,15 +112,15 @@ fn digest_of_the_tree_is_the_same_as_in_apache_zookeeper() {
         false.encode(out);
         1_i32.encode(out);
     });
-    world.core.replay(&Logged::read(&created).unwrap());
-    assert_eq!(digest(&mut world.core), 7_261_779_150);
+    world.core.replica.replay(&Logged::read(&created).unwrap());
+    assert_eq!(digest(&mut world.core.replica), 7_261_779_150);
     let set = log(5, 0x1_0000_0003, 0x1a1_f782_0269, &|out| {
         create("/foo", 0).path.encode(out);
         Some(&b"baz"[..]).encode(out);
         1_i32.encode(out);
     });
-    world.core.replay(&Logged::read(&set).unwrap());
-    assert_eq!(digest(&mut world.core), 8_443_521_385);
+    world.core.replica.replay(&Logged::read(&set).unwrap());
+    assert_eq!(digest(&mut world.core.replica), 8_443_521_385);
 }
 
 #[test]
@@ -127,7 +128,7 @@ fn every_truncation_and_flipped_bit_of_a_snapshot_is_detected() {
     let mut world = World::new();
     let c = world.connect();
     world.create(c, "/a");
-    let bytes = world.core.snapshot();
+    let bytes = world.core.replica.snapshot();
     for len in 0..bytes.len() {
         let cut = Snapshot::read(&bytes[..len]);
         // A file may end after any section, as files of older servers do.
@@ -146,9 +147,9 @@ fn snapshot_contains_only_logged_sessions() {
     world.slow_disk = true;
     let c = world.accept();
     world.handshake(c, &hello(1000, SessionId::NONE, &[]));
-    assert!(Snapshot::read(&world.core.snapshot()).unwrap().sessions.is_empty());
+    assert!(Snapshot::read(&world.core.replica.snapshot()).unwrap().sessions.is_empty());
     world.persist();
-    assert_eq!(Snapshot::read(&world.core.snapshot()).unwrap().sessions.len(), 1);
+    assert_eq!(Snapshot::read(&world.core.replica.snapshot()).unwrap().sessions.len(), 1);
 }
 
 /// No other session gets the id of the restored session.
@@ -156,12 +157,12 @@ fn snapshot_contains_only_logged_sessions() {
 fn restored_session_gets_its_full_timeout() {
     let mut world = World::new();
     let (_, session, _) = world.connect_for(1000);
-    let now = world.core.snapshot();
-    world.core = restored(&now, world.core.last_processed, &[]);
+    let now = world.core.replica.snapshot();
+    world.core.replica = restored(&now, world.core.replica.last_processed, &[]);
     world.now += Duration::from_secs(3600);
     world.step(Input::Restart);
     world.pass(Duration::from_millis(999));
-    assert_eq!(world.core.session_views().len(), 1);
+    assert_eq!(world.core.replica.session_views().len(), 1);
     let (_, another, _) = world.connect_for(1000);
     assert_ne!(another, session);
 }
@@ -178,7 +179,7 @@ fn closing_a_session_with_many_nodes_writes_several_short_records() {
     for i in 0..5000 {
         world.create_mode(c, &format!("/p/{name}{i}"), 1).unwrap();
     }
-    let (from, empty) = (world.log.len(), World::new().core.snapshot());
+    let (from, empty) = (world.log.len(), World::new().core.replica.snapshot());
     world.slow_disk = true;
     world.send(c, OpCode::Create.code(), &create("/p/last", 1));
     world.frame(c, &request(Xid(1), OpCode::CloseSession.code(), &Empty));
@@ -189,8 +190,11 @@ fn closing_a_session_with_many_nodes_writes_several_short_records() {
     let longest = world.log[from..].iter().map(Vec::len).max().unwrap();
     assert!(world.log.len() > from + 3 && longest < 1024 * 1024, "{longest}");
     assert!(world.is_closed(c));
-    assert_eq!(world.core.tree.descendants(world.core.tree.lookup(b"/p").unwrap()), 0);
-    assert_eq!(world.core.stats.digest_mismatches, 0);
+    assert_eq!(
+        world.core.replica.tree.descendants(world.core.replica.tree.lookup(b"/p").unwrap()),
+        0
+    );
+    assert_eq!(world.core.replica.stats.digest_mismatches, 0);
     let replayed = restored(&empty, Zxid::ZERO, &world.log);
     assert_eq!(replayed.stats.digest_mismatches, 0);
     assert!(replayed.ephemeral_views().is_empty());
@@ -205,9 +209,9 @@ fn snapshot_contains_a_multi_completely_or_not_at_all() {
     world.slow_disk = true;
     let ops = ["/a", "/a/b", "/a/c"].map(|path| MultiOp::Create(OpCode::Create, create(path, 0)));
     world.send(c, OpCode::Multi.code(), &MultiRequest { ops: ops.to_vec() });
-    let before = world.core.snapshot();
+    let before = world.core.replica.snapshot();
     world.persist();
-    let after = world.core.snapshot();
+    let after = world.core.replica.snapshot();
     let loaded = |bytes: &[u8]| {
         let snapshot = Snapshot::read(bytes).unwrap();
         let zxid = snapshot.last_processed.unwrap();
@@ -227,23 +231,23 @@ fn replayed_deletion_updates_the_parent_of_a_missing_node() {
     world.create(c, "/p/a");
     world.create_mode(c, "/p/e", 1).unwrap();
     world.delete(c, "/p/a");
-    let deleted = world.core.last_processed;
-    let bytes = world.core.snapshot();
+    let deleted = world.core.replica.last_processed;
+    let bytes = world.core.replica.snapshot();
     let mut snapshot = Snapshot::read(&bytes).unwrap();
     let parent = snapshot.nodes.iter_mut().find(|(path, _)| *path == b"/p").unwrap();
     // The snapshot was written after the child was deleted and before the parent was updated.
     parent.1.stat.pzxid = Zxid(3);
     snapshot.digest = None;
-    let mut core = ServerCore::from_snapshot(Settings::fixed(), &snapshot, Zxid(4)).unwrap();
-    core.replay(&Logged::read(&world.log[4]).unwrap());
-    assert_eq!(core.tree.node(b"/p").unwrap().pzxid, deleted);
+    let mut replica = Replica::from_snapshot(Settings::fixed(), &snapshot, Zxid(4)).unwrap();
+    replica.replay(&Logged::read(&world.log[4]).unwrap());
+    assert_eq!(replica.tree.node(b"/p").unwrap().pzxid, deleted);
     // The transaction that closes a session lists its nodes for the same reason.
     world.frame(c, &request(Xid(1), OpCode::CloseSession.code(), &Empty));
-    let closed = world.core.last_processed;
+    let closed = world.core.replica.last_processed;
     snapshot.nodes.retain(|(path, _)| *path != b"/p/e");
-    let mut core = ServerCore::from_snapshot(Settings::fixed(), &snapshot, deleted).unwrap();
-    core.replay(&Logged::read(world.log.last().unwrap()).unwrap());
-    assert_eq!(core.tree.node(b"/p").unwrap().pzxid, closed);
+    let mut replica = Replica::from_snapshot(Settings::fixed(), &snapshot, deleted).unwrap();
+    replica.replay(&Logged::read(world.log.last().unwrap()).unwrap());
+    assert_eq!(replica.tree.node(b"/p").unwrap().pzxid, closed);
 }
 
 /// ZOOKEEPER-3144 and 2926: the sessions and the nodes in a snapshot were from different times.
@@ -255,13 +259,13 @@ fn snapshot_never_contains_ephemeral_nodes_without_their_session() {
     world.handshake(c, &hello(1000, SessionId::NONE, &[]));
     world.send(c, OpCode::Create.code(), &create("/e", 1));
     world.step(Input::Persisted(Zxid(1)));
-    let opened = world.core.snapshot();
+    let opened = world.core.replica.snapshot();
     world.persist();
-    let created = world.core.snapshot();
+    let created = world.core.replica.snapshot();
     world.frame(c, &request(Xid(1), OpCode::CloseSession.code(), &Empty));
-    let closing = world.core.snapshot();
+    let closing = world.core.replica.snapshot();
     world.persist();
-    let closed = world.core.snapshot();
+    let closed = world.core.replica.snapshot();
     for (bytes, sessions, nodes) in
         [(opened, 1, 0), (created, 1, 1), (closing, 1, 1), (closed, 0, 0)]
     {
@@ -286,14 +290,14 @@ fn snapshot_contains_every_access_control_list_of_its_nodes() {
         world.create(c, path);
         set(&mut world, path, "127.0.0.1");
     }
-    let id = world.core.begin_snapshot();
+    let id = world.core.replica.begin_snapshot();
     let mut bytes = Vec::new();
     // The old list was removed from the tree, and its number may be reused for the new one.
     for (path, address) in [("/a", "127.0.0.1/8"), ("/b", "127.0.0.1/8"), ("/a", "127.0.0.0/24")] {
-        world.core.snapshot_piece(id, 1, &mut bytes);
+        world.core.replica.snapshot_piece(id, 1, &mut bytes);
         set(&mut world, path, address);
     }
-    while world.core.snapshot_piece(id, 1, &mut bytes) == Some(true) {}
+    while world.core.replica.snapshot_piece(id, 1, &mut bytes) == Some(true) {}
     let mut seal = crate::core::log::snapshot::Seal::new();
     seal.note(&bytes);
     bytes.append(&mut seal.tail(id.digest, id.zxid));
@@ -305,9 +309,9 @@ fn snapshot_contains_every_access_control_list_of_its_nodes() {
     }
     // A replayed create contains its own access control list, which replaces the one in the
     // snapshot.
-    let mut core = restored(&bytes, id.zxid, &[]);
-    core.replay(&Logged::read(&world.log[1]).unwrap());
-    assert_eq!(core.tree.node(b"/a").unwrap().acl, AclId::OPEN);
+    let mut replica = restored(&bytes, id.zxid, &[]);
+    replica.replay(&Logged::read(&world.log[1]).unwrap());
+    assert_eq!(replica.tree.node(b"/a").unwrap().acl, AclId::OPEN);
 }
 
 /// Apache's server writes such a snapshot with `zookeeper.digest.enabled=false`.
@@ -315,15 +319,15 @@ fn snapshot_contains_every_access_control_list_of_its_nodes() {
 fn snapshot_without_a_digest_is_accepted() {
     let mut world = World::new();
     every_kind_of_write(&mut world);
-    let id = world.core.begin_snapshot();
+    let id = world.core.replica.begin_snapshot();
     let mut bytes = Vec::new();
-    while world.core.snapshot_piece(id, 1000, &mut bytes) == Some(true) {}
+    while world.core.replica.snapshot_piece(id, 1000, &mut bytes) == Some(true) {}
     let mut seal = crate::core::log::snapshot::Seal::new();
     seal.note(&bytes);
     bytes.append(&mut seal.tail_without_digest(id.zxid));
     let snapshot = Snapshot::read(&bytes).unwrap();
     assert_eq!((snapshot.digest, snapshot.last_processed), (None, Some(id.zxid)));
-    assert_eq!(restored(&bytes, id.zxid, &[]).tree.len(), world.core.tree.len());
+    assert_eq!(restored(&bytes, id.zxid, &[]).tree.len(), world.core.replica.tree.len());
 }
 
 /// Apache's server writes access control lists first, and applies transactions while it writes the
@@ -332,23 +336,23 @@ fn snapshot_without_a_digest_is_accepted() {
 fn missing_acl_in_a_snapshot_is_restored_from_the_log() {
     let mut world = World::new();
     let c = world.connect();
-    let before = world.core.last_processed;
+    let before = world.core.replica.last_processed;
     world.create(c, "/a");
     let list = acl(Perms::ALL, "ip", "127.0.0.1");
     assert_eq!(world.error(c, OpCode::SetAcl, &set_acl("/a", list, -1)), ErrorCode::Ok);
-    let bytes = world.core.snapshot();
+    let bytes = world.core.replica.snapshot();
     let mut snapshot = Snapshot::read(&bytes).unwrap();
     snapshot.acls.clear();
-    let mut core = ServerCore::from_snapshot(Settings::fixed(), &snapshot, before).unwrap();
-    let list = |core: &ServerCore| {
-        let id = core.tree.node(b"/a").unwrap().acl;
-        format!("{:?}", core.tree.acls.list(id))
+    let mut replica = Replica::from_snapshot(Settings::fixed(), &snapshot, before).unwrap();
+    let list = |replica: &Replica| {
+        let id = replica.tree.node(b"/a").unwrap().acl;
+        format!("{:?}", replica.tree.acls.list(id))
     };
-    assert_ne!(list(&core), list(&world.core));
+    assert_ne!(list(&replica), list(&world.core.replica));
     for entry in &world.log {
-        core.replay(&Logged::read(entry).unwrap());
+        replica.replay(&Logged::read(entry).unwrap());
     }
-    assert_eq!(list(&core), list(&world.core));
+    assert_eq!(list(&replica), list(&world.core.replica));
 }
 
 /// This can happen if the server that wrote the snapshot applied transactions in the meantime:
@@ -360,10 +364,10 @@ fn closing_a_session_deletes_the_children_of_its_nodes() {
     for path in ["/e", "/e/x", "/e/x/y"] {
         world.create(c, path);
     }
-    let zxid = Zxid(world.core.last_processed.0 + 1);
+    let zxid = Zxid(world.core.replica.last_processed.0 + 1);
     let mut out = Outbox::default();
-    world.core.applier(zxid, 0, &mut out).close_session(&[b"/e".as_slice().into()]);
-    assert!(world.core.tree.node(b"/e/x/y").is_none());
+    world.core.replica.applier(zxid, 0, &mut out).close_session(&[b"/e".as_slice().into()]);
+    assert!(world.core.replica.tree.node(b"/e/x/y").is_none());
     world.create(c, "/e");
     world.create(c, "/e/x");
     world.delete(c, "/e/x");
@@ -375,13 +379,13 @@ fn closing_a_session_deletes_the_children_of_its_nodes() {
 fn session_that_is_being_closed_cannot_create_nodes() {
     let mut world = World::new();
     let c = world.connect();
-    let empty = World::new().core.snapshot();
+    let empty = World::new().core.replica.snapshot();
     world.slow_disk = true;
     world.send(c, OpCode::Create.code(), &create("/before", 1));
     world.frame(c, &request(Xid(1), OpCode::CloseSession.code(), &Empty));
     world.send(c, OpCode::Create.code(), &create("/behind", 1));
     world.persist();
-    assert!(world.core.ephemeral_views().is_empty());
+    assert!(world.core.replica.ephemeral_views().is_empty());
     let replayed = restored(&empty, Zxid::ZERO, &world.log);
     assert_eq!(replayed.tree.len(), 4);
     assert_eq!(replayed.last_processed, Zxid(3));
@@ -405,8 +409,8 @@ fn log_with_a_check_transaction_is_accepted() {
     }
     OpCode::Check.code().encode(&mut entry);
     check.encode(&mut entry);
-    world.core.replay(&Logged::read(&entry).unwrap());
-    assert_eq!(world.core.last_processed, Zxid(3));
+    world.core.replica.replay(&Logged::read(&entry).unwrap());
+    assert_eq!(world.core.replica.last_processed, Zxid(3));
 }
 
 /// ZOOKEEPER-4743: no write results in version -1, which means any version, and files keep versions
@@ -416,16 +420,16 @@ fn node_version_that_has_wrapped_around_is_restored() {
     let mut world = World::new();
     let c = world.connect();
     world.create(c, "/a");
-    let bytes = world.core.snapshot();
+    let bytes = world.core.replica.snapshot();
     let mut snapshot = Snapshot::read(&bytes).unwrap();
     snapshot.digest = None;
     snapshot.nodes.iter_mut().for_each(|(_, node)| node.stat.version = -2);
-    world.core = ServerCore::from_snapshot(Settings::fixed(), &snapshot, Zxid(2)).unwrap();
+    world.core.replica = Replica::from_snapshot(Settings::fixed(), &snapshot, Zxid(2)).unwrap();
     world.log.clear();
     let c = world.connect();
     assert_eq!(world.set_data(c, "/a", b"x").version, Version(0));
-    let core = restored(&bytes, Zxid(2), &world.log);
-    assert_eq!(core.tree.node(b"/a").unwrap().version, 0);
+    let replica = restored(&bytes, Zxid(2), &world.log);
+    assert_eq!(replica.tree.node(b"/a").unwrap().version, 0);
 }
 
 proptest! {
@@ -438,11 +442,11 @@ proptest! {
         const PATHS: [&str; 6] = ["/a", "/a/b", "/a/c", "/d", "/d/e", "/a/b/f"];
         let mut world = World::new();
         let mut c = world.connect();
-        let (mut snapshot, mut zxid) = (world.core.snapshot(), world.core.last_processed);
+        let (mut snapshot, mut zxid) = (world.core.replica.snapshot(), world.core.replica.last_processed);
         let mut from = world.log.len();
         for (i, (what, path)) in steps.into_iter().enumerate() {
             if i == snapshot_at {
-                (snapshot, zxid) = (world.core.snapshot(), world.core.last_processed);
+                (snapshot, zxid) = (world.core.replica.snapshot(), world.core.replica.last_processed);
                 from = world.log.len();
             }
             match what {
@@ -460,11 +464,11 @@ proptest! {
                 }
             }
         }
-        let mut core = restored(&snapshot, zxid, &world.log[from..]);
-        prop_assert_eq!(core.last_processed, world.core.last_processed);
-        prop_assert_eq!(core.ephemeral_views(), world.core.ephemeral_views());
-        prop_assert_eq!(core.tree.len(), world.core.tree.len());
-        prop_assert_eq!(digest(&mut core), digest(&mut world.core));
-        prop_assert_eq!(core.session_views().len(), world.core.session_views().len());
+        let mut replica = restored(&snapshot, zxid, &world.log[from..]);
+        prop_assert_eq!(replica.last_processed, world.core.replica.last_processed);
+        prop_assert_eq!(replica.ephemeral_views(), world.core.replica.ephemeral_views());
+        prop_assert_eq!(replica.tree.len(), world.core.replica.tree.len());
+        prop_assert_eq!(digest(&mut replica), digest(&mut world.core.replica));
+        prop_assert_eq!(replica.session_views().len(), world.core.replica.session_views().len());
     }
 }

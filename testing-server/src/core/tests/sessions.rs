@@ -77,7 +77,7 @@ fn client_that_has_seen_newer_data_than_the_server_is_disconnected() {
     let request = ConnectRequest { last_zxid_seen: Zxid(1), ..hello(1000, SessionId::NONE, &[]) };
     world.handshake(c, &request);
     assert_eq!((world.take_frame(c), world.is_closed(c)), (None, true));
-    assert!(world.core.session_views().is_empty());
+    assert!(world.core.replica.session_views().is_empty());
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn silent_client_loses_its_session_and_ephemeral_nodes() {
     assert!(!world.is_closed(c));
     world.pass(Duration::from_millis(100));
     assert_eq!((world.take_frame(c), world.is_closed(c)), (None, true));
-    assert!(world.core.node_view("/e").is_none());
+    assert!(world.core.replica.node_view("/e").is_none());
     let again = world.accept();
     world.handshake(again, &hello(1000, session, &secret));
     assert_eq!(world.connect_response(again).0, SessionId::NONE);
@@ -130,11 +130,11 @@ fn session_without_a_connection_expires_after_its_timeout() {
     let (c, session, _) = world.connect_for(1000);
     world.create_mode(c, "/e", 1).unwrap();
     world.step(Input::Closed { conn: c });
-    let views = world.core.session_views();
+    let views = world.core.replica.session_views();
     assert_eq!((views[0].id, views[0].connected), (session, false));
     world.pass(Duration::from_millis(1100));
-    assert!(world.core.session_views().is_empty());
-    assert!(world.core.node_view("/e").is_none());
+    assert!(world.core.replica.session_views().is_empty());
+    assert!(world.core.replica.node_view("/e").is_none());
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn close_session_is_answered_before_the_connection_closes() {
     let answer = world.call(c, OpCode::CloseSession, &Empty);
     assert_eq!((answer.header.error, answer.body.len()), (ErrorCode::Ok, 0));
     assert!(world.is_closed(c));
-    assert!(world.core.session_views().is_empty());
+    assert!(world.core.replica.session_views().is_empty());
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn create_after_close_session_is_ignored() {
     world.persist();
     assert_eq!(world.take(c).unwrap().header.xid, closing);
     assert_eq!(world.take(c), None);
-    assert!(world.core.node_view("/e").is_none());
+    assert!(world.core.replica.node_view("/e").is_none());
 }
 
 #[test]
@@ -172,7 +172,7 @@ fn sessions_get_their_full_timeout_after_a_restart() {
     world.now += Duration::from_secs(3600);
     world.step(Input::Restart);
     world.pass(Duration::from_millis(1000));
-    assert!(world.core.node_view("/e").is_some());
+    assert!(world.core.replica.node_view("/e").is_some());
     let again = world.accept();
     world.handshake(again, &hello(1000, session, &secret));
     assert_eq!(world.connect_response(again).0, session);
@@ -222,10 +222,10 @@ fn reply_to_a_four_letter_word_has_no_length_prefix() {
 fn server_does_not_reuse_session_ids_from_a_received_snapshot() {
     let mut world = World::new();
     let (_, known, _) = world.connect_for(10_000);
-    let body = world.core.snapshot_body();
+    let body = world.core.replica.snapshot_body();
     let snapshot = Snapshot::read_body(&body).unwrap();
     // This server has lost its data, and its clock shows the time of its first start again.
-    let mut core = ServerCore::new(Settings::fixed());
-    core.adopt(ServerCore::from_snapshot(Settings::fixed(), &snapshot, Zxid(1)).unwrap());
-    assert_eq!(core.session_ids.next().0, known.0 + 1);
+    let mut replica = Replica::new(Settings::fixed());
+    replica.adopt(Replica::from_snapshot(Settings::fixed(), &snapshot, Zxid(1)).unwrap());
+    assert_eq!(replica.session_ids.next().0, known.0 + 1);
 }

@@ -128,7 +128,7 @@ fn write_considers_changes_that_are_not_committed_yet() {
     for (op, _, expected) in &requests {
         assert_eq!(world.take(c).unwrap().header.error, *expected, "{op:?}");
     }
-    assert!(world.core.node_view("/q").is_none());
+    assert!(world.core.replica.node_view("/q").is_none());
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn failed_multi_does_not_affect_later_writes() {
     for _ in 0..2 {
         assert_eq!(world.take(c).unwrap().header.error, ErrorCode::Ok);
     }
-    assert_eq!(&world.core.node_view("/q").unwrap().data.unwrap()[..], b"kept");
+    assert_eq!(&world.core.replica.node_view("/q").unwrap().data.unwrap()[..], b"kept");
 }
 
 #[test]
@@ -171,8 +171,8 @@ fn close_session_deletes_uncommitted_ephemeral_nodes() {
     let errors: Vec<ErrorCode> =
         std::iter::from_fn(|| world.take(c)).map(|answer| answer.header.error).collect();
     assert_eq!(errors, [ErrorCode::Ok; 4]);
-    assert!(world.core.node_view("/e2").is_none());
-    assert_eq!(world.core.tree.len(), 5);
+    assert!(world.core.replica.node_view("/e2").is_none());
+    assert_eq!(world.core.replica.tree.len(), 5);
 }
 
 #[test]
@@ -204,8 +204,8 @@ fn reply_for_a_lost_connection_is_dropped() {
     world.persist();
     assert_eq!(world.take_frame(stranger), None);
     assert_eq!(world.take_frame(c), None);
-    assert!(world.core.node_view("/a").is_some());
-    assert!(world.core.watch_views().is_empty());
+    assert!(world.core.replica.node_view("/a").is_some());
+    assert!(world.core.replica.watch_views().is_empty());
 }
 
 #[test]
@@ -229,13 +229,13 @@ fn server_stops_reading_from_clients_with_too_many_waiting_requests() {
     let (mut world, c) = slow();
     let idle = world.accept();
     for _ in 0..OUTSTANDING_MAX {
-        assert!(!world.core.is_throttled(c));
+        assert!(!world.core.replica.is_throttled(c));
         world.send(c, OpCode::SetData.code(), &set_data("/q", b"", -1));
     }
-    assert!(world.core.is_throttled(c));
-    assert!(!world.core.is_throttled(idle));
+    assert!(world.core.replica.is_throttled(c));
+    assert!(!world.core.replica.is_throttled(idle));
     world.persist();
-    assert!(!world.core.is_throttled(c));
+    assert!(!world.core.replica.is_throttled(c));
 }
 
 /// A random client request.
@@ -344,10 +344,10 @@ proptest! {
         let (quick, slow) = (run(false), run(true));
         prop_assert_eq!(&quick.received, &slow.received);
         prop_assert_eq!(&quick.closed, &slow.closed);
-        prop_assert_eq!(quick.core.watch_views(), slow.core.watch_views());
+        prop_assert_eq!(quick.core.replica.watch_views(), slow.core.replica.watch_views());
         for path in PATHS {
-            prop_assert_eq!(quick.core.node_view(path), slow.core.node_view(path));
+            prop_assert_eq!(quick.core.replica.node_view(path), slow.core.replica.node_view(path));
         }
-        prop_assert!(slow.core.outstanding.is_empty());
+        prop_assert!(slow.core.replica.outstanding.is_empty());
     }
 }

@@ -15,16 +15,16 @@ struct SnapshotInProgress {
 
 impl SnapshotInProgress {
     fn begin(world: &mut World) -> Self {
-        let whole = world.core.snapshot();
+        let whole = world.core.replica.snapshot();
         let expected = seen(&whole);
-        let id = world.core.begin_snapshot();
-        assert_eq!(id.zxid, world.core.last_processed);
+        let id = world.core.replica.begin_snapshot();
+        assert_eq!(id.zxid, world.core.replica.last_processed);
         Self { id, bytes: Vec::new(), expected }
     }
 
     /// Takes the next piece of the snapshot. Returns `false` if this was the last piece.
     fn take_piece(&mut self, world: &mut World, len: usize) -> bool {
-        world.core.snapshot_piece(self.id, len, &mut self.bytes).expect("it is in progress")
+        world.core.replica.snapshot_piece(self.id, len, &mut self.bytes).expect("it is in progress")
     }
 
     fn check(mut self) {
@@ -40,7 +40,7 @@ impl SnapshotInProgress {
 fn seen(bytes: &[u8]) -> String {
     let snapshot = Snapshot::read(bytes).unwrap();
     let zxid = snapshot.last_processed.unwrap();
-    let loaded = ServerCore::from_snapshot(Settings::fixed(), &snapshot, zxid).unwrap();
+    let loaded = Replica::from_snapshot(Settings::fixed(), &snapshot, zxid).unwrap();
     assert_eq!(loaded.stats.digest_mismatches, 0);
     let list = |number: i64| match number {
         -1 => "open".to_owned(),
@@ -102,7 +102,7 @@ proptest! {
                     }
                 }
                 Event::Abandon(which) if which < in_progress.len() => {
-                    world.core.end_snapshot(in_progress.remove(which).id);
+                    world.core.replica.end_snapshot(in_progress.remove(which).id);
                 }
                 Event::Continue(..) | Event::Abandon(_) => {}
             }
@@ -113,9 +113,9 @@ proptest! {
             }
             left.check();
         }
-        prop_assert!(world.core.tree.keeps_nothing_back());
+        prop_assert!(world.core.replica.tree.keeps_nothing_back());
         // Nodes refer to all stored access control lists.
-        let whole = world.core.snapshot();
+        let whole = world.core.replica.snapshot();
         let snapshot = Snapshot::read(&whole).unwrap();
         for number in snapshot.acls.keys() {
             prop_assert!(snapshot.nodes.iter().any(|(_, node)| node.acl == *number), "{}", number);
@@ -143,17 +143,17 @@ fn snapshot_is_returned_in_pieces_of_the_requested_length() {
     }
     assert!(pieces > 50, "{pieces}");
     taken.check();
-    assert!(world.core.tree.keeps_nothing_back());
+    assert!(world.core.replica.tree.keeps_nothing_back());
 }
 
 #[test]
 fn reading_a_snapshot_that_does_not_exist_returns_nothing() {
     let mut world = World::new();
-    let id = world.core.begin_snapshot();
-    world.core.end_snapshot(id);
-    assert_eq!(world.core.snapshot_piece(id, 100, &mut Vec::new()), None);
+    let id = world.core.replica.begin_snapshot();
+    world.core.replica.end_snapshot(id);
+    assert_eq!(world.core.replica.snapshot_piece(id, 100, &mut Vec::new()), None);
     let mut other = World::new();
-    assert_eq!(other.core.snapshot_piece(id, 100, &mut Vec::new()), None);
+    assert_eq!(other.core.replica.snapshot_piece(id, 100, &mut Vec::new()), None);
 }
 
 /// This happens to a follower that reconnects and lacks too many transactions. It replaces its data
@@ -163,16 +163,16 @@ fn unfinished_snapshot_is_abandoned_when_the_data_is_replaced() {
     let mut world = World::new();
     let c = world.connect();
     world.create(c, "/before");
-    let old = world.core.begin_snapshot();
-    world.core.snapshot_piece(old, 1, &mut Vec::new());
+    let old = world.core.replica.begin_snapshot();
+    world.core.replica.snapshot_piece(old, 1, &mut Vec::new());
     let mut other = World::new();
     let d = other.connect();
     other.create(d, "/after");
-    let whole = other.core.snapshot();
+    let whole = other.core.replica.snapshot();
     let snapshot = Snapshot::read(&whole).unwrap();
-    let last = other.core.last_processed;
-    world.core.adopt(ServerCore::from_snapshot(Settings::fixed(), &snapshot, last).unwrap());
-    let taken = world.core.snapshot();
+    let last = other.core.replica.last_processed;
+    world.core.replica.adopt(Replica::from_snapshot(Settings::fixed(), &snapshot, last).unwrap());
+    let taken = world.core.replica.snapshot();
     assert_eq!(seen(&taken), seen(&whole));
-    assert_eq!(world.core.snapshot_piece(old, 100, &mut Vec::new()), None);
+    assert_eq!(world.core.replica.snapshot_piece(old, 100, &mut Vec::new()), None);
 }

@@ -31,21 +31,21 @@ fn requests_above_the_limit_wait_and_are_processed_in_order() {
         (0..5).map(|_| world.send(c, OpCode::SetData.code(), &set_data("/a", b"x", -1))).collect();
     let read = world.send(d, OpCode::Exists.code(), &read("/a", false));
     assert_eq!(
-        (world.appended.len(), world.core.throttle.len()),
+        (world.appended.len(), world.core.replica.throttle.len()),
         (5, 4),
         "two of five writes are in progress; the others and the read wait"
     );
     assert!(answers(&mut world, d).is_empty());
     world.persist();
     assert_eq!(answers(&mut world, c).len(), 2);
-    assert_eq!(world.core.throttle.len(), 2);
+    assert_eq!(world.core.replica.throttle.len(), 2);
     world.persist();
     world.persist();
     let last = answers(&mut world, c);
     assert_eq!(last.iter().map(|(xid, _)| *xid).collect::<Vec<_>>(), writes[2..]);
     let seen = answers(&mut world, d);
     assert_eq!(seen, [(read, ErrorCode::Ok)], "after the writes that arrived before");
-    assert!(world.core.throttle.is_empty());
+    assert!(world.core.replica.throttle.is_empty());
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn server_forgets_waiting_requests_at_a_restart() {
     for _ in 0..2 {
         world.send(c, OpCode::SetData.code(), &set_data("/a", &large, -1));
     }
-    assert_eq!(world.core.throttle.len(), 1);
+    assert_eq!(world.core.replica.throttle.len(), 1);
     world.step(Input::Restart);
     world.persist();
     world.slow_disk = false;
@@ -84,7 +84,7 @@ fn request_that_waited_too_long_is_refused() {
     world.pass(MS(101));
     let punctual = world.send(c, OpCode::Exists.code(), &read("/late", false));
     answers(&mut world, c);
-    let zxid = world.core.last_prepared;
+    let zxid = world.core.replica.last_prepared;
     world.persist();
     let expected = [
         (late, ErrorCode::ThrottledOp),
@@ -93,8 +93,8 @@ fn request_that_waited_too_long_is_refused() {
         (punctual, ErrorCode::NoNode),
     ];
     assert_eq!(answers(&mut world, c)[2..], expected);
-    assert_eq!(world.core.last_prepared, zxid, "no zxid is taken");
-    assert_eq!(world.core.stats.throttled, 2);
+    assert_eq!(world.core.replica.last_prepared, zxid, "no zxid is taken");
+    assert_eq!(world.core.replica.stats.throttled, 2);
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn close_session_is_never_refused() {
     world.persist();
     world.persist();
     assert!(world.is_closed(c));
-    assert_eq!(world.core.session_views().len(), 1);
+    assert_eq!(world.core.replica.session_views().len(), 1);
     assert!(world.stat(d, "/behind").is_none());
 }
 
@@ -122,7 +122,7 @@ fn held_requests_of_a_disconnected_client_are_dropped() {
     }
     world.send(c, OpCode::Create.code(), &create("/left", 0));
     world.step(Input::Closed { conn: c });
-    assert!(world.core.throttle.is_empty());
+    assert!(world.core.replica.throttle.is_empty());
     world.slow_disk = false;
     world.persist();
     assert!(world.stat(d, "/left").is_none());
@@ -161,12 +161,12 @@ fn limit_of_waiting_requests_includes_throttled_requests() {
     world.create(c, "/a");
     world.slow_disk = true;
     for _ in 0..10 {
-        assert!(!world.core.is_throttled(c));
+        assert!(!world.core.replica.is_throttled(c));
         world.send(c, OpCode::SetData.code(), &set_data("/a", b"x", -1));
     }
-    assert!(world.core.is_throttled(c));
-    while !world.core.throttle.is_empty() {
+    assert!(world.core.replica.is_throttled(c));
+    while !world.core.replica.throttle.is_empty() {
         world.persist();
     }
-    assert!(!world.core.is_throttled(c));
+    assert!(!world.core.replica.is_throttled(c));
 }

@@ -155,7 +155,7 @@ fn client_without_read_permission_gets_no_watch_events() {
     world.call(c, OpCode::SetAcl, &set_acl("/a", acl(Perms::ALL, "auth", ""), -1));
     world.set_data(c, "/a", b"");
     assert!(seen(&mut world, w).is_empty());
-    assert_eq!(world.core.watch_views().len(), 1);
+    assert_eq!(world.core.replica.watch_views().len(), 1);
     let secret = CreateRequest { acl: Some(acl(Perms::ALL, "auth", "")), ..create("/a/s", 0) };
     world.call(c, OpCode::Create, &secret);
     world.delete(c, "/a/s");
@@ -200,7 +200,7 @@ fn watches_are_removed_when_their_connection_closes() {
     world.step(Input::Closed { conn: w });
     world.set_data(c, "/a", b"");
     assert!(seen(&mut world, w).is_empty());
-    assert!(world.core.watch_views().is_empty());
+    assert!(world.core.replica.watch_views().is_empty());
 }
 
 #[test]
@@ -280,7 +280,7 @@ fn restored_one_shot_watches_report_missed_changes() {
         ]
     );
     // The other watches were set. Data and child watches on the same path share one record.
-    let views = world.core.watch_views();
+    let views = world.core.replica.watch_views();
     let paths: Vec<&str> = views.iter().map(|view| &*view.path).collect();
     assert_eq!(paths, ["/gone", "/never", "/same", "/written"]);
     assert!(views[2].data && views[2].child);
@@ -324,5 +324,5 @@ fn set_watches_request_reports_nothing_about_nodes_that_the_client_may_not_read(
         }
         assert_eq!(world.take(client).unwrap().header.xid, Xid::SET_WATCHES);
     }
-    assert!(world.core.watch_views().is_empty());
+    assert!(world.core.replica.watch_views().is_empty());
 }

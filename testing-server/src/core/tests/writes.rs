@@ -69,7 +69,7 @@ fn time_to_live_of_more_than_40_bits_is_refused() {
     // This is a time to live with a mode that does not support one.
     let error = world.error(c, OpCode::CreateTtl, &create_ttl("/x", 0, 5));
     assert_eq!(error, ErrorCode::BadArguments);
-    let view = world.core.node_view("/ttl").unwrap();
+    let view = world.core.replica.node_view("/ttl").unwrap();
     assert_eq!(view.ttl, Some(Duration::from_millis((1 << 40) - 1)));
     assert_eq!(view.stat.ephemeral_owner, SessionId::NONE);
 }
@@ -170,7 +170,7 @@ fn sequential_create_fails_after_the_highest_32_bit_number() {
     let mut world = World::new();
     let c = world.connect();
     world.create(c, "/q");
-    world.core.tree.force_cversion(b"/q", i32::MAX);
+    world.core.replica.tree.force_cversion(b"/q", i32::MAX);
     assert_eq!(world.create_mode(c, "/q/n", 2).unwrap(), "/q/n2147483647");
     assert_eq!(world.create_mode(c, "/q/n", 2), Err(ErrorCode::NodeExists));
 }
@@ -180,11 +180,11 @@ fn create_with_the_container_flag_creates_an_ordinary_node() {
     let mut world = World::new();
     let c = world.connect();
     world.create_mode(c, "/plain", 4).unwrap();
-    assert!(!world.core.node_view("/plain").unwrap().is_container);
+    assert!(!world.core.replica.node_view("/plain").unwrap().is_container);
     let answer = world.call(c, OpCode::CreateContainer, &create("/container", 4));
     let reply: Create2Reply<'_> = answer.read();
     assert_eq!(reply.stat.ephemeral_owner, SessionId::NONE);
-    assert!(world.core.node_view("/container").unwrap().is_container);
+    assert!(world.core.replica.node_view("/container").unwrap().is_container);
     // Unlike an ephemeral node, a container can have children.
     world.create(c, "/container/child");
 }
@@ -253,7 +253,7 @@ fn client_cannot_request_an_internal_operation() {
         let is_answered = op != OpCode::DeleteContainer.code();
         assert_eq!(world.take(c).map(|answer| answer.header), is_answered.then_some(header));
         assert!(world.is_closed(c), "{op}");
-        assert!(world.core.node_view("/c").is_some());
+        assert!(world.core.replica.node_view("/c").is_some());
         let again = world.accept();
         world.handshake(again, &hello(10_000, session, &password));
         assert_eq!(world.connect_response(again).0, session);
@@ -267,7 +267,7 @@ fn auth_entry_in_an_acl_becomes_the_identity_of_the_client() {
     assert_eq!(world.add_auth(c, "digest", b"me:pw"), ErrorCode::Ok);
     let request = CreateRequest { acl: Some(acl(Perms::ALL, "auth", "")), ..create("/mine", 0) };
     assert_eq!(world.error(c, OpCode::Create, &request), ErrorCode::Ok);
-    let kept = world.core.node_view("/mine").unwrap().acl;
+    let kept = world.core.replica.node_view("/mine").unwrap().acl;
     assert_eq!(kept.len(), 1);
     assert_eq!((&*kept[0].1, kept[0].2.starts_with("me:")), ("digest", true));
 

@@ -80,12 +80,12 @@ pub(super) fn replay() -> Work {
     let mut served = Served::new(true);
     Box::new(move || {
         let logged = Logged::read(&served.logged).expect("the server can read its own log");
-        served.core.replay(&logged);
+        served.core.replica.replay(&logged);
     })
 }
 
 /// The snapshot also contains the system nodes and the nodes of the client.
 pub(super) fn snapshot() -> Work {
     let mut served = Served::new(false);
-    Box::new(move || _ = black_box(served.core.snapshot()))
+    Box::new(move || _ = black_box(served.core.replica.snapshot()))
 }

@@ -189,7 +189,7 @@ impl znode::proto::Encode for Nothing {
 /// The first frame of a connection.
 pub(super) fn handshake(bytes: &[u8]) {
     let mut world = World::new();
-    let sessions = world.core.session_views().len();
+    let sessions = world.core.replica.session_views().len();
     let conn = world.accept();
     world.frame(conn, bytes);
     let answered = world.take(conn);
@@ -197,10 +197,10 @@ pub(super) fn handshake(bytes: &[u8]) {
     let asked = Decoder::new(bytes).read::<ConnectRequest<'_>>();
     if asked.is_err() {
         assert!(answered.is_empty() && world.is_closed(conn), "an invalid handshake was answered");
-        assert_eq!(world.core.session_views().len(), sessions);
+        assert_eq!(world.core.replica.session_views().len(), sessions);
     }
     // A client that does not know the password must not be able to take over a session.
-    let known = world.core.session_views();
+    let known = world.core.replica.session_views();
     if let Some(session) = known.first() {
         let stranger = world.accept();
         let mut frame = Vec::new();
@@ -231,7 +231,7 @@ pub(super) fn multi(bytes: &[u8]) {
     }
     for op in [OpCode::MultiRead, OpCode::Multi] {
         world.take(conn);
-        let (before, len) = (world.digest(), world.core.tree.len());
+        let (before, len) = (world.digest(), world.core.replica.tree.len());
         let mut frame = Vec::new();
         frame.put(&RequestHeader { xid: Xid(2), op: op.code() });
         frame.extend_from_slice(bytes);
@@ -239,7 +239,11 @@ pub(super) fn multi(bytes: &[u8]) {
         let answer = assert_frames(&world.take(conn));
         assert_eq!(answer.len(), 1, "the number of replies");
         if op == OpCode::MultiRead || answer[0].error != ErrorCode::Ok {
-            assert_eq!((world.digest(), world.core.tree.len()), (before, len), "executed in part");
+            assert_eq!(
+                (world.digest(), world.core.replica.tree.len()),
+                (before, len),
+                "executed in part"
+            );
         }
     }
     world.check();
@@ -262,10 +266,10 @@ pub(super) fn set_watches(bytes: &[u8]) {
         let create = CreateRequest { path: path.into(), data: None, acl, flags: 0 };
         world.frame(conn, &request(Xid(1), OpCode::Create, &create));
     }
-    world.core.watch_views();
+    world.core.replica.watch_views();
     // The watches of a connection are removed when it is closed.
     world.step(Input::Closed { conn });
-    assert!(world.core.watch_views().is_empty(), "a watch is left over");
+    assert!(world.core.replica.watch_views().is_empty(), "a watch is left over");
     world.check();
 }
 
@@ -294,7 +298,7 @@ pub(super) fn admin_http(bytes: &[u8]) {
 /// The token with which a client answers a SASL challenge.
 pub(super) fn sasl(bytes: &[u8]) {
     let mut world = World::new();
-    let logins = &world.core.settings.rules.logins;
+    let logins = &world.core.replica.settings.rules.logins;
     let mut conversation = Conversation::default();
     conversation.answer(logins, b"", "nonce".to_owned());
     let step = conversation.answer(logins, bytes, "other".to_owned());

@@ -6,7 +6,7 @@ use super::Choices;
 use super::world::check_snapshot;
 use crate::config;
 use crate::config::system_properties::SystemProperties;
-use crate::core::ServerCore;
+use crate::core::Replica;
 use crate::core::log::record::Logged;
 use crate::core::log::snapshot::Snapshot;
 use crate::core::log::txn_log::{FILE_HEADER, LogReader, Next, put_entry, put_mark};
@@ -30,17 +30,17 @@ pub(super) fn snapshot(bytes: &[u8]) {
                 continue;
             }
         };
-        if let Ok(mut core) = ServerCore::from_snapshot(Settings::fixed(), &snapshot, Zxid(9)) {
-            check_snapshot(&mut core);
+        if let Ok(mut replica) = Replica::from_snapshot(Settings::fixed(), &snapshot, Zxid(9)) {
+            check_snapshot(&mut replica);
         }
     }
 }
 
 /// Any bytes, read as a log and as a single record. Every record that can be decoded is replayed.
 pub(super) fn log(bytes: &[u8]) {
-    let mut core = ServerCore::new(Settings::fixed());
+    let mut replica = Replica::new(Settings::fixed());
     if let Ok(logged) = Logged::read(bytes) {
-        core.replay(&logged);
+        replica.replay(&logged);
     }
     let Ok(mut reader) = LogReader::new(bytes) else { return };
     loop {
@@ -49,7 +49,7 @@ pub(super) fn log(bytes: &[u8]) {
             Ok(Next::Entry(entry)) => {
                 assert!(reader.offset() > before && reader.offset() <= bytes.len());
                 if let Ok(logged) = Logged::read(entry) {
-                    core.replay(&logged);
+                    replica.replay(&logged);
                 }
             }
             Ok(Next::End) => break,
@@ -59,7 +59,7 @@ pub(super) fn log(bytes: &[u8]) {
             }
         }
     }
-    check_snapshot(&mut core);
+    check_snapshot(&mut replica);
 }
 
 /// A log that was truncated, overwritten or partly filled with zeros. The records that can still be

@@ -160,7 +160,7 @@ impl Peer {
             self.pass(Duration::from_secs(20));
         }
         assert!(self.halted || !self.core.is_serving(), "the server serves without a quorum");
-        check_snapshot(&mut self.core);
+        check_snapshot(&mut self.core.replica);
     }
 }
 
@@ -382,7 +382,7 @@ mod tests {
     fn learner_ignores_transactions_that_its_snapshot_contains() {
         for (next, is_valid) in [(6, true), (7, false)] {
             let mut peer = learner(1, Kind::Snap, Zxid(5));
-            let snapshot = ServerCore::new(Settings::fixed()).snapshot_body();
+            let snapshot = crate::core::Replica::new(Settings::fixed()).snapshot_body();
             peer.step(Input::LinkSnapshot { link: QUORUM, bytes: &snapshot });
             for zxid in [4, 5, next].map(Zxid) {
                 for (kind, data) in [(Kind::Proposal, Some(&[0; 40][..])), (Kind::Commit, None)] {
@@ -438,18 +438,18 @@ mod tests {
     fn snapshot_for_a_learner_ends_when_its_connection_is_lost() {
         for is_learner_lost in [true, false] {
             let mut peer = elected_leader();
-            peer.core.last_processed = Zxid(9);
+            peer.core.replica.last_processed = Zxid(9);
             peer.core.peer.as_mut().unwrap().history.restart(Zxid(9));
             let link = peer.connect_learner(3);
             let mut bytes = Vec::new();
             put_promise(Zxid::ZERO, Some(0), &mut bytes);
             peer.step(Input::LinkPacket { link, bytes: &bytes });
-            assert!(!peer.core.tree.keeps_nothing_back(), "the learner gets no snapshot");
+            assert!(!peer.core.replica.tree.keeps_nothing_back(), "the learner gets no snapshot");
             match is_learner_lost {
                 true => peer.step(Input::LinkClosed { link }),
                 false => peer.core.step_down("test", &mut peer.out),
             }
-            assert!(peer.core.tree.keeps_nothing_back());
+            assert!(peer.core.replica.tree.keeps_nothing_back());
         }
     }
 
@@ -463,7 +463,7 @@ mod tests {
             peer.accept_epoch(non_voter, Some(5));
         }
         assert_eq!(peer.closed.len(), 10);
-        assert_eq!(peer.core.admit_log(LogTopic::Servers), None);
+        assert_eq!(peer.core.replica.admit_log(LogTopic::Servers), None);
     }
 
     /// A server that does not vote cannot win an election. If its newer data ended each leader, no

@@ -12,12 +12,12 @@ use znode::proto::{
     RequestHeader, SessionId, Xid, Zxid,
 };
 
-use crate::core::ServerCore;
 use crate::core::input::{ConnId, Input};
 use crate::core::log::record::Logged;
 use crate::core::log::snapshot::Snapshot;
 use crate::core::outbox::{Outbox, Output};
 use crate::core::settings::Settings;
+use crate::core::{Replica, ServerCore};
 
 /// The node that the well-behaved client reads. No client can delete it.
 const SYSTEM_NODE: &str = "/zookeeper";
@@ -81,11 +81,9 @@ impl World {
             }
         }
         self.out.clear();
-        if let Some(conn) =
-            self.received.keys().copied().find(|conn| {
-                self.out.is_congested(*conn) && self.core.connections.get(*conn).is_some()
-            })
-        {
+        if let Some(conn) = self.received.keys().copied().find(|conn| {
+            self.out.is_congested(*conn) && self.core.replica.connections.get(*conn).is_some()
+        }) {
             self.step(Input::Written { conn, unsent: 0 });
         }
         if appended && !self.slow_disk {
@@ -164,25 +162,29 @@ impl World {
     /// tree.
     fn check_log(mut self) {
         let replayed = REPLAYED.with(|latest| latest.call(self.log, |log| replay(log)));
-        assert_eq!(Data::of(&mut self.core), replayed, "a replay of the log produces other data");
-        self.core.tree.keep_digest();
-        let digest = self.core.tree.digest();
+        assert_eq!(
+            Data::of(&mut self.core.replica),
+            replayed,
+            "a replay of the log produces other data"
+        );
+        self.core.replica.tree.keep_digest();
+        let digest = self.core.replica.tree.digest();
         assert_eq!(digest, replayed.digest, "the digest was updated incorrectly");
-        check_snapshot(&mut self.core);
+        check_snapshot(&mut self.core.replica);
     }
 
     /// Returns the digest of the tree.
     pub(super) fn digest(&mut self) -> u64 {
-        self.core.tree.digest()
+        self.core.replica.tree.digest()
     }
 }
 
 /// Checks that a snapshot of the server can be read, and that it restores the same tree.
-pub(super) fn check_snapshot(core: &mut ServerCore) {
-    let snapshot = (core.snapshot(), core.last_processed);
+pub(super) fn check_snapshot(replica: &mut Replica) {
+    let snapshot = (replica.snapshot(), replica.last_processed);
     let restored =
         RESTORED.with(|latest| latest.call(snapshot, |(bytes, zxid)| restore(bytes, *zxid)));
-    assert_eq!(restored, (core.tree.len(), core.tree.digest()));
+    assert_eq!(restored, (replica.tree.len(), replica.tree.digest()));
 }
 
 /// Checks that these bytes are complete frames, and returns their headers. The response to a
@@ -228,12 +230,12 @@ struct Data {
 }
 
 impl Data {
-    fn of(core: &mut ServerCore) -> Self {
+    fn of(replica: &mut Replica) -> Self {
         Self {
-            last_processed: core.last_processed,
-            nodes: core.tree.len(),
-            digest: core.tree.digest(),
-            ephemerals: core.ephemeral_views(),
+            last_processed: replica.last_processed,
+            nodes: replica.tree.len(),
+            digest: replica.tree.digest(),
+            ephemerals: replica.ephemeral_views(),
         }
     }
 }
@@ -270,7 +272,7 @@ thread_local! {
 
 /// Returns the data of a server that has replayed this log.
 fn replay(log: &[Vec<u8>]) -> Data {
-    let mut replayed = ServerCore::new(Settings::fixed());
+    let mut replayed = Replica::new(Settings::fixed());
     for entry in log {
         let logged = Logged::read(entry).expect("the server can read its own log");
         replayed.replay(&logged);
@@ -282,7 +284,7 @@ fn replay(log: &[Vec<u8>]) -> Data {
 /// Returns the number of nodes that a snapshot restores, and the digest of the tree.
 fn restore(bytes: &[u8], zxid: Zxid) -> (usize, u64) {
     let snapshot = Snapshot::read(bytes).expect("the server can read its own snapshot");
-    let restored = ServerCore::from_snapshot(Settings::fixed(), &snapshot, zxid);
+    let restored = Replica::from_snapshot(Settings::fixed(), &snapshot, zxid);
     let mut restored = restored.expect("the snapshot can be restored");
     (restored.tree.len(), restored.tree.digest())
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use znode::Random;
 use znode::proto::Zxid;
 
-use crate::core::ServerCore;
+use crate::core::Replica;
 use crate::core::input::{ConfigKind, EpochKind};
 use crate::core::log::record::Logged;
 use crate::core::log::snapshot::Snapshot;
@@ -163,22 +163,22 @@ impl Disk {
     }
 
     /// Restores a server and its epochs from the data on the disk.
-    pub(super) fn load(&self, settings: &Settings) -> (ServerCore, Epochs) {
-        let mut core = match self.snapshots.last() {
-            None => ServerCore::new(settings.clone()),
+    pub(super) fn load(&self, settings: &Settings) -> (Replica, Epochs) {
+        let mut replica = match self.snapshots.last() {
+            None => Replica::new(settings.clone()),
             Some((zxid, bytes)) => {
                 let snapshot = Snapshot::read(bytes).expect("the disk has a valid snapshot");
-                ServerCore::from_snapshot(settings.clone(), &snapshot, *zxid)
+                Replica::from_snapshot(settings.clone(), &snapshot, *zxid)
                     .expect("the disk has a valid snapshot")
             }
         };
         for entry in &self.log {
-            if entry.zxid > core.last_processed {
+            if entry.zxid > replica.last_processed {
                 let logged = Logged::read(&entry.bytes).expect("the log has valid transactions");
-                core.replay(&logged);
+                replica.replay(&logged);
             }
         }
-        let epochs = self.epochs.with_log(core.last_processed);
-        (core, epochs)
+        let epochs = self.epochs.with_log(replica.last_processed);
+        (replica, epochs)
     }
 }

@@ -181,7 +181,7 @@ impl World {
             && core.is_serving()
             && this.disk.waiting.is_empty()
         {
-            let (zxid, bytes) = (core.last_processed, core.snapshot());
+            let (zxid, bytes) = (core.replica.last_processed, core.replica.snapshot());
             this.disk.save(zxid, bytes.into());
             this.disk.purge();
         }

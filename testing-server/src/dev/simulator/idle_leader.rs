@@ -63,8 +63,8 @@ fn connect(world: &mut World, server: usize, session_id: SessionId) -> ConnId {
 /// Returns the session of a connection, unless the server has closed the connection.
 fn session(world: &World, server: usize, conn: ConnId) -> Option<SessionId> {
     let core = core(world, server)?;
-    let slot = core.connections.get(conn)?.phase.session()?;
-    core.sessions.get(slot).map(|session| session.id)
+    let slot = core.replica.connections.get(conn)?.phase.session()?;
+    core.replica.sessions.get(slot).map(|session| session.id)
 }
 
 fn ask(world: &mut World, server: usize, name: [u8; 4]) -> String {

@@ -24,7 +24,7 @@ impl World {
             self.oracle.establishes(leader.epoch, server);
         }
         self.oracle.agrees(&peer.quorums.committed);
-        let (is_serving, last) = (peer.is_serving(), core.last_processed);
+        let (is_serving, last) = (peer.is_serving(), core.replica.last_processed);
         let started = is_serving && !self.servers[server].was_serving;
         self.servers[server].was_serving = is_serving;
         self.servers[server].terms += u32::from(started);
@@ -104,7 +104,7 @@ impl World {
         let last = self.oracle.last();
         let settled = |core: &&ServerCore| {
             core.is_serving()
-                && core.last_processed.max(last) == core.last_processed
+                && core.replica.last_processed.max(last) == core.replica.last_processed
                 && core.peer.as_ref().is_some_and(|peer| peer.history.tail_len() == 0)
         };
         cores.iter().all(settled) && cores.iter().filter(|core| core.is_deciding()).count() == 1
@@ -115,9 +115,9 @@ impl World {
     pub(super) fn digests(&mut self) -> Vec<(u64, Vec<(i64, u128)>)> {
         let digest = |server: &mut Server| {
             let core = server.core.as_mut().expect("the server is running");
-            assert_eq!(core.stats.digest_mismatches, 0, "digest mismatch");
-            let digest = core.tree.digest();
-            let sessions = core.sessions.iter().filter(|session| session.is_opened());
+            assert_eq!(core.replica.stats.digest_mismatches, 0, "digest mismatch");
+            let digest = core.replica.tree.digest();
+            let sessions = core.replica.sessions.iter().filter(|session| session.is_opened());
             let sessions = sessions.map(|session| (session.id.0, session.timeout.as_millis()));
             (digest, sessions.collect())
         };

@@ -19,8 +19,8 @@ use znode::proto::{
 use super::oracle::Oracle;
 use super::requests::{Asked, Request};
 use super::world::World;
+use crate::core::injected_bugs::Bug;
 use crate::ensemble::peer::LocalSessions;
-use crate::ensemble::peer::injected_bugs::Bug;
 
 /// The maximum number of writes that a client sends at once.
 const WRITES_MAX: u64 = 3;

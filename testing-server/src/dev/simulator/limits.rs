@@ -139,14 +139,14 @@ fn session_with_many_nodes_ends_in_several_short_transactions() {
         for i in 0..5 {
             fixture.ask(OpCode::Create, &ephemeral(&format!("/{name}{i}")));
         }
-        let nodes = core(&fixture.world, 0).tree.len();
+        let nodes = core(&fixture.world, 0).replica.tree.len();
         fixture.ask(OpCode::CloseSession, &Raw(b""));
         let last = fixture.check();
         assert!(matches!(read(&last), Body::CloseSession(_)));
         for server in 0..3 {
             let core = core(&fixture.world, server);
-            assert!(core.session_views().is_empty());
-            assert_eq!(core.tree.len(), nodes - 5);
+            assert!(core.replica.session_views().is_empty());
+            assert_eq!(core.replica.tree.len(), nodes - 5);
         }
     }
 }
@@ -160,7 +160,10 @@ fn transaction_that_grows_too_long_is_refused() {
         fixture.is_refused();
         fixture.ask(OpCode::Create, &ephemeral("/a"));
         fixture.check();
-        assert!(core(&fixture.world, 0).tree.node(b"/a").is_some(), "the node was not created");
+        assert!(
+            core(&fixture.world, 0).replica.tree.node(b"/a").is_some(),
+            "the node was not created"
+        );
     }
 }
 
@@ -183,7 +186,7 @@ fn acl_that_grows_too_long_is_refused() {
             &CreateRequest { path: "/a".into(), data: Some(&data), acl, flags: 0 },
         );
         fixture.is_refused();
-        assert!(core(&fixture.world, 0).tree.node(b"/a").is_none());
+        assert!(core(&fixture.world, 0).replica.tree.node(b"/a").is_none());
     }
 }
 
@@ -198,7 +201,7 @@ fn client_with_too_many_identities_is_disconnected() {
     fixture.ask(OpCode::Create, &ephemeral("/a"));
     fixture.check();
     let core = core(&fixture.world, fixture.server);
-    assert!(core.connections.get(fixture.conn).is_none(), "the connection is still open");
+    assert!(core.replica.connections.get(fixture.conn).is_none(), "the connection is still open");
 }
 
 /// The access control list and the data each fit into a packet, but not both. The refused
@@ -233,21 +236,21 @@ fn create_of_no_text(path: &str, data: &[u8], count: usize) -> Vec<u8> {
 fn total_size_of_large_requests_returns_to_zero() {
     let mut fixture = Fixture::new(false);
     if let Some(core) = &mut fixture.world.servers[fixture.server].core {
-        core.settings.rules.throttle.requests_max = Some(1);
-        core.settings.rules.large_request_threshold = Some(1000);
+        core.replica.settings.rules.throttle.requests_max = Some(1);
+        core.replica.settings.rules.large_request_threshold = Some(1000);
     }
     for i in 0..4 {
         let path = format!("/{i}{}", "n".repeat(2000));
         fixture.send(OpCode::Create, &ephemeral(&path));
     }
-    assert_eq!(core(&fixture.world, fixture.server).throttle.len(), 3);
-    assert!(core(&fixture.world, fixture.server).throttle.lens().sum::<usize>() > 6000);
+    assert_eq!(core(&fixture.world, fixture.server).replica.throttle.len(), 3);
+    assert!(core(&fixture.world, fixture.server).replica.throttle.lens().sum::<usize>() > 6000);
     let others = (0..3).filter(|server| *server != fixture.server);
     others.for_each(|server| fixture.world.kill(server));
     settle(&mut fixture.world);
     let core = core(&fixture.world, fixture.server);
-    assert!(!core.is_serving() && core.throttle.is_empty());
-    assert_eq!(core.order.in_progress(), 0);
+    assert!(!core.is_serving() && core.replica.throttle.is_empty());
+    assert_eq!(core.replica.order.in_progress(), 0);
 }
 
 #[test]
@@ -279,7 +282,7 @@ fn log_lines_about_learners_with_a_newer_configuration_are_limited() {
         fixture.input(Input::LinkPacket { link, bytes: &bytes });
     }
     let core = fixture.world.servers[fixture.server].core.as_mut();
-    assert_eq!(core.expect("the server is running").admit_log(LogTopic::Servers), None);
+    assert_eq!(core.expect("the server is running").replica.admit_log(LogTopic::Servers), None);
 }
 
 /// The file `acceptedEpoch` may contain a wrong number. The zxids of a higher epoch would be
@@ -298,7 +301,7 @@ fn server_stops_if_no_epoch_is_left_for_a_new_leader() {
 fn follower_asks_its_leader_to_expire_a_session() {
     let mut fixture = Fixture::new(false);
     fixture.ask(OpCode::Create, &ephemeral("/a"));
-    let session = core(&fixture.world, fixture.server).session_views()[0].id;
+    let session = core(&fixture.world, fixture.server).replica.session_views()[0].id;
     assert!(core(&fixture.world, fixture.server).can_expire(session));
     let before = fixture.world.oracle.len();
     fixture.input(Input::Expire(session));
@@ -306,7 +309,7 @@ fn follower_asks_its_leader_to_expire_a_session() {
     let last = fixture.check();
     assert!(matches!(read(&last), Body::CloseSession(_)));
     assert_eq!(fixture.world.oracle.len(), before + 1);
-    assert!(core(&fixture.world, fixture.server).session_views().is_empty());
+    assert!(core(&fixture.world, fixture.server).replica.session_views().is_empty());
     // Without a leader, the request has no effect.
     let others = (0..3).filter(|server| *server != fixture.server);
     others.for_each(|server| fixture.world.kill(server));
@@ -338,11 +341,11 @@ fn leader_stops_leading_after_the_highest_zxid_of_its_epoch() {
         let mut epoch = 0;
         if let Some(core) = &mut fixture.world.servers[0].core {
             epoch = core.epoch();
-            core.last_prepared = Zxid((i64::from(epoch) << 32) + last - left);
+            core.replica.last_prepared = Zxid((i64::from(epoch) << 32) + last - left);
         }
-        let first = core(&fixture.world, 0).last_processed;
+        let first = core(&fixture.world, 0).replica.last_processed;
         if passes == 3 {
-            let session = core(&fixture.world, 0).session_views()[0].id;
+            let session = core(&fixture.world, 0).replica.session_views()[0].id;
             fixture.input(Input::Expire(session));
         }
         pass(&mut fixture.world, passes);
@@ -354,8 +357,8 @@ fn leader_stops_leading_after_the_highest_zxid_of_its_epoch() {
         assert_eq!(core(&fixture.world, 0).epoch(), epoch + 1);
     }
     pass(&mut fixture.world, 130);
-    assert!(core(&fixture.world, 0).session_views().is_empty());
-    assert!(core(&fixture.world, 0).tree.node(b"/c2").is_none());
+    assert!(core(&fixture.world, 0).replica.session_views().is_empty());
+    assert!(core(&fixture.world, 0).replica.tree.node(b"/c2").is_none());
     fixture.world.digests();
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use znode::Moment;
 
 use super::world::{Event, Layout, World};
-use crate::ensemble::peer::injected_bugs::Bug;
+use crate::core::injected_bugs::Bug;
 
 /// Three servers and one client.
 const LAYOUT: Layout = Layout { clients: 1, ..Layout::voters(3) };

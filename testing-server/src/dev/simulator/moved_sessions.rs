@@ -86,9 +86,9 @@ impl Ensemble {
         let at = self.start_connecting(server);
         self.pass();
         let node = node(&self.world, server);
-        let connection = node.connections.get(at.conn).expect("the client is admitted");
+        let connection = node.replica.connections.get(at.conn).expect("the client is admitted");
         let slot = connection.phase.session().expect("the connection has a session");
-        let session = node.sessions.get(slot).expect("the session exists").id;
+        let session = node.replica.sessions.get(slot).expect("the session exists").id;
         assert!(self.session == SessionId::NONE || self.session == session);
         self.session = session;
         at
@@ -119,19 +119,20 @@ impl Ensemble {
     }
 
     fn is_open(&self, at: At) -> bool {
-        node(&self.world, at.server).connections.get(at.conn).is_some()
+        node(&self.world, at.server).replica.connections.get(at.conn).is_some()
     }
 
     fn has_answered(&self, at: At, xid: Xid) -> bool {
         let node = node(&self.world, at.server);
-        node.connections.get(at.conn).is_some_and(|found| found.stats.last_xid == xid)
+        node.replica.connections.get(at.conn).is_some_and(|found| found.stats.last_xid == xid)
     }
 
     /// Returns the number of children of the root, and how many times the root was written. Both
     /// must be equal on all servers.
     fn tree(&self) -> (usize, i32) {
         let read = |server| {
-            let stat = node(&self.world, server).tree.node(b"/").expect("the root exists").stat();
+            let stat =
+                node(&self.world, server).replica.tree.node(b"/").expect("the root exists").stat();
             (stat.num_children.try_into().expect("few"), stat.version.0)
         };
         let first = read(0);
@@ -289,7 +290,7 @@ fn resumed_session_sees_its_earlier_writes() {
         assert!(!ensemble.has_answered(second, read), "it would not find the node");
         followers.iter().for_each(|follower| ensemble.release(*follower, leader));
         assert!(ensemble.has_answered(second, read));
-        assert!(node(&ensemble.world, server).tree.node(b"/first").is_some());
+        assert!(node(&ensemble.world, server).replica.tree.node(b"/first").is_some());
     }
 }
 
@@ -326,7 +327,7 @@ fn late_close_session_request_closes_a_moved_session() {
     let second = ensemble.connect(next);
     ensemble.release(old, leader);
     assert!(!ensemble.is_open(first) && !ensemble.is_open(second));
-    assert!((0..4).all(|server| node(&ensemble.world, server).session_views().is_empty()));
+    assert!((0..4).all(|server| node(&ensemble.world, server).replica.session_views().is_empty()));
 }
 
 /// Apache's leader refuses the operations of such a `multi`, and not the whole request. Its
@@ -346,18 +347,18 @@ fn follower_disconnects_a_client_whose_session_has_moved() {
         panic!("the server is not a follower");
     };
     let link = learner.link().expect("the follower is connected");
-    let zxid = Zxid(node.last_processed.0 + 1);
+    let zxid = Zxid(node.replica.last_processed.0 + 1);
     let change = Change::FailedMulti(vec![ErrorCode::SessionMoved]);
     let txn = Txn { zxid, time_ms: 0, session, change, digest: None };
     let (mut entry, mut proposal, mut commit) = (Vec::new(), Vec::new(), Vec::new());
-    put_txn(&txn, cxid, &node.tree.acls, &mut entry);
+    put_txn(&txn, cxid, &node.replica.tree.acls, &mut entry);
     put(Kind::Proposal, zxid, Some(&entry), &mut proposal);
     put(Kind::Commit, zxid, None, &mut commit);
     let mut out = Outbox::default();
     node.step(now, Input::LinkPacket { link, bytes: &proposal }, &mut out);
     node.step(now, Input::Persisted(zxid), &mut out);
-    assert!(node.connections.get(at.conn).is_some());
+    assert!(node.replica.connections.get(at.conn).is_some());
     node.step(now, Input::LinkPacket { link, bytes: &commit }, &mut out);
-    assert_eq!(node.last_processed, zxid);
-    assert!(node.connections.get(at.conn).is_none());
+    assert_eq!(node.replica.last_processed, zxid);
+    assert!(node.replica.connections.get(at.conn).is_none());
 }

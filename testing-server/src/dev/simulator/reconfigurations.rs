@@ -354,7 +354,7 @@ fn reconfiguration_without_a_client_address_does_not_lift_a_restriction() {
     let mut world = world(1, 0);
     let restrict = |world: &mut World, host: Option<&str>| {
         let core = world.servers[0].core.as_mut().expect("the server is running");
-        core.settings.client_host = host.map(str::to_owned);
+        core.replica.settings.client_host = host.map(str::to_owned);
     };
     restrict(&mut world, Some("127.0.0.1"));
     assert_eq!(client_address(&mut world, "2182").as_deref(), Some("127.0.0.1:2182"));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use znode::Moment;
 
 use super::world::World;
-use crate::ensemble::peer::injected_bugs::Bug;
+use crate::core::injected_bugs::Bug;
 
 /// The result of a run without violations.
 #[derive(Debug, PartialEq, Eq)]

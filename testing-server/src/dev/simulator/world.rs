@@ -14,9 +14,9 @@ use super::network::{End, Wire};
 use super::oracle::Oracle;
 use super::requests::Requests;
 use crate::core::ServerCore;
+use crate::core::injected_bugs::Bug;
 use crate::core::input::{ConnId, Input, LinkKind};
 use crate::ensemble::peer::LocalSessions;
-use crate::ensemble::peer::injected_bugs::Bug;
 use crate::ensemble::quorum::member::{Member, Role};
 use crate::ensemble::quorum::{QuorumConfig, Sid};
 

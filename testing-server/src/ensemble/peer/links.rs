@@ -35,7 +35,7 @@ impl ServerCore {
     /// were more than `max` of them. It may have been a connection of another server.
     #[cold]
     pub(crate) fn log_silent_closed(&mut self, max: usize) {
-        if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Servers) {
+        if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
             tracing::warn!(
                 connections_max = max,
                 similar_lines_omitted = suppressed,
@@ -57,7 +57,8 @@ impl ServerCore {
             (LinkKind::Election, Some(peer)) => {
                 let mut actions = Vec::new();
                 peer.mesh.dialed(to, link, &mut actions);
-                let decided = peer.election.sought(self.now, to, link.is_some(), &peer.quorums);
+                let decided =
+                    peer.election.sought(self.replica.now, to, link.is_some(), &peer.quorums);
                 self.act(actions, out);
                 if let Some(leader) = decided {
                     self.elected(leader, out);
@@ -84,7 +85,7 @@ impl ServerCore {
         let notification = match Notification::read(bytes) {
             Ok(notification) => notification,
             Err(error) => {
-                if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Servers) {
+                if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
                     tracing::warn!(
                         sid = %from,
                         error,
@@ -113,7 +114,8 @@ impl ServerCore {
         }
         let Some(peer) = self.peer.as_deref_mut() else { return };
         let mut messages = Vec::new();
-        let decided = peer.election.receive(self.now, from, ballot, &peer.quorums, &mut messages);
+        let decided =
+            peer.election.receive(self.replica.now, from, ballot, &peer.quorums, &mut messages);
         self.send_votes(&messages, out);
         if let Some(leader) = decided {
             self.elected(leader, out);
@@ -141,7 +143,7 @@ impl ServerCore {
     /// Records that a part of a snapshot was transferred, so that neither end of the connection
     /// times out.
     pub(crate) fn link_busy(&mut self, link: ConnId) {
-        let now = self.now;
+        let now = self.replica.now;
         let Some(peer) = self.peer.as_deref_mut() else { return };
         let limit = peer.settings.init_limit;
         match &mut peer.role {

@@ -3,7 +3,6 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | [`injected_bugs`] | deliberate bugs that the simulator must find |
 //! | [`links`] | connections between servers, and the messages on them |
 //! | [`roles`] | changes of the server's role |
 //! | [`status`] | role, state and metrics, for operators |
@@ -17,7 +16,6 @@
 //! applied yet.
 
 mod commit;
-pub(crate) mod injected_bugs;
 mod links;
 pub(crate) mod reconfig;
 mod roles;
@@ -29,6 +27,7 @@ use znode::Moment;
 use znode::proto::Zxid;
 
 use crate::core::ServerCore;
+use crate::core::injected_bugs::{Bug, InjectedBug};
 use crate::core::input::EpochKind;
 use crate::core::outbox::Outbox;
 use crate::ensemble::election::mesh::Mesh;
@@ -38,7 +37,6 @@ use crate::ensemble::quorum::{QuorumConfig, Quorums, Sid};
 use crate::ensemble::zab::history::History;
 use crate::ensemble::zab::leader::{Leader, Phase as Leading};
 use crate::ensemble::zab::learner::{Learner, Phase as Learning};
-use injected_bugs::{Bug, InjectedBug};
 
 /// The timeouts and limits for the communication between servers.
 #[derive(Debug, Clone)]
@@ -310,12 +308,12 @@ impl ServerCore {
         }
         match &peer.role {
             Role::Looking => {
-                if matches!(peer.reading, Reading::From(moment) if moment <= self.now) {
+                if matches!(peer.reading, Reading::From(moment) if moment <= self.replica.now) {
                     tracing::info!(myid = peer.me.0, "no leader found; serving read-only clients");
                     peer.reading = Reading::Open;
                 }
                 let mut messages = Vec::new();
-                let decided = peer.election.tick(self.now, &peer.quorums, &mut messages);
+                let decided = peer.election.tick(self.replica.now, &peer.quorums, &mut messages);
                 self.send_votes(&messages, out);
                 if let Some(leader) = decided {
                     self.elected(leader, out);

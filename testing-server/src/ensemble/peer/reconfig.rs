@@ -24,7 +24,7 @@ impl ServerCore {
     /// Processes a configuration that was proposed, or that a leader has reported as its newest.
     /// The configuration is written to the disk before any later write.
     pub(crate) fn config_seen(&mut self, config: QuorumConfig, out: &mut Outbox) {
-        if !self.settings.rules.reconfig_enabled {
+        if !self.replica.settings.rules.reconfig_enabled {
             return;
         }
         let Some(peer) = self.peer.as_deref_mut() else { return };
@@ -54,7 +54,7 @@ impl ServerCore {
         designated: Option<Sid>,
         out: &mut Outbox,
     ) -> bool {
-        if !self.settings.rules.reconfig_enabled {
+        if !self.replica.settings.rules.reconfig_enabled {
             return false;
         }
         let Some(peer) = self.peer.as_deref_mut() else { return false };
@@ -66,7 +66,8 @@ impl ServerCore {
             peer.mesh.moved_to(&mine.addresses);
             out.move_to(&mine.addresses);
         }
-        if let Some((host, port)) = peer.changed_client_address(&before, &mut self.settings) {
+        if let Some((host, port)) = peer.changed_client_address(&before, &mut self.replica.settings)
+        {
             out.move_clients(&host, port);
         }
         let now = &peer.quorums.committed;
@@ -95,8 +96,8 @@ impl ServerCore {
     /// Returns the address at which the committed configuration lets this server listen for
     /// clients, if it is not `listening`, the address at which the server was started.
     pub(crate) fn new_client_address(&self, listening: SocketAddr) -> Option<(String, u16)> {
-        let peer = self.peer.as_deref().filter(|_| self.settings.rules.reconfig_enabled)?;
-        let (host, port) = peer.client_address(&self.settings)?;
+        let peer = self.peer.as_deref().filter(|_| self.replica.settings.rules.reconfig_enabled)?;
+        let (host, port) = peer.client_address(&self.replica.settings)?;
         // If the line contains a host name, `listening` is the address of that host.
         let is_other_host = host.parse::<IpAddr>().is_ok_and(|host| host != listening.ip());
         (port != listening.port() || is_other_host).then(|| (host.to_owned(), port))
@@ -109,7 +110,7 @@ impl ServerCore {
     /// if the election must start again.
     pub(crate) fn config_received(&mut self, text: &[u8], out: &mut Outbox) -> bool {
         let Some(peer) = self.peer.as_deref() else { return false };
-        if !matches!(peer.role, Role::Looking) || !self.settings.rules.reconfig_enabled {
+        if !matches!(peer.role, Role::Looking) || !self.replica.settings.rules.reconfig_enabled {
             return false;
         }
         match std::str::from_utf8(text)
@@ -118,7 +119,7 @@ impl ServerCore {
         {
             Ok(config) => self.config_agreed(config, None, out),
             Err(error) => {
-                if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Servers) {
+                if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
                     tracing::warn!(
                         error = &*shortened(&error),
                         similar_lines_omitted = suppressed,
@@ -142,7 +143,7 @@ impl ServerCore {
         );
         let vote = Vote {
             leader,
-            zxid: peer.history.last_logged().max(self.last_processed),
+            zxid: peer.history.last_logged().max(self.replica.last_processed),
             peer_epoch: i64::from(peer.epochs.current),
         };
         peer.election.designate(vote, &peer.quorums);

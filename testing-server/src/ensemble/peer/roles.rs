@@ -4,9 +4,10 @@
 use znode::Moment;
 use znode::proto::Zxid;
 
-use super::injected_bugs::Bug;
 use super::{Reading, Role};
+use crate::core::Replica;
 use crate::core::ServerCore;
+use crate::core::injected_bugs::Bug;
 use crate::core::outbox::Outbox;
 use crate::core::tree::CONFIG_PATH;
 use crate::core::tree::node::Image;
@@ -37,7 +38,7 @@ impl ServerCore {
     }
 
     fn look(&mut self, out: &mut Outbox) {
-        let last_processed = self.last_processed;
+        let last_processed = self.replica.last_processed;
         let Some(peer) = self.peer.as_deref_mut() else { return };
         if peer.is_reloading {
             return;
@@ -47,7 +48,7 @@ impl ServerCore {
             last = last_processed;
         }
         let after = peer.settings.read_only_after.filter(|_| peer.is_trusted);
-        peer.reading = Reading::From(after.map_or(Moment::NEVER, |after| self.now + after));
+        peer.reading = Reading::From(after.map_or(Moment::NEVER, |after| self.replica.now + after));
         let zxid = if peer.is_trusted { last } else { UNTRUSTED };
         let own = Vote { leader: peer.me, zxid, peer_epoch: i64::from(peer.epochs.current) };
         let vote = match peer.quorums.committed.is_voter(peer.me) {
@@ -57,10 +58,10 @@ impl ServerCore {
             false if peer.quorums.is_voter(peer.me) => Vote { leader: Vote::NONE.leader, ..own },
             false => Vote::NONE,
         };
-        peer.election_began = Some(self.now);
-        self.stats.looking += 1;
+        peer.election_began = Some(self.replica.now);
+        self.replica.stats.looking += 1;
         let mut messages = Vec::new();
-        peer.election.look(self.now, vote, &peer.quorums, &mut messages);
+        peer.election.look(self.replica.now, vote, &peer.quorums, &mut messages);
         self.send_votes(&messages, out);
         self.peer_tick(out);
     }
@@ -69,7 +70,7 @@ impl ServerCore {
     pub(crate) fn elected(&mut self, leader: Sid, out: &mut Outbox) {
         // Disconnect read-only clients, so that they do not mistake new data for the old state.
         if self.is_read_only() {
-            self.cut_off_clients(out);
+            self.replica.cut_off_clients(out);
         }
         self.count_election();
         let Some(peer) = self.peer.as_deref() else { return };
@@ -81,7 +82,7 @@ impl ServerCore {
     /// kept.
     pub(crate) fn leave_role(&mut self, out: &mut Outbox) {
         let Some(peer) = self.peer.as_deref_mut() else { return };
-        peer.unavailable_since.get_or_insert(self.now);
+        peer.unavailable_since.get_or_insert(self.replica.now);
         match std::mem::replace(&mut peer.role, Role::Looking) {
             Role::Looking => {}
             Role::Leading(leader) => {
@@ -90,26 +91,13 @@ impl ServerCore {
             }
             Role::Learning(learner) => learner.link().into_iter().for_each(|link| out.close(link)),
         }
-        for prepared in std::mem::take(&mut self.prepared) {
-            prepared.txn.change.discard(&mut self.tree.acls);
+        for prepared in std::mem::take(&mut self.replica.prepared) {
+            prepared.txn.change.discard(&mut self.replica.tree.acls);
         }
-        self.end_learner_snapshots(|_| true);
-        self.cut_off_clients(out);
-        self.outstanding.clear(&mut self.tree.acls, 0);
-        self.last_prepared = self.last_processed;
-    }
-
-    /// Closes the connections of all clients and removes all local sessions.
-    fn cut_off_clients(&mut self, out: &mut Outbox) {
-        let clients: Vec<_> = self.connections.iter().map(|connection| connection.id).collect();
-        if !clients.is_empty() {
-            tracing::info!(
-                connections = clients.len(),
-                "closing the connections of all clients, because the role of this server changes"
-            );
-        }
-        clients.into_iter().for_each(|conn| self.close(conn, out));
-        self.sessions.unsettle();
+        self.replica.end_learner_snapshots(|_| true);
+        self.replica.cut_off_clients(out);
+        self.replica.outstanding.clear(&mut self.replica.tree.acls, 0);
+        self.replica.last_prepared = self.replica.last_processed;
     }
 
     /// Starts to process requests in a new epoch.
@@ -117,13 +105,13 @@ impl ServerCore {
         let Some(peer) = self.peer.as_deref_mut() else { return };
         peer.history.begin_epoch(first_zxid);
         peer.election.established(epoch);
-        self.last_processed = self.last_processed.max(first_zxid);
-        self.last_prepared = self.last_processed;
+        self.replica.last_processed = self.replica.last_processed.max(first_zxid);
+        self.replica.last_prepared = self.replica.last_processed;
         self.write_config();
         self.count_unavailable_time();
         // Digests of the tree are predicted from now on.
-        let digest = self.tree.digest();
-        self.outstanding.clear(&mut self.tree.acls, digest);
+        let digest = self.replica.tree.digest();
+        self.replica.outstanding.clear(&mut self.replica.tree.acls, digest);
     }
 
     /// Writes the configuration of the ensemble to the node in which clients read it. No
@@ -133,39 +121,23 @@ impl ServerCore {
         let config = &peer.quorums.committed;
         let (text, version) = (print(config), config.version);
         let image = Image::new(CONFIG_PATH, Some(text.as_bytes()));
-        self.tree.set_data(image, -1, version, self.wall_ms(self.now));
+        self.replica.tree.set_data(image, -1, version, self.replica.wall_ms(self.replica.now));
     }
 
     /// Continues after the log was truncated and the files were loaded again, which removes
     /// uncommitted transactions. `restored` is the loaded data. If there is none, the server starts
     /// with an empty tree and does not vote until it has received the data of a leader.
-    pub(crate) fn reloaded(&mut self, now: Moment, restored: Option<Self>, out: &mut Outbox) {
-        self.now = now;
+    pub(crate) fn reloaded(&mut self, now: Moment, restored: Option<Replica>, out: &mut Outbox) {
+        self.replica.now = now;
         let is_trusted = restored.is_some();
-        let restored = restored.unwrap_or_else(|| Self::new(self.settings.clone()));
-        self.adopt(restored);
-        let last = self.last_processed;
+        let restored = restored.unwrap_or_else(|| Replica::new(self.replica.settings.clone()));
+        self.replica.adopt(restored);
+        let last = self.replica.last_processed;
         if let Some(peer) = self.peer.as_deref_mut() {
             peer.history.restart(last);
             peer.is_trusted = is_trusted;
             peer.is_reloading = false;
         }
         self.look(out);
-    }
-
-    /// Replaces the data of this server with the data in `other`.
-    pub(crate) fn adopt(&mut self, other: Self) {
-        // Snapshots of the old data are not needed any more.
-        self.abandon_snapshots();
-        let before = std::mem::replace(&mut self.tree, other.tree);
-        self.tree.count_freezes_on(&before);
-        // Otherwise, this server could generate the id of a session that it does not remember: its
-        // clock may have been set back since it lost its data.
-        self.session_ids.follow(&other.session_ids);
-        self.sessions = other.sessions;
-        self.last_processed = other.last_processed;
-        self.last_prepared = other.last_processed;
-        // This also replaces the information whether the digest of the tree can be compared.
-        self.digests = other.digests;
     }
 }

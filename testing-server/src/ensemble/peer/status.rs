@@ -52,7 +52,7 @@ impl ServerCore {
         let Some(peer) = self.peer.as_deref_mut() else { return };
         let began = peer.election_began.take();
         if let Some(began) = began.filter(|_| !peer.quorums.committed.is_observer(peer.me)) {
-            self.stats.elections.note_time(self.now.since(began));
+            self.replica.stats.elections.note_time(self.replica.now.since(began));
         }
     }
 
@@ -60,10 +60,10 @@ impl ServerCore {
     pub(super) fn count_unavailable_time(&mut self) {
         let Some(peer) = self.peer.as_deref_mut() else { return };
         let Some(since) = peer.unavailable_since.take() else { return };
-        let took = self.now.since(since);
-        self.stats.unavailable.note_time(took);
+        let took = self.replica.now.since(since);
+        self.replica.stats.unavailable.note_time(took);
         if matches!(peer.role, Role::Leading(_)) {
-            self.stats.unavailable_as_leader.note_time(took);
+            self.replica.stats.unavailable_as_leader.note_time(took);
         }
     }
 }

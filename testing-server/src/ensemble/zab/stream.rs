@@ -264,7 +264,7 @@ mod tests {
         put(Kind::Snap, Zxid(5), None, &mut bytes);
         let snap = bytes.len();
         bytes.extend(
-            crate::core::ServerCore::new(crate::core::settings::Settings::fixed()).snapshot_body(),
+            crate::core::Replica::new(crate::core::settings::Settings::fixed()).snapshot_body(),
         );
         let body = bytes.len() - snap;
         bytes.put_buffer(Some(SNAPSHOT_END));

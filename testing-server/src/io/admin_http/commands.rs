@@ -151,10 +151,10 @@ fn authorize(
         return Err(REFUSED);
     }
     let engine = shared.lock();
-    let scheme = engine.core.schemes.find(scheme).ok_or(REFUSED)?;
+    let scheme = engine.core.replica.schemes.find(scheme).ok_or(REFUSED)?;
     let identities = scheme.authenticate(peer.ip(), auth.map(str::as_bytes));
     let identities = identities.filter(|proved| !proved.is_empty()).ok_or(REFUSED)?;
-    match engine.core.may_administer(&identities) {
+    match engine.core.replica.may_administer(&identities) {
         true => Ok(()),
         false => Err((StatusCode::FORBIDDEN, "Not authorized")),
     }
@@ -164,7 +164,7 @@ fn facts(shared: &Shared, command: Command, query: &str) -> Facts {
     let mut facts =
         Facts { trace_mask: parameter(query, "traceMask").map(str::to_owned), ..Facts::default() };
     if command.wants_files() {
-        let settings = shared.lock().core.settings.clone();
+        let settings = shared.lock().core.replica.settings.clone();
         facts.sizes = files::sizes(&settings);
         facts.last_snapshot = files::last_snapshot(&settings);
     }

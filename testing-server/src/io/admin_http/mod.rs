@@ -151,7 +151,7 @@ impl What {
 fn metrics(shared: &Shared) -> String {
     let open_files = open_files();
     let figures = shared.lock().with_outbox(|core, out| {
-        (core.sent, core.open_files) = (out.sent(), open_files);
+        (core.replica.sent, core.replica.open_files) = (out.sent(), open_files);
         core.figures()
     });
     // Clients need not wait for the text.

@@ -74,7 +74,7 @@ impl SnapshotRequest {
 impl<'a> InProgress<'a> {
     fn begin(shared: &'a Shared) -> Self {
         let mut engine = shared.lock();
-        let id = engine.core.begin_snapshot();
+        let id = engine.core.replica.begin_snapshot();
         engine.keep_snapshot();
         Self { shared, id }
     }
@@ -82,13 +82,13 @@ impl<'a> InProgress<'a> {
     /// Appends the next piece of the snapshot. Returns whether there are more, or `None` if the
     /// server has loaded other data, for example from a new leader.
     fn next(&self, piece: &mut Vec<u8>) -> Option<bool> {
-        self.shared.lock().core.snapshot_piece(self.id, PIECE_LEN, piece)
+        self.shared.lock().core.replica.snapshot_piece(self.id, PIECE_LEN, piece)
     }
 }
 
 impl Drop for InProgress<'_> {
     fn drop(&mut self) {
-        self.shared.lock().core.end_snapshot(self.id);
+        self.shared.lock().core.replica.end_snapshot(self.id);
     }
 }
 
@@ -123,6 +123,6 @@ mod tests {
         let shared = Shared::new(Settings::fixed());
         shared.lock().create_long_nodes(["/a", "/b"]);
         assert!(REQUEST.answer(&shared).now_or_never().is_none());
-        assert!(shared.lock().core.tree.keeps_nothing_back());
+        assert!(shared.lock().core.replica.tree.keeps_nothing_back());
     }
 }

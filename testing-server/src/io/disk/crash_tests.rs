@@ -20,11 +20,11 @@ use super::snapshot_file::SnapshotFile;
 use super::storage::{Storage as _, StoredFile as _};
 use super::store::{Batch, Store};
 use super::{DiskOptions, InjectedDiskBug};
-use crate::core::ServerCore;
 use crate::core::input::{ConnId, Input};
 use crate::core::outbox::{Outbox, Output};
 use crate::core::settings::Settings;
 use crate::core::snapshots::SnapshotId;
+use crate::core::{Replica, ServerCore};
 use crate::dev::fault_disk::{Faults, ModelDisk};
 
 const PATHS: [&str; 6] = ["/a", "/b", "/c", "/d", "/e", "/f"];
@@ -135,10 +135,11 @@ impl Crashing {
         }
         self.disk.set_faults(Faults::default());
         let loaded = load(&self.disk, &self.options, &Settings::fixed());
-        let core = loaded.map_err(|error| format!("the server does not start: {error}"))?.core;
-        self.compare(&core)?;
+        let replica =
+            loaded.map_err(|error| format!("the server does not start: {error}"))?.replica;
+        self.compare(&replica)?;
         let mut running = Running {
-            core,
+            core: ServerCore::standalone(replica),
             store: Store::new(self.disk.clone(), self.options.clone()),
             out: Outbox::default(),
             batch: Batch::default(),
@@ -154,8 +155,8 @@ impl Crashing {
 
     /// Checks that the restored nodes are the result of all writes up to one transaction, and that
     /// no acknowledged write is missing.
-    fn compare(&mut self, core: &ServerCore) -> Result<(), String> {
-        let (zxid, acknowledged) = (core.last_processed, self.acknowledged);
+    fn compare(&mut self, replica: &Replica) -> Result<(), String> {
+        let (zxid, acknowledged) = (replica.last_processed, self.acknowledged);
         if zxid < acknowledged {
             return Err(format!("{acknowledged} was acknowledged, but the data ends at {zxid}"));
         }
@@ -169,12 +170,12 @@ impl Crashing {
             }
         }
         for path in PATHS {
-            let data = core.node_view(path).map(|view| view.data.unwrap_or_default().to_vec());
+            let data = replica.node_view(path).map(|view| view.data.unwrap_or_default().to_vec());
             if data.as_ref() != self.base.get(path) {
                 return Err(format!("{path} does not match the writes up to {zxid}"));
             }
         }
-        match core.stats.digest_mismatches {
+        match replica.stats.digest_mismatches {
             0 => Ok(()),
             count => Err(format!("{count} digest mismatches")),
         }
@@ -192,7 +193,7 @@ impl Crashing {
             12 => running.store.settle(),
             13 if running.snapshot.is_none() => {
                 running.store.roll()?;
-                let id = running.core.begin_snapshot();
+                let id = running.core.replica.begin_snapshot();
                 let file = SnapshotFile::create(&self.disk, &self.options, id.zxid)?;
                 running.snapshot = Some((id, file));
                 Ok(())
@@ -217,7 +218,8 @@ impl Crashing {
     fn continue_snapshot(&mut self, running: &mut Running) -> io::Result<()> {
         let Some((id, mut file)) = running.snapshot.take() else { return Ok(()) };
         let mut piece = Vec::new();
-        let more = running.core.snapshot_piece(id, 700, &mut piece).expect("it is in progress");
+        let more =
+            running.core.replica.snapshot_piece(id, 700, &mut piece).expect("it is in progress");
         file.put(&piece)?;
         if more {
             running.snapshot = Some((id, file));
@@ -243,7 +245,7 @@ impl Running {
     /// Opens a session, and expires all others.
     fn open(&mut self) {
         self.input(Input::Restart);
-        for session in self.core.session_views() {
+        for session in self.core.replica.session_views() {
             self.input(Input::Expire(session.id));
         }
         self.input(Input::Accepted { conn: CONN, peer: SocketAddr::from(([127, 0, 0, 1], 7)) });
@@ -419,10 +421,10 @@ fn log_with_a_truncated_end_is_accepted() {
     // Two transactions. Each has at least 50 bytes, for the header, a path and a digest.
     for len in (used - 32 - 100..=used).rev() {
         overwrite(&crashing.disk, &log, &bytes[..len]);
-        let core = load(&crashing.disk, &crashing.options, &Settings::fixed()).unwrap().core;
+        let replica = load(&crashing.disk, &crashing.options, &Settings::fixed()).unwrap().replica;
         (crashing.base, crashing.writes) = (base.clone(), writes.clone());
-        crashing.compare(&core).unwrap();
-        held = core.last_processed.0;
+        crashing.compare(&replica).unwrap();
+        held = replica.last_processed.0;
     }
     assert!(held < crashing.acknowledged.0 + 2);
 }

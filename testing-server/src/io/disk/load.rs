@@ -14,7 +14,7 @@ use super::directory::{
 use super::snapshot_file::{self, SnapshotFile};
 use super::storage::{Storage, StoredFile as _};
 use super::{Compression, DiskOptions};
-use crate::core::ServerCore;
+use crate::core::Replica;
 use crate::core::log::record::{Body, Logged};
 use crate::core::log::snapshot::Snapshot;
 use crate::core::log::txn_log::{FILE_HEADER, HEADER_LEN, LogReader, Next, put_mark};
@@ -28,11 +28,11 @@ const SNAPSHOTS_TRIED_MAX: usize = 100;
 pub(super) const REPLACE_DATA: &str = "restore a backup or, in an ensemble, move the folders \
                                        version-2 away to get the leader's data";
 
-/// The server core that was loaded from the files.
+/// The data that was loaded from the files.
 #[derive(Debug)]
 pub(crate) struct Loaded {
-    /// The server core.
-    pub(crate) core: ServerCore,
+    /// The tree and the sessions.
+    pub(crate) replica: Replica,
     /// Whether the data includes everything that the server has acknowledged. This is unknown if
     /// files that should exist are missing.
     pub(crate) is_trusted: bool,
@@ -85,16 +85,16 @@ fn load_files(
     let snapshots = files(storage, &options.data_dir, Kind::Snapshot)?;
     let logs = files(storage, &options.log_dir, Kind::Log)?;
     check_places(storage, options)?;
-    let (core, is_trusted) = match newest(storage, settings, &snapshots)? {
-        Some(core) => (core, true),
+    let (replica, is_trusted) = match newest(storage, settings, &snapshots)? {
+        Some(replica) => (replica, true),
         None => empty(storage, options, settings, &logs)?,
     };
     // This must come last. After a crash before this point, the server must still count as new.
     forget_initial(storage, options)?;
     let committed_log =
-        CommittedLog::new(core.last_processed, settings.rules.committed_log_count_max());
-    let mut loaded = Loaded { core, is_trusted, replayed: 0, committed_log, after_gap: None };
-    let next = Zxid(loaded.core.last_processed.0 + 1);
+        CommittedLog::new(replica.last_processed, settings.rules.committed_log_count_max());
+    let mut loaded = Loaded { replica, is_trusted, replayed: 0, committed_log, after_gap: None };
+    let next = Zxid(loaded.replica.last_processed.0 + 1);
     let first = logs.iter().rposition(|log| log.zxid <= next).unwrap_or(0);
     for (i, log) in logs.iter().enumerate().skip(first) {
         loaded.replay(storage, &log.path, i + 1 == logs.len())?;
@@ -110,8 +110,8 @@ fn load_files(
 impl Loaded {
     /// Logs the result.
     fn log_result(&mut self, options: &DiskOptions) {
-        let core = &mut self.core;
-        if let Some(zxid) = core.digests.awaited() {
+        let replica = &mut self.replica;
+        if let Some(zxid) = replica.digests.awaited() {
             tracing::warn!(
                 %zxid,
                 "the data may be inconsistent: the snapshot requires the transaction log up to \
@@ -119,8 +119,8 @@ impl Loaded {
                  restore them"
             );
         }
-        if let Some(zxid) = core.digests.take_mismatch() {
-            let count = core.stats.digest_mismatches;
+        if let Some(zxid) = replica.digests.take_mismatch() {
+            let count = replica.stats.digest_mismatches;
             tracing::error!(
                 %zxid,
                 mismatches = count,
@@ -137,13 +137,13 @@ impl Loaded {
                  get the leader's data"
             );
         }
-        if self.core.last_processed == Zxid::ZERO {
+        if self.replica.last_processed == Zxid::ZERO {
             tracing::info!(path = %options.data_dir.display(), "starting without stored data");
             return;
         }
         tracing::info!(
             path = %options.data_dir.display(),
-            last_zxid = %self.core.last_processed,
+            last_zxid = %self.replica.last_processed,
             replayed_transactions = self.replayed,
             "data loaded from the newest snapshot and the transaction log"
         );
@@ -173,10 +173,10 @@ fn newest(
     storage: &impl Storage,
     settings: &Settings,
     snapshots: &[Named],
-) -> io::Result<Option<ServerCore>> {
+) -> io::Result<Option<Replica>> {
     let mut last_error = None;
     for Named { zxid, compression, path } in snapshots.iter().rev().take(SNAPSHOTS_TRIED_MAX) {
-        let core = snapshot_file::read(storage, path, *compression)?.and_then(|bytes| {
+        let replica = snapshot_file::read(storage, path, *compression)?.and_then(|bytes| {
             let snapshot = Snapshot::read(&bytes).map_err(|damage| damage.to_string())?;
             // A snapshot that was written while the server was running may contain later
             // transactions, but must not lack any.
@@ -184,10 +184,10 @@ fn newest(
                 let why = "but its file name contains a later zxid";
                 return Err(format!("the snapshot ends with transaction {last}, {why}"));
             }
-            ServerCore::from_snapshot(settings.clone(), &snapshot, *zxid)
+            Replica::from_snapshot(settings.clone(), &snapshot, *zxid)
         });
-        match core {
-            Ok(core) => return Ok(Some(core)),
+        match replica {
+            Ok(replica) => return Ok(Some(replica)),
             Err(why) => {
                 let error = unusable(path, &why);
                 tracing::warn!(%error, "cannot read a snapshot; trying the previous snapshot");
@@ -216,7 +216,7 @@ fn empty(
     options: &DiskOptions,
     settings: &Settings,
     logs: &[Named],
-) -> io::Result<(ServerCore, bool)> {
+) -> io::Result<(Replica, bool)> {
     let mut has_logs = false;
     for Named { path, .. } in logs {
         let bytes = storage.read(path).map_err(|error| at(path, &error))?;
@@ -229,17 +229,17 @@ fn empty(
         }
         has_logs |= matches!(found, Next::Entry(_));
     }
-    let mut core = ServerCore::new(settings.clone());
+    let mut replica = Replica::new(settings.clone());
     if !has_logs && !options.trust_missing && !is_initial(storage, options)? {
-        return Ok((core, false));
+        return Ok((replica, false));
     }
-    let id = core.begin_snapshot();
+    let id = replica.begin_snapshot();
     let mut file = SnapshotFile::create(storage, options, id.zxid)?;
     let mut bytes = Vec::new();
-    while core.snapshot_piece(id, usize::MAX / 2, &mut bytes) == Some(true) {}
+    while replica.snapshot_piece(id, usize::MAX / 2, &mut bytes) == Some(true) {}
     file.put(&bytes)?;
     file.finish(id)?;
-    Ok((core, true))
+    Ok((replica, true))
 }
 
 impl Loaded {
@@ -291,7 +291,7 @@ impl Loaded {
     ) -> Result<Zxid, String> {
         let logged = Logged::read(entry);
         let logged = logged.map_err(|error| format!("cannot decode a transaction: {error}"))?;
-        let (zxid, last) = (logged.header.zxid, self.core.last_processed);
+        let (zxid, last) = (logged.header.zxid, self.replica.last_processed);
         // Apache's server logs a request that it cannot decode as an error with the zxid of the
         // last transaction.
         if before == Some(zxid) && matches!(logged.body, Body::Error(_)) {
@@ -317,7 +317,7 @@ impl Loaded {
             self.after_gap = Some(zxid);
             self.committed_log.restart(Zxid(zxid.0 - 1));
         }
-        self.core.replay(&logged);
+        self.replica.replay(&logged);
         self.replayed += 1;
         self.committed_log.push(Entry { zxid, bytes: Bytes::copy_from_slice(entry) });
         Ok(zxid)

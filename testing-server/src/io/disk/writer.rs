@@ -115,10 +115,10 @@ impl Writer {
                     shared.reloaded(None);
                     return Ok(());
                 }
-                let settings = shared.lock().core.settings.clone();
+                let settings = shared.lock().core.replica.settings.clone();
                 let Store { storage, options, .. } = &self.store;
                 let loaded = load(storage, options, &settings)?;
-                shared.reloaded(loaded.is_trusted.then_some(loaded.core));
+                shared.reloaded(loaded.is_trusted.then_some(loaded.replica));
                 Ok(())
             }
         }
@@ -220,7 +220,7 @@ fn save(
         let began = now();
         // Stop if the server was dropped, or has restarted and discarded the snapshot.
         let Some(shared) = shared.upgrade() else { return Ok(()) };
-        let more = shared.lock().core.snapshot_piece(id, PIECE_LEN, &mut piece);
+        let more = shared.lock().core.replica.snapshot_piece(id, PIECE_LEN, &mut piece);
         drop(shared);
         let Some(more) = more else { return Ok(()) };
         file.put(&piece)?;
@@ -233,7 +233,7 @@ fn save(
     let took = started.elapsed();
     tracing::info!(zxid = %id.zxid, bytes = len, ?took, "snapshot written");
     if let Some(shared) = shared.upgrade() {
-        shared.lock().core.stats.snapshots.note_time(took);
+        shared.lock().core.replica.stats.snapshots.note_time(took);
     }
     if options.purge_interval.is_none() {
         log_purge(purge(storage, options));

@@ -51,7 +51,7 @@ impl Shared {
 
     /// Logs why a client was refused before the server core knew of its connection.
     pub(in crate::io) fn log_refusal(&self, client: SocketAddr, why: Refusal) {
-        self.lock().core.stats.rejected += 1;
+        self.lock().core.replica.stats.rejected += 1;
         self.log_disconnected(client, why);
     }
 
@@ -61,7 +61,7 @@ impl Shared {
         let mut engine = self.lock();
         engine.read_clock();
         let Engine { core, now, .. } = &mut *engine;
-        why.log(&mut core.log_limits, *now, client, None);
+        why.log(&mut core.replica.log_limits, *now, client, None);
     }
 
     /// Logs why a connection to a client has broken.
@@ -71,9 +71,9 @@ impl Shared {
             return;
         }
         let engine = self.lock();
-        if let Some(connection) = engine.core.connections.get(conn) {
+        if let Some(connection) = engine.core.replica.connections.get(conn) {
             let session = connection.phase.session();
-            let session = session.and_then(|slot| engine.core.sessions.get(slot));
+            let session = session.and_then(|slot| engine.core.replica.sessions.get(slot));
             let session_id = session.map(|session| display(session.id));
             tracing::debug!(session_id, client = %connection.peer, %error, "connection lost");
         }
@@ -83,7 +83,8 @@ impl Shared {
     pub(in crate::io) fn ended_requests(&self, conn: ConnId) {
         let mut engine = self.lock();
         engine.read_clock();
-        engine.core.stats.dropped += u64::from(engine.core.connections.get(conn).is_some());
+        engine.core.replica.stats.dropped +=
+            u64::from(engine.core.replica.connections.get(conn).is_some());
         engine.input(Input::Ended { conn });
         self.settle(&mut engine, None);
     }
@@ -118,7 +119,7 @@ impl Engine {
     /// Returns whether to read more data from a connection. If not, its task is woken when that
     /// changes.
     pub(in crate::io) fn may_read(&mut self, conn: ConnId) -> bool {
-        let throttled = self.core.is_throttled(conn);
+        let throttled = self.core.replica.is_throttled(conn);
         if throttled {
             self.throttled.insert(conn);
         }
@@ -127,16 +128,16 @@ impl Engine {
 
     /// Returns whether the server core waits for a report that replies have been written.
     pub(in crate::io) fn is_congested(&self, conn: ConnId) -> bool {
-        self.outbox.is_congested(conn) && self.core.connections.get(conn).is_some()
+        self.outbox.is_congested(conn) && self.core.replica.connections.get(conn).is_some()
     }
 
     /// Lets the tasks of throttled connections read again if fewer requests are waiting.
     pub(super) fn wake_throttled(&mut self) {
-        if self.throttled.is_empty() || self.core.is_full() {
+        if self.throttled.is_empty() || self.core.replica.is_full() {
             return;
         }
         self.throttled.retain(|conn| {
-            let is_throttled = self.core.is_throttled(*conn);
+            let is_throttled = self.core.replica.is_throttled(*conn);
             if !is_throttled && let Some(buffer) = self.buffers.get(*conn) {
                 buffer.wake();
             }
@@ -155,7 +156,7 @@ impl Engine {
     /// Logs that a client has sent invalid data, and closes its connection after the replies to its
     /// earlier requests.
     pub(in crate::io) fn refuse(&mut self, conn: ConnId, why: Refusal) {
-        self.core.log_refused_client(self.now, conn, why);
+        self.core.replica.log_refused_client(self.now, conn, why);
         self.input(Input::Ended { conn });
     }
 
@@ -171,7 +172,7 @@ impl Engine {
     /// Logs that a connection on a port for other servers has sent invalid data.
     #[cold]
     pub(in crate::io) fn log_invalid_data(&mut self, error: &str) {
-        let line = self.core.log_limits.admit(LogTopic::Servers, self.now);
+        let line = self.core.replica.log_limits.admit(LogTopic::Servers, self.now);
         if let Some(Admitted { suppressed }) = line {
             tracing::warn!(
                 error,

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use znode::proto::Zxid;
 
 use super::{Engine, Shared};
-use crate::core::ServerCore;
 use crate::core::input::Input;
+use crate::core::{Replica, ServerCore};
 use crate::io::disk::{Disk, SyncTime};
 
 impl Shared {
     /// Replaces the server core with the one that was loaded from disk.
     pub(crate) fn install(&self, mut core: ServerCore, disk: Disk) {
         let mut engine = self.lock();
-        core.session_ids.follow(&engine.core.session_ids);
+        core.replica.session_ids.follow(&engine.core.replica.session_ids);
         engine.core = core;
         engine.outbox.clear();
         engine.disk = Some(disk);
@@ -38,7 +38,7 @@ impl Shared {
             return;
         }
         if let Some(SyncTime { took, is_slow }) = sync {
-            engine.core.stats.synced(took, is_slow);
+            engine.core.replica.stats.synced(took, is_slow);
         }
         // The latencies of the waiting requests include the time of the disk.
         if let Some(runtime) = engine.runtime.clone() {
@@ -46,7 +46,7 @@ impl Shared {
             engine.read_clock();
         }
         engine.input(Input::Persisted(zxid));
-        if let Some(zxid) = engine.core.digests.take_mismatch() {
+        if let Some(zxid) = engine.core.replica.digests.take_mismatch() {
             tracing::error!(
                 %zxid,
                 "digest mismatch: this server's data may be wrong since this transaction; the \
@@ -73,10 +73,10 @@ impl Shared {
     }
 
     /// Reports that the disk was truncated, with the state that was loaded from it.
-    pub(in crate::io) fn reloaded(&self, core: Option<ServerCore>) {
+    pub(in crate::io) fn reloaded(&self, replica: Option<Replica>) {
         let mut engine = self.lock();
-        let Engine { core: ours, outbox, now, .. } = &mut *engine;
-        ours.reloaded(*now, core, outbox);
+        let Engine { core, outbox, now, .. } = &mut *engine;
+        core.reloaded(*now, replica, outbox);
         self.settle(&mut engine, None);
     }
 
@@ -92,7 +92,7 @@ impl Engine {
     #[cfg(feature = "admin")]
     pub(in crate::io) fn keep_snapshot(&mut self) {
         if let Some(disk) = self.disk.as_mut().filter(|disk| !disk.is_saving()) {
-            disk.save_snapshot(self.core.begin_snapshot());
+            disk.save_snapshot(self.core.replica.begin_snapshot());
             disk.ring();
         }
     }
@@ -102,9 +102,9 @@ impl Engine {
         let Self { disk: Some(disk), core, .. } = self else {
             return;
         };
-        let count = std::mem::take(&mut core.applied_count);
+        let count = std::mem::take(&mut core.replica.applied_count);
         if count > 0 && disk.applied(count) {
-            disk.save_snapshot(core.begin_snapshot());
+            disk.save_snapshot(core.replica.begin_snapshot());
             disk.ring();
         }
     }
@@ -123,6 +123,6 @@ mod tests {
         shared.begin();
         tokio::time::advance(Duration::from_secs(3600)).await;
         std::thread::scope(|scope| drop(scope.spawn(|| shared.persisted(Zxid::ZERO, None))));
-        assert_eq!(shared.lock().core.now.as_millis(), 3_600_000);
+        assert_eq!(shared.lock().core.replica.now.as_millis(), 3_600_000);
     }
 }

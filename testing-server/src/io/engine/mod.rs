@@ -221,7 +221,7 @@ impl Shared {
     /// listener moves there.
     pub(crate) fn set_ports(&self, plain: Option<SocketAddr>, secure: Option<SocketAddr>) {
         let mut engine = self.lock();
-        engine.core.settings.set_ports(plain, secure);
+        engine.core.replica.settings.set_ports(plain, secure);
         engine.new_client_address = plain.and_then(|plain| engine.core.new_client_address(plain));
         if engine.new_client_address.is_some() {
             self.client_address_changed.notify_one();
@@ -230,7 +230,7 @@ impl Shared {
 
     /// Sets the address for clients after the listener has moved.
     pub(super) fn set_client_port(&self, address: SocketAddr) {
-        self.lock().core.settings.client_port = address.port();
+        self.lock().core.replica.settings.client_port = address.port();
     }
 
     /// Sets the receiver of commands for connections to other servers.
@@ -244,7 +244,7 @@ impl Shared {
         let mut engine = self.lock();
         engine.read_clock();
         let now = engine.now;
-        engine.core.log_limits.admit(topic, now)
+        engine.core.replica.log_limits.admit(topic, now)
     }
 
     /// Passes the current time to the server core, and returns the time at which this must be
@@ -301,7 +301,7 @@ impl Engine {
         let elapsed = Instant::now().saturating_duration_since(epoch);
         self.now = self.now.max(Moment::START + elapsed);
         if let Some(clock) = self.wall_clock {
-            self.core.correct_clock(self.now, clock.now_ms());
+            self.core.replica.correct_clock(self.now, clock.now_ms());
         }
     }
 
@@ -312,7 +312,7 @@ impl Engine {
     }
 
     fn persist_in_memory(&mut self) {
-        if self.core.settings.durable {
+        if self.core.replica.settings.durable {
             return;
         }
         loop {
@@ -335,8 +335,8 @@ impl Engine {
         what: impl FnOnce(&mut ServerCore, &mut Outbox) -> T,
     ) -> T {
         self.read_clock();
-        self.core.now = self.now;
-        self.core.stats.advance(self.now);
+        self.core.replica.now = self.now;
+        self.core.replica.stats.advance(self.now);
         what(&mut self.core, &mut self.outbox)
     }
 
@@ -405,7 +405,7 @@ impl Engine {
             disk.ring();
         }
         for conn in behind {
-            self.core.log_refused_client(self.now, conn, Refusal::UNREAD_REPLIES);
+            self.core.replica.log_refused_client(self.now, conn, Refusal::UNREAD_REPLIES);
             self.cut(conn);
         }
         self.wake_throttled();

@@ -135,7 +135,7 @@ impl TestingCluster {
     /// If there is no server with this number.
     pub fn clock_skew(&self, id: u64, by_ms: i64) {
         let mut engine = self.server(id).shared().lock();
-        let settings = &mut engine.core.settings;
+        let settings = &mut engine.core.replica.settings;
         settings.origin_ms = settings.origin_ms.saturating_add_signed(by_ms);
     }
 

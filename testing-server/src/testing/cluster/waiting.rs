@@ -184,9 +184,9 @@ impl TestingCluster {
 /// digest and the sessions.
 fn state(engine: &mut Engine) -> (Zxid, u64, Vec<SessionId>) {
     let core = &mut engine.core;
-    let digest = core.tree.digest();
-    let sessions = core.sessions.iter().filter(|session| session.is_opened());
-    (core.last_processed, digest, sessions.map(|session| session.id).collect())
+    let digest = core.replica.tree.digest();
+    let sessions = core.replica.sessions.iter().filter(|session| session.is_opened());
+    (core.replica.last_processed, digest, sessions.map(|session| session.id).collect())
 }
 
 /// Returns what a server does, for the message of a wait that has failed.
@@ -203,5 +203,5 @@ fn describe(server: &TestingServer) -> String {
         Some(peer) if !engine.is_starting => peer.state(),
         _ => "starting",
     };
-    format!("{state}, zxid {}", engine.core.last_processed)
+    format!("{state}, zxid {}", engine.core.replica.last_processed)
 }

@@ -7,7 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use znode::Zxid;
 
-use crate::core::ServerCore;
+use crate::core::Replica;
 use crate::core::log::snapshot::Snapshot;
 use crate::ensemble::quorum::Quorums;
 use crate::testing::cluster::TestingCluster;
@@ -44,10 +44,11 @@ impl Operator {
 
     /// Copies the data of the server that has applied the most transactions.
     pub(super) fn back_up(&self, cluster: &TestingCluster) {
-        let newest = servers(cluster).max_by_key(|at| at.shared().lock().core.last_processed);
+        let newest =
+            servers(cluster).max_by_key(|at| at.shared().lock().core.replica.last_processed);
         self.lock().backup = newest.map(|server| {
             let core = &mut server.shared().lock().core;
-            Backup { snapshot: core.snapshot(), zxid: core.last_processed }
+            Backup { snapshot: core.replica.snapshot(), zxid: core.replica.last_processed }
         });
     }
 
@@ -66,15 +67,15 @@ impl Operator {
             server.kill().await;
         }
         for server in servers(cluster) {
-            let settings = server.shared().lock().core.settings.clone();
-            let core = match &backup {
+            let settings = server.shared().lock().core.replica.settings.clone();
+            let replica = match &backup {
                 Some(Backup { snapshot, zxid }) => Snapshot::read(snapshot)
                     .map_err(|damage| damage.to_string())
-                    .and_then(|snapshot| ServerCore::from_snapshot(settings, &snapshot, *zxid))
+                    .and_then(|snapshot| Replica::from_snapshot(settings, &snapshot, *zxid))
                     .map_err(io::Error::other)?,
-                None => ServerCore::new(settings),
+                None => Replica::new(settings),
             };
-            server.replace_core(core, None);
+            server.replace_data(replica, None);
         }
         for server in running {
             server.restart().await?;
@@ -98,9 +99,9 @@ impl Operator {
         server.kill().await;
         let (settings, quorums) = {
             let core = &server.shared().lock().core;
-            (core.settings.clone(), core.peer.as_ref().map(|peer| peer.quorums.clone()))
+            (core.replica.settings.clone(), core.peer.as_ref().map(|peer| peer.quorums.clone()))
         };
-        server.replace_core(ServerCore::new(settings), quorums);
+        server.replace_data(Replica::new(settings), quorums);
         if let Some(peer) = &mut server.shared().lock().core.peer {
             peer.trust_data(false);
         }
@@ -147,7 +148,7 @@ impl Operator {
 /// Returns the path of the node with this number among the descendants of `path`. The numbers begin
 /// again after the last descendant.
 pub(super) fn descendant(cluster: &TestingCluster, path: &str, number: usize) -> Option<String> {
-    let mut paths = subtree(&leader(cluster)?.shared().lock().core, path);
+    let mut paths = subtree(&leader(cluster)?.shared().lock().core.replica, path);
     paths.retain(|found| found != path);
     paths.get(number.checked_rem(paths.len())?).cloned()
 }
@@ -155,7 +156,7 @@ pub(super) fn descendant(cluster: &TestingCluster, path: &str, number: usize) ->
 /// Lets the leader delete a node after its descendants. Returns the paths in that order.
 pub(super) fn delete(cluster: &TestingCluster, path: &str) -> Vec<String> {
     let Some(leader) = leader(cluster) else { return Vec::new() };
-    let mut paths = subtree(&leader.shared().lock().core, path);
+    let mut paths = subtree(&leader.shared().lock().core.replica, path);
     paths.reverse();
     paths.iter().for_each(|path| leader.shared().delete(path));
     paths
@@ -163,11 +164,11 @@ pub(super) fn delete(cluster: &TestingCluster, path: &str) -> Vec<String> {
 
 /// Returns the paths of a node and its descendants, each before its children, except for the root
 /// and ZooKeeper's own nodes.
-fn subtree(core: &ServerCore, path: &str) -> Vec<String> {
+fn subtree(replica: &Replica, path: &str) -> Vec<String> {
     let (mut paths, mut next) = (Vec::new(), vec![path.to_owned()]);
     while let Some(path) = next.pop() {
         let is_own = path.split('/').nth(1) == Some("zookeeper");
-        let Some(node) = core.node_view(&path).filter(|_| !is_own) else { continue };
+        let Some(node) = replica.node_view(&path).filter(|_| !is_own) else { continue };
         next.extend(node.children.iter().map(|name| znode::path::join(&path, name)));
         paths.extend((path != "/").then_some(path));
     }

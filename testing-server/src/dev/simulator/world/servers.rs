@@ -74,8 +74,9 @@ impl World {
         let core = match this.kept.take() {
             Some(kept) => kept,
             None => {
-                let (mut core, epochs) = this.disk.load(&node_settings);
-                let last = core.last_processed;
+                let (replica, epochs) = this.disk.load(&node_settings);
+                let mut core = ServerCore::standalone(replica);
+                let last = core.replica.last_processed;
                 let quorums = this.disk.quorums(&initial);
                 let mut peer = QuorumPeer::new(sid, settings, quorums, &initial, epochs, last);
                 let (base, logged) = this.disk.recent();
@@ -88,7 +89,7 @@ impl World {
                 core
             }
         };
-        this.applied = self.oracle.index(core.last_processed);
+        this.applied = self.oracle.index(core.replica.last_processed);
         this.incarnation += 1;
         this.core = Some(core);
         this.was_serving = false;
@@ -199,7 +200,7 @@ impl World {
                     let Some(core) = &mut this.core else { continue };
                     let mut more = Some(true);
                     while more == Some(true) {
-                        more = core.learner_snapshot_piece(*conn, PIECE_LEN, &mut bytes);
+                        more = core.replica.learner_snapshot_piece(*conn, PIECE_LEN, &mut bytes);
                     }
                     bytes.extend_from_slice(out.bytes(&(*after..range.end)));
                     // Without its snapshot, the learner is lost, and its connection is closed next.
@@ -277,7 +278,7 @@ impl World {
                 let Some(core) = &mut this.core else { return };
                 let mut out = Outbox::default();
                 core.reloaded(now, restored, &mut out);
-                this.applied = self.oracle.index(core.last_processed);
+                this.applied = self.oracle.index(core.replica.last_processed);
                 self.carry_out(server, &out);
                 self.arm(server);
             }
@@ -296,7 +297,7 @@ fn describe(core: &ServerCore) -> String {
         }
     };
     let (last, committed) = (peer.history.last_logged(), peer.history.committed);
-    let (processed, epochs) = (core.last_processed, peer.epochs);
+    let (processed, epochs) = (core.replica.last_processed, peer.epochs);
     let Epochs { accepted, current } = epochs;
     format!(
         "{role}; logged {last} decided {committed} done {processed} epochs {accepted}/{current}"

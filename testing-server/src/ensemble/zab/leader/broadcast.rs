@@ -7,10 +7,10 @@ use znode::proto::Zxid;
 use super::reconfig::designated;
 use super::{Leader, LearnerHandler, Phase, Stage};
 use crate::core::ServerCore;
+use crate::core::injected_bugs::{Bug, InjectedBug};
 use crate::core::input::ConnId;
 use crate::core::outbox::{Outbox, ReplyTo};
 use crate::core::pipeline::txn::{Change, Prepared, Txn};
-use crate::ensemble::peer::injected_bugs::{Bug, InjectedBug};
 use crate::ensemble::peer::{QuorumPeer, Role};
 use crate::ensemble::quorum::{Quorums, Sid};
 use crate::ensemble::zab::history::{Entry, History};
@@ -34,9 +34,9 @@ impl ServerCore {
         // Only a leader assigns zxids. If another server wrote this transaction to its log, it
         // would have the zxid of a different one.
         if !self.orders_writes() {
-            txn.change.discard(&mut self.tree.acls);
-            self.outstanding.take_back(&mut self.tree.acls);
-            return self.take_back_zxid();
+            txn.change.discard(&mut self.replica.tree.acls);
+            self.replica.outstanding.take_back(&mut self.replica.tree.acls);
+            return self.replica.take_back_zxid();
         }
         let range = self.log_entry(cxid, &mut txn, out);
         let bytes = Bytes::copy_from_slice(out.bytes(&range));
@@ -50,8 +50,8 @@ impl ServerCore {
             return;
         };
         leader.sizes.note(bytes.len());
-        self.stats.proposals += 1;
-        self.prepared.push_back(Prepared { to, txn });
+        self.replica.stats.proposals += 1;
+        self.replica.prepared.push_back(Prepared { to, txn });
         let packet = out.encode_packet(|out| put(Kind::Proposal, zxid, Some(&bytes), out));
         for (link, learner) in leader.listeners() {
             let forgets = injected.is(Bug::NotForwarded) && learner.stage != Stage::Serving;
@@ -136,7 +136,7 @@ impl ServerCore {
                         leader.announce_activation(*designated, entry, out);
                     }
                     _ => {
-                        self.stats.commits += 1;
+                        self.replica.stats.commits += 1;
                         leader.announce_commit(entry, out);
                     }
                 }

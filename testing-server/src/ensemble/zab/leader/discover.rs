@@ -23,7 +23,7 @@ pub(crate) const EPOCH_MAX: u32 = 0x7fff_ffff;
 impl ServerCore {
     /// Starts to lead. If no quorum follows this server in time, it looks for a leader again.
     pub(crate) fn lead(&mut self, out: &mut Outbox) {
-        let now = self.now;
+        let now = self.replica.now;
         self.forget_config_unlogged(out);
         let Some(peer) = self.peer.as_deref_mut() else { return };
         let accepted = peer.epochs.accepted;
@@ -46,7 +46,7 @@ impl ServerCore {
     /// Processes a new connection from a learner. If too many learners have connected without
     /// sending a packet, the oldest of these connections is closed.
     pub(crate) fn learner_connected(&mut self, link: ConnId, out: &mut Outbox) {
-        let now = self.now;
+        let now = self.replica.now;
         let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
             return out.close(link);
         };
@@ -147,7 +147,7 @@ impl ServerCore {
         committed: Zxid,
         out: &mut Outbox,
     ) {
-        if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Servers) {
+        if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
             let sid = Sid(info.sid);
             tracing::info!(
                 %sid,
@@ -217,7 +217,7 @@ impl ServerCore {
         if packet.kind != Kind::AckEpoch {
             return Err(format!("the learner sent {:?} instead of AckEpoch", packet.kind));
         }
-        let last_processed = self.last_processed;
+        let last_processed = self.replica.last_processed;
         let data = packet.data.ok_or("the learner sent AckEpoch without an epoch")?;
         let current: i32 = Decoder::new(data).read().map_err(|error| error.to_string())?;
         let Some(QuorumPeer { role: Role::Leading(leader), history, epochs, quorums, .. }) =
@@ -244,7 +244,7 @@ impl ServerCore {
             } else {
                 // An election could not resolve this. When a quorum has this leader's history, the
                 // learner will get it too.
-                if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Servers) {
+                if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
                     tracing::info!(
                         %sid,
                         server_zxid = %last_zxid,

@@ -17,7 +17,7 @@ impl ServerCore {
     /// Sends pings, checks for silent learners, and gives up if no quorum follows this leader any
     /// more.
     pub(crate) fn leader_tick(&mut self, out: &mut Outbox) {
-        let now = self.now;
+        let now = self.replica.now;
         let Some(QuorumPeer { role: Role::Leading(leader), settings, me, quorums, .. }) =
             self.peer.as_deref_mut()
         else {
@@ -58,7 +58,7 @@ impl ServerCore {
         for (link, sid) in silent {
             // A learner that has sent nothing yet has no number.
             let sid = (sid.0 >= 0).then(|| display(sid));
-            if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Servers) {
+            if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
                 tracing::warn!(
                     sid,
                     similar_lines_omitted = suppressed,
@@ -77,7 +77,7 @@ impl ServerCore {
     /// The servers that still look for a leader cannot replace it: they follow a leader only after
     /// a quorum does. So the leader must give up if no quorum is left (ZOOKEEPER-3109).
     fn reason_to_give_up(&mut self) -> Option<&'static str> {
-        let now = self.now;
+        let now = self.replica.now;
         let Some(QuorumPeer {
             role: Role::Leading(leader), settings, me, quorums, election, ..
         }) = self.peer.as_deref_mut()
@@ -130,13 +130,13 @@ impl ServerCore {
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), String> {
-        let now = self.now;
+        let now = self.replica.now;
         let mut from = Decoder::new(packet.data.unwrap_or_default());
         while from.remaining() > 0 {
             let touched: SessionInfo = from.read().map_err(|error| error.to_string())?;
-            let slot = self.sessions.find(touched.session);
-            if let Some(slot) = slot.filter(|slot| !self.is_local(*slot)) {
-                self.sessions.touch(now, slot);
+            let slot = self.replica.sessions.find(touched.session);
+            if let Some(slot) = slot.filter(|slot| !self.replica.is_local(*slot)) {
+                self.replica.sessions.touch(now, slot);
             }
         }
         let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
@@ -179,7 +179,7 @@ impl ServerCore {
     /// Replies to all `sync` requests whose conditions are met.
     pub(super) fn answer_syncs(&mut self, out: &mut Outbox) {
         loop {
-            let last_processed = self.last_processed;
+            let last_processed = self.replica.last_processed;
             let Some(QuorumPeer { role: Role::Leading(leader), me, quorums, .. }) =
                 self.peer.as_deref_mut()
             else {
@@ -212,7 +212,7 @@ impl ServerCore {
                     Self::say(link, Kind::Sync, Zxid::ZERO, out);
                 }
                 SyncFrom::Learner(_) => {}
-                SyncFrom::Client(conn) => self.confirm_sync(conn, out),
+                SyncFrom::Client(conn) => self.replica.confirm_sync(conn, out),
             }
         }
     }

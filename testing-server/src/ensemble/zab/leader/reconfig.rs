@@ -129,7 +129,7 @@ impl ServerCore {
     /// Hands over to the next leader if no learners are left. The leader waits only until the
     /// reconfiguration is applied, so that the client that requested it gets its reply.
     pub(crate) fn hand_over_alone(&mut self, out: &mut Outbox) {
-        let last_processed = self.last_processed;
+        let last_processed = self.replica.last_processed;
         if let Some(QuorumPeer { role: Role::Leading(leader), quorums, .. }) = self.peer.as_deref()
             && leader.learners.is_empty()
             && last_processed >= quorums.committed.version

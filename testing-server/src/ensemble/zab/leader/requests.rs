@@ -10,13 +10,13 @@ use znode::proto::{Decoder, ErrorCode, OpCode, SessionId, Zxid};
 use super::{Stage, SyncFrom};
 use crate::core::ServerCore;
 use crate::core::auth::Identity;
+use crate::core::injected_bugs::Bug;
 use crate::core::input::ConnId;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::Outbox;
 use crate::core::pipeline::local::wants_ephemeral;
 use crate::core::pipeline::txn::Change;
 use crate::core::session::Owner;
-use crate::ensemble::peer::injected_bugs::Bug;
 use crate::ensemble::peer::{QuorumPeer, Role};
 use crate::ensemble::zab::packet::{
     Forwarded, Kind, QuorumPacket, SessionInfo, SessionVerdict, put_record,
@@ -31,7 +31,7 @@ impl ServerCore {
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) {
-        let now = self.now;
+        let now = self.replica.now;
         let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
             return out.close(link);
         };
@@ -55,7 +55,7 @@ impl ServerCore {
         if let Err(why) = outcome {
             #[cfg(test)]
             self.accuse(&format!("learner {sid} breaks the rules in {stage:?}: {why}"));
-            if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Servers) {
+            if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
                 let sid = (stage != Stage::Connected).then(|| display(sid));
                 tracing::warn!(
                     sid,
@@ -73,8 +73,8 @@ impl ServerCore {
 
     /// Removes a learner whose connection was closed.
     pub(crate) fn learner_lost(&mut self, link: ConnId) {
-        self.sessions.closing.forget(link);
-        self.end_learner_snapshots(|learner| learner == link);
+        self.replica.sessions.closing.forget(link);
+        self.replica.end_learner_snapshots(|learner| learner == link);
         let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
             return;
         };
@@ -105,16 +105,16 @@ impl ServerCore {
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), String> {
-        let now = self.now;
+        let now = self.replica.now;
         let data = packet.data.unwrap_or_default();
         let asked: SessionInfo = Decoder::new(data).read().map_err(|error| error.to_string())?;
-        if self.sessions.closing.contains(asked.session) {
-            self.sessions.closing.ask(link, asked.session);
+        if self.replica.sessions.closing.contains(asked.session) {
+            self.replica.sessions.closing.ask(link, asked.session);
             return Ok(());
         }
-        let slot = self.sessions.find(asked.session);
+        let slot = self.replica.sessions.find(asked.session);
         let timeout = u64::try_from(asked.timeout_ms).map(Duration::from_millis).ok();
-        let session = slot.and_then(|slot| self.sessions.get_mut(slot));
+        let session = slot.and_then(|slot| self.replica.sessions.get_mut(slot));
         let mut is_valid = false;
         let mut before = None;
         // A local session of the leader stays local, and other servers do not know it.
@@ -125,10 +125,10 @@ impl ServerCore {
             before = session.conn.take();
         }
         if let Some(slot) = slot.filter(|_| is_valid) {
-            self.sessions.touch(now, slot);
+            self.replica.sessions.touch(now, slot);
         }
         if let Some(conn) = before {
-            self.close(conn, out);
+            self.replica.close(conn, out);
         }
         let verdict = SessionVerdict { session: asked.session, is_valid };
         out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &verdict, out));
@@ -141,7 +141,7 @@ impl ServerCore {
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), String> {
-        let now = self.now;
+        let now = self.replica.now;
         let request = Forwarded::read(packet).map_err(|error| {
             format!("cannot decode a request that the learner forwards: {error}")
         })?;
@@ -162,13 +162,13 @@ impl ServerCore {
                 let timeout_ms: i32 =
                     Decoder::new(body).read().map_err(|error| error.to_string())?;
                 let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-                let slot = match self.sessions.find(session) {
+                let slot = match self.replica.sessions.find(session) {
                     Some(slot) => slot,
-                    None => self.sessions.track(now, session, timeout, None),
+                    None => self.replica.sessions.track(now, session, timeout, None),
                 };
                 // If the client has connected to another server in the meantime, its session is not
                 // assigned to this learner again.
-                if let Some(session) = self.sessions.get_mut(slot) {
+                if let Some(session) = self.replica.sessions.get_mut(slot) {
                     session.admits(Owner::Learner(link));
                 }
                 self.put_in_order(None, info.cxid, session, out, |_, _| {
@@ -205,13 +205,14 @@ impl ServerCore {
         link: ConnId,
         binds: bool,
     ) -> Result<(), ErrorCode> {
-        let Some(slot) = self.sessions.find(session) else {
-            let is_ours = session.0.cast_unsigned() >> 56 == u64::from(self.settings.server_id);
+        let Some(slot) = self.replica.sessions.find(session) else {
+            let is_ours =
+                session.0.cast_unsigned() >> 56 == u64::from(self.replica.settings.server_id);
             let is_possible = self.begins_locally() && !binds && !is_ours;
             return if is_possible { Ok(()) } else { Err(ErrorCode::SessionExpired) };
         };
         let is_forgetful = self.has_bug(Bug::OwnerForgotten);
-        let session = self.sessions.get_mut(slot).ok_or(ErrorCode::SessionExpired)?;
+        let session = self.replica.sessions.get_mut(slot).ok_or(ErrorCode::SessionExpired)?;
         if session.closing || session.is_local() {
             return Err(ErrorCode::SessionExpired);
         }

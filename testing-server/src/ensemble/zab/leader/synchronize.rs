@@ -5,10 +5,10 @@ use znode::proto::{JutePut, Zxid};
 
 use super::{LearnerHandler, Phase, Stage};
 use crate::core::ServerCore;
+use crate::core::injected_bugs::Bug;
 use crate::core::input::ConnId;
 use crate::core::log::snapshot::put_end;
 use crate::core::outbox::Outbox;
-use crate::ensemble::peer::injected_bugs::Bug;
 use crate::ensemble::peer::{QuorumPeer, Role};
 use crate::ensemble::quorum::text::print;
 use crate::ensemble::zab::history::Plan;
@@ -40,10 +40,10 @@ impl ServerCore {
         let (plan, sid) = (history.plan(last, decided), learner.sid);
         // A snapshot contains only applied transactions. Later committed ones are sent after it.
         if plan == Plan::Snap {
-            self.stats.snaps += 1;
+            self.replica.stats.snaps += 1;
             self.send_snapshot(link, out);
         } else {
-            self.stats.diffs += 1;
+            self.replica.stats.diffs += 1;
         }
         let Some(QuorumPeer { history, quorums, injected, .. }) = self.peer.as_deref_mut() else {
             return;
@@ -66,7 +66,7 @@ impl ServerCore {
                 Self::say(link, Kind::Trunc, place, out);
                 place
             }
-            Plan::Snap => self.last_processed,
+            Plan::Snap => self.replica.last_processed,
         };
         if too_early {
             out.packet(link, named);
@@ -92,8 +92,8 @@ impl ServerCore {
     /// Sends a learner a snapshot of the current state. It is copied while the learner receives it,
     /// so that no client has to wait.
     fn send_snapshot(&mut self, link: ConnId, out: &mut Outbox) {
-        let zxid = self.last_processed;
-        self.begin_learner_snapshot(link);
+        let zxid = self.replica.last_processed;
+        self.replica.begin_learner_snapshot(link);
         let end = |out: &mut Vec<u8>| {
             put_end(out);
             out.put_buffer(Some(SNAPSHOT_END));
@@ -135,7 +135,7 @@ impl ServerCore {
     /// Commits the initial history when a quorum of servers has it on disk, and then starts to
     /// serve clients.
     pub(crate) fn count_synchronized(&mut self, out: &mut Outbox) {
-        let now = self.now;
+        let now = self.replica.now;
         let Some(QuorumPeer {
             role: Role::Leading(leader), me, quorums, history, settings, ..
         }) = self.peer.as_deref_mut()
@@ -155,10 +155,10 @@ impl ServerCore {
         history.committed = history.last_logged();
         let (epoch, first_zxid) = (leader.epoch, leader.first_zxid());
         self.apply_ready(out);
-        self.end_fuzzy_range(self.last_processed);
+        self.replica.end_fuzzy_range(self.replica.last_processed);
         self.complete_config(out);
         self.begin_epoch(epoch, first_zxid);
-        self.sessions.restart(now);
+        self.replica.sessions.restart(now);
         let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
             return;
         };

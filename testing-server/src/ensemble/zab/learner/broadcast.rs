@@ -5,8 +5,8 @@ use znode::proto::{JutePut, Zxid};
 
 use super::Phase;
 use crate::core::ServerCore;
+use crate::core::injected_bugs::Bug;
 use crate::core::outbox::Outbox;
-use crate::ensemble::peer::injected_bugs::Bug;
 use crate::ensemble::peer::{QuorumPeer, Role};
 use crate::ensemble::zab::packet::{Kind, QuorumPacket, SessionInfo, put};
 
@@ -17,8 +17,8 @@ impl ServerCore {
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), String> {
-        self.stats.proposals_received += u64::from(packet.kind == Kind::Proposal);
-        self.stats.commits_received +=
+        self.replica.stats.proposals_received += u64::from(packet.kind == Kind::Proposal);
+        self.replica.stats.commits_received +=
             u64::from(matches!(packet.kind, Kind::Commit | Kind::Inform));
         match packet.kind {
             Kind::Proposal => self.log_received(packet, out),
@@ -125,8 +125,9 @@ impl ServerCore {
         // The data is never null, even without active sessions, because Apache's leader would fail.
         let mut data = Vec::new();
         for session in std::mem::take(&mut learner.touched) {
-            let slot = self.sessions.find(session);
-            let timeout = slot.and_then(|slot| self.sessions.get(slot)).map(|found| found.timeout);
+            let slot = self.replica.sessions.find(session);
+            let timeout =
+                slot.and_then(|slot| self.replica.sessions.get(slot)).map(|found| found.timeout);
             let Some(timeout) = timeout else { continue };
             let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
             data.put(&SessionInfo { session, timeout_ms });
@@ -151,7 +152,7 @@ impl ServerCore {
     /// Replies to all `sync` requests for which this server has applied the necessary transactions.
     pub(crate) fn complete_syncs(&mut self, out: &mut Outbox) {
         loop {
-            let last_processed = self.last_processed;
+            let last_processed = self.replica.last_processed;
             let Some(QuorumPeer { role: Role::Learning(learner), .. }) = self.peer.as_deref_mut()
             else {
                 return;
@@ -161,7 +162,7 @@ impl ServerCore {
                 _ => return,
             }
             if let Some((_, conn)) = learner.synced.pop_front() {
-                self.confirm_sync(conn, out);
+                self.replica.confirm_sync(conn, out);
             }
         }
     }

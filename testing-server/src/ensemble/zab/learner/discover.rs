@@ -6,9 +6,9 @@ use znode::proto::{Decoder, Zxid};
 
 use super::{Learner, Phase};
 use crate::core::ServerCore;
+use crate::core::injected_bugs::Bug;
 use crate::core::input::{ConnId, EpochKind, LinkKind};
 use crate::core::outbox::Outbox;
-use crate::ensemble::peer::injected_bugs::Bug;
 use crate::ensemble::peer::{QuorumPeer, Role};
 use crate::ensemble::quorum::Sid;
 use crate::ensemble::zab::leader::{EPOCH_MAX, put_promise};
@@ -23,7 +23,7 @@ const DIALS_MAX: u32 = 10;
 impl ServerCore {
     /// Starts to follow a leader, or to observe it if this server is an observer.
     pub(crate) fn follow(&mut self, leader: Sid, out: &mut Outbox) {
-        let now = self.now;
+        let now = self.replica.now;
         let Some(peer) = self.peer.as_deref_mut() else { return };
         // A server that is not a member yet connects as a follower, so that it is synchronized when
         // it becomes a voter.
@@ -41,7 +41,7 @@ impl ServerCore {
     /// Tries to connect to the leader when this is due, and gives up the leader when it has timed
     /// out.
     pub(crate) fn learner_tick(&mut self, out: &mut Outbox) {
-        let now = self.now;
+        let now = self.replica.now;
         let Some(QuorumPeer { role: Role::Learning(learner), quorums, .. }) =
             self.peer.as_deref_mut()
         else {
@@ -72,7 +72,7 @@ impl ServerCore {
 
     /// Processes the result of an attempt to connect to the leader.
     pub(crate) fn leader_dialed(&mut self, to: Sid, link: Option<ConnId>, out: &mut Outbox) {
-        let now = self.now;
+        let now = self.replica.now;
         let Some(QuorumPeer {
             role: Role::Learning(learner), settings, epochs, me, quorums, ..
         }) = self.peer.as_deref_mut()
@@ -160,7 +160,7 @@ impl ServerCore {
     }
 
     fn promise(&mut self, current: Option<u32>, out: &mut Outbox) {
-        let last_processed = self.last_processed;
+        let last_processed = self.replica.last_processed;
         let Some(QuorumPeer {
             role: Role::Learning(learner), history, is_trusted, injected, ..
         }) = self.peer.as_deref_mut()

@@ -21,7 +21,7 @@ use std::time::Duration;
 use znode::Moment;
 use znode::proto::{SessionId, Zxid};
 
-use crate::core::ServerCore;
+use crate::core::Replica;
 use crate::core::input::ConnId;
 use crate::ensemble::quorum::{QuorumConfig, Sid};
 use crate::ensemble::zab::history::Entry;
@@ -94,7 +94,7 @@ pub(crate) struct Learner {
     /// A committed reconfiguration that this server has not applied yet, and the leader after it.
     pub(super) activation: Option<Activation>,
     /// The data of a received snapshot, until it replaces the data of this server.
-    pub(super) staged: Option<Box<ServerCore>>,
+    pub(super) staged: Option<Box<Replica>>,
     /// The last transaction that the learner has acknowledged to the leader.
     pub(super) acked: Zxid,
     /// The sessions that were active since the previous ping.

@@ -95,7 +95,7 @@ impl ServerCore {
     /// Takes the role that this server has in the new configuration, after it has applied the
     /// reconfiguration.
     pub(super) fn activate(&mut self, out: &mut Outbox) {
-        let last_processed = self.last_processed;
+        let last_processed = self.replica.last_processed;
         let Some(QuorumPeer { role: Role::Learning(learner), .. }) = self.peer.as_deref_mut()
         else {
             return;

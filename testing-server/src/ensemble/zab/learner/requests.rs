@@ -94,7 +94,7 @@ impl ServerCore {
         let info = SessionInfo { session, timeout_ms };
         out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &info, out));
         if let Some(before) = before {
-            self.close(before.conn, out);
+            self.replica.close(before.conn, out);
         }
     }
 
@@ -104,7 +104,7 @@ impl ServerCore {
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), String> {
-        let now = self.now;
+        let now = self.replica.now;
         let data = packet.data.unwrap_or_default();
         let verdict: SessionVerdict =
             Decoder::new(data).read().map_err(|error| error.to_string())?;
@@ -121,31 +121,31 @@ impl ServerCore {
         let Moving { conn, timeout, .. } = *moving;
         learner.moving.remove(&session);
         if !verdict.is_valid {
-            self.send_connect_response(conn, None, out);
-            self.close(conn, out);
+            self.replica.send_connect_response(conn, None, out);
+            self.replica.close(conn, out);
             return Ok(());
         }
-        let slot = match self.sessions.find(session) {
+        let slot = match self.replica.sessions.find(session) {
             Some(slot) => slot,
             // The transaction that creates the session is committed but not applied here yet.
-            None => self.sessions.track(now, session, timeout, None),
+            None => self.replica.sessions.track(now, session, timeout, None),
         };
         let mut before = None;
-        if let Some(session) = self.sessions.get_mut(slot) {
+        if let Some(session) = self.replica.sessions.get_mut(slot) {
             session.timeout = timeout;
             before = session.conn.replace(conn).filter(|before| *before != conn);
         }
         if let Some(before) = before {
-            self.close(before, out);
+            self.replica.close(before, out);
         }
-        let Some(connection) = self.connections.get_mut(conn) else {
+        let Some(connection) = self.replica.connections.get_mut(conn) else {
             return Ok(());
         };
         connection.phase = ConnPhase::Open(slot);
-        self.send_connect_response(conn, Some(slot), out);
+        self.replica.send_connect_response(conn, Some(slot), out);
         self.await_stray_writes(conn, slot, out);
         self.learner_touches(session);
-        self.advance(conn, out);
+        self.replica.advance(conn, out);
         Ok(())
     }
 }

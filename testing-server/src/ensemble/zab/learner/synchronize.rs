@@ -5,12 +5,12 @@ use bytes::Bytes;
 use znode::proto::Zxid;
 
 use super::Phase;
-use crate::core::ServerCore;
+use crate::core::injected_bugs::Bug;
 use crate::core::input::{ConnId, EpochKind};
 use crate::core::log::snapshot::Snapshot;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::Outbox;
-use crate::ensemble::peer::injected_bugs::Bug;
+use crate::core::{Replica, ServerCore};
 use crate::ensemble::peer::{QuorumPeer, Role};
 use crate::ensemble::zab::history::{Entry, can_follow, first_after};
 use crate::ensemble::zab::packet::{Kind, QuorumPacket, put};
@@ -24,7 +24,7 @@ impl ServerCore {
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) {
-        let now = self.now;
+        let now = self.replica.now;
         let Some(QuorumPeer { role: Role::Learning(learner), settings, .. }) =
             self.peer.as_deref_mut()
         else {
@@ -55,7 +55,7 @@ impl ServerCore {
         if let Err(why) = outcome {
             #[cfg(test)]
             self.accuse(&format!("{leader} breaks the rules in {phase:?}: {why}"));
-            if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Servers) {
+            if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
                 tracing::warn!(
                     sid = %leader,
                     stage = phase.activity(),
@@ -144,7 +144,7 @@ impl ServerCore {
 
     /// Processes the snapshot that the leader has announced.
     pub(crate) fn learner_snapshot(&mut self, link: ConnId, bytes: &[u8], out: &mut Outbox) {
-        let settings = self.settings.clone();
+        let settings = self.replica.settings.clone();
         let Some(QuorumPeer { role: Role::Learning(learner), .. }) = self.peer.as_deref_mut()
         else {
             return out.close(link);
@@ -154,9 +154,9 @@ impl ServerCore {
         }
         let zxid = learner.last_received;
         let read = Snapshot::read_body(bytes).map_err(|damage| damage.to_string());
-        match read.and_then(|snapshot| Self::from_snapshot(settings, &snapshot, zxid)) {
-            Ok(core) => {
-                learner.staged = Some(Box::new(core));
+        match read.and_then(|snapshot| Replica::from_snapshot(settings, &snapshot, zxid)) {
+            Ok(replica) => {
+                learner.staged = Some(Box::new(replica));
                 learner.phase = Phase::Receiving;
             }
             Err(why) => {
@@ -275,8 +275,8 @@ impl ServerCore {
             out.save_epoch(EpochKind::Current, epoch);
         }
         if let Some(staged) = learner.staged.take() {
-            self.adopt(*staged);
-            let zxid = self.last_processed;
+            self.replica.adopt(*staged);
+            let zxid = self.replica.last_processed;
             if let Some(peer) = self.peer.as_deref_mut() {
                 peer.history.restart(zxid);
                 peer.is_trusted = true;
@@ -287,7 +287,8 @@ impl ServerCore {
                 self.history_saved(epoch, out);
                 return Ok(());
             }
-            let bytes = if self.settings.durable { self.snapshot() } else { Vec::new() };
+            let bytes =
+                if self.replica.settings.durable { self.replica.snapshot() } else { Vec::new() };
             out.save_snapshot(zxid, &bytes);
         }
         while let Some(QuorumPeer { role: Role::Learning(learner), .. }) = self.peer.as_deref_mut()
@@ -313,7 +314,7 @@ impl ServerCore {
 
     /// Sends the acknowledgement when the disk contains the history and the epoch.
     pub(crate) fn history_saved(&mut self, current: u32, out: &mut Outbox) {
-        let now = self.now;
+        let now = self.replica.now;
         let Some(QuorumPeer { role: Role::Learning(learner), settings, .. }) =
             self.peer.as_deref_mut()
         else {
@@ -333,7 +334,7 @@ impl ServerCore {
     /// Starts to serve clients. The leader has reported that a quorum follows it, so the received
     /// history is committed.
     fn serve(&mut self, out: &mut Outbox) -> Result<(), String> {
-        let now = self.now;
+        let now = self.replica.now;
         let Some(QuorumPeer { role: Role::Learning(learner), .. }) = self.peer.as_deref_mut()
         else {
             return Ok(());
@@ -361,10 +362,10 @@ impl ServerCore {
         out.packet(link, |out| put(Kind::Ack, first_zxid, None, out));
         // All transactions that the leader applied while it wrote its snapshot are committed by
         // now.
-        self.end_fuzzy_range(decided);
+        self.replica.end_fuzzy_range(decided);
         self.apply_ready(out);
         self.begin_epoch(epoch, first_zxid);
-        self.sessions.restart(now);
+        self.replica.sessions.restart(now);
         // Proposals that are not committed yet are processed like all later ones.
         let Some(QuorumPeer { role: Role::Learning(learner), history, injected, .. }) =
             self.peer.as_deref_mut()

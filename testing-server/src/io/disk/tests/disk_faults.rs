@@ -10,7 +10,7 @@ async fn incomplete_files_that_a_crash_has_left_are_ignored() {
     let dir = written(2).await;
     fs::write(folder(&dir.path).join("snapshot.7.tmp"), b"half").unwrap();
     fs::write(file(&dir.path, Kind::Log, Zxid(4)), b"").unwrap();
-    assert_eq!(dir.load().unwrap().core.last_processed, Zxid(3));
+    assert_eq!(dir.load().unwrap().replica.last_processed, Zxid(3));
     assert_eq!(dir.files(Kind::Log).len(), 1);
     assert_eq!(fs::read_dir(folder(&dir.path)).unwrap().count(), 2);
 }
@@ -20,9 +20,9 @@ async fn incomplete_files_that_a_crash_has_left_are_ignored() {
 #[tokio::test]
 async fn server_with_a_full_disk_deletes_old_files_and_starts() {
     let dir = written(5).await;
-    let mut core = dir.load().unwrap().core;
+    let mut replica = dir.load().unwrap().replica;
     for zxid in 4..=6 {
-        fs::write(file(&dir.path, Kind::Snapshot, Zxid(zxid)), core.snapshot()).unwrap();
+        fs::write(file(&dir.path, Kind::Snapshot, Zxid(zxid)), replica.snapshot()).unwrap();
     }
     // The last write is incomplete, so the server has to write the log again.
     let log = dir.files(Kind::Log).remove(0).1;
@@ -37,7 +37,7 @@ async fn server_with_a_full_disk_deletes_old_files_and_starts() {
     assert_eq!(refused.kind(), io::ErrorKind::StorageFull, "no file may be deleted");
     options.snapshots_kept = Some(3);
     let loaded = load(&files, &options, &Settings::fixed()).unwrap();
-    assert_eq!(loaded.core.last_processed, Zxid(6));
+    assert_eq!(loaded.replica.last_processed, Zxid(6));
     assert_eq!(dir.files(Kind::Snapshot).len(), 3);
 }
 
@@ -51,7 +51,7 @@ async fn server_starts_below_a_folder_that_it_may_not_read() {
         (path == std::env::temp_dir()).then_some(io::ErrorKind::PermissionDenied)
     });
     let loaded = load(&files, &DiskOptions::new(dir.path.clone()), &Settings::fixed()).unwrap();
-    assert_eq!(loaded.core.last_processed, Zxid(2));
+    assert_eq!(loaded.replica.last_processed, Zxid(2));
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ async fn log_with_a_truncated_end_is_accepted() {
             // The first start has removed the incomplete record, so that the next one finds a valid
             // log.
             let second = dir.load().unwrap();
-            assert_eq!(second.core.last_processed, loaded.core.last_processed);
+            assert_eq!(second.replica.last_processed, loaded.replica.last_processed);
         }
     }
 }
@@ -123,7 +123,7 @@ async fn new_log_starts_after_a_truncated_log() {
         assert_eq!(newest.zxid(), Zxid(zxid.0 + 1));
         assert_ne!(newest, log);
         let count = server.znode_count().await;
-        assert_eq!(dir.load().unwrap().core.tree.len(), count);
+        assert_eq!(dir.load().unwrap().replica.tree.len(), count);
     }
 }
 
@@ -143,7 +143,7 @@ async fn logs_without_a_snapshot_are_refused_by_default() {
     let mut options = DiskOptions::new(dir.path.clone());
     options.trust_empty = true;
     let loaded = load(&Files::default(), &options, &Settings::fixed()).unwrap();
-    assert_eq!(loaded.core.tree.len(), 7);
+    assert_eq!(loaded.replica.tree.len(), 7);
 }
 
 /// ZOOKEEPER-2249 and 2332: padding that is shorter than a record, and a last log that is empty.
@@ -165,7 +165,7 @@ async fn record_can_be_longer_than_the_padding() {
             let log = fs::read(file(&dir.path, Kind::Log, Zxid(1))).unwrap();
             fs::write(&empty, &log[..len]).unwrap();
             let loaded = dir.load().unwrap();
-            assert_eq!((loaded.replayed, loaded.core.tree.len()), (6, 9), "{preallocate}");
+            assert_eq!((loaded.replayed, loaded.replica.tree.len()), (6, 9), "{preallocate}");
             assert!(!empty.exists());
         }
     }
@@ -197,7 +197,7 @@ async fn gap_between_two_logs_is_refused() {
     middle.clone().remove().unwrap();
     assert!(dir.refusal().contains("are missing"));
     fs::write(middle.path(), whole).unwrap();
-    assert_eq!(dir.load().unwrap().core.tree.len(), 4 + 12);
+    assert_eq!(dir.load().unwrap().replica.tree.len(), 4 + 12);
 }
 
 /// A leader with Apache ZooKeeper 3.9.3 could omit the first transactions of an epoch
@@ -205,7 +205,7 @@ async fn gap_between_two_logs_is_refused() {
 #[tokio::test]
 async fn gap_at_the_start_of_an_epoch_is_reported_and_not_passed_on() {
     let dir = written(3).await;
-    let before = dir.load().unwrap().core.last_processed;
+    let before = dir.load().unwrap().replica.last_processed;
     let log = dir.files(Kind::Log).pop().unwrap().1;
     let (bytes, starts) = (fs::read(&log).unwrap(), starts(&log));
     let mut reader = LogReader::new(&bytes).unwrap();
@@ -247,7 +247,7 @@ async fn record_of_a_failed_request_is_skipped() {
     let mut log = bytes[..reader.offset()].to_vec();
     put_entry(&error, &mut log);
     fs::write(&path, &log).unwrap();
-    assert_eq!(dir.load().unwrap().core.tree.len(), 4 + 3);
+    assert_eq!(dir.load().unwrap().replica.tree.len(), 4 + 3);
 }
 
 #[tokio::test]

@@ -114,7 +114,7 @@ async fn acknowledged_writes_exist_after_a_restart() {
     create(&client, "/more").await;
     server.stop().await;
     let loaded = dir.load().unwrap();
-    assert!(loaded.core.node_view("/more").is_some());
+    assert!(loaded.replica.node_view("/more").is_some());
     let logs = dir.files(Kind::Log);
     assert_eq!(logs.iter().map(|(zxid, _)| *zxid).collect::<Vec<_>>(), [Zxid(1), Zxid(5)]);
 }
@@ -170,7 +170,7 @@ async fn one_sync_covers_the_writes_of_many_clients() {
     }
     writers.join_all().await;
     server.stop().await;
-    assert_eq!(dir.load().unwrap().core.tree.len(), 204);
+    assert_eq!(dir.load().unwrap().replica.tree.len(), 204);
 }
 
 #[tokio::test]
@@ -210,7 +210,7 @@ async fn old_files_are_deleted_at_the_purge_interval() {
     }
     settled().await;
     server.stop().await;
-    assert_eq!(dir.load().unwrap().core.tree.len(), 404);
+    assert_eq!(dir.load().unwrap().replica.tree.len(), 404);
 }
 
 async fn word(server: &TestingServer, word: &str) -> String {

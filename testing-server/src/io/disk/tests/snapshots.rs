@@ -19,8 +19,8 @@ async fn old_snapshots_and_logs_are_deleted() {
     // The server can start from each of the remaining snapshots.
     for (_, newest) in snapshots.iter().rev() {
         let loaded = dir.load().unwrap();
-        assert_eq!(loaded.core.last_processed, Zxid(401));
-        assert_eq!(loaded.core.tree.len(), 404);
+        assert_eq!(loaded.replica.last_processed, Zxid(401));
+        assert_eq!(loaded.replica.tree.len(), 404);
         fs::remove_file(newest).unwrap();
     }
     assert!(dir.refusal().contains("but there is no snapshot"));
@@ -40,7 +40,7 @@ async fn previous_snapshot_is_used_if_the_newest_snapshot_is_damaged() {
     let mut bytes = fs::read(&newest).unwrap();
     bytes.truncate(bytes.len() / 2);
     fs::write(&newest, &bytes).unwrap();
-    assert_eq!(dir.load().unwrap().core.tree.len(), 44);
+    assert_eq!(dir.load().unwrap().replica.tree.len(), 44);
     // If a log between the snapshot and the newest log is missing, acknowledged writes are lost, so
     // the start is refused.
     let logs = dir.files(Kind::Log);
@@ -59,19 +59,19 @@ async fn previous_snapshot_is_used_if_the_newest_snapshot_is_damaged() {
 #[tokio::test]
 async fn truncating_the_log_keeps_the_first_snapshot_of_the_epoch() {
     let dir = written(10).await;
-    let mut core = dir.load().unwrap().core;
-    let last = core.last_processed;
+    let mut replica = dir.load().unwrap().replica;
+    let last = replica.last_processed;
     for kind in [Kind::Snapshot, Kind::Log] {
         dir.files(kind).into_iter().for_each(|(_, path)| fs::remove_file(path).unwrap());
     }
     let start = Zxid(2 << 32);
     for at in [start, Zxid(start.0 + 1)] {
-        core.last_processed = at;
-        fs::write(file(&dir.path, Kind::Snapshot, at), core.snapshot()).unwrap();
+        replica.last_processed = at;
+        fs::write(file(&dir.path, Kind::Snapshot, at), replica.snapshot()).unwrap();
     }
     assert!(truncate(&Files::default(), &DiskOptions::new(dir.path.clone()), last).unwrap());
     assert_eq!(dir.files(Kind::Snapshot), [(start, file(&dir.path, Kind::Snapshot, start))]);
-    assert!(dir.load().unwrap().core.node_view("/n9").is_some());
+    assert!(dir.load().unwrap().replica.node_view("/n9").is_some());
 }
 
 /// A server got a snapshot from a leader that died before any other server had this data. It may
@@ -80,14 +80,14 @@ async fn truncating_the_log_keeps_the_first_snapshot_of_the_epoch() {
 #[tokio::test]
 async fn truncation_does_not_delete_the_only_snapshot() {
     let dir = written(10).await;
-    let mut core = dir.load().unwrap().core;
-    let last = core.last_processed;
+    let mut replica = dir.load().unwrap().replica;
+    let last = replica.last_processed;
     let options = DiskOptions::new(dir.path.clone());
-    replace(&Files::default(), &options, last, &core.snapshot()).unwrap();
+    replace(&Files::default(), &options, last, &replica.snapshot()).unwrap();
     let before = dir.files(Kind::Snapshot);
     assert!(!truncate(&Files::default(), &options, Zxid(last.0 - 1)).unwrap());
     assert_eq!(dir.files(Kind::Snapshot), before);
-    assert_eq!(dir.load().unwrap().core.last_processed, last);
+    assert_eq!(dir.load().unwrap().replica.last_processed, last);
 }
 
 #[tokio::test]
@@ -112,11 +112,11 @@ async fn snapshots_are_read_with_and_without_compression() {
     server.stop().await;
     // If a snapshot is damaged, the previous one is used, whether it is compressed or not.
     for (_, path) in dir.files(Kind::Snapshot).into_iter().skip(1).rev() {
-        assert_eq!(dir.load().unwrap().core.tree.len(), 144);
+        assert_eq!(dir.load().unwrap().replica.tree.len(), 144);
         let bytes = fs::read(&path).unwrap();
         fs::write(&path, &bytes[..bytes.len() - 3]).unwrap();
     }
-    assert_eq!(dir.load().unwrap().core.tree.len(), 144);
+    assert_eq!(dir.load().unwrap().replica.tree.len(), 144);
 }
 
 #[tokio::test]
@@ -151,8 +151,8 @@ async fn incomplete_snapshots_do_not_replace_complete_snapshots() {
 #[tokio::test]
 async fn writes_continue_while_old_snapshots_are_checked() {
     let dir = written(2).await;
-    let mut core = dir.load().unwrap().core;
-    fs::write(file(&dir.path, Kind::Snapshot, Zxid(3)), core.snapshot()).unwrap();
+    let mut replica = dir.load().unwrap().replica;
+    fs::write(file(&dir.path, Kind::Snapshot, Zxid(3)), replica.snapshot()).unwrap();
     // The server reads this snapshot until the other side of the pipe is closed.
     let pipe = folder(&dir.path).join("snapshot.1.gz");
     let made = std::process::Command::new("mkfifo").arg(&pipe).status().unwrap();
@@ -236,8 +236,8 @@ async fn snapshots_under_load_are_consistent() {
     // Loads each snapshot with the logs after it, and checks every digest.
     for (_, path) in snapshots.into_iter().rev() {
         let mut loaded = dir.load().unwrap();
-        assert_eq!(loaded.core.stats.digest_mismatches, 0, "{}", path.display());
-        assert_eq!(loaded.core.tree.digest().cast_signed(), digest, "{}", path.display());
+        assert_eq!(loaded.replica.stats.digest_mismatches, 0, "{}", path.display());
+        assert_eq!(loaded.replica.tree.digest().cast_signed(), digest, "{}", path.display());
         fs::remove_file(path).unwrap();
     }
 }

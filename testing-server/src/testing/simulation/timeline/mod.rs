@@ -178,14 +178,14 @@ impl Recording {
         let mut state = self.lock();
         let Some(now) = state.now() else { return };
         let why = "until the ensemble lost its data";
-        state.last_applied = engine.core.last_processed;
+        state.last_applied = engine.core.replica.last_processed;
         state.locks = LockLines::default();
         for lock in state.holders.keys().cloned().collect::<Vec<_>>() {
             state.hand_over(now, Some(Handover { lock, first: None }), why);
         }
         let State { sessions, records, .. } = &mut *state;
         for (id, number) in sessions.clone() {
-            if engine.core.sessions.find(id).is_none()
+            if engine.core.replica.sessions.find(id).is_none()
                 && let Some(mark) = records.marks.get_mut(number)
             {
                 mark.end = Some(now);
@@ -193,7 +193,7 @@ impl Recording {
                 sessions.remove(&id);
             }
         }
-        for (session, paths) in engine.core.ephemeral_views() {
+        for (session, paths) in engine.core.replica.ephemeral_views() {
             for path in paths {
                 let handover = state.locks.created(&path, session);
                 state.hand_over(now, handover, "until another node was first in line");
@@ -232,11 +232,11 @@ impl Recorder for Recording {
         let Some(peer) = core.peer.as_deref() else { return };
         let mut state = self.lock();
         let before = state.last_applied;
-        state.last_applied = before.max(core.last_processed);
+        state.last_applied = before.max(core.replica.last_processed);
         let Some(now) = state.now() else { return };
-        if core.last_processed > before {
+        if core.replica.last_processed > before {
             let entries = peer.history.behind(before);
-            for entry in entries.filter(|entry| entry.zxid <= core.last_processed) {
+            for entry in entries.filter(|entry| entry.zxid <= core.replica.last_processed) {
                 // The server has already decoded or encoded the transaction itself.
                 if let Ok(logged) = Logged::read(&entry.bytes) {
                     state.applied(now, &logged);
