@@ -116,7 +116,7 @@ impl ServerCore {
             Input::LinkDialed { kind, to, link } => self.link_dialed(kind, to, link, out),
             Input::LinkMessage { link, bytes } => self.link_message(link, bytes, out),
             Input::LinkPacket { link, bytes } => self.link_packet(link, bytes, out),
-            Input::LinkSnapshot { link, bytes } => self.learner_snapshot(link, bytes, out),
+            Input::LinkSnapshot { link, bytes } => self.link_snapshot(link, bytes, out),
             Input::LinkBusy { link } => self.link_busy(link),
             Input::LinkClosed { link } => self.link_closed(link, out),
         }

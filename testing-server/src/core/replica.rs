@@ -24,8 +24,9 @@ use crate::core::session::SessionTracker;
 use crate::core::session::identity::SessionIds;
 use crate::core::settings::{HANDSHAKE_TIMEOUT, Settings};
 use crate::core::snapshots::Snapshots;
-use crate::core::tree::Tree;
+use crate::core::tree::node::Image;
 use crate::core::tree::watches::Watches;
+use crate::core::tree::{CONFIG_PATH, Tree};
 
 /// The maximum difference between the two clocks that rounding can cause, in milliseconds.
 pub(crate) const CLOCK_ROUNDING_MS: u64 = 1;
@@ -242,6 +243,18 @@ impl Replica {
             session.conn.take_if(|spoke| *spoke == conn);
         }
         self.forget_handshakes();
+    }
+
+    /// Starts to process requests in a new epoch. `config` is the configuration of the ensemble.
+    /// It is written to its node without a transaction, since each server does the same.
+    pub(crate) fn begin_epoch(&mut self, first_zxid: Zxid, config: &str, config_version: Zxid) {
+        self.last_processed = self.last_processed.max(first_zxid);
+        self.last_prepared = self.last_processed;
+        let image = Image::new(CONFIG_PATH, Some(config.as_bytes()));
+        self.tree.set_data(image, -1, config_version, self.wall_ms(self.now));
+        // Digests of the tree are predicted from now on.
+        let digest = self.tree.digest();
+        self.outstanding.clear(&mut self.tree.acls, digest);
     }
 
     /// Closes the connections of all clients and removes all local sessions.

@@ -63,7 +63,7 @@ impl Descriptors {
         let limit = self.limit?;
         let engine = shared.lock();
         let peer = engine.core.peer.as_deref();
-        let servers = peer.map_or(0, |peer| peer.quorums.last_seen().members.len());
+        let servers = peer.map_or(0, |peer| peer.state.quorums.last_seen().members.len());
         (number(stream) >= usable(limit, caller, servers)).then_some(limit)
     }
 }

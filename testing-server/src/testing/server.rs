@@ -16,7 +16,7 @@ use crate::core::ServerCore;
 use crate::core::admin::Whitelist;
 use crate::core::input::Input;
 use crate::core::settings::Settings;
-use crate::ensemble::peer::{Epochs, QuorumPeer};
+use crate::ensemble::peer::{Epochs, PeerState, QuorumPeer};
 use crate::ensemble::quorum::Quorums;
 use crate::io::acceptor::Acceptor;
 use crate::io::disk::config_file::{self, ConfigFile};
@@ -359,8 +359,8 @@ impl TestingServer {
             let epochs = epochs(&files, options, core.replica.last_processed)?;
             self.join(&mut core, quorums, epochs);
             if let Some(peer) = core.peer.as_deref_mut() {
-                peer.history.recall(loaded.committed_log);
-                peer.trust_data(loaded.is_trusted);
+                peer.state.history.recall(loaded.committed_log);
+                peer.state.trust_data(loaded.is_trusted);
             }
         }
         if !loaded.is_trusted {
@@ -380,7 +380,8 @@ impl TestingServer {
         let Some(Membership { me, config, settings, .. }) = &self.membership else { return };
         let last = core.replica.last_processed;
         let quorums = quorums.unwrap_or_else(|| Quorums::new(config.clone()));
-        let peer = QuorumPeer::new(*me, settings.clone(), quorums, config, epochs, last);
+        let peer =
+            QuorumPeer::new(PeerState::new(*me, settings.clone(), quorums, config, epochs, last));
         core.peer = Some(Box::new(peer));
     }
 

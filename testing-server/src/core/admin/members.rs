@@ -9,9 +9,9 @@ use super::json::{Json, Map};
 use crate::core::ServerCore;
 #[cfg(feature = "admin")]
 use crate::core::settings::Settings;
-use crate::ensemble::peer::QuorumPeer;
+use crate::ensemble::peer::PeerState;
 #[cfg(feature = "admin")]
-use crate::ensemble::peer::Role;
+use crate::ensemble::peer::{QuorumPeer, Role};
 use crate::ensemble::quorum::member::MemberAddress;
 #[cfg(feature = "admin")]
 use crate::ensemble::quorum::member::{Bracketed, Member};
@@ -24,13 +24,13 @@ const NOT_IN_AN_ENSEMBLE: &str = "server is not initialized";
 impl ServerCore {
     /// Returns the number of this server in its ensemble, or zero for a standalone server.
     pub(super) fn own_number(&self) -> i64 {
-        self.peer.as_deref().map_or(0, |peer| peer.me.0)
+        self.peer.as_deref().map_or(0, |peer| peer.state.me.0)
     }
 
     /// Returns the part of the `conf` reply that describes the ensemble.
     pub(super) fn ensemble_configuration(&self) -> String {
         let Some(peer) = self.peer.as_deref() else { return String::new() };
-        let QuorumPeer { settings, quorums, addresses, .. } = peer;
+        let PeerState { settings, quorums, addresses, .. } = &peer.state;
         let ticks = |time: std::time::Duration| {
             time.as_millis().checked_div(settings.tick.as_millis()).unwrap_or(0)
         };
@@ -48,7 +48,7 @@ impl ServerCore {
             ticks(settings.sync_limit),
             ports(|at| at.election_port),
             ports(|at| at.quorum_port),
-            i32::from(quorums.committed.is_observer(peer.me)),
+            i32::from(quorums.committed.is_observer(peer.state.me)),
             quorums.printed(),
         );
         text
@@ -57,7 +57,7 @@ impl ServerCore {
     /// Returns the voters of the ensemble and their addresses.
     #[cfg(feature = "admin")]
     pub(crate) fn voting_view(&self) -> Map {
-        let config = self.peer.as_deref().map(|peer| &peer.quorums.committed);
+        let config = self.peer.as_deref().map(|peer| &peer.state.quorums.committed);
         let members = config.into_iter().flat_map(|config| &config.members);
         let voters = members.filter(|(_, member)| member.votes());
         let voters = voters.map(|(sid, member)| (sid.0.to_string(), Json::Map(view(member))));
@@ -80,14 +80,14 @@ impl ServerCore {
         };
         let (leader, addresses) = match &peer.role {
             Role::Learning(learner) => {
-                let member = peer.quorums.member(learner.leader);
+                let member = peer.state.quorums.member(learner.leader);
                 let addresses = member.map(|member| member.addresses.as_slice());
                 (learner.leader, addresses.unwrap_or_default())
             }
-            Role::Leading(_) | Role::Looking => (peer.me, peer.addresses.as_slice()),
+            Role::Leading(_) | Role::Looking => (peer.state.me, peer.state.addresses.as_slice()),
         };
         vec![
-            entry("is_leader", Json::Flag(leader == peer.me)),
+            entry("is_leader", Json::Flag(leader == peer.state.me)),
             entry("leader_id", Json::whole(leader.0)),
             entry("leader_ip", Json::text(hosts(addresses).join("|"))),
         ]
@@ -115,7 +115,7 @@ impl ServerCore {
         let Some(peer) = self.serving_member() else {
             return vec![entry("voting", Json::Flag(false)), entry("zabstate", Json::text(""))];
         };
-        let QuorumPeer { me, addresses, quorums, .. } = peer;
+        let PeerState { me, addresses, quorums, .. } = &peer.state;
         let client = client_address(quorums.committed.client_address(*me), &self.replica.settings);
         let zxid = self.replica.last_processed;
         vec![

@@ -49,8 +49,8 @@ impl ServerCore {
             self.replica.session_closed(session, None, out);
         } else if self.is_deciding() {
             self.begin_close(slot, None, Xid(0), is_urgent, out);
-        } else if self.is_learning() {
-            self.forward(session, Xid(0), OpCode::CloseSession, &[], &[], out);
+        } else if let Some(learner) = self.learner() {
+            learner.forward(session, Xid(0), OpCode::CloseSession, &[], &[], out);
         }
     }
 

@@ -73,8 +73,8 @@ impl ServerCore {
             connection.phase = Phase::Open(slot);
         }
         self.replica.enqueue_handshake(conn, Work::Commit, out);
-        if self.is_learning() {
-            return self.forward_session(session, timeout, out);
+        if let Some(learner) = self.learner() {
+            return learner.forward_session(session, timeout, out);
         }
         let to = Some(ReplyTo { conn, xid: Xid(0) });
         self.put_in_order(to, Xid(0), session, out, |_, _| Change::CreateSession(timeout));
@@ -98,18 +98,11 @@ impl ServerCore {
             return self.replica.refuse(conn, Refusal::SESSION_OF_QUORUM, out);
         }
         let is_admitted = admits(request.session_id, request.password);
-        if self.is_learning() && is_admitted && here.is_none() {
-            // Close the old connection before the leader is asked. After the leader has assigned
-            // the session to this server again, requests that still arrive on the old connection
-            // would be accepted. The client may already have checked through another server, not
-            // found their effects, and concluded that they were lost.
-            if !self.has_bug(Bug::OldConnectionKept) {
-                self.replica.close_connection_of(request.session_id, out);
-            }
-            if let Some(connection) = self.replica.connections.get_mut(conn) {
-                connection.phase = Phase::Moving;
-            }
-            return self.move_session(conn, request.session_id, timeout, out);
+        if is_admitted
+            && here.is_none()
+            && let Some(mut learner) = self.learner()
+        {
+            return learner.move_session(conn, request.session_id, timeout, out);
         }
         let known =
             is_admitted.then(|| self.replica.sessions.find(request.session_id)).flatten().filter(
@@ -148,19 +141,18 @@ impl ServerCore {
     /// writes may have arrived over an earlier connection and still be in progress. Without the
     /// wait, the client might not see their effects and conclude that the writes were lost. A
     /// standalone server does not need this, since its reads wait for all earlier writes.
-    pub(crate) fn await_stray_writes(&mut self, conn: ConnId, slot: SessionSlot, out: &mut Outbox) {
-        let Some(session) = self.replica.sessions.get_mut(slot) else { return };
-        let has_some = std::mem::take(&mut session.has_stray_writes);
+    fn await_stray_writes(&mut self, conn: ConnId, slot: SessionSlot, out: &mut Outbox) {
+        if self.replica.sessions.take_stray_writes(slot)
+            && let Some(mut learner) = self.learner()
+        {
+            return learner.await_stray_writes(conn, slot, out);
+        }
         // A leader may have received such writes through any server.
         let is_leading = self.peer.is_some() && self.orders_writes();
-        let is_needed = self.is_learning() && has_some || is_leading && !self.is_settled();
-        if !is_needed || self.has_bug(Bug::StrayWritesIgnored) {
-            return;
+        if is_leading && !self.is_settled() && !self.has_bug(Bug::StrayWritesIgnored) {
+            self.replica.enqueue_handshake(conn, Work::StrayWrites, out);
+            self.sync_as_leader(conn, out);
         }
-        self.replica.enqueue_handshake(conn, Work::StrayWrites, out);
-        let mut path = Vec::new();
-        path.put_string("/");
-        self.request_sync(ReplyTo { conn, xid: Xid(0) }, slot, &path, out);
     }
 }
 
@@ -189,7 +181,8 @@ impl Replica {
         asked.max(settings.rules.session_timeout_min).min(settings.rules.session_timeout_max)
     }
 
-    fn close_connection_of(&mut self, session: SessionId, out: &mut Outbox) {
+    /// Closes the connection of a session, if it has one.
+    pub(crate) fn close_connection_of(&mut self, session: SessionId, out: &mut Outbox) {
         let session = self.sessions.find(session).and_then(|slot| self.sessions.get(slot));
         if let Some(conn) = session.and_then(|session| session.conn) {
             self.close(conn, out);

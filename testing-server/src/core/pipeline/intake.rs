@@ -148,29 +148,18 @@ impl ServerCore {
             return;
         };
         let (identities, session) = (Arc::clone(&connection.identities), session.id);
-        if self.is_learning() {
-            self.forward(session, to.xid, OpCode::CloseSession, &[], &identities, out);
+        if let Some(learner) = self.learner() {
+            learner.forward(session, to.xid, OpCode::CloseSession, &[], &identities, out);
         } else {
             self.close_session(slot, Some(to), to.xid, out);
         }
     }
 
     /// Asks the leader, which may be this server, to confirm a `sync` that has this body.
-    pub(super) fn request_sync(
-        &mut self,
-        to: ReplyTo,
-        slot: SessionSlot,
-        body: &[u8],
-        out: &mut Outbox,
-    ) {
-        if !self.is_learning() {
-            return self.sync_as_leader(to.conn, out);
-        }
-        if let (Some(connection), Some(session)) =
-            (self.replica.connections.get(to.conn), self.replica.sessions.get(slot))
-        {
-            let identities = Arc::clone(&connection.identities);
-            self.forward_sync(to, session.id, body, &identities, out);
+    fn request_sync(&mut self, to: ReplyTo, slot: SessionSlot, body: &[u8], out: &mut Outbox) {
+        match self.learner() {
+            Some(mut learner) => learner.forward_sync(to, slot, body, out),
+            None => self.sync_as_leader(to.conn, out),
         }
     }
 
@@ -191,7 +180,10 @@ impl ServerCore {
             && let Some(session) =
                 self.replica.sessions.get(slot).filter(|session| !session.is_local())
         {
-            self.learner_touches(session.id);
+            let session = session.id;
+            if let Some(mut learner) = self.learner() {
+                learner.touch(session);
+            }
         }
         is_open
     }

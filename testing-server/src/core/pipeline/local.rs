@@ -27,7 +27,7 @@ impl ServerCore {
     }
 
     fn local_sessions(&self) -> LocalSessions {
-        self.peer.as_ref().map_or(LocalSessions::No, |peer| peer.settings.local_sessions)
+        self.peer.as_ref().map_or(LocalSessions::No, |peer| peer.state.settings.local_sessions)
     }
 
     /// Returns whether this server expires sessions. A leader or a standalone server expires all
@@ -65,15 +65,15 @@ impl ServerCore {
             return true;
         }
         let Some(session) = self.replica.sessions.get_mut(slot) else { return true };
-        if self.peer.as_ref().map(|peer| peer.settings.local_sessions)
+        if self.peer.as_ref().map(|peer| peer.state.settings.local_sessions)
             != Some(LocalSessions::Upgrade)
         {
             return false;
         }
         session.standing = Standing::Asked;
         let (session, timeout) = (session.id, session.timeout);
-        if self.is_learning() {
-            self.forward_session(session, timeout, out);
+        if let Some(learner) = self.learner() {
+            learner.forward_session(session, timeout, out);
         } else {
             self.put_in_order(None, Xid(0), session, out, |_, _| Change::CreateSession(timeout));
         }

@@ -166,7 +166,7 @@ impl Replica {
     }
 
     /// Makes all requests of a connection wait until its session is ready.
-    pub(super) fn enqueue_handshake(&mut self, conn: ConnId, work: Work, out: &mut Outbox) {
+    pub(crate) fn enqueue_handshake(&mut self, conn: ConnId, work: Work, out: &mut Outbox) {
         let op = if matches!(work, Work::Commit) { OpCode::CreateSession } else { OpCode::Sync };
         self.enqueue(ReplyTo { conn, xid: Xid(0) }, op, 0, work, Zxid::ZERO, out);
     }

@@ -65,10 +65,10 @@ impl ServerCore {
             return Err(ErrorCode::ReconfigDisabled);
         }
         let peer = self.peer.as_deref().ok_or(ErrorCode::Unimplemented)?;
-        if peer.reconfig_under_way().is_some() {
+        if peer.state.reconfig_under_way().is_some() {
             return Err(ErrorCode::ReconfigInProgress);
         }
-        let now = &peer.quorums.committed;
+        let now = &peer.state.quorums.committed;
         if request.current_config_id != -1 && request.current_config_id != now.version.0 {
             return Err(ErrorCode::BadVersion);
         }

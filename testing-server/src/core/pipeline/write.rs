@@ -56,12 +56,12 @@ impl ServerCore {
         }
         let identities = Arc::clone(&self.replica.connections.get(to.conn)?.identities);
         let session = self.replica.sessions.get(slot)?.id;
-        if self.is_learning() {
+        if let Some(learner) = self.learner() {
             // The leader would not reply to a request that it cannot decode.
             if let Err(Unprepared::Unreadable) = readable(op, from.clone()) {
                 return Some(Work::Refuse(ErrorCode::MarshallingError));
             }
-            self.forward(session, to.xid, op, from.rest(), &identities, out);
+            learner.forward(session, to.xid, op, from.rest(), &identities, out);
             return Some(Work::Commit);
         }
         let zxid = self.replica.next_zxid();

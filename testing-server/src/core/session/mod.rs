@@ -179,6 +179,11 @@ impl SessionTracker {
         self.sessions.get_mut(slot.0)
     }
 
+    /// Returns and resets [`Session::has_stray_writes`].
+    pub(crate) fn take_stray_writes(&mut self, slot: SessionSlot) -> bool {
+        self.get_mut(slot).is_some_and(|session| std::mem::take(&mut session.has_stray_writes))
+    }
+
     /// Removes a session.
     pub(crate) fn remove(&mut self, id: SessionId) -> Option<Session> {
         let slot = self.by_id.remove(&id)?;

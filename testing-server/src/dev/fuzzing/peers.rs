@@ -17,7 +17,9 @@ use crate::ensemble::election::ElectionTimes;
 use crate::ensemble::election::mesh::{self, Mesh};
 use crate::ensemble::election::notification::Notification;
 use crate::ensemble::election::vote::{Ballot, ServerState, Vote};
-use crate::ensemble::peer::{Epochs, LocalSessions, PeerSettings, QuorumPeer, Role as PeerRole};
+use crate::ensemble::peer::{
+    Epochs, LocalSessions, PeerSettings, PeerState, QuorumPeer, Role as PeerRole,
+};
 use crate::ensemble::quorum::member::{Member, MemberAddress, Role};
 use crate::ensemble::quorum::{QuorumConfig, Quorums, Sid};
 use crate::ensemble::zab::packet::{Forwarded, QuorumPacket};
@@ -48,7 +50,14 @@ impl Peer {
         });
         let epochs = Epochs::default();
         let quorums = Quorums::new(ensemble());
-        let peer = QuorumPeer::new(ME, settings(), quorums, &ensemble(), epochs, Zxid::ZERO);
+        let peer = QuorumPeer::new(PeerState::new(
+            ME,
+            settings(),
+            quorums,
+            &ensemble(),
+            epochs,
+            Zxid::ZERO,
+        ));
         core.peer = Some(Box::new(peer));
         let (now, out) = (Moment::START, Outbox::default());
         let mut peer = Self { core, now, out, halted: false, closed: Vec::new() };
@@ -413,7 +422,7 @@ mod tests {
     #[test]
     fn learner_that_cannot_connect_in_time_looks_for_another_leader() {
         let mut peer = Peer::new();
-        peer.core.peer.as_mut().unwrap().settings.connect_limit = Duration::from_millis(300);
+        peer.core.peer.as_mut().unwrap().state.settings.connect_limit = Duration::from_millis(300);
         peer.core.follow(Sid(1), &mut peer.out);
         // The connection attempt is not answered yet.
         let is_dial = |output: &Output| matches!(output, Output::Dial { to: Sid(1), .. });
@@ -425,7 +434,7 @@ mod tests {
         assert!(matches!(peer.role(), PeerRole::Looking), "{:?}", peer.role());
 
         let mut peer = Peer::new();
-        peer.core.peer.as_mut().unwrap().settings.connect_limit = Duration::from_millis(300);
+        peer.core.peer.as_mut().unwrap().state.settings.connect_limit = Duration::from_millis(300);
         peer.elect(OTHER);
         peer.pass(Duration::from_millis(999));
         assert!(matches!(peer.role(), PeerRole::Learning(_)), "connected: {:?}", peer.role());
@@ -439,7 +448,7 @@ mod tests {
         for is_learner_lost in [true, false] {
             let mut peer = elected_leader();
             peer.core.replica.last_processed = Zxid(9);
-            peer.core.peer.as_mut().unwrap().history.restart(Zxid(9));
+            peer.core.peer.as_mut().unwrap().state.history.restart(Zxid(9));
             let link = peer.connect_learner(3);
             let mut bytes = Vec::new();
             put_promise(Zxid::ZERO, Some(0), &mut bytes);

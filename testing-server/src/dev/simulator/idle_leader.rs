@@ -21,7 +21,7 @@ fn world() -> World {
         world.start(server);
         let core = world.servers[server].core.as_mut().expect("the server has started");
         let peer = core.peer.as_deref_mut().expect("the server is a member");
-        peer.settings.leader_serves = false;
+        peer.state.settings.leader_serves = false;
     }
     settle(&mut world);
     world

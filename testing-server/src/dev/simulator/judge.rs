@@ -14,7 +14,7 @@ impl World {
     pub(super) fn judge(&mut self, server: usize) {
         let Some(core) = &self.servers[server].core else { return };
         let Some(peer) = core.peer.as_deref() else { return };
-        assert_eq!(peer.accused, None, "a server violates the protocol");
+        assert_eq!(peer.state.accused, None, "a server violates the protocol");
         let epochs = self.servers[server].disk.epochs;
         let is_accepted = epochs.accepted >= epochs.current;
         assert!(is_accepted, "the current epoch was never accepted: {epochs:?}");
@@ -23,7 +23,7 @@ impl World {
         {
             self.oracle.establishes(leader.epoch, server);
         }
-        self.oracle.agrees(&peer.quorums.committed);
+        self.oracle.agrees(&peer.state.quorums.committed);
         let (is_serving, last) = (peer.is_serving(), core.replica.last_processed);
         let started = is_serving && !self.servers[server].was_serving;
         self.servers[server].was_serving = is_serving;
@@ -41,7 +41,7 @@ impl World {
         };
         let core = self.servers[server].core.as_mut();
         let Some(peer) = core.and_then(|core| core.peer.as_deref_mut()) else { return };
-        let applied = std::mem::take(&mut peer.history.fresh);
+        let applied = std::mem::take(&mut peer.state.history.fresh);
         let mut index = at;
         if fresh.is_empty() {
             fresh = applied;
@@ -105,7 +105,7 @@ impl World {
         let settled = |core: &&ServerCore| {
             core.is_serving()
                 && core.replica.last_processed.max(last) == core.replica.last_processed
-                && core.peer.as_ref().is_some_and(|peer| peer.history.tail_len() == 0)
+                && core.peer.as_ref().is_some_and(|peer| peer.state.history.tail_len() == 0)
         };
         cores.iter().all(settled) && cores.iter().filter(|core| core.is_deciding()).count() == 1
     }

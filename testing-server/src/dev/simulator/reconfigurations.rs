@@ -48,7 +48,7 @@ fn peer(world: &World, server: usize) -> &QuorumPeer {
 }
 
 fn agreed(world: &World, server: usize) -> &QuorumConfig {
-    &peer(world, server).quorums.committed
+    &peer(world, server).state.quorums.committed
 }
 
 fn voters(world: &World, server: usize) -> Vec<i64> {
@@ -83,7 +83,7 @@ fn initial_configuration_has_the_same_version_on_all_servers() {
         assert_eq!(voters(&world, server), [1, 2, 3], "{server}");
         assert_eq!(agreed(&world, server).version, Zxid(1 << 32));
     }
-    assert_eq!(peer(&world, 3).state(), "following - broadcast");
+    assert_eq!(peer(&world, 3).describe(), "following - broadcast");
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn second_reconfiguration_is_refused_while_the_first_is_in_progress() {
     cut(&mut world, leads, 1 - leads);
     let moves = request("server.1=h1:1:7;9", "");
     let zxid = change(&mut world, leads, &moves);
-    assert_eq!(peer(&world, leads).reconfig_under_way(), Some(zxid));
+    assert_eq!(peer(&world, leads).state.reconfig_under_way(), Some(zxid));
     let again = world.ask_reconfiguration(leads, &moves);
     assert_eq!(again, Err(ErrorCode::ReconfigInProgress));
     world.end_faults();
@@ -139,7 +139,7 @@ fn new_leader_completes_a_proposed_reconfiguration() {
     let leaving = (others[0] + 1).to_string();
     let zxid = change(&mut world, leads, &request("", &leaving));
     pass(&mut world, Duration::from_millis(60));
-    assert_eq!(peer(&world, others[1]).reconfig_under_way(), Some(zxid));
+    assert_eq!(peer(&world, others[1]).state.reconfig_under_way(), Some(zxid));
     world.kill(leads);
     settle(&mut world);
     // One of the two remaining servers leaves with the proposal, so they need the third one for a
@@ -150,7 +150,7 @@ fn new_leader_completes_a_proposed_reconfiguration() {
     for server in 0..3 {
         assert_eq!(agreed(&world, server).version, zxid, "{server}");
         assert_eq!(voters(&world, server).len(), 2);
-        assert!(peer(&world, server).quorums.proposed.is_none());
+        assert!(peer(&world, server).state.quorums.proposed.is_none());
     }
 }
 
@@ -189,7 +189,7 @@ fn learners_do_not_return_to_the_previous_leader() {
     cut(&mut world, other, leads);
     let moves = request(&format!("server.{0}=h{0}:7:2;9", leads + 1), "");
     let zxid = change(&mut world, leads, &moves);
-    while peer(&world, next).reconfig_under_way() != Some(zxid) {
+    while peer(&world, next).state.reconfig_under_way() != Some(zxid) {
         assert!(world.step(Moment::NEVER));
     }
     cut(&mut world, leads, next);
@@ -226,10 +226,14 @@ fn reconfiguration_that_only_one_server_knows_is_discarded() {
     settle(&mut world);
     assert_eq!(voters(&world, others[0]), [1, 2, 3]);
     world.start(leads);
-    assert_eq!(peer(&world, leads).reconfig_under_way(), Some(zxid), "the proposal is on disk");
+    assert_eq!(
+        peer(&world, leads).state.reconfig_under_way(),
+        Some(zxid),
+        "the proposal is on disk"
+    );
     settle(&mut world);
     assert_eq!((voters(&world, leads), agreed(&world, leads).version.0), (vec![1, 2, 3], 1 << 32));
-    assert_eq!(peer(&world, leads).reconfig_under_way(), None);
+    assert_eq!(peer(&world, leads).state.reconfig_under_way(), None);
 }
 
 #[test]
@@ -245,12 +249,12 @@ fn reconfiguration_without_a_logged_transaction_is_discarded() {
     (0..3).for_each(|server| world.kill(server));
     world.cut.clear();
     (0..3).for_each(|server| world.start(server));
-    assert_eq!(peer(&world, leads).reconfig_under_way(), Some(zxid));
+    assert_eq!(peer(&world, leads).state.reconfig_under_way(), Some(zxid));
     settle(&mut world);
     assert_eq!(leader(&world), leads);
     for server in 0..3 {
         assert_eq!(voters(&world, server), [1, 2, 3], "{server}");
-        assert_eq!(peer(&world, server).reconfig_under_way(), None, "{server}");
+        assert_eq!(peer(&world, server).state.reconfig_under_way(), None, "{server}");
     }
     let digests = world.digests();
     assert!(digests.iter().all(|digest| *digest == digests[0]), "{digests:?}");
@@ -286,7 +290,7 @@ fn removed_server_loses_its_vote() {
     let leaving = (follower + 1).to_string();
     change(&mut world, leads, &request("", &leaving));
     settle(&mut world);
-    assert_eq!(peer(&world, follower).state(), "following - broadcast");
+    assert_eq!(peer(&world, follower).describe(), "following - broadcast");
     // The two remaining voters must both run. The removed server does not replace one of them.
     let other = (leads + 2) % 3;
     world.kill(other);
@@ -301,7 +305,7 @@ fn new_voter_can_vote_before_it_knows_its_new_role() {
     let zxid = change(&mut world, 0, &request("server.2=h2:1:2;9", ""));
     settle(&mut world);
     assert!(!peer(&world, 0).is_serving(), "both voters are needed");
-    assert_eq!(peer(&world, 1).reconfig_under_way(), None);
+    assert_eq!(peer(&world, 1).state.reconfig_under_way(), None);
     // Its election round is then ahead of that of the other server.
     world.kill(0);
     settle(&mut world);
@@ -322,8 +326,8 @@ fn server_votes_only_for_known_voters() {
     let leaving = (other + 1).to_string();
     let zxid = change(&mut world, leads, &request("server.3=h3:1:2;9", &leaving));
     pass(&mut world, Duration::from_millis(60));
-    assert_eq!(peer(&world, 2).reconfig_under_way(), Some(zxid));
-    assert_eq!(peer(&world, other).reconfig_under_way(), None);
+    assert_eq!(peer(&world, 2).state.reconfig_under_way(), Some(zxid));
+    assert_eq!(peer(&world, other).state.reconfig_under_way(), None);
     world.kill(leads);
     world.cut.clear();
     world.start(leads);
@@ -342,7 +346,8 @@ fn client_address(world: &mut World, address: &str) -> Option<String> {
     config.members.insert(Sid(1), member);
     let core = world.servers[0].core.as_mut().expect("the server is running");
     let mut out = Outbox::default();
-    core.config_agreed(config, None, &mut out);
+    let peer = core.peer.as_deref_mut().expect("the server belongs to an ensemble");
+    peer.state.commit_config(config, &mut core.replica.settings, &mut out);
     out.outputs().iter().find_map(|output| match output {
         Output::MoveClients { host, port } => Some(format!("{host}:{port}")),
         _ => None,

@@ -12,6 +12,7 @@ use crate::ensemble::election::mesh::{self, Action};
 use crate::ensemble::election::notification::Notification;
 use crate::ensemble::election::vote::ServerState;
 use crate::ensemble::quorum::Sid;
+use crate::ensemble::zab::learner::LearnerRole;
 use crate::ensemble::zab::packet::QuorumPacket;
 
 impl ServerCore {
@@ -20,7 +21,7 @@ impl ServerCore {
         match (kind, self.peer.as_deref_mut()) {
             (LinkKind::Election, Some(peer)) => {
                 let mut actions = Vec::new();
-                peer.mesh.accepted(link, &mut actions);
+                peer.state.mesh.accepted(link, &mut actions);
                 if !actions.is_empty() {
                     self.log_silent_closed(mesh::SILENT_MAX);
                 }
@@ -56,15 +57,22 @@ impl ServerCore {
         match (kind, self.peer.as_deref_mut()) {
             (LinkKind::Election, Some(peer)) => {
                 let mut actions = Vec::new();
-                peer.mesh.dialed(to, link, &mut actions);
-                let decided =
-                    peer.election.sought(self.replica.now, to, link.is_some(), &peer.quorums);
+                peer.state.mesh.dialed(to, link, &mut actions);
+                let decided = peer.state.election.sought(
+                    self.replica.now,
+                    to,
+                    link.is_some(),
+                    &peer.state.quorums,
+                );
                 self.act(actions, out);
                 if let Some(leader) = decided {
                     self.elected(leader, out);
                 }
             }
-            (LinkKind::Quorum, Some(_)) => self.leader_dialed(to, link, out),
+            (LinkKind::Quorum, Some(_)) => match self.learner() {
+                Some(mut learner) => learner.on_dialed(to, link, out),
+                None => link.into_iter().for_each(|link| out.close(link)),
+            },
             (_, None) => link.into_iter().for_each(|link| out.close(link)),
         }
     }
@@ -72,14 +80,14 @@ impl ServerCore {
     /// Processes an election message.
     pub(crate) fn link_message(&mut self, link: ConnId, bytes: &[u8], out: &mut Outbox) {
         let Some(peer) = self.peer.as_deref_mut() else { return };
-        if peer.mesh.is_stranger(link) {
+        if peer.state.mesh.is_stranger(link) {
             let mut actions = Vec::new();
-            let quorums = &peer.quorums;
+            let quorums = &peer.state.quorums;
             let is_known = |sid| quorums.member(sid).is_some();
-            peer.mesh.greeted(link, bytes, is_known, &mut actions);
+            peer.state.mesh.greeted(link, bytes, is_known, &mut actions);
             return self.act(actions, out);
         }
-        let Some(from) = peer.mesh.peer(link) else {
+        let Some(from) = peer.state.mesh.peer(link) else {
             return out.close(link);
         };
         let notification = match Notification::read(bytes) {
@@ -96,7 +104,7 @@ impl ServerCore {
                 return;
             }
         };
-        let known = peer.quorums.printed().as_bytes();
+        let known = peer.state.quorums.printed().as_bytes();
         let news = notification.config.filter(|config| *config != known);
         if let Some(config) = news
             && self.config_received(&config, out)
@@ -114,8 +122,13 @@ impl ServerCore {
         }
         let Some(peer) = self.peer.as_deref_mut() else { return };
         let mut messages = Vec::new();
-        let decided =
-            peer.election.receive(self.replica.now, from, ballot, &peer.quorums, &mut messages);
+        let decided = peer.state.election.receive(
+            self.replica.now,
+            from,
+            ballot,
+            &peer.state.quorums,
+            &mut messages,
+        );
         self.send_votes(&messages, out);
         if let Some(leader) = decided {
             self.elected(leader, out);
@@ -134,7 +147,7 @@ impl ServerCore {
                 self.leader_packet(link, &packet, out);
             }
             Some(QuorumPeer { role: Role::Learning(_), .. }) => {
-                self.learner_packet(link, &packet, out);
+                self.as_learner(out, |learner, out| learner.on_packet(link, &packet, out));
             }
             _ => out.close(link),
         }
@@ -145,22 +158,32 @@ impl ServerCore {
     pub(crate) fn link_busy(&mut self, link: ConnId) {
         let now = self.replica.now;
         let Some(peer) = self.peer.as_deref_mut() else { return };
-        let limit = peer.settings.init_limit;
+
         match &mut peer.role {
             Role::Leading(leader) => leader.delivers(link, now),
-            Role::Learning(learner) if learner.link() == Some(link) => learner.receives(now, limit),
-            Role::Learning(_) | Role::Looking => {}
+            Role::Learning(learner) => {
+                LearnerRole::new(learner, &mut peer.state, &mut self.replica).on_link_busy(link)
+            }
+            Role::Looking => {}
         }
+    }
+
+    /// Processes a snapshot from a leader.
+    pub(crate) fn link_snapshot(&mut self, link: ConnId, bytes: &[u8], out: &mut Outbox) {
+        if !self.is_learning() {
+            return out.close(link);
+        }
+        self.as_learner(out, |learner, _| learner.on_snapshot(link, bytes));
     }
 
     /// Processes the end of a connection between servers.
     pub(crate) fn link_closed(&mut self, link: ConnId, out: &mut Outbox) {
         let Some(peer) = self.peer.as_deref_mut() else { return };
-        if let Some(sid) = peer.mesh.closed(link)
-            && peer.election.misses(sid, &peer.quorums)
+        if let Some(sid) = peer.state.mesh.closed(link)
+            && peer.state.election.misses(sid, &peer.state.quorums)
         {
             let mut actions = Vec::new();
-            peer.mesh.seek(sid, &mut actions);
+            peer.state.mesh.seek(sid, &mut actions);
             return self.act(actions, out);
         }
         match &peer.role {
@@ -168,10 +191,8 @@ impl ServerCore {
                 self.learner_lost(link);
                 self.hand_over_alone(out);
             }
-            Role::Learning(learner) if learner.link() == Some(link) => {
-                self.step_down("the connection to the leader is lost", out);
-            }
-            _ => {}
+            Role::Learning(_) => self.as_learner(out, |learner, _| learner.on_link_closed(link)),
+            Role::Looking => {}
         }
     }
 
@@ -181,12 +202,12 @@ impl ServerCore {
         if messages.is_empty() {
             return;
         }
-        let config = peer.quorums.printed();
+        let config = peer.state.quorums.printed();
         let mut actions = Vec::new();
         for Message { to, ballot } in messages {
             let mut bytes = Vec::new();
             Notification::put(ballot, config, &mut bytes);
-            peer.mesh.send(*to, &bytes, &mut actions);
+            peer.state.mesh.send(*to, &bytes, &mut actions);
         }
         self.act(actions, out);
     }
@@ -196,7 +217,7 @@ impl ServerCore {
         for action in actions {
             match action {
                 Action::Dial(to, addresses) => {
-                    let member = peer.quorums.member(to);
+                    let member = peer.state.quorums.member(to);
                     let known = member.map(|member| {
                         let addresses = member.addresses.iter();
                         addresses.map(|at| (at.host.clone(), at.election_port)).collect()

@@ -7,7 +7,7 @@
 //! | [`roles`] | changes of the server's role |
 //! | [`status`] | role, state and metrics, for operators |
 //! | [`reconfig`] | changes of the members, and their effects on this server |
-//! | [`commit`] | applies committed transactions and completes waiting requests |
+//! | [`state`] | the state that is kept when the role changes |
 //!
 //! A leader and a learner are implemented in [`zab`](crate::ensemble::zab), and the search for a
 //! leader in [`election`](crate::ensemble::election). A server that gives up its role first looks
@@ -15,10 +15,10 @@
 //! disconnects all its clients, and discards changes that were prepared for transactions and not
 //! applied yet.
 
-mod commit;
 mod links;
 pub(crate) mod reconfig;
-mod roles;
+pub(crate) mod roles;
+mod state;
 pub(crate) mod status;
 
 use std::time::Duration;
@@ -27,16 +27,14 @@ use znode::Moment;
 use znode::proto::Zxid;
 
 use crate::core::ServerCore;
-use crate::core::injected_bugs::{Bug, InjectedBug};
+use crate::core::injected_bugs::Bug;
 use crate::core::input::EpochKind;
 use crate::core::outbox::Outbox;
-use crate::ensemble::election::mesh::Mesh;
-use crate::ensemble::election::{Election, ElectionTimes};
-use crate::ensemble::quorum::member::MemberAddress;
-use crate::ensemble::quorum::{QuorumConfig, Quorums, Sid};
-use crate::ensemble::zab::history::History;
+use crate::ensemble::election::ElectionTimes;
+use crate::ensemble::quorum::Sid;
 use crate::ensemble::zab::leader::{Leader, Phase as Leading};
 use crate::ensemble::zab::learner::{Learner, Phase as Learning};
+pub(crate) use state::{PeerState, Reading};
 
 /// The timeouts and limits for the communication between servers.
 #[derive(Debug, Clone)]
@@ -114,87 +112,17 @@ pub(crate) enum Role {
     Learning(Box<Learner>),
 }
 
-/// The state of a server as a member of an ensemble. Its data is stored elsewhere.
+/// A server as a member of an ensemble. Its data is in a [`Replica`](crate::core::Replica).
 #[derive(Debug)]
 pub(crate) struct QuorumPeer {
-    pub(crate) me: Sid,
-    /// The addresses at which other members connect to this server.
-    pub(crate) addresses: Vec<MemberAddress>,
-    pub(crate) settings: PeerSettings,
-    pub(crate) quorums: Quorums,
-    pub(crate) epochs: Epochs,
-    pub(crate) history: History,
-    pub(crate) election: Election,
-    /// The time at which the server began to look for a leader; `None` while it has one.
-    election_began: Option<Moment>,
-    /// The time at which the server started or last served clients; `None` while it serves them.
-    unavailable_since: Option<Moment>,
-    pub(crate) mesh: Mesh,
     pub(crate) role: Role,
-    /// Whether the server still has all data that it has ever acknowledged. If not, it does not
-    /// vote.
-    pub(crate) is_trusted: bool,
-    /// Whether the server is loading its files again. In the meantime, it does not take part in the
-    /// ensemble.
-    pub(crate) is_reloading: bool,
-    /// Whether the server accepts read-only clients while it looks for a leader.
-    pub(crate) reading: Reading,
-    /// The bug that a test has injected.
-    pub(crate) injected: InjectedBug,
-    /// A description of how another server has violated the protocol. Simulations check that this
-    /// never happens.
-    #[cfg(test)]
-    pub(crate) accused: Option<String>,
-}
-
-/// Whether a server that looks for a leader accepts read-only clients.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reading {
-    /// The server accepts no read-only clients before this time.
-    From(Moment),
-    /// The server accepts read-only clients. They may read outdated data.
-    Open,
+    pub(crate) state: PeerState,
 }
 
 impl QuorumPeer {
-    /// Creates the state of the server `me`. `last` is the last transaction in its log, and
-    /// `initial` is the configuration with which the server was started. If the stored
-    /// configurations do not contain this server, its addresses are taken from `initial`.
-    pub(crate) fn new(
-        me: Sid,
-        settings: PeerSettings,
-        quorums: Quorums,
-        initial: &QuorumConfig,
-        epochs: Epochs,
-        last: Zxid,
-    ) -> Self {
-        let member = quorums.member(me).or_else(|| initial.members.get(&me));
-        let addresses = member.map(|member| member.addresses.clone()).unwrap_or_default();
-        Self {
-            me,
-            quorums,
-            epochs,
-            history: History::new(last, settings.committed_log),
-            election: Election::new(me, settings.election),
-            election_began: None,
-            unavailable_since: None,
-            mesh: Mesh::new(me, &addresses),
-            addresses,
-            role: Role::Looking,
-            is_trusted: true,
-            is_reloading: false,
-            reading: Reading::From(Moment::NEVER),
-            injected: InjectedBug::default(),
-            #[cfg(test)]
-            accused: None,
-            settings,
-        }
-    }
-
-    /// Sets whether the server still has all data that it has ever acknowledged. If not, it neither
-    /// votes nor leads until it has received the history of a leader.
-    pub(crate) fn trust_data(&mut self, is_all_there: bool) {
-        self.is_trusted = is_all_there || self.injected.is(Bug::MissingDataTrusted);
+    /// Creates a member that looks for a leader when it starts.
+    pub(crate) fn new(state: PeerState) -> Self {
+        Self { role: Role::Looking, state }
     }
 
     /// Returns whether the server leads or follows, and the epoch has started, so that requests can
@@ -209,7 +137,7 @@ impl QuorumPeer {
 
     /// Returns whether the server accepts only read-only clients, because it has no leader.
     pub(crate) fn is_read_only(&self) -> bool {
-        matches!(self.role, Role::Looking) && self.reading == Reading::Open
+        matches!(self.role, Role::Looking) && self.state.reading == Reading::Open
     }
 
     /// Returns whether this server is the leader and currently determines the order of writes.
@@ -228,7 +156,7 @@ impl QuorumPeer {
         match &mut self.role {
             Role::Leading(leader) => leader.excuse_silence(now, is_alive),
             Role::Learning(learner) if is_alive(learner.leader) => {
-                learner.excuse_silence(now + self.settings.sync_limit);
+                learner.excuse_silence(now + self.state.settings.sync_limit);
             }
             Role::Learning(_) | Role::Looking => {}
         }
@@ -236,9 +164,9 @@ impl QuorumPeer {
 
     fn next_deadline(&self) -> Moment {
         match &self.role {
-            Role::Looking => match self.reading {
-                Reading::From(moment) => self.election.next_deadline().min(moment),
-                Reading::Open => self.election.next_deadline(),
+            Role::Looking => match self.state.reading {
+                Reading::From(moment) => self.state.election.next_deadline().min(moment),
+                Reading::Open => self.state.election.next_deadline(),
             },
             Role::Leading(leader) => leader.next_deadline(),
             Role::Learning(learner) => learner.next_deadline(),
@@ -259,7 +187,7 @@ impl ServerCore {
     pub(crate) fn accepts_clients(&self) -> bool {
         self.peer.as_ref().is_none_or(|peer| {
             let is_leader = matches!(peer.role, Role::Leading(_));
-            peer.is_serving() && (peer.settings.leader_serves || !is_leader)
+            peer.is_serving() && (peer.state.settings.leader_serves || !is_leader)
         })
     }
 
@@ -280,22 +208,22 @@ impl ServerCore {
 
     /// Returns whether a test has injected this bug into the server.
     pub(crate) fn has_bug(&self, bug: Bug) -> bool {
-        self.peer.as_ref().is_some_and(|peer| peer.injected.is(bug))
+        self.peer.as_ref().is_some_and(|peer| peer.state.injected.is(bug))
     }
 
     /// Returns the epoch in which this server takes part, or zero for a standalone server.
     pub(crate) fn epoch(&self) -> u32 {
-        self.peer.as_ref().map_or(0, |peer| peer.epochs.current)
+        self.peer.as_ref().map_or(0, |peer| peer.state.epochs.current)
     }
 
     /// Returns whether all logged transactions have been applied.
     pub(crate) fn is_settled(&self) -> bool {
-        self.peer.as_ref().is_none_or(|peer| peer.history.tail_len() == 0)
+        self.peer.as_ref().is_none_or(|peer| peer.state.history.tail_len() == 0)
     }
 
     /// Returns the time at which [`peer_tick`](Self::peer_tick) must be called again.
     pub(crate) fn peer_deadline(&self) -> Moment {
-        let idle = |peer: &&QuorumPeer| !peer.is_reloading;
+        let idle = |peer: &&QuorumPeer| !peer.state.is_reloading;
         self.peer.as_deref().filter(idle).map_or(Moment::NEVER, QuorumPeer::next_deadline)
     }
 
@@ -303,24 +231,29 @@ impl ServerCore {
     /// silent leader.
     pub(crate) fn peer_tick(&mut self, out: &mut Outbox) {
         let Some(peer) = self.peer.as_deref_mut() else { return };
-        if peer.is_reloading {
+        if peer.state.is_reloading {
             return;
         }
         match &peer.role {
             Role::Looking => {
-                if matches!(peer.reading, Reading::From(moment) if moment <= self.replica.now) {
-                    tracing::info!(myid = peer.me.0, "no leader found; serving read-only clients");
-                    peer.reading = Reading::Open;
+                if matches!(peer.state.reading, Reading::From(moment) if moment <= self.replica.now)
+                {
+                    tracing::info!(
+                        myid = peer.state.me.0,
+                        "no leader found; serving read-only clients"
+                    );
+                    peer.state.reading = Reading::Open;
                 }
                 let mut messages = Vec::new();
-                let decided = peer.election.tick(self.replica.now, &peer.quorums, &mut messages);
+                let decided =
+                    peer.state.election.tick(self.replica.now, &peer.state.quorums, &mut messages);
                 self.send_votes(&messages, out);
                 if let Some(leader) = decided {
                     self.elected(leader, out);
                 }
             }
             Role::Leading(_) => self.leader_tick(out),
-            Role::Learning(_) => self.learner_tick(out),
+            Role::Learning(_) => self.as_learner(out, |learner, out| learner.tick(out)),
         }
     }
 
@@ -328,21 +261,23 @@ impl ServerCore {
     #[cfg(test)]
     pub(crate) fn accuse(&mut self, why: &str) {
         if let Some(peer) = self.peer.as_deref_mut() {
-            peer.accused = Some(why.to_owned());
+            peer.state.accused = Some(why.to_owned());
         }
     }
 
     /// Records that the disk contains this transaction and all earlier ones.
     pub(crate) fn peer_persisted(&mut self, zxid: Zxid, out: &mut Outbox) {
         let Some(peer) = self.peer.as_deref_mut() else { return };
-        let last = peer.history.last_logged();
-        peer.history.persisted = peer.history.persisted.max(zxid.min(last));
+        let last = peer.state.history.last_logged();
+        peer.state.history.persisted = peer.state.history.persisted.max(zxid.min(last));
         match &peer.role {
             Role::Leading(_) => {
                 self.count_synchronized(out);
                 self.count_acks(out);
             }
-            Role::Learning(_) => self.learner_persisted(zxid, out),
+            Role::Learning(_) => {
+                self.as_learner(out, |learner, out| learner.on_persisted(zxid, out))
+            }
             Role::Looking => {}
         }
     }
@@ -352,15 +287,16 @@ impl ServerCore {
         let Some(peer) = self.peer.as_deref_mut() else { return };
         match kind {
             EpochKind::Accepted => {
-                peer.epochs.accepted = peer.epochs.accepted.max(epoch);
+                peer.state.epochs.accepted = peer.state.epochs.accepted.max(epoch);
                 self.leader_promised(epoch, out);
-                self.learner_promised(out);
             }
             EpochKind::Current => {
-                peer.epochs.current = peer.epochs.current.max(epoch);
+                peer.state.epochs.current = peer.state.epochs.current.max(epoch);
                 self.epoch_began(epoch, out);
-                self.history_saved(epoch, out);
             }
+        }
+        if let Some(mut learner) = self.learner() {
+            learner.on_epoch_saved(kind, epoch, out);
         }
     }
 }

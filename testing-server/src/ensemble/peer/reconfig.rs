@@ -8,7 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use znode::proto::Zxid;
 
-use super::{QuorumPeer, Role};
+use super::{PeerState, Role};
 use crate::core::ServerCore;
 use crate::core::input::ConfigKind;
 use crate::core::log::record::{Body, Logged};
@@ -21,83 +21,11 @@ use crate::ensemble::quorum::text::parse;
 use crate::ensemble::quorum::{QuorumConfig, Sid};
 
 impl ServerCore {
-    /// Processes a configuration that was proposed, or that a leader has reported as its newest.
-    /// The configuration is written to the disk before any later write.
-    pub(crate) fn config_seen(&mut self, config: QuorumConfig, out: &mut Outbox) {
-        if !self.replica.settings.rules.reconfig_enabled {
-            return;
-        }
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        if peer.quorums.see(config) {
-            out.save_config(ConfigKind::Next, peer.quorums.last_seen());
-        }
-    }
-
-    /// Processes the configuration in a transaction if the transaction is a reconfiguration. This
-    /// must happen before the transaction is written to the log, so that the server knows the
-    /// configuration when it acknowledges the transaction.
-    ///
-    /// # Errors
-    /// The transaction is a reconfiguration without a valid configuration.
-    pub(crate) fn config_logged(&mut self, entry: &[u8], out: &mut Outbox) -> Result<(), String> {
-        if let Some(config) = config_of(entry)? {
-            self.config_seen(config, out);
-        }
-        Ok(())
-    }
-
-    /// Commits a configuration. `designated` is the leader from then on, if a reconfiguration has
-    /// determined one. Returns `true` if this server must change its role or its leader.
-    pub(crate) fn config_agreed(
-        &mut self,
-        config: QuorumConfig,
-        designated: Option<Sid>,
-        out: &mut Outbox,
-    ) -> bool {
-        if !self.replica.settings.rules.reconfig_enabled {
-            return false;
-        }
-        let Some(peer) = self.peer.as_deref_mut() else { return false };
-        let Some(before) = peer.quorums.commit(config) else { return false };
-        if let Some(mine) = peer.quorums.committed.members.get(&peer.me)
-            && peer.addresses != mine.addresses
-        {
-            peer.addresses.clone_from(&mine.addresses);
-            peer.mesh.moved_to(&mine.addresses);
-            out.move_to(&mine.addresses);
-        }
-        if let Some((host, port)) = peer.changed_client_address(&before, &mut self.replica.settings)
-        {
-            out.move_clients(&host, port);
-        }
-        let now = &peer.quorums.committed;
-        out.save_config(ConfigKind::Committed, now);
-        tracing::info!(
-            myid = peer.me.0,
-            config_version = %now.version,
-            "ensemble configuration committed"
-        );
-        if before.is_same_but_version(now) {
-            return false;
-        }
-        let leader = match &peer.role {
-            Role::Looking => return true,
-            Role::Leading(_) => peer.me,
-            Role::Learning(learner) => learner.leader,
-        };
-        let other_role = before.is_observer(peer.me) != now.is_observer(peer.me);
-        let other_leader = match designated {
-            Some(designated) => designated != leader,
-            None => !before.keeps_voter(leader, now),
-        };
-        other_role || other_leader
-    }
-
     /// Returns the address at which the committed configuration lets this server listen for
     /// clients, if it is not `listening`, the address at which the server was started.
     pub(crate) fn new_client_address(&self, listening: SocketAddr) -> Option<(String, u16)> {
         let peer = self.peer.as_deref().filter(|_| self.replica.settings.rules.reconfig_enabled)?;
-        let (host, port) = peer.client_address(&self.replica.settings)?;
+        let (host, port) = peer.state.client_address(&self.replica.settings)?;
         // If the line contains a host name, `listening` is the address of that host.
         let is_other_host = host.parse::<IpAddr>().is_ok_and(|host| host != listening.ip());
         (port != listening.port() || is_other_host).then(|| (host.to_owned(), port))
@@ -109,7 +37,7 @@ impl ServerCore {
     /// yet, so it accepts the configuration from any server, as Apache's servers do. Returns `true`
     /// if the election must start again.
     pub(crate) fn config_received(&mut self, text: &[u8], out: &mut Outbox) -> bool {
-        let Some(peer) = self.peer.as_deref() else { return false };
+        let Some(peer) = self.peer.as_deref_mut() else { return false };
         if !matches!(peer.role, Role::Looking) || !self.replica.settings.rules.reconfig_enabled {
             return false;
         }
@@ -117,7 +45,9 @@ impl ServerCore {
             .map_err(|error| error.to_string())
             .and_then(|text| parse(text).map_err(|error| error.to_string()))
         {
-            Ok(config) => self.config_agreed(config, None, out),
+            Ok(config) => {
+                peer.state.commit_config(config, &mut self.replica.settings, out).is_some()
+            }
             Err(error) => {
                 if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
                     tracing::warn!(
@@ -137,21 +67,65 @@ impl ServerCore {
         self.leave_role(out);
         let Some(peer) = self.peer.as_deref_mut() else { return };
         tracing::info!(
-            myid = peer.me.0,
+            myid = peer.state.me.0,
             new_leader = %leader,
             "a reconfiguration has changed the leader; no election is needed"
         );
         let vote = Vote {
             leader,
-            zxid: peer.history.last_logged().max(self.replica.last_processed),
-            peer_epoch: i64::from(peer.epochs.current),
+            zxid: peer.state.history.last_logged().max(self.replica.last_processed),
+            peer_epoch: i64::from(peer.state.epochs.current),
         };
-        peer.election.designate(vote, &peer.quorums);
+        peer.state.election.designate(vote, &peer.state.quorums);
         self.elected(leader, out);
     }
 }
 
-impl QuorumPeer {
+impl PeerState {
+    /// Processes a configuration that was proposed, or that a leader has reported as its newest.
+    /// The configuration is written to the disk before any later write.
+    pub(crate) fn config_seen(
+        &mut self,
+        config: QuorumConfig,
+        settings: &Settings,
+        out: &mut Outbox,
+    ) {
+        if settings.rules.reconfig_enabled && self.quorums.see(config) {
+            out.save_config(ConfigKind::Next, self.quorums.last_seen());
+        }
+    }
+
+    /// Commits a configuration. Returns the previous one if it differs in more than its version.
+    pub(crate) fn commit_config(
+        &mut self,
+        config: QuorumConfig,
+        settings: &mut Settings,
+        out: &mut Outbox,
+    ) -> Option<QuorumConfig> {
+        if !settings.rules.reconfig_enabled {
+            return None;
+        }
+        let before = self.quorums.commit(config)?;
+        if let Some(mine) = self.quorums.committed.members.get(&self.me)
+            && self.addresses != mine.addresses
+        {
+            self.addresses.clone_from(&mine.addresses);
+            self.mesh.moved_to(&mine.addresses);
+            out.move_to(&mine.addresses);
+        }
+        if let Some((host, port)) = self.changed_client_address(&before, settings) {
+            out.move_clients(&host, port);
+        }
+        let now = &self.quorums.committed;
+        out.save_config(ConfigKind::Committed, now);
+        tracing::info!(
+            myid = self.me.0,
+            config_version = %now.version,
+            "ensemble configuration committed"
+        );
+        (!before.is_same_but_version(now)).then_some(before)
+    }
+
     /// Returns the address at which this server must listen for clients, according to the
     /// committed configuration and `clientPortAddress`. Returns `None` if the server's line in the
     /// configuration has no client port.

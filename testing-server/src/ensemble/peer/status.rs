@@ -44,28 +44,6 @@ impl ServerCore {
             Some(QuorumPeer { role: Role::Looking, .. }) => "looking",
         }
     }
-
-    /// Records in the metrics how long an election has taken. As in Apache's servers, an observer
-    /// does not count the elections of others. A leader that a reconfiguration has determined was
-    /// not elected.
-    pub(super) fn count_election(&mut self) {
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        let began = peer.election_began.take();
-        if let Some(began) = began.filter(|_| !peer.quorums.committed.is_observer(peer.me)) {
-            self.replica.stats.elections.note_time(self.replica.now.since(began));
-        }
-    }
-
-    /// Records in the metrics for how long this server has served no clients, when it begins to.
-    pub(super) fn count_unavailable_time(&mut self) {
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        let Some(since) = peer.unavailable_since.take() else { return };
-        let took = self.replica.now.since(since);
-        self.replica.stats.unavailable.note_time(took);
-        if matches!(peer.role, Role::Leading(_)) {
-            self.replica.stats.unavailable_as_leader.note_time(took);
-        }
-    }
 }
 
 impl QuorumPeer {
@@ -86,7 +64,7 @@ impl QuorumPeer {
 
     /// Returns the state of the server as text, such as `leading - broadcast`. Apache's servers use
     /// the same texts.
-    pub(crate) fn state(&self) -> &'static str {
+    pub(crate) fn describe(&self) -> &'static str {
         match &self.role {
             Role::Looking => "looking - election",
             Role::Leading(leader) => match leader.phase {
@@ -107,12 +85,12 @@ impl QuorumPeer {
 
     /// Adds the metrics that exist only for members of an ensemble.
     pub(crate) fn put_figures(&self, now: Moment, figures: &mut Figures) {
-        figures.gauge("quorum_size", self.quorums.committed.voters().count());
-        figures.text("peer_state", self.state());
+        figures.gauge("quorum_size", self.state.quorums.committed.voters().count());
+        figures.text("peer_state", self.describe());
         let Role::Leading(leader) = &self.role else { return };
         let (mut followers, mut strangers, mut observers) = (0, 0, 0);
         for (sid, is_observer) in leader.serving() {
-            match (is_observer, self.quorums.is_voter(sid)) {
+            match (is_observer, self.state.quorums.is_voter(sid)) {
                 (true, _) => observers += 1,
                 (false, true) => followers += 1,
                 (false, false) => strangers += 1,

@@ -212,7 +212,7 @@ impl Shared {
     /// Takes the address to which the client listener has to move.
     pub(super) fn take_new_client_address(&self) -> Option<(String, u16)> {
         let mut engine = self.lock();
-        let version = engine.core.peer.as_ref().map(|peer| peer.quorums.committed.version);
+        let version = engine.core.peer.as_ref().map(|peer| peer.state.quorums.committed.version);
         let is_outdated = version.is_some_and(|version| version < engine.addresses_valid_from);
         engine.new_client_address.take().filter(|_| !is_outdated)
     }

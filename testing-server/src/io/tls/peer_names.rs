@@ -24,7 +24,7 @@ const NAMES_MAX: usize = 16;
 pub(super) fn members(shared: &Shared) -> Vec<String> {
     let engine = shared.lock();
     let Some(peer) = engine.core.peer.as_deref() else { return Vec::new() };
-    let members = peer.quorums.last_seen().members.values();
+    let members = peer.state.quorums.last_seen().members.values();
     members.flat_map(|member| &member.addresses).map(|address| address.host.clone()).collect()
 }
 

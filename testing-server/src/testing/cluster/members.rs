@@ -311,7 +311,7 @@ impl TestingCluster {
 fn agreed(server: &TestingServer) -> QuorumConfig {
     let engine = server.shared().lock();
     let peer: Option<&QuorumPeer> = engine.core.peer.as_deref();
-    peer.map_or_else(no_members, |peer| peer.quorums.committed.clone())
+    peer.map_or_else(no_members, |peer| peer.state.quorums.committed.clone())
 }
 
 fn no_members() -> QuorumConfig {

@@ -57,8 +57,14 @@ impl TestingCluster {
                 && working.contains(&other)
                 && !self.switchboard.is_cut(one, other)
         };
-        let quorums =
-            self.server(leader).shared().lock().core.peer.as_ref().map(|it| it.quorums.clone());
+        let quorums = self
+            .server(leader)
+            .shared()
+            .lock()
+            .core
+            .peer
+            .as_ref()
+            .map(|it| it.state.quorums.clone());
         let Some(quorums) = quorums else { return false };
         let prefers = |voter, next| reaches(voter, next) && !reaches(voter, number(leader));
         working.iter().any(|next| quorums.is_quorum(|voter| prefers(voter, *next)))
@@ -200,7 +206,7 @@ fn describe(server: &TestingServer) -> String {
     let engine = server.shared().lock();
     let state = match engine.core.peer.as_deref() {
         _ if engine.is_paused() => "paused",
-        Some(peer) if !engine.is_starting => peer.state(),
+        Some(peer) if !engine.is_starting => peer.describe(),
         _ => "starting",
     };
     format!("{state}, zxid {}", engine.core.replica.last_processed)

@@ -88,7 +88,7 @@ impl Operator {
         let _servers = self.servers.lock().await;
         let has_data = |other: &u64| {
             let engine = cluster.server(*other).shared().lock();
-            *other != id && engine.core.peer.as_ref().is_some_and(|peer| peer.is_trusted)
+            *other != id && engine.core.peer.as_ref().is_some_and(|peer| peer.state.is_trusted)
         };
         let voters = cluster.voters();
         if voters.iter().copied().filter(has_data).count() * 2 <= voters.len() {
@@ -99,11 +99,14 @@ impl Operator {
         server.kill().await;
         let (settings, quorums) = {
             let core = &server.shared().lock().core;
-            (core.replica.settings.clone(), core.peer.as_ref().map(|peer| peer.quorums.clone()))
+            (
+                core.replica.settings.clone(),
+                core.peer.as_ref().map(|peer| peer.state.quorums.clone()),
+            )
         };
         server.replace_data(Replica::new(settings), quorums);
         if let Some(peer) = &mut server.shared().lock().core.peer {
-            peer.trust_data(false);
+            peer.state.trust_data(false);
         }
         if was_running { server.restart().await } else { Ok(()) }
     }
@@ -127,9 +130,9 @@ impl Operator {
         // The members that this server knows may have left, too.
         let (server, quorums) = (cluster.server(id), Quorums::new(cluster.config()));
         if let Some(peer) =
-            server.shared().lock().core.peer.as_mut().filter(|peer| !peer.is_trusted)
+            server.shared().lock().core.peer.as_mut().filter(|peer| !peer.state.is_trusted)
         {
-            peer.quorums = quorums;
+            peer.state.quorums = quorums;
         }
         self.start(cluster, id).await?;
         // The leader may not have noticed the restart yet. If it proposed a voter without data, the

@@ -15,7 +15,7 @@ use crate::core::snapshots::PIECE_LEN;
 use crate::dev::simulator::disk::Write;
 use crate::dev::simulator::network::End;
 use crate::ensemble::election::ElectionTimes;
-use crate::ensemble::peer::{Epochs, PeerSettings, QuorumPeer, Role as PeerRole};
+use crate::ensemble::peer::{Epochs, PeerSettings, PeerState, QuorumPeer, Role as PeerRole};
 use crate::ensemble::quorum::member::Role;
 use crate::ensemble::quorum::{QuorumConfig, Sid};
 use crate::ensemble::zab::history::{CommittedLog, Entry};
@@ -78,13 +78,14 @@ impl World {
                 let mut core = ServerCore::standalone(replica);
                 let last = core.replica.last_processed;
                 let quorums = this.disk.quorums(&initial);
-                let mut peer = QuorumPeer::new(sid, settings, quorums, &initial, epochs, last);
+                let mut peer =
+                    QuorumPeer::new(PeerState::new(sid, settings, quorums, &initial, epochs, last));
                 let (base, logged) = this.disk.recent();
                 let mut applied = CommittedLog::new(base, self.committed_log);
                 logged.into_iter().for_each(|entry| applied.push(entry));
-                peer.history.recall(applied);
-                peer.injected.bug = self.injected;
-                peer.trust_data(!this.disk.is_lost);
+                peer.state.history.recall(applied);
+                peer.state.injected.bug = self.injected;
+                peer.state.trust_data(!this.disk.is_lost);
                 core.peer = Some(Box::new(peer));
                 core
             }
@@ -296,8 +297,8 @@ fn describe(core: &ServerCore) -> String {
             format!("learns from {} {:?}", learner.leader, learner.phase)
         }
     };
-    let (last, committed) = (peer.history.last_logged(), peer.history.committed);
-    let (processed, epochs) = (core.replica.last_processed, peer.epochs);
+    let (last, committed) = (peer.state.history.last_logged(), peer.state.history.committed);
+    let (processed, epochs) = (core.replica.last_processed, peer.state.epochs);
     let Epochs { accepted, current } = epochs;
     format!(
         "{role}; logged {last} decided {committed} done {processed} epochs {accepted}/{current}"

@@ -11,7 +11,7 @@ use crate::core::injected_bugs::{Bug, InjectedBug};
 use crate::core::input::ConnId;
 use crate::core::outbox::{Outbox, ReplyTo};
 use crate::core::pipeline::txn::{Change, Prepared, Txn};
-use crate::ensemble::peer::{QuorumPeer, Role};
+use crate::ensemble::peer::{PeerState, QuorumPeer, Role};
 use crate::ensemble::quorum::{Quorums, Sid};
 use crate::ensemble::zab::history::{Entry, History};
 use crate::ensemble::zab::packet::{Kind, QuorumPacket, put};
@@ -40,12 +40,16 @@ impl ServerCore {
         }
         let range = self.log_entry(cxid, &mut txn, out);
         let bytes = Bytes::copy_from_slice(out.bytes(&range));
-        if let Change::Reconfig { config, .. } = &txn.change {
-            self.config_seen((**config).clone(), out);
+        if let Change::Reconfig { config, .. } = &txn.change
+            && let Some(peer) = &mut self.peer
+        {
+            peer.state.config_seen((**config).clone(), &self.replica.settings, out);
         }
         out.append(zxid, range);
-        let Some(QuorumPeer { role: Role::Leading(leader), history, injected, .. }) =
-            self.peer.as_deref_mut()
+        let Some(QuorumPeer {
+            role: Role::Leading(leader),
+            state: PeerState { history, injected, .. },
+        }) = self.peer.as_deref_mut()
         else {
             return;
         };
@@ -78,7 +82,7 @@ impl ServerCore {
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), String> {
-        let Some(QuorumPeer { role: Role::Leading(leader), history, .. }) =
+        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { history, .. } }) =
             self.peer.as_deref_mut()
         else {
             return Ok(());
@@ -109,7 +113,8 @@ impl ServerCore {
     /// Commits all transactions that a quorum of servers has on disk.
     pub(crate) fn count_acks(&mut self, out: &mut Outbox) {
         let Some(QuorumPeer {
-            role: Role::Leading(leader), me, quorums, history, injected, ..
+            role: Role::Leading(leader),
+            state: PeerState { me, quorums, history, injected, .. },
         }) = self.peer.as_deref_mut()
         else {
             return;
@@ -150,6 +155,23 @@ impl ServerCore {
         // Transactions that were committed earlier may have only now reached the leader's own disk.
         self.apply_ready(out);
         self.answer_syncs(out);
+    }
+
+    /// Applies all transactions that are committed and that this server has on its disk.
+    pub(super) fn apply_ready(&mut self, out: &mut Outbox) {
+        let Some(QuorumPeer { state: PeerState { history, injected, .. }, .. }) =
+            self.peer.as_deref_mut()
+        else {
+            return;
+        };
+        while let Some(entry) = history.take_ready() {
+            // The leader need not decode the transactions that it has prepared itself.
+            if self.replica.prepared.front().is_some_and(|first| first.txn.zxid == entry.zxid) {
+                self.replica.apply_prepared(*injected, out);
+            } else {
+                self.replica.apply_logged(entry.zxid, &entry.bytes, *injected, out);
+            }
+        }
     }
 }
 

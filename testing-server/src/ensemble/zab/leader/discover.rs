@@ -9,7 +9,7 @@ use crate::core::input::{ConnId, EpochKind};
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::Outbox;
 use crate::ensemble::election::UNTRUSTED;
-use crate::ensemble::peer::{QuorumPeer, Role};
+use crate::ensemble::peer::{PeerState, QuorumPeer, Role};
 use crate::ensemble::quorum::Sid;
 use crate::ensemble::zab::packet::{Kind, LearnerInfo, PROTOCOL, QuorumPacket, put, put_record};
 
@@ -26,18 +26,18 @@ impl ServerCore {
         let now = self.replica.now;
         self.forget_config_unlogged(out);
         let Some(peer) = self.peer.as_deref_mut() else { return };
-        let accepted = peer.epochs.accepted;
+        let accepted = peer.state.epochs.accepted;
         if accepted >= EPOCH_MAX {
             return out.halt(format!(
                 "this server has accepted epoch {accepted}, and no higher epoch is possible for a \
                  new leader; check its file acceptedEpoch"
             ));
         }
-        let give_up = now + peer.settings.init_limit;
-        let next_check = now + peer.settings.tick;
+        let give_up = now + peer.state.settings.init_limit;
+        let next_check = now + peer.state.settings.tick;
         let leader = Leader::new(accepted + 1, next_check, give_up);
-        let last_zxid = peer.history.last_logged();
-        tracing::info!(myid = peer.me.0, %last_zxid, "elected as leader; waiting for followers");
+        let last_zxid = peer.state.history.last_logged();
+        tracing::info!(myid = peer.state.me.0, %last_zxid, "elected as leader; waiting for followers");
         peer.role = Role::Leading(Box::new(leader));
         out.listen(true);
         self.count_informed(out);
@@ -82,7 +82,7 @@ impl ServerCore {
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), String> {
-        let Some(QuorumPeer { role: Role::Leading(leader), quorums, .. }) =
+        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { quorums, .. } }) =
             self.peer.as_deref_mut()
         else {
             return Ok(());
@@ -163,7 +163,7 @@ impl ServerCore {
     }
 
     fn count_informed(&mut self, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), me, quorums, .. }) =
+        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { me, quorums, .. } }) =
             self.peer.as_deref_mut()
         else {
             return;
@@ -220,8 +220,10 @@ impl ServerCore {
         let last_processed = self.replica.last_processed;
         let data = packet.data.ok_or("the learner sent AckEpoch without an epoch")?;
         let current: i32 = Decoder::new(data).read().map_err(|error| error.to_string())?;
-        let Some(QuorumPeer { role: Role::Leading(leader), history, epochs, quorums, .. }) =
-            self.peer.as_deref_mut()
+        let Some(QuorumPeer {
+            role: Role::Leading(leader),
+            state: PeerState { history, epochs, quorums, .. },
+        }) = self.peer.as_deref_mut()
         else {
             return Ok(());
         };
@@ -270,7 +272,7 @@ impl ServerCore {
     }
 
     fn count_promises(&mut self, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), me, quorums, .. }) =
+        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { me, quorums, .. } }) =
             self.peer.as_deref_mut()
         else {
             return;

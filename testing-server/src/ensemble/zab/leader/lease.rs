@@ -9,7 +9,7 @@ use crate::core::ServerCore;
 use crate::core::input::ConnId;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::Outbox;
-use crate::ensemble::peer::{QuorumPeer, Role};
+use crate::ensemble::peer::{PeerState, QuorumPeer, Role};
 use crate::ensemble::quorum::Sid;
 use crate::ensemble::zab::packet::{Kind, QuorumPacket, SessionInfo, put};
 
@@ -18,8 +18,10 @@ impl ServerCore {
     /// more.
     pub(crate) fn leader_tick(&mut self, out: &mut Outbox) {
         let now = self.replica.now;
-        let Some(QuorumPeer { role: Role::Leading(leader), settings, me, quorums, .. }) =
-            self.peer.as_deref_mut()
+        let Some(QuorumPeer {
+            role: Role::Leading(leader),
+            state: PeerState { settings, me, quorums, .. },
+        }) = self.peer.as_deref_mut()
         else {
             return;
         };
@@ -79,7 +81,8 @@ impl ServerCore {
     fn reason_to_give_up(&mut self) -> Option<&'static str> {
         let now = self.replica.now;
         let Some(QuorumPeer {
-            role: Role::Leading(leader), settings, me, quorums, election, ..
+            role: Role::Leading(leader),
+            state: PeerState { settings, me, quorums, election, .. },
         }) = self.peer.as_deref_mut()
         else {
             return None;
@@ -104,7 +107,7 @@ impl ServerCore {
     }
 
     fn ping_learners(&mut self, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), history, .. }) =
+        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { history, .. } }) =
             self.peer.as_deref_mut()
         else {
             return;
@@ -156,7 +159,7 @@ impl ServerCore {
     /// after the `sync` arrived. Without the second condition, a leader that was paused and
     /// replaced in the meantime could confirm outdated data.
     pub(super) fn sync_later(&mut self, to: SyncFrom, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), history, .. }) =
+        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { history, .. } }) =
             self.peer.as_deref_mut()
         else {
             return;
@@ -180,8 +183,10 @@ impl ServerCore {
     pub(super) fn answer_syncs(&mut self, out: &mut Outbox) {
         loop {
             let last_processed = self.replica.last_processed;
-            let Some(QuorumPeer { role: Role::Leading(leader), me, quorums, .. }) =
-                self.peer.as_deref_mut()
+            let Some(QuorumPeer {
+                role: Role::Leading(leader),
+                state: PeerState { me, quorums, .. },
+            }) = self.peer.as_deref_mut()
             else {
                 return;
             };

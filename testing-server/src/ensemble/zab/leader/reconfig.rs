@@ -6,7 +6,7 @@ use znode::proto::{JutePut, Zxid};
 use super::{Leader, LearnerHandler, Stage};
 use crate::core::ServerCore;
 use crate::core::outbox::Outbox;
-use crate::ensemble::peer::{QuorumPeer, Role};
+use crate::ensemble::peer::{PeerState, QuorumPeer, Role};
 use crate::ensemble::quorum::{QuorumConfig, Quorums, Sid};
 use crate::ensemble::zab::history::Entry;
 use crate::ensemble::zab::packet::{Kind, put};
@@ -47,10 +47,14 @@ impl ServerCore {
     /// happen after a power failure. No quorum can have committed the configuration in this case,
     /// so the leader must not complete it.
     pub(super) fn forget_config_unlogged(&mut self, out: &mut Outbox) {
-        let Some(QuorumPeer { quorums, history, .. }) = self.peer.as_deref() else { return };
-        let version = quorums.last_seen().version;
-        if version.counter() > 0 && version > history.last_logged() {
-            self.config_seen(quorums.committed.clone(), out);
+        let Some(peer) = self.peer.as_deref_mut() else { return };
+        let version = peer.state.quorums.last_seen().version;
+        if version.counter() > 0 && version > peer.state.history.last_logged() {
+            peer.state.config_seen(
+                peer.state.quorums.committed.clone(),
+                &self.replica.settings,
+                out,
+            );
         }
     }
 
@@ -58,22 +62,19 @@ impl ServerCore {
     /// version is the first zxid of the epoch. So this configuration is newer than the initial
     /// configuration of any server that has not joined yet (ZOOKEEPER-1783).
     pub(super) fn establish_config(&mut self, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), quorums, .. }) =
-            self.peer.as_deref_mut()
-        else {
-            return;
-        };
-        if quorums.last_seen().version == Zxid::ZERO {
+        let Some(peer) = self.peer.as_deref_mut() else { return };
+        let Role::Leading(leader) = &peer.role else { return };
+        if peer.state.quorums.last_seen().version == Zxid::ZERO {
             let version = leader.first_zxid();
-            let config = QuorumConfig { version, ..quorums.committed.clone() };
-            self.config_seen(config, out);
+            let config = QuorumConfig { version, ..peer.state.quorums.committed.clone() };
+            peer.state.config_seen(config, &self.replica.settings, out);
         }
     }
 
     /// Commits the newest configuration that this leader knows. The caller has checked that a
     /// quorum of this configuration follows the leader and has its history.
     pub(super) fn complete_config(&mut self, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), me, quorums, .. }) =
+        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { me, quorums, .. } }) =
             self.peer.as_deref()
         else {
             return;
@@ -92,8 +93,11 @@ impl ServerCore {
     /// accepts no more learners. Otherwise, learners that cannot connect to the next leader at once
     /// would return, and a quorum of them would keep this server in its role as leader.
     pub(super) fn reconfigured(&mut self, designated: Sid, config: QuorumConfig, out: &mut Outbox) {
-        self.config_agreed(config, Some(designated), out);
-        let Some(QuorumPeer { role: Role::Leading(leader), me, .. }) = self.peer.as_deref_mut()
+        if let Some(peer) = &mut self.peer {
+            peer.state.commit_config(config, &mut self.replica.settings, out);
+        }
+        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { me, .. } }) =
+            self.peer.as_deref_mut()
         else {
             return;
         };
@@ -114,7 +118,9 @@ impl ServerCore {
     /// counts, too. Without such a quorum, no server could continue after the configuration is
     /// activated.
     pub(crate) fn is_quorum_synced(&self, config: &QuorumConfig) -> bool {
-        let Some(QuorumPeer { role: Role::Leading(leader), me, .. }) = self.peer.as_deref() else {
+        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { me, .. } }) =
+            self.peer.as_deref()
+        else {
             return false;
         };
         let synced = |learner: &LearnerHandler| {
@@ -130,7 +136,8 @@ impl ServerCore {
     /// reconfiguration is applied, so that the client that requested it gets its reply.
     pub(crate) fn hand_over_alone(&mut self, out: &mut Outbox) {
         let last_processed = self.replica.last_processed;
-        if let Some(QuorumPeer { role: Role::Leading(leader), quorums, .. }) = self.peer.as_deref()
+        if let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { quorums, .. } }) =
+            self.peer.as_deref()
             && leader.learners.is_empty()
             && last_processed >= quorums.committed.version
         {

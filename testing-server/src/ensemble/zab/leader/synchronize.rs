@@ -9,7 +9,7 @@ use crate::core::injected_bugs::Bug;
 use crate::core::input::ConnId;
 use crate::core::log::snapshot::put_end;
 use crate::core::outbox::Outbox;
-use crate::ensemble::peer::{QuorumPeer, Role};
+use crate::ensemble::peer::{PeerState, QuorumPeer, Role};
 use crate::ensemble::quorum::text::print;
 use crate::ensemble::zab::history::Plan;
 use crate::ensemble::zab::packet::{Kind, QuorumPacket, SNAPSHOT_END, put};
@@ -23,7 +23,7 @@ impl ServerCore {
     /// after this packet. Some servers lose uncommitted proposals that arrive before it
     /// (ZOOKEEPER-4394).
     pub(super) fn synchronize(&mut self, link: ConnId, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), history, .. }) =
+        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { history, .. } }) =
             self.peer.as_deref_mut()
         else {
             return;
@@ -45,7 +45,9 @@ impl ServerCore {
         } else {
             self.replica.stats.diffs += 1;
         }
-        let Some(QuorumPeer { history, quorums, injected, .. }) = self.peer.as_deref_mut() else {
+        let Some(QuorumPeer { state: PeerState { history, quorums, injected, .. }, .. }) =
+            self.peer.as_deref_mut()
+        else {
             return;
         };
         // A reconfiguration in the initial history will be committed, but a later one may not.
@@ -137,7 +139,8 @@ impl ServerCore {
     pub(crate) fn count_synchronized(&mut self, out: &mut Outbox) {
         let now = self.replica.now;
         let Some(QuorumPeer {
-            role: Role::Leading(leader), me, quorums, history, settings, ..
+            role: Role::Leading(leader),
+            state: PeerState { me, quorums, history, settings, .. },
         }) = self.peer.as_deref_mut()
         else {
             return;
@@ -157,7 +160,11 @@ impl ServerCore {
         self.apply_ready(out);
         self.replica.end_fuzzy_range(self.replica.last_processed);
         self.complete_config(out);
-        self.begin_epoch(epoch, first_zxid);
+        if let Some(peer) = &mut self.peer
+            && let Some(unavailable) = peer.state.begin_epoch(&mut self.replica, epoch, first_zxid)
+        {
+            self.replica.stats.unavailable_as_leader.note_time(unavailable);
+        }
         self.replica.sessions.restart(now);
         let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
             return;

@@ -3,6 +3,7 @@
 //!
 //! | module | content |
 //! |---|---|
+//! | [`events`] | receives packets, timers and results of the disk, and gives up the leader |
 //! | [`discover`] | connects to the leader and promises its epoch |
 //! | [`synchronize`] | receives missing transactions and writes them to the disk |
 //! | [`broadcast`] | logs, acknowledges and applies transactions |
@@ -11,6 +12,7 @@
 
 mod broadcast;
 mod discover;
+mod events;
 mod reconfig;
 mod requests;
 mod synchronize;
@@ -23,6 +25,7 @@ use znode::proto::{SessionId, Zxid};
 
 use crate::core::Replica;
 use crate::core::input::ConnId;
+use crate::ensemble::peer::PeerState;
 use crate::ensemble::quorum::{QuorumConfig, Sid};
 use crate::ensemble::zab::history::Entry;
 
@@ -68,74 +71,99 @@ impl Phase {
     }
 }
 
+/// A follower or an observer, together with the other parts of the server that its work needs.
+pub(crate) struct LearnerRole<'a> {
+    learner: &'a mut Learner,
+    peer: &'a mut PeerState,
+    replica: &'a mut Replica,
+}
+
+impl<'a> LearnerRole<'a> {
+    pub(crate) fn new(
+        learner: &'a mut Learner,
+        peer: &'a mut PeerState,
+        replica: &'a mut Replica,
+    ) -> Self {
+        Self { learner, peer, replica }
+    }
+}
+
 /// The state of a follower or an observer.
 #[derive(Debug)]
 pub(crate) struct Learner {
     pub(crate) phase: Phase,
     pub(crate) is_observer: bool,
     pub(crate) leader: Sid,
-    pub(super) link: Option<ConnId>,
+    link: Option<ConnId>,
     /// The epoch that the leader has asked this learner to promise.
-    pub(super) epoch: u32,
+    epoch: u32,
     /// The time at which the learner gives up its leader, unless another message arrives first.
-    pub(super) give_up: Moment,
+    give_up: Moment,
     /// The time of the next attempt to connect to the leader. The next field is the number of
     /// attempts so far.
-    pub(super) redial: Moment,
-    pub(super) dials: u32,
+    redial: Moment,
+    dials: u32,
     /// The transactions that have arrived and are not in the history yet.
-    pub(super) pending: VecDeque<Entry>,
+    pending: VecDeque<Entry>,
     /// The zxid of the last transaction that has arrived.
-    pub(super) last_received: Zxid,
+    last_received: Zxid,
     /// The last transaction that is committed, as far as the leader has reported.
-    pub(super) decided: Zxid,
+    decided: Zxid,
     /// The configuration that the leader has sent with its history, until it is committed.
-    pub(super) config: Option<QuorumConfig>,
+    config: Option<QuorumConfig>,
     /// A committed reconfiguration that this server has not applied yet, and the leader after it.
-    pub(super) activation: Option<Activation>,
+    activation: Option<Activation>,
     /// The data of a received snapshot, until it replaces the data of this server.
-    pub(super) staged: Option<Box<Replica>>,
+    staged: Option<Box<Replica>>,
     /// The last transaction that the learner has acknowledged to the leader.
-    pub(super) acked: Zxid,
+    acked: Zxid,
     /// The sessions that were active since the previous ping.
-    pub(super) touched: BTreeSet<SessionId>,
+    touched: BTreeSet<SessionId>,
     /// The clients that want to resume a session on this server and wait for the leader's answer.
-    pub(super) moving: BTreeMap<SessionId, Moving>,
+    moving: BTreeMap<SessionId, Moving>,
     /// The clients' `sync` requests that the leader has not answered yet.
-    pub(super) syncs: VecDeque<ConnId>,
+    syncs: VecDeque<ConnId>,
     /// The clients' `sync` requests that the leader has answered. The client gets its reply when
     /// this server has applied the transaction with this zxid.
-    pub(super) synced: VecDeque<(Zxid, ConnId)>,
+    synced: VecDeque<(Zxid, ConnId)>,
 }
 
 /// A committed reconfiguration, which this server has not applied yet.
 #[derive(Debug)]
-pub(super) struct Activation {
-    pub(super) config: QuorumConfig,
-    pub(super) designated: Sid,
+struct Activation {
+    config: QuorumConfig,
+    designated: Sid,
 }
 
 /// A client that waits for the leader to confirm its session.
 #[derive(Debug)]
-pub(super) struct Moving {
-    pub(super) conn: ConnId,
-    pub(super) timeout: Duration,
+struct Moving {
+    conn: ConnId,
+    timeout: Duration,
     /// The number of requests about this session that the leader has not answered yet. Several are
     /// possible if the client reconnects in the meantime. Only the last answer opens the
     /// connection. Until it arrives, the leader may still assign the session to this server, even
     /// if the client has left.
-    pub(super) unanswered: u32,
+    unanswered: u32,
 }
 
 impl Learner {
-    pub(super) fn new(leader: Sid, is_observer: bool, now: Moment, give_up: Moment) -> Self {
+    /// Starts to follow a leader, or to observe it if this server is an observer.
+    pub(crate) fn start(peer: &mut PeerState, leader: Sid, now: Moment) -> Self {
+        // A server that is not a member yet connects as a follower, so that it is synchronized when
+        // it becomes a voter.
+        let is_observer = peer.quorums.committed.is_observer(peer.me);
+        if is_observer {
+            peer.election.observe();
+        }
+        tracing::info!(myid = peer.me.0, %leader, is_observer, "following the elected leader");
         Self {
             phase: Phase::Dialing,
             is_observer,
             leader,
             link: None,
             epoch: 0,
-            give_up,
+            give_up: now + peer.settings.connect_limit,
             redial: now,
             dials: 0,
             pending: VecDeque::new(),
@@ -161,16 +189,8 @@ impl Learner {
 
     /// Returns the time at which the learner gives up its leader. This is never while the learner
     /// writes the leader's history to its own disk, since the leader waits for this, too.
-    pub(super) fn gives_up_at(&self) -> Moment {
+    fn gives_up_at(&self) -> Moment {
         if self.phase == Phase::SavingHistory { Moment::NEVER } else { self.give_up }
-    }
-
-    /// Records that a part of the awaited snapshot has arrived, so that the leader does not time
-    /// out.
-    pub(crate) fn receives(&mut self, now: Moment, limit: Duration) {
-        if self.phase == Phase::AwaitingSnapshot {
-            self.give_up = now + limit;
-        }
     }
 
     /// Keeps the leader at least until this time, if the learner is synchronized with it.

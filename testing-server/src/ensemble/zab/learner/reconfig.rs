@@ -3,24 +3,25 @@
 use bytes::Bytes;
 use znode::proto::Decoder;
 
-use super::{Activation, Phase};
-use crate::core::ServerCore;
+use super::{Activation, LearnerRole, Phase};
 use crate::core::outbox::Outbox;
 use crate::ensemble::peer::reconfig::config_of;
-use crate::ensemble::peer::{QuorumPeer, Role};
-use crate::ensemble::quorum::Sid;
+use crate::ensemble::peer::roles::RoleChange;
 use crate::ensemble::quorum::text::parse;
+use crate::ensemble::quorum::{QuorumConfig, Sid};
 use crate::ensemble::zab::history::Entry;
 use crate::ensemble::zab::packet::{Kind, QuorumPacket};
 
-impl ServerCore {
+impl LearnerRole<'_> {
     /// Writes a received transaction to the log. If it is a reconfiguration, the new configuration
     /// is taken into account first.
     pub(super) fn log_next(&mut self, entry: Entry, out: &mut Outbox) -> Result<(), String> {
-        self.config_logged(&entry.bytes, out)?;
+        // The server must know the configuration when it acknowledges the transaction.
+        if let Some(config) = config_of(&entry.bytes)? {
+            self.peer.config_seen(config, &self.replica.settings, out);
+        }
         out.append_bytes(entry.zxid, &entry.bytes);
-        let Some(QuorumPeer { history, .. }) = self.peer.as_deref_mut() else { return Ok(()) };
-        history.push(entry)
+        self.peer.history.push(entry)
     }
 
     /// Processes the newest configuration that a new leader knows. The leader will commit it. If
@@ -31,12 +32,8 @@ impl ServerCore {
         let Some(text) = data.map(String::from_utf8_lossy) else { return };
         match parse(&text) {
             Ok(config) => {
-                self.config_seen(config.clone(), out);
-                if let Some(QuorumPeer { role: Role::Learning(learner), .. }) =
-                    self.peer.as_deref_mut()
-                {
-                    learner.config = Some(config);
-                }
+                self.peer.config_seen(config.clone(), &self.replica.settings, out);
+                self.learner.config = Some(config);
             }
             Err(error) => {
                 let what = "ignoring an invalid ensemble configuration from the leader";
@@ -49,14 +46,9 @@ impl ServerCore {
     /// follows the leader. If the leader has only proposed this configuration, it is not committed
     /// yet. Returns `true` if the role of this server must change.
     pub(super) fn leaders_config_agreed(&mut self, out: &mut Outbox) -> bool {
-        let Some(QuorumPeer { role: Role::Learning(learner), history, .. }) =
-            self.peer.as_deref_mut()
-        else {
-            return false;
-        };
-        let decided = history.last_logged();
+        let decided = self.peer.history.last_logged();
         let begins = |version: znode::proto::Zxid| version.counter() == 0 || version <= decided;
-        let config = learner.config.take().filter(|config| begins(config.version));
+        let config = self.learner.config.take().filter(|config| begins(config.version));
         config.is_some_and(|config| self.config_agreed(config, None, out))
     }
 
@@ -78,37 +70,50 @@ impl ServerCore {
             self.receive(&inform)?;
         }
         self.on_commit(packet.zxid)?;
-        let Some(QuorumPeer { role: Role::Learning(learner), history, .. }) =
-            self.peer.as_deref_mut()
-        else {
-            return Ok(());
-        };
-        let mut known = history.tail().chain(&learner.pending);
+        let mut known = self.peer.history.tail().chain(&self.learner.pending);
         let entry = known.find(|entry| entry.zxid == packet.zxid);
         let bytes = entry.map_or_else(Bytes::new, |entry| entry.bytes.clone());
         let why = "the leader committed a reconfiguration that contains no configuration";
         let config = config_of(&bytes)?.ok_or(why)?;
-        learner.activation = Some(Activation { config, designated });
+        self.learner.activation = Some(Activation { config, designated });
         Ok(())
     }
 
     /// Takes the role that this server has in the new configuration, after it has applied the
     /// reconfiguration.
-    pub(super) fn activate(&mut self, out: &mut Outbox) {
+    pub(super) fn activate(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
         let last_processed = self.replica.last_processed;
-        let Some(QuorumPeer { role: Role::Learning(learner), .. }) = self.peer.as_deref_mut()
-        else {
-            return;
-        };
         let is_due = |activation: &mut Activation| activation.config.version <= last_processed;
-        if learner.phase != Phase::Serving {
-            return;
+        if self.learner.phase != Phase::Serving {
+            return Ok(());
         }
-        let Some(Activation { config, designated }) = learner.activation.take_if(is_due) else {
-            return;
+        let Some(Activation { config, designated }) = self.learner.activation.take_if(is_due)
+        else {
+            return Ok(());
         };
         if self.config_agreed(config, Some(designated), out) {
-            self.take_role(designated, out);
+            return Err(RoleChange::Designate(designated));
         }
+        Ok(())
+    }
+
+    /// Commits a configuration. `designated` is the leader from then on, if a reconfiguration has
+    /// determined one. Returns `true` if this server must change its role or its leader.
+    fn config_agreed(
+        &mut self,
+        config: QuorumConfig,
+        designated: Option<Sid>,
+        out: &mut Outbox,
+    ) -> bool {
+        let before = self.peer.commit_config(config, &mut self.replica.settings, out);
+        before.is_some_and(|before| {
+            let (now, me) = (&self.peer.quorums.committed, self.peer.me);
+            let other_role = before.is_observer(me) != now.is_observer(me);
+            let other_leader = match designated {
+                Some(designated) => designated != self.learner.leader,
+                None => !before.keeps_voter(self.learner.leader, now),
+            };
+            other_role || other_leader
+        })
     }
 }

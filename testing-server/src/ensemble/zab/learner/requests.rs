@@ -5,21 +5,22 @@ use std::time::Duration;
 
 use znode::proto::{Decoder, JutePut, OpCode, SessionId, Xid, Zxid};
 
-use super::{Moving, Phase};
-use crate::core::ServerCore;
+use super::{LearnerRole, Moving, Phase};
 use crate::core::auth::Identity;
 use crate::core::connection::Phase as ConnPhase;
+use crate::core::injected_bugs::Bug;
 use crate::core::input::ConnId;
 use crate::core::outbox::{Outbox, ReplyTo};
-use crate::ensemble::peer::{QuorumPeer, Role};
+use crate::core::pipeline::queue::Work;
+use crate::core::session::SessionSlot;
 use crate::ensemble::zab::packet::{
     Forwarded, Kind, QuorumPacket, RequestInfo, SessionInfo, SessionVerdict, put_record,
 };
 
-impl ServerCore {
+impl LearnerRole<'_> {
     /// Forwards a request of a client to the leader.
     pub(crate) fn forward(
-        &mut self,
+        &self,
         session: SessionId,
         cxid: Xid,
         op: OpCode,
@@ -27,11 +28,7 @@ impl ServerCore {
         identities: &[Identity],
         out: &mut Outbox,
     ) {
-        let Some(QuorumPeer { role: Role::Learning(learner), .. }) = self.peer.as_deref_mut()
-        else {
-            return;
-        };
-        let (Some(link), Phase::Serving) = (learner.link, learner.phase) else { return };
+        let (Some(link), Phase::Serving) = (self.learner.link, self.learner.phase) else { return };
         let info = RequestInfo { session, cxid, op: op.code() };
         let pair = |identity: &Identity| {
             (Cow::Owned(identity.scheme.to_string()), Cow::Owned(identity.id.to_string()))
@@ -41,12 +38,7 @@ impl ServerCore {
     }
 
     /// Asks the leader to create a session.
-    pub(crate) fn forward_session(
-        &mut self,
-        session: SessionId,
-        timeout: Duration,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn forward_session(&self, session: SessionId, timeout: Duration, out: &mut Outbox) {
         let mut body = Vec::new();
         body.put(&i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX));
         self.forward(session, Xid(0), OpCode::CreateSession, &body, &[], out);
@@ -57,22 +49,33 @@ impl ServerCore {
     pub(crate) fn forward_sync(
         &mut self,
         to: ReplyTo,
-        session: SessionId,
+        slot: SessionSlot,
         body: &[u8],
-        identities: &[Identity],
         out: &mut Outbox,
     ) {
-        self.forward(session, to.xid, OpCode::Sync, body, identities, out);
-        if let Some(QuorumPeer { role: Role::Learning(learner), .. }) = self.peer.as_deref_mut() {
-            learner.syncs.push_back(to.conn);
+        if let (Some(connection), Some(session)) =
+            (self.replica.connections.get(to.conn), self.replica.sessions.get(slot))
+        {
+            self.forward(session.id, to.xid, OpCode::Sync, body, &connection.identities, out);
+            self.learner.syncs.push_back(to.conn);
         }
     }
 
-    /// Records that a session was active. The next reply to a ping tells the leader about this.
-    pub(crate) fn learner_touches(&mut self, session: SessionId) {
-        if let Some(QuorumPeer { role: Role::Learning(learner), .. }) = self.peer.as_deref_mut() {
-            learner.touched.insert(session);
+    /// Makes the requests of a resumed session wait for the writes that were in progress when its
+    /// previous connection to this server ended.
+    pub(crate) fn await_stray_writes(&mut self, conn: ConnId, slot: SessionSlot, out: &mut Outbox) {
+        if self.peer.injected.is(Bug::StrayWritesIgnored) {
+            return;
         }
+        self.replica.enqueue_handshake(conn, Work::StrayWrites, out);
+        let mut path = Vec::new();
+        path.put_string("/");
+        self.forward_sync(ReplyTo { conn, xid: Xid(0) }, slot, &path, out);
+    }
+
+    /// Records that a session was active. The next reply to a ping tells the leader about this.
+    pub(crate) fn touch(&mut self, session: SessionId) {
+        self.learner.touched.insert(session);
     }
 
     /// Asks the leader whether a session exists that a client wants to resume on this server.
@@ -83,13 +86,20 @@ impl ServerCore {
         timeout: Duration,
         out: &mut Outbox,
     ) {
-        let Some(QuorumPeer { role: Role::Learning(learner), .. }) = self.peer.as_deref_mut()
-        else {
-            return;
-        };
-        let Some(link) = learner.link else { return };
-        let unanswered = learner.moving.get(&session).map_or(0, |before| before.unanswered) + 1;
-        let before = learner.moving.insert(session, Moving { conn, timeout, unanswered });
+        // Close the old connection before the leader is asked. After the leader has assigned the
+        // session to this server again, requests that still arrive on the old connection would be
+        // accepted. The client may already have checked through another server, not found their
+        // effects, and concluded that they were lost.
+        if !self.peer.injected.is(Bug::OldConnectionKept) {
+            self.replica.close_connection_of(session, out);
+        }
+        if let Some(connection) = self.replica.connections.get_mut(conn) {
+            connection.phase = ConnPhase::Moving;
+        }
+        let Some(link) = self.learner.link else { return };
+        let unanswered =
+            self.learner.moving.get(&session).map_or(0, |before| before.unanswered) + 1;
+        let before = self.learner.moving.insert(session, Moving { conn, timeout, unanswered });
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         let info = SessionInfo { session, timeout_ms };
         out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &info, out));
@@ -109,17 +119,13 @@ impl ServerCore {
         let verdict: SessionVerdict =
             Decoder::new(data).read().map_err(|error| error.to_string())?;
         let session = verdict.session;
-        let Some(QuorumPeer { role: Role::Learning(learner), .. }) = self.peer.as_deref_mut()
-        else {
-            return Ok(());
-        };
-        let Some(moving) = learner.moving.get_mut(&session) else { return Ok(()) };
+        let Some(moving) = self.learner.moving.get_mut(&session) else { return Ok(()) };
         moving.unanswered -= 1;
         if moving.unanswered > 0 {
             return Ok(());
         }
         let Moving { conn, timeout, .. } = *moving;
-        learner.moving.remove(&session);
+        self.learner.moving.remove(&session);
         if !verdict.is_valid {
             self.replica.send_connect_response(conn, None, out);
             self.replica.close(conn, out);
@@ -143,8 +149,10 @@ impl ServerCore {
         };
         connection.phase = ConnPhase::Open(slot);
         self.replica.send_connect_response(conn, Some(slot), out);
-        self.await_stray_writes(conn, slot, out);
-        self.learner_touches(session);
+        if self.replica.sessions.take_stray_writes(slot) {
+            self.await_stray_writes(conn, slot, out);
+        }
+        self.touch(session);
         self.replica.advance(conn, out);
         Ok(())
     }

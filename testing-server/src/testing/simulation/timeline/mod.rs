@@ -235,7 +235,7 @@ impl Recorder for Recording {
         state.last_applied = before.max(core.replica.last_processed);
         let Some(now) = state.now() else { return };
         if core.replica.last_processed > before {
-            let entries = peer.history.behind(before);
+            let entries = peer.state.history.behind(before);
             for entry in entries.filter(|entry| entry.zxid <= core.replica.last_processed) {
                 // The server has already decoded or encoded the transaction itself.
                 if let Ok(logged) = Logged::read(&entry.bytes) {
@@ -246,15 +246,15 @@ impl Recorder for Recording {
         let role = match core.mode() {
             "leader" if peer.is_serving() => format!("leader, epoch {}", core.epoch()),
             mode if peer.is_serving() || peer.is_read_only() => mode.to_owned(),
-            _ => peer.state().to_owned(),
+            _ => peer.describe().to_owned(),
         };
-        state.role(now, id(peer.me), role);
+        state.role(now, id(peer.state.me), role);
     }
 
     fn server_stopped(&self, core: &ServerCore) {
         let mut state = self.lock();
         if let (Some(peer), Some(now)) = (core.peer.as_deref(), state.now()) {
-            state.role(now, id(peer.me), "stopped".to_owned());
+            state.role(now, id(peer.state.me), "stopped".to_owned());
         }
     }
 
