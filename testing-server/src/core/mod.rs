@@ -28,6 +28,7 @@ pub(crate) mod pipeline;
 pub(crate) mod refusal;
 pub(crate) mod replica;
 mod restore;
+mod role;
 pub(crate) mod rules;
 pub(crate) mod server_version;
 pub(crate) mod session;
@@ -42,17 +43,13 @@ pub(crate) mod writes;
 mod tests;
 
 use znode::Moment;
-use znode::proto::{SessionId, Zxid};
 
 use crate::core::admin::Word;
-use crate::core::auth::Identity;
-use crate::core::pipeline::order::Order;
-use crate::core::pipeline::prepare::Preparer;
 use crate::ensemble::peer::QuorumPeer;
 use input::{ConnId, Input};
 use outbox::Outbox;
-use refusal::Refusal;
 pub(crate) use replica::Replica;
+use role::Route;
 use settings::Settings;
 
 /// The state of a server.
@@ -81,44 +78,69 @@ impl ServerCore {
     pub(crate) fn step(&mut self, now: Moment, input: Input<'_>, out: &mut Outbox) {
         self.replica.now = now;
         self.replica.stats.advance(now);
-        match input {
-            Input::Frame { conn, bytes } => self.intake(conn, bytes, out),
-            Input::Written { conn, unsent } => self.written(conn, unsent, out),
-            Input::Ended { conn } => self.replica.end_requests(conn, out),
-            Input::Persisted(zxid) if self.peer.is_some() => self.peer_persisted(zxid, out),
-            Input::Persisted(zxid) => self.persisted(zxid, out),
-            Input::Accepted { conn, peer } => self.replica.accept(conn, peer, out),
-            Input::FourLetterWord { conn, word, sizes } => {
+        let replica = &mut self.replica;
+        match (input, self.peer.as_deref_mut()) {
+            (Input::Frame { conn, bytes }, _) => self.intake(conn, bytes, out),
+            (Input::Written { conn, unsent }, _) => self.written(conn, unsent, out),
+            (Input::Ended { conn }, _) => replica.end_requests(conn, out),
+            (Input::Accepted { conn, peer }, _) => replica.accept(conn, peer, out),
+            (Input::FourLetterWord { conn, word, sizes }, _) => {
                 self.four_letter_word(conn, word, sizes, out);
             }
-            Input::Securing { conn } => self.replica.securing(conn),
-            Input::Secured { conn, certificate } => self.replica.secured(conn, certificate, out),
-            Input::Insecure => self.replica.insecure(),
-            Input::Closed { conn } => self.replica.forget(conn),
-            Input::Tick => self.tick(now, out),
-            Input::Expire(session) => self.expire(session, true, out),
-            Input::Restart => {
-                self.replica.started = now;
-                for conn in self.replica.connections.clear() {
-                    self.replica.watches.remove_connection(conn.slot);
-                }
-                self.replica.handshakes.clear();
-                self.replica.order = Order::default();
-                self.replica.throttle.clear();
-                self.replica.sessions.restart(now);
-                if self.peer.is_none() {
-                    self.replica.end_fuzzy_range(self.replica.last_processed);
-                }
-                self.peer_starts(out);
+            (Input::Securing { conn }, _) => replica.securing(conn),
+            (Input::Secured { conn, certificate }, _) => replica.secured(conn, certificate, out),
+            (Input::Insecure, _) => replica.insecure(),
+            (Input::Closed { conn }, _) => replica.forget(conn),
+            (Input::Tick, _) => self.tick(now, out),
+            (Input::Expire(session), _) => self.expire(session, true, out),
+
+            (Input::Restart, Some(peer)) => {
+                replica.restart();
+                peer.start(replica, out);
             }
-            Input::EpochSaved { kind, epoch } => self.epoch_saved(kind, epoch, out),
-            Input::LinkAccepted { link, kind } => self.link_accepted(link, kind, out),
-            Input::LinkDialed { kind, to, link } => self.link_dialed(kind, to, link, out),
-            Input::LinkMessage { link, bytes } => self.link_message(link, bytes, out),
-            Input::LinkPacket { link, bytes } => self.link_packet(link, bytes, out),
-            Input::LinkSnapshot { link, bytes } => self.link_snapshot(link, bytes, out),
-            Input::LinkBusy { link } => self.link_busy(link),
-            Input::LinkClosed { link } => self.link_closed(link, out),
+            (Input::Persisted(zxid), Some(peer)) => peer.persisted(zxid, replica, out),
+            (Input::EpochSaved { kind, epoch }, Some(peer)) => {
+                peer.epoch_saved(kind, epoch, replica, out);
+            }
+            (Input::LinkAccepted { link, kind }, Some(peer)) => {
+                peer.link_accepted(link, kind, replica, out);
+            }
+            (Input::LinkDialed { kind, to, link }, Some(peer)) => {
+                peer.link_dialed(kind, to, link, replica, out);
+            }
+            (Input::LinkMessage { link, bytes }, Some(peer)) => {
+                peer.link_message(link, bytes, replica, out);
+            }
+            (Input::LinkPacket { link, bytes }, Some(peer)) => {
+                peer.link_packet(link, bytes, replica, out);
+            }
+            (Input::LinkSnapshot { link, bytes }, Some(peer)) => {
+                peer.link_snapshot(link, bytes, replica, out);
+            }
+            (Input::LinkBusy { link }, Some(peer)) => peer.link_busy(link, replica),
+            (Input::LinkClosed { link }, Some(peer)) => peer.link_closed(link, replica, out),
+
+            (Input::Restart, None) => {
+                replica.restart();
+                replica.end_fuzzy_range(replica.last_processed);
+            }
+            (Input::Persisted(zxid), None) => self.persisted(zxid, out),
+            // A standalone server has no epochs, and no connections to other servers.
+            (
+                Input::LinkAccepted { link, .. }
+                | Input::LinkDialed { link: Some(link), .. }
+                | Input::LinkPacket { link, .. }
+                | Input::LinkSnapshot { link, .. },
+                None,
+            ) => out.close(link),
+            (
+                Input::EpochSaved { .. }
+                | Input::LinkDialed { link: None, .. }
+                | Input::LinkMessage { .. }
+                | Input::LinkBusy { .. }
+                | Input::LinkClosed { .. },
+                None,
+            ) => {}
         }
         loop {
             if !self.replica.throttle.is_empty() && self.replica.order.is_resumed() {
@@ -136,7 +158,7 @@ impl ServerCore {
 
     /// Returns the time at which the caller must send the next [`Input::Tick`].
     pub(crate) fn next_deadline(&self) -> Moment {
-        let handshake = self.replica.handshakes.front().map_or(Moment::NEVER, |(due, _)| *due);
+        let handshake = self.replica.handshake_deadline();
         let reaper =
             if self.is_deciding() { self.replica.reaper_deadline() } else { Moment::NEVER };
         let expiry = if self.ends_sessions() {
@@ -145,48 +167,29 @@ impl ServerCore {
             Moment::NEVER
         };
         let closing = self.replica.sessions.closing.next_deadline(self.replica.last_processed);
-        handshake.min(reaper).min(expiry).min(closing).min(self.peer_deadline())
+        let peer = self.peer.as_deref().map_or(Moment::NEVER, QuorumPeer::next_deadline);
+        handshake.min(reaper).min(expiry).min(closing).min(peer)
     }
 
-    /// Returns the [`Preparer`] for the next transaction. `zxid` is the zxid of this transaction.
-    pub(crate) fn preparer<'a>(
-        &'a mut self,
-        session: SessionId,
-        zxid: Zxid,
-        identities: &'a [Identity],
-    ) -> Preparer<'a> {
-        let (time_ms, acl_room) = (self.replica.wall_ms(self.replica.now), self.entry_len_max());
-        Preparer {
-            tree: &mut self.replica.tree,
-            outstanding: &mut self.replica.outstanding,
-            schemes: &self.replica.schemes,
-            identities,
-            session,
-            zxid,
-            time_ms,
-            acl_room,
-            extended_types: self.replica.settings.rules.extended_types,
-            enforce_quota: self.replica.settings.rules.enforce_quota,
-            log_limits: &mut self.replica.log_limits,
-            now: self.replica.now,
+    /// Continues after the log was truncated and the files were loaded again, which removes
+    /// uncommitted transactions. `restored` is the loaded data, if there is any. Only a member of
+    /// an ensemble requests this.
+    pub(crate) fn reloaded(&mut self, now: Moment, restored: Option<Replica>, out: &mut Outbox) {
+        self.replica.now = now;
+        if let Some(peer) = self.peer.as_deref_mut() {
+            peer.reloaded(restored, &mut self.replica, out);
         }
     }
 
     fn tick(&mut self, now: Moment, out: &mut Outbox) {
-        while let Some((due, conn)) = self.replica.handshakes.front().copied()
-            && due <= now
-        {
-            self.replica.handshakes.pop_front();
-            if self.replica.in_handshake(conn) {
-                self.replica.stats.sessionless += 1;
-                self.replica.refuse(conn, Refusal::NO_SESSION, out);
-            }
+        self.replica.end_late_handshakes(out);
+        if let Some(peer) = self.peer.as_deref_mut() {
+            peer.tick(&mut self.replica, out);
         }
-        self.peer_tick(out);
         self.expire_due(now, out);
-        self.continue_closing(out);
-        if self.is_deciding() {
-            self.reap(now, out);
+        if let Route::Sequence(mut sequencer) = self.route() {
+            let outcome = sequencer.continue_closing(out).and_then(|()| sequencer.reap(now, out));
+            self.step_down_if_exhausted(outcome, out);
         }
     }
 

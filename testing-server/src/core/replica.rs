@@ -41,7 +41,7 @@ pub(crate) struct Replica {
     pub(crate) settings: Settings,
     pub(crate) connections: Connections,
     /// Connections without a session, oldest first, each with the time at which it will be closed.
-    pub(super) handshakes: VecDeque<(Moment, ConnId)>,
+    handshakes: VecDeque<(Moment, ConnId)>,
     pub(crate) sessions: SessionTracker,
     pub(crate) session_ids: SessionIds,
     pub(crate) tree: Tree,
@@ -206,7 +206,21 @@ impl Replica {
         self.log_limits.admit(topic, self.now)
     }
 
-    pub(super) fn in_handshake(&self, conn: ConnId) -> bool {
+    /// Logs that the oldest connection was closed over which no message has arrived, because there
+    /// were more than `max` of them. It may have been a connection of another server.
+    #[cold]
+    pub(crate) fn log_silent_closed(&mut self, max: usize) {
+        if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Servers) {
+            tracing::warn!(
+                connections_max = max,
+                similar_lines_omitted = suppressed,
+                "closing the oldest connection on the quorum or election port: too many have sent \
+                 no message"
+            );
+        }
+    }
+
+    fn in_handshake(&self, conn: ConnId) -> bool {
         self.connections.get(conn).is_some_and(|found| found.phase == Phase::Handshake)
     }
 
@@ -243,6 +257,45 @@ impl Replica {
             session.conn.take_if(|spoke| *spoke == conn);
         }
         self.forget_handshakes();
+    }
+
+    /// Returns the time at which the oldest connection without a session must be closed.
+    pub(super) fn handshake_deadline(&self) -> Moment {
+        self.handshakes.front().map_or(Moment::NEVER, |(due, _)| *due)
+    }
+
+    /// Closes the connections that have not opened a session in time.
+    pub(super) fn end_late_handshakes(&mut self, out: &mut Outbox) {
+        while let Some((due, conn)) = self.handshakes.front().copied()
+            && due <= self.now
+        {
+            self.handshakes.pop_front();
+            if self.in_handshake(conn) {
+                self.stats.sessionless += 1;
+                self.refuse(conn, Refusal::NO_SESSION, out);
+            }
+        }
+    }
+
+    /// Forgets all connections, and gives each session its full timeout again.
+    pub(super) fn restart(&mut self) {
+        self.started = self.now;
+        for conn in self.connections.clear() {
+            self.watches.remove_connection(conn.slot);
+        }
+        self.handshakes.clear();
+        self.order = Order::default();
+        self.throttle.clear();
+        self.sessions.restart(self.now);
+    }
+
+    /// Discards the changes that were prepared for transactions and not applied yet.
+    pub(crate) fn discard_prepared(&mut self) {
+        for prepared in std::mem::take(&mut self.prepared) {
+            prepared.txn.change.discard(&mut self.tree.acls);
+        }
+        self.outstanding.clear(&mut self.tree.acls, 0);
+        self.last_prepared = self.last_processed;
     }
 
     /// Starts to process requests in a new epoch. `config` is the configuration of the ensemble.

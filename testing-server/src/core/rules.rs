@@ -13,7 +13,10 @@ use crate::core::auth::digest_algorithm::DigestAlgorithm;
 use crate::core::auth::sasl::Logins;
 use crate::core::pipeline::connection_throttle::ConnectionThrottleSettings;
 use crate::core::pipeline::throttle::ThrottleSettings;
-use crate::ensemble::zab::history::COMMITTED_LOG_COUNT;
+
+/// The default number of applied transactions that a server keeps for learners. A lower number
+/// cannot be configured, as in Apache ZooKeeper.
+pub(crate) const COMMITTED_LOG_COUNT: usize = 500;
 
 /// The configurable settings of a server.
 #[derive(Debug, Clone)]

@@ -15,8 +15,6 @@ use crate::core::connection::{Connection, Phase, Wire};
 use crate::core::outbox::Outbox;
 use crate::core::tree::digest::DIGEST_VERSION;
 use crate::core::{Replica, ServerCore};
-use crate::ensemble::peer::QuorumPeer;
-use crate::ensemble::peer::status::ProposalSizes;
 
 /// All commands with their names. The first name of a command is its primary name.
 const COMMANDS: &[(&[&str], Command)] = &[
@@ -270,9 +268,9 @@ impl ServerCore {
             entry("server_stats", Json::Map(stats)),
             entry("client_response", Json::Map(responses)),
         ];
-        let proposals = self.peer.as_deref().and_then(QuorumPeer::proposal_sizes);
-        entries.extend(proposals.map(|ProposalSizes { last, min, max }| {
-            entry("proposal_stats", Json::Map(buffer_sizes(last, min, max)))
+        let proposals = self.proposal_sizes();
+        entries.extend(proposals.map(|sizes| {
+            entry("proposal_stats", Json::Map(buffer_sizes(sizes.last, sizes.min, sizes.max)))
         }));
         entries.push(entry("node_count", Json::whole(self.replica.tree.len() + 1)));
         entries

@@ -142,7 +142,7 @@ impl ServerCore {
 
     /// Returns the sizes of proposals, which only a leader reports.
     fn proposals(&self) -> String {
-        let Some(sizes) = self.peer.as_ref().and_then(|peer| peer.proposal_sizes()) else {
+        let Some(sizes) = self.proposal_sizes() else {
             return String::new();
         };
         format!("Proposal sizes last/min/max: {}/{}/{}\n", sizes.last, sizes.min, sizes.max)

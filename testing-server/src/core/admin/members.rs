@@ -10,6 +10,7 @@ use crate::core::ServerCore;
 #[cfg(feature = "admin")]
 use crate::core::settings::Settings;
 use crate::ensemble::peer::PeerState;
+use crate::ensemble::peer::status::ProposalSizes;
 #[cfg(feature = "admin")]
 use crate::ensemble::peer::{QuorumPeer, Role};
 use crate::ensemble::quorum::member::MemberAddress;
@@ -25,6 +26,11 @@ impl ServerCore {
     /// Returns the number of this server in its ensemble, or zero for a standalone server.
     pub(super) fn own_number(&self) -> i64 {
         self.peer.as_deref().map_or(0, |peer| peer.state.me.0)
+    }
+
+    /// Returns the sizes of the transactions that this server has proposed, if it is the leader.
+    pub(super) fn proposal_sizes(&self) -> Option<ProposalSizes> {
+        self.peer.as_ref()?.proposal_sizes()
     }
 
     /// Returns the part of the `conf` reply that describes the ensemble.

@@ -3,6 +3,7 @@
 use znode::proto::{SessionId, Zxid};
 
 use super::apply::{Applier, Delivery, Outcome, header_error, put_body, put_failed};
+use super::sequence::Sequencer;
 use super::txn::{Change, Prepared, Txn};
 use crate::core::injected_bugs::InjectedBug;
 use crate::core::outbox::{Outbox, ReplyTo};
@@ -17,7 +18,8 @@ impl ServerCore {
             self.replica.advance_readers(out);
         }
         if !self.replica.sessions.closing.is_empty() {
-            self.continue_closing(out);
+            let outcome = Sequencer::standalone(&mut self.replica).continue_closing(out);
+            self.step_down_if_exhausted(outcome, out);
         }
     }
 }

@@ -11,22 +11,21 @@
 
 use znode::proto::{OpCode, SessionId, Xid, Zxid};
 
+use super::sequence::{EpochExhausted, Sequencer};
+use crate::core::ServerCore;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::{Outbox, ReplyTo};
 use crate::core::pipeline::txn::{Change, Txn};
+use crate::core::role::Route;
 use crate::core::session::SessionSlot;
 use crate::core::session::closing::Closing;
-use crate::core::{Replica, ServerCore};
-use crate::ensemble::zab::packet::{Kind, SessionVerdict, put_record};
 
 impl ServerCore {
     /// Returns whether this server can expire a session, or can request this from its leader.
     pub(crate) fn can_expire(&self, session: SessionId) -> bool {
         let slot = self.replica.sessions.find(session);
         slot.is_some_and(|slot| {
-            self.replica.is_local(slot)
-                || self.is_deciding()
-                || (self.is_learning() && self.is_serving())
+            self.replica.is_local(slot) || self.is_deciding() || self.is_forwarding()
         })
     }
 
@@ -46,94 +45,84 @@ impl ServerCore {
             );
         }
         if self.replica.is_local(slot) {
-            self.replica.session_closed(session, None, out);
-        } else if self.is_deciding() {
-            self.begin_close(slot, None, Xid(0), is_urgent, out);
-        } else if let Some(learner) = self.learner() {
-            learner.forward(session, Xid(0), OpCode::CloseSession, &[], &[], out);
+            return self.replica.session_closed(session, None, out);
+        }
+        match self.route() {
+            Route::Sequence(mut sequencer) if sequencer.is_deciding() => {
+                let outcome = sequencer.begin_close(slot, None, Xid(0), is_urgent, out);
+                self.step_down_if_exhausted(outcome, out);
+            }
+            Route::Forward(learner) => {
+                learner.forward(session, Xid(0), OpCode::CloseSession, &[], &[], out);
+            }
+            // The next leader gives the session its full timeout again.
+            Route::Sequence(_) | Route::NoLeader => {}
         }
     }
+}
 
+impl Sequencer<'_> {
     /// Closes a session because its client has sent the request to another server. If the session
     /// is already closing, nothing else is necessary: the transaction that closes it also completes
     /// this request.
-    pub(crate) fn close_session_for(&mut self, session: SessionId, cxid: Xid, out: &mut Outbox) {
+    pub(crate) fn close_session_for(
+        &mut self,
+        session: SessionId,
+        cxid: Xid,
+        out: &mut Outbox,
+    ) -> Result<(), EpochExhausted> {
         let slot = self.replica.sessions.find(session).filter(|slot| !self.replica.is_local(*slot));
-        if let Some(slot) = slot {
-            self.close_session(slot, None, cxid, out);
-        }
+        slot.map_or(Ok(()), |slot| self.begin_close(slot, None, cxid, false, out))
     }
 
     /// Closes a session, unless it is already closing.
-    pub(super) fn close_session(
-        &mut self,
-        slot: SessionSlot,
-        to: Option<ReplyTo>,
-        cxid: Xid,
-        out: &mut Outbox,
-    ) {
-        self.begin_close(slot, to, cxid, false, out);
-    }
-
-    fn begin_close(
+    pub(super) fn begin_close(
         &mut self,
         slot: SessionSlot,
         to: Option<ReplyTo>,
         cxid: Xid,
         is_urgent: bool,
         out: &mut Outbox,
-    ) {
+    ) -> Result<(), EpochExhausted> {
         let Some(session) = self.replica.sessions.get_mut(slot).filter(|session| !session.closing)
         else {
-            return;
+            return Ok(());
         };
         session.closing = true;
         let session = session.id;
-        self.prepare_close(Closing { session, to, cxid, after: Zxid::ZERO, is_urgent }, out);
+        self.prepare_close(Closing { session, to, cxid, after: Zxid::ZERO, is_urgent }, out)
     }
 
     /// Prepares the next transaction for a closing session that has many ephemeral nodes, if this
     /// transaction is due.
-    pub(crate) fn continue_closing(&mut self, out: &mut Outbox) {
+    pub(crate) fn continue_closing(&mut self, out: &mut Outbox) -> Result<(), EpochExhausted> {
         if let Some(closing) =
             self.replica.sessions.closing.next(self.replica.now, self.replica.last_processed)
         {
-            self.prepare_close(closing, out);
+            self.prepare_close(closing, out)?;
         }
+        Ok(())
     }
 
     /// Prepares the transaction that closes a session. If the session has too many ephemeral nodes
     /// for one transaction, prepares a transaction that only deletes some of the nodes.
-    fn prepare_close(&mut self, closing: Closing, out: &mut Outbox) {
-        if !self.orders_writes() {
-            return;
-        }
+    fn prepare_close(&mut self, closing: Closing, out: &mut Outbox) -> Result<(), EpochExhausted> {
         let Closing { session, to, cxid, .. } = closing;
         let (zxid, time_ms) = (self.replica.next_zxid(), self.replica.wall_ms(self.replica.now));
         let change = self.preparer(session, zxid, &[]).close_session();
         let txn = Txn { zxid, time_ms, session, change, digest: None };
         if matches!(txn.change, Change::CloseSession(_)) {
-            self.append(to, cxid, txn, out);
-            return self.replica.tell_session_ended(session, out);
+            self.append(to, cxid, txn, out)?;
+            if let Some(proposer) = &mut self.proposer {
+                proposer.tell_session_ended(session, out);
+            }
+            return Ok(());
         }
-        // This comes first: a leader that has used its last zxid gives up its role, and forgets all
-        // closing sessions.
+
         self.replica.sessions.closing.push(self.replica.now, Closing { after: zxid, ..closing });
         // The transaction has no session id. Otherwise, a server might take it for the reply to the
         // client's request.
         let txn = Txn { session: SessionId::NONE, ..txn };
-        self.append(None, Xid(0), txn, out);
-    }
-}
-
-impl Replica {
-    /// Tells the learners that have asked about this session that it no longer exists. The client
-    /// may then open a new session. It does not find nodes of the old session there, because the
-    /// transaction that creates the new session comes later.
-    fn tell_session_ended(&mut self, session: SessionId, out: &mut Outbox) {
-        for link in self.sessions.closing.take_asking(session) {
-            let verdict = SessionVerdict { session, is_valid: false };
-            out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &verdict, out));
-        }
+        self.append(None, Xid(0), txn, out)
     }
 }

@@ -8,14 +8,13 @@ use znode::Moment;
 use znode::proto::{ConnectRequest, ConnectResponse, Decoder, JutePut, SessionId, Xid};
 
 use crate::core::connection::Phase;
-use crate::core::injected_bugs::Bug;
 use crate::core::input::ConnId;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::{Outbox, ReplyTo};
 use crate::core::pipeline::connection_throttle::Opening;
 use crate::core::pipeline::queue::Work;
-use crate::core::pipeline::txn::Change;
 use crate::core::refusal::Refusal;
+use crate::core::role::Route;
 use crate::core::session::identity::{PASSWORD_LEN, admits, password};
 use crate::core::session::{Owner, SessionSlot};
 use crate::core::{Replica, ServerCore};
@@ -73,11 +72,27 @@ impl ServerCore {
             connection.phase = Phase::Open(slot);
         }
         self.replica.enqueue_handshake(conn, Work::Commit, out);
-        if let Some(learner) = self.learner() {
-            return learner.forward_session(session, timeout, out);
+        self.create_session(conn, Some(ReplyTo { conn, xid: Xid(0) }), session, timeout, out);
+    }
+
+    /// Starts the transaction that creates the global session of a connection. `to` is the connect
+    /// request, if the client still waits for its response.
+    pub(super) fn create_session(
+        &mut self,
+        conn: ConnId,
+        to: Option<ReplyTo>,
+        session: SessionId,
+        timeout: Duration,
+        out: &mut Outbox,
+    ) {
+        match self.route() {
+            Route::Sequence(mut sequencer) => {
+                let outcome = sequencer.create_session(to, Xid(0), session, timeout, out);
+                self.step_down_if_exhausted(outcome, out);
+            }
+            Route::Forward(learner) => learner.forward_session(session, timeout, out),
+            Route::NoLeader => self.replica.refuse(conn, Refusal::NO_QUORUM, out),
         }
-        let to = Some(ReplyTo { conn, xid: Xid(0) });
-        self.put_in_order(to, Xid(0), session, out, |_, _| Change::CreateSession(timeout));
     }
 
     fn resume_session(
@@ -100,7 +115,7 @@ impl ServerCore {
         let is_admitted = admits(request.session_id, request.password);
         if is_admitted
             && here.is_none()
-            && let Some(mut learner) = self.learner()
+            && let Route::Forward(mut learner) = self.route()
         {
             return learner.move_session(conn, request.session_id, timeout, out);
         }
@@ -134,24 +149,9 @@ impl ServerCore {
             connection.phase = Phase::Open(slot);
         }
         self.replica.send_connect_response(conn, Some(slot), out);
-        self.await_stray_writes(conn, slot, out);
-    }
-
-    /// Makes the requests of a resumed session wait for earlier writes of the same session. Such
-    /// writes may have arrived over an earlier connection and still be in progress. Without the
-    /// wait, the client might not see their effects and conclude that the writes were lost. A
-    /// standalone server does not need this, since its reads wait for all earlier writes.
-    fn await_stray_writes(&mut self, conn: ConnId, slot: SessionSlot, out: &mut Outbox) {
-        if self.replica.sessions.take_stray_writes(slot)
-            && let Some(mut learner) = self.learner()
-        {
-            return learner.await_stray_writes(conn, slot, out);
-        }
-        // A leader may have received such writes through any server.
-        let is_leading = self.peer.is_some() && self.orders_writes();
-        if is_leading && !self.is_settled() && !self.has_bug(Bug::StrayWritesIgnored) {
-            self.replica.enqueue_handshake(conn, Work::StrayWrites, out);
-            self.sync_as_leader(conn, out);
+        // The reads of a standalone server wait for all earlier writes in any case.
+        if let Some(peer) = self.peer.as_deref_mut() {
+            peer.await_stray_writes(conn, slot, &mut self.replica, out);
         }
     }
 }

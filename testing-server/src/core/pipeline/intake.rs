@@ -9,6 +9,7 @@ use crate::core::connection::{Connection, Phase};
 use crate::core::input::ConnId;
 use crate::core::outbox::{Outbox, ReplyTo};
 use crate::core::refusal::Refusal;
+use crate::core::role::Route;
 use crate::core::session::SessionSlot;
 use crate::core::{Replica, ServerCore};
 
@@ -87,18 +88,20 @@ impl ServerCore {
         out: &mut Outbox,
     ) -> Option<Work> {
         let needs_leader = || op.changes_nodes() || matches!(op, OpCode::Sync | OpCode::Check);
+        if self.is_read_only() && needs_leader() {
+            return Some(Work::Refuse(ErrorCode::NotReadOnly));
+        }
+        if op == OpCode::Sync
+            && let Some(peer) = self.peer.as_deref_mut()
+        {
+            peer.request_sync(to, slot, from.rest(), &mut self.replica, out);
+            return Some(Work::Sync(from.rest().into()));
+        }
         match op {
-            _ if self.is_read_only() && needs_leader() => {
-                return Some(Work::Refuse(ErrorCode::NotReadOnly));
-            }
-            OpCode::Sync if self.peer.is_some() => {
-                self.request_sync(to, slot, from.rest(), out);
-                return Some(Work::Sync(from.rest().into()));
-            }
             _ if is_read(op) => return self.start_read(to, op, from.rest(), out),
             _ if op.changes_nodes() => return self.start_write(to, slot, op, from, out),
             OpCode::CloseSession if self.replica.is_local(slot) => {
-                self.replica.close_local(to, slot, out)
+                self.replica.close_local(to, slot, out);
             }
             OpCode::CloseSession => {
                 self.start_close(to, slot, out);
@@ -148,18 +151,15 @@ impl ServerCore {
             return;
         };
         let (identities, session) = (Arc::clone(&connection.identities), session.id);
-        if let Some(learner) = self.learner() {
-            learner.forward(session, to.xid, OpCode::CloseSession, &[], &identities, out);
-        } else {
-            self.close_session(slot, Some(to), to.xid, out);
-        }
-    }
-
-    /// Asks the leader, which may be this server, to confirm a `sync` that has this body.
-    fn request_sync(&mut self, to: ReplyTo, slot: SessionSlot, body: &[u8], out: &mut Outbox) {
-        match self.learner() {
-            Some(mut learner) => learner.forward_sync(to, slot, body, out),
-            None => self.sync_as_leader(to.conn, out),
+        match self.route() {
+            Route::Sequence(mut sequencer) => {
+                let outcome = sequencer.begin_close(slot, Some(to), to.xid, false, out);
+                self.step_down_if_exhausted(outcome, out);
+            }
+            Route::Forward(learner) => {
+                learner.forward(session, to.xid, OpCode::CloseSession, &[], &identities, out);
+            }
+            Route::NoLeader => self.replica.refuse(to.conn, Refusal::NO_QUORUM, out),
         }
     }
 
@@ -175,15 +175,8 @@ impl ServerCore {
     /// Extends a session. Returns `false` if the session has ended or is closing.
     fn touch_session(&mut self, slot: SessionSlot) -> bool {
         let is_open = self.replica.sessions.touch(self.replica.now, slot);
-        if is_open
-            && self.is_learning()
-            && let Some(session) =
-                self.replica.sessions.get(slot).filter(|session| !session.is_local())
-        {
-            let session = session.id;
-            if let Some(mut learner) = self.learner() {
-                learner.touch(session);
-            }
+        if is_open && let Route::Forward(mut learner) = self.route() {
+            learner.touch_slot(slot);
         }
         is_open
     }

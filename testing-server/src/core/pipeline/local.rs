@@ -9,27 +9,16 @@ use std::time::Duration;
 use znode::Moment;
 use znode::proto::multi::MultiOp;
 use znode::proto::requests::CreateRequest;
-use znode::proto::{Decoder, ErrorCode, OpCode, Xid};
+use znode::proto::{Decoder, ErrorCode, OpCode};
 
 use super::prepare::read_multi;
 use crate::core::connection::Phase;
 use crate::core::input::ConnId;
 use crate::core::outbox::{Outbox, ReplyTo};
-use crate::core::pipeline::txn::Change;
 use crate::core::session::{Session, SessionSlot, Standing};
 use crate::core::{Replica, ServerCore};
-use crate::ensemble::peer::LocalSessions;
 
 impl ServerCore {
-    /// Returns whether new sessions start as local sessions.
-    pub(crate) fn begins_locally(&self) -> bool {
-        self.is_read_only() || self.local_sessions() != LocalSessions::No
-    }
-
-    fn local_sessions(&self) -> LocalSessions {
-        self.peer.as_ref().map_or(LocalSessions::No, |peer| peer.state.settings.local_sessions)
-    }
-
     /// Returns whether this server expires sessions. A leader or a standalone server expires all
     /// sessions, and other servers expire only their local sessions.
     pub(crate) fn ends_sessions(&self) -> bool {
@@ -56,6 +45,7 @@ impl ServerCore {
     /// Returns `false` if this is necessary but disabled. The request must then be refused.
     pub(super) fn upgrade(
         &mut self,
+        conn: ConnId,
         slot: SessionSlot,
         op: OpCode,
         from: &Decoder<'_>,
@@ -64,18 +54,13 @@ impl ServerCore {
         if !self.replica.is_local(slot) || !wants_ephemeral(op, from.clone()) {
             return true;
         }
-        let Some(session) = self.replica.sessions.get_mut(slot) else { return true };
-        if self.peer.as_ref().map(|peer| peer.state.settings.local_sessions)
-            != Some(LocalSessions::Upgrade)
-        {
+        if !self.upgrades_sessions() {
             return false;
         }
-        session.standing = Standing::Asked;
-        let (session, timeout) = (session.id, session.timeout);
-        if let Some(learner) = self.learner() {
-            learner.forward_session(session, timeout, out);
-        } else {
-            self.put_in_order(None, Xid(0), session, out, |_, _| Change::CreateSession(timeout));
+        if let Some(session) = self.replica.sessions.get_mut(slot) {
+            session.standing = Standing::Asked;
+            let (session, timeout) = (session.id, session.timeout);
+            self.create_session(conn, None, session, timeout, out);
         }
         true
     }

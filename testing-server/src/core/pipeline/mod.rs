@@ -37,7 +37,7 @@ pub(crate) mod queue;
 pub(crate) mod read;
 pub(crate) mod reaper;
 mod reconfig;
-mod sequence;
+pub(crate) mod sequence;
 pub(crate) mod throttle;
 pub(crate) mod txn;
 mod watching;

@@ -7,11 +7,12 @@ use std::time::Duration;
 use znode::Moment;
 use znode::proto::{SessionId, Xid};
 
+use super::sequence::{EpochExhausted, Sequencer};
 use super::txn::Change;
+use crate::core::Replica;
 use crate::core::outbox::Outbox;
 use crate::core::tree::containers::OwnerKind;
 use crate::core::tree::node::DataNode;
-use crate::core::{Replica, ServerCore};
 
 /// The minimum length of a jump of the wall clock that the reaper takes into account, in
 /// milliseconds. A shorter one makes no difference for times to live.
@@ -64,10 +65,35 @@ impl Reaper {
     }
 }
 
-impl ServerCore {
+#[cfg(feature = "simulation")]
+impl crate::core::ServerCore {
+    /// Deletes any node without children, for the operator of a simulation. The transaction belongs
+    /// to no session. Returns `false` if this server is not the leader.
+    pub(crate) fn delete_as_operator(
+        &mut self,
+        now: Moment,
+        path: &[u8],
+        out: &mut Outbox,
+    ) -> bool {
+        self.replica.now = now;
+        let crate::core::role::Route::Sequence(mut sequencer) = self.route() else { return false };
+        let nobody = SessionId::NONE;
+        let outcome = sequencer.put_in_order(None, Xid(0), nobody, out, |sequencer, zxid| {
+            let deleted = sequencer.preparer(nobody, zxid, &[]).delete_as_operator(path);
+            deleted.unwrap_or_else(Change::Error)
+        });
+        self.step_down_if_exhausted(outcome, out);
+        true
+    }
+}
+
+impl Sequencer<'_> {
     /// Searches for nodes to delete at every multiple of the interval, and deletes them one at a
     /// time. The rate is limited, since many deletions at once would delay all clients.
-    pub(crate) fn reap(&mut self, now: Moment, out: &mut Outbox) {
+    pub(crate) fn reap(&mut self, now: Moment, out: &mut Outbox) -> Result<(), EpochExhausted> {
+        if !self.is_deciding() {
+            return Ok(());
+        }
         if self.replica.reaper.found.is_empty() && now >= self.replica.reaper.due {
             self.replica.reaper.due =
                 following(now, self.replica.settings.rules.container_check_interval);
@@ -79,10 +105,7 @@ impl ServerCore {
         }
         let spacing =
             Duration::from_secs(60) / self.replica.settings.rules.containers_per_minute_max.max(1);
-        // When the last zxid of the epoch has been used, another leader must delete the remaining
-        // nodes.
-        while self.is_deciding()
-            && now >= self.replica.reaper.next
+        while now >= self.replica.reaper.next
             && let Some(path) = self.replica.reaper.found.pop_front()
         {
             // Check again, since the node may be in use again or may have been replaced by another
@@ -91,36 +114,25 @@ impl ServerCore {
             let node = self.replica.tree.lookup(&path).map(|id| self.replica.tree.at(id));
             if node.is_some_and(|node| self.replica.is_candidate(node, wall_ms)) {
                 self.replica.reaper.next += spacing;
-                self.delete_container(&path, out);
+                self.delete_container(&path, out)?;
             }
         }
-    }
-
-    /// Deletes any node without children, for the operator of a simulation. The transaction belongs
-    /// to no session. Only a leader can do this.
-    #[cfg(feature = "simulation")]
-    pub(crate) fn delete_as_operator(&mut self, now: Moment, path: &[u8], out: &mut Outbox) {
-        self.replica.now = now;
-        let nobody = SessionId::NONE;
-        self.put_in_order(None, Xid(0), nobody, out, |core, zxid| {
-            let deleted = core.preparer(nobody, zxid, &[]).delete_as_operator(path);
-            deleted.unwrap_or_else(Change::Error)
-        });
+        Ok(())
     }
 
     /// Deletes a node with a transaction that belongs to no session. If a child was created in the
     /// meantime, the transaction fails and changes nothing.
-    fn delete_container(&mut self, path: &[u8], out: &mut Outbox) {
+    fn delete_container(&mut self, path: &[u8], out: &mut Outbox) -> Result<(), EpochExhausted> {
         let nobody = SessionId::NONE;
-        self.put_in_order(None, Xid(0), nobody, out, |core, zxid| {
-            let deleted = core.preparer(nobody, zxid, &[]).delete_container(path);
+        self.put_in_order(None, Xid(0), nobody, out, |sequencer, zxid| {
+            let deleted = sequencer.preparer(nobody, zxid, &[]).delete_container(path);
             deleted.unwrap_or_else(Change::Error)
-        });
+        })
     }
 }
 
 impl Replica {
-    /// Returns the time at which the server must call [`reap`](Self::reap) again. This is never if
+    /// Returns the time at which the server must call [`reap`](Sequencer::reap) again. This is never if
     /// there are no containers and no nodes with a time to live.
     pub(crate) fn reaper_deadline(&self) -> Moment {
         if !self.reaper.found.is_empty() {

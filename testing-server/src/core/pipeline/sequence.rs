@@ -1,30 +1,76 @@
 //! Assigns zxids to transactions, and requests that they are written to the disk.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use znode::proto::{ErrorCode, FRAME_LEN_MAX, SessionId, Xid, Zxid};
 
+use super::prepare::Preparer;
 use super::txn::{Change, Prepared, Txn};
+use crate::core::Replica;
+use crate::core::auth::Identity;
 use crate::core::log::record::put_txn;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::{Outbox, ReplyTo};
-use crate::core::{Replica, ServerCore};
-use crate::ensemble::peer::Role;
-use crate::ensemble::zab::leader::Phase;
-use crate::ensemble::zab::stream::PacketLimits;
+use crate::ensemble::zab::leader::Proposer;
 
-impl ServerCore {
-    /// Returns whether this server assigns zxids. This is the case for a standalone server, and for
-    /// a leader that already serves clients.
-    pub(crate) fn orders_writes(&self) -> bool {
-        self.peer.as_ref().is_none_or(
-            |peer| matches!(&peer.role, Role::Leading(leader) if leader.phase == Phase::Broadcast),
-        )
+/// A server that assigns zxids: a standalone server, or a leader that serves clients.
+///
+/// Only this type makes transactions. A server in another role that wrote one to its log would use
+/// the zxid of a different transaction.
+pub(crate) struct Sequencer<'a> {
+    pub(super) replica: &'a mut Replica,
+    /// The leader; `None` on a standalone server.
+    pub(super) proposer: Option<Proposer<'a>>,
+}
+
+/// A leader has proposed the transaction with the last zxid of its epoch, and must step down.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct EpochExhausted;
+
+impl<'a> Sequencer<'a> {
+    pub(in crate::core) fn standalone(replica: &'a mut Replica) -> Self {
+        Self { replica, proposer: None }
+    }
+
+    pub(crate) fn leader(replica: &'a mut Replica, proposer: Proposer<'a>) -> Self {
+        Self { replica, proposer: Some(proposer) }
+    }
+}
+
+impl Sequencer<'_> {
+    /// Returns whether this server expires sessions and deletes containers. A leader that hands
+    /// over leaves this to the next one.
+    pub(super) fn is_deciding(&self) -> bool {
+        self.proposer.as_ref().is_none_or(Proposer::is_deciding)
+    }
+
+    /// Returns the [`Preparer`] for the next transaction. `zxid` is the zxid of this transaction.
+    pub(super) fn preparer<'a>(
+        &'a mut self,
+        session: SessionId,
+        zxid: Zxid,
+        identities: &'a [Identity],
+    ) -> Preparer<'a> {
+        let (time_ms, acl_room) = (self.replica.wall_ms(self.replica.now), self.entry_len_max());
+        Preparer {
+            tree: &mut self.replica.tree,
+            outstanding: &mut self.replica.outstanding,
+            schemes: &self.replica.schemes,
+            identities,
+            session,
+            zxid,
+            time_ms,
+            acl_room,
+            extended_types: self.replica.settings.rules.extended_types,
+            enforce_quota: self.replica.settings.rules.enforce_quota,
+            log_limits: &mut self.replica.log_limits,
+            now: self.replica.now,
+        }
     }
 
     /// Assigns the next zxid, prepares a transaction with `decide`, and requests that the
-    /// transaction is written to the disk. Does nothing if this server does not assign zxids, or no
-    /// longer does so after `decide`.
+    /// transaction is written to the disk.
     pub(crate) fn put_in_order(
         &mut self,
         to: Option<ReplyTo>,
@@ -32,44 +78,48 @@ impl ServerCore {
         session: SessionId,
         out: &mut Outbox,
         decide: impl FnOnce(&mut Self, Zxid) -> Change,
-    ) {
-        if !self.orders_writes() {
-            return;
-        }
+    ) -> Result<(), EpochExhausted> {
         let zxid = self.replica.next_zxid();
         let change = decide(self, zxid);
-        let txn = Txn {
-            zxid,
-            time_ms: self.replica.wall_ms(self.replica.now),
-            session,
-            change,
-            digest: None,
-        };
-        self.append(to, cxid, txn, out);
+        let time_ms = self.replica.wall_ms(self.replica.now);
+        self.append(to, cxid, Txn { zxid, time_ms, session, change, digest: None }, out)
     }
 
-    /// Requests that a transaction is written to the disk. It is applied and answered when this is
-    /// done.
-    pub(crate) fn append(
+    /// Makes the transaction that creates a session.
+    pub(crate) fn create_session(
+        &mut self,
+        to: Option<ReplyTo>,
+        cxid: Xid,
+        session: SessionId,
+        timeout: Duration,
+        out: &mut Outbox,
+    ) -> Result<(), EpochExhausted> {
+        self.put_in_order(to, cxid, session, out, |_, _| Change::CreateSession(timeout))
+    }
+
+    /// Requests that a transaction is written to the disk. It is applied and answered when it is
+    /// committed.
+    pub(super) fn append(
         &mut self,
         to: Option<ReplyTo>,
         cxid: Xid,
         mut txn: Txn,
         out: &mut Outbox,
-    ) {
+    ) -> Result<(), EpochExhausted> {
         if !matches!(txn.change, Change::Error(_)) {
             txn.digest = self.replica.outstanding.digest();
         }
-        if self.peer.is_some() {
-            return self.propose(to, cxid, txn, out);
+        let needs_record = self.proposer.is_some() || self.replica.settings.durable;
+        let record = if needs_record { self.log_entry(cxid, &mut txn, out) } else { 0..0 };
+        if let Some(proposer) = &mut self.proposer {
+            return proposer.propose(self.replica, Prepared { to, txn }, record, out);
         }
-        let durable = self.replica.settings.durable;
-        let entry = if durable { self.log_entry(cxid, &mut txn, out) } else { 0..0 };
-        out.append(txn.zxid, entry);
+        out.append(txn.zxid, record);
         self.replica.prepared.push_back(Prepared { to, txn });
+        Ok(())
     }
 
-    /// Returns the log record of a transaction. The record is empty if the server has no disk.
+    /// Returns the log record of a transaction.
     ///
     /// A transaction that is too long is replaced by an error. Otherwise, learners would refuse to
     /// read it, every later leader would send it again, and servers like Apache's could not read
@@ -77,7 +127,7 @@ impl ServerCore {
     /// stands for all identities of the client, and each byte that is not valid UTF-8 becomes three
     /// bytes.
     #[inline(never)]
-    pub(crate) fn log_entry(&mut self, cxid: Xid, txn: &mut Txn, out: &mut Outbox) -> Range<usize> {
+    fn log_entry(&mut self, cxid: Xid, txn: &mut Txn, out: &mut Outbox) -> Range<usize> {
         let range = out.entry(|bytes| put_txn(txn, cxid, &self.replica.tree.acls, bytes));
         if range.len() <= self.entry_len_max() {
             return range;
@@ -103,10 +153,10 @@ impl ServerCore {
     /// Returns the maximum length of a transaction in bytes. Apache's servers accept transactions
     /// from other servers and from their logs that are twice as long as the longest request of a
     /// client.
-    pub(crate) fn entry_len_max(&self) -> usize {
+    fn entry_len_max(&self) -> usize {
         let frame_len_max = self.replica.settings.rules.frame_len_max.max(FRAME_LEN_MAX);
-        let format_max = match self.peer {
-            Some(_) => PacketLimits::new(frame_len_max).entry_len_max(),
+        let format_max = match self.proposer {
+            Some(_) => Proposer::entry_len_max(frame_len_max),
             None => ALONE_LEN_MAX,
         };
         frame_len_max.saturating_mul(2).min(format_max)
@@ -115,14 +165,14 @@ impl ServerCore {
 
 impl Replica {
     /// Assigns and returns the zxid for the next transaction.
-    pub(crate) fn next_zxid(&mut self) -> Zxid {
+    pub(super) fn next_zxid(&mut self) -> Zxid {
         self.outstanding.begin();
         self.last_prepared.0 += 1;
         self.last_prepared
     }
 
     /// Makes the last assigned zxid available again, because no transaction has used it.
-    pub(crate) fn take_back_zxid(&mut self) {
+    pub(super) fn take_back_zxid(&mut self) {
         self.last_prepared.0 -= 1;
     }
 }

@@ -9,10 +9,13 @@ use znode::proto::{DecodeError, Decoder, ErrorCode, OpCode, SessionId, Zxid};
 
 use super::prepare::{Fault, read_multi};
 use super::queue::Work;
+use super::sequence::{EpochExhausted, Sequencer};
 use super::txn::{Change, Txn};
 use crate::core::ServerCore;
 use crate::core::auth::Identity;
 use crate::core::outbox::{Outbox, ReplyTo};
+use crate::core::refusal::Refusal;
+use crate::core::role::Route;
 use crate::core::session::SessionSlot;
 
 /// The reason why a write does not result in a transaction with changes.
@@ -51,37 +54,56 @@ impl ServerCore {
         from: Decoder<'_>,
         out: &mut Outbox,
     ) -> Option<Work> {
-        if !self.upgrade(slot, op, &from, out) {
+        if !self.upgrade(to.conn, slot, op, &from, out) {
             return Some(Work::Refuse(ErrorCode::EphemeralOnLocalSession));
         }
         let identities = Arc::clone(&self.replica.connections.get(to.conn)?.identities);
         let session = self.replica.sessions.get(slot)?.id;
-        if let Some(learner) = self.learner() {
-            // The leader would not reply to a request that it cannot decode.
-            if let Err(Unprepared::Unreadable) = readable(op, from.clone()) {
-                return Some(Work::Refuse(ErrorCode::MarshallingError));
+        match self.route() {
+            Route::Sequence(mut sequencer) => {
+                let outcome = sequencer.write(to, session, &identities, op, from, out);
+                outcome.map_err(|exhausted| self.step_down_if_exhausted(Err(exhausted), out)).ok()
             }
-            learner.forward(session, to.xid, op, from.rest(), &identities, out);
-            return Some(Work::Commit);
+            Route::Forward(learner) => {
+                // The leader would not reply to a request that it cannot decode.
+                if let Err(Unprepared::Unreadable) = readable(op, from.clone()) {
+                    return Some(Work::Refuse(ErrorCode::MarshallingError));
+                }
+                learner.forward(session, to.xid, op, from.rest(), &identities, out);
+                Some(Work::Commit)
+            }
+            Route::NoLeader => {
+                self.replica.refuse(to.conn, Refusal::NO_QUORUM, out);
+                None
+            }
         }
+    }
+}
+
+impl Sequencer<'_> {
+    /// Makes a transaction of a write of a client of this server, and returns what is left to do
+    /// for the request.
+    fn write(
+        &mut self,
+        to: ReplyTo,
+        session: SessionId,
+        identities: &[Identity],
+        op: OpCode,
+        from: Decoder<'_>,
+        out: &mut Outbox,
+    ) -> Result<Work, EpochExhausted> {
         let zxid = self.replica.next_zxid();
-        let change = match self.prepare(session, zxid, &identities, op, from) {
+        let change = match self.prepare(session, zxid, identities, op, from) {
             Ok(change) => change,
             Err(Unprepared::Refused(error)) => Change::Error(error),
             Err(Unprepared::Unreadable) => {
                 self.replica.take_back_zxid();
-                return Some(Work::Refuse(ErrorCode::MarshallingError));
+                return Ok(Work::Refuse(ErrorCode::MarshallingError));
             }
         };
-        let txn = Txn {
-            zxid,
-            time_ms: self.replica.wall_ms(self.replica.now),
-            session,
-            change,
-            digest: None,
-        };
-        self.append(Some(to), to.xid, txn, out);
-        Some(Work::Commit)
+        let time_ms = self.replica.wall_ms(self.replica.now);
+        self.append(Some(to), to.xid, Txn { zxid, time_ms, session, change, digest: None }, out)?;
+        Ok(Work::Commit)
     }
 
     /// Prepares a write that a client has sent to another server. Returns its changes, or an error
@@ -111,7 +133,7 @@ impl ServerCore {
     ) -> Result<Change, Unprepared> {
         if op == OpCode::Reconfig {
             let request = from.read::<ReconfigRequest<'_>>()?;
-            return Ok(self.prepare_reconfig(session, zxid, identities, &request)?);
+            return Ok(self.prepare_reconfig(session, zxid, Some(identities), &request)?);
         }
         let version = self.replica.settings.rules.server_version;
         let mut preparer = self.preparer(session, zxid, identities);

@@ -6,7 +6,6 @@ use std::time::Duration;
 use znode::Moment;
 use znode::proto::{SessionId, Xid, Zxid};
 
-use crate::core::input::ConnId;
 use crate::core::outbox::ReplyTo;
 
 /// The pause between two transactions that delete ephemeral nodes of closing sessions. The server
@@ -38,9 +37,6 @@ pub(crate) struct ClosingSessions {
     queue: VecDeque<Closing>,
     /// The earliest time at which the next transaction may be prepared.
     due: Moment,
-    /// Learners that have asked whether one of these sessions still exists. They get the answer
-    /// when the last transaction of the session is prepared.
-    asking: Vec<(ConnId, SessionId)>,
 }
 
 impl ClosingSessions {
@@ -80,27 +76,9 @@ impl ClosingSessions {
         self.queue.iter().any(|closing| closing.session == session)
     }
 
-    /// Records that a learner has asked whether a closing session still exists.
-    pub(crate) fn ask(&mut self, link: ConnId, session: SessionId) {
-        self.asking.push((link, session));
-    }
-
-    /// Removes the questions of a learner whose connection has ended.
-    pub(crate) fn forget(&mut self, link: ConnId) {
-        self.asking.retain(|(asking, _)| *asking != link);
-    }
-
-    /// Removes and returns the learners that have asked about this session. A learner is returned
-    /// once for each question.
-    pub(crate) fn take_asking(&mut self, session: SessionId) -> Vec<ConnId> {
-        let asked = self.asking.extract_if(.., |(_, asked)| *asked == session);
-        asked.map(|(link, _)| link).collect()
-    }
-
     /// Removes all sessions, because another server will close them.
     pub(crate) fn clear(&mut self) {
         self.queue.clear();
-        self.asking.clear();
     }
 }
 

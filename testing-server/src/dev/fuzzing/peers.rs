@@ -423,7 +423,7 @@ mod tests {
     fn learner_that_cannot_connect_in_time_looks_for_another_leader() {
         let mut peer = Peer::new();
         peer.core.peer.as_mut().unwrap().state.settings.connect_limit = Duration::from_millis(300);
-        peer.core.follow(Sid(1), &mut peer.out);
+        peer.core.peer.as_mut().unwrap().follow(Sid(1), &mut peer.core.replica, &mut peer.out);
         // The connection attempt is not answered yet.
         let is_dial = |output: &Output| matches!(output, Output::Dial { to: Sid(1), .. });
         assert!(peer.out.outputs().iter().any(is_dial), "{:?}", peer.out.outputs());
@@ -456,7 +456,10 @@ mod tests {
             assert!(!peer.core.replica.tree.keeps_nothing_back(), "the learner gets no snapshot");
             match is_learner_lost {
                 true => peer.step(Input::LinkClosed { link }),
-                false => peer.core.step_down("test", &mut peer.out),
+                false => {
+                    let member = peer.core.peer.as_mut().unwrap();
+                    member.step_down("test", &mut peer.core.replica, &mut peer.out);
+                }
             }
             assert!(peer.core.replica.tree.keeps_nothing_back());
         }

@@ -291,9 +291,10 @@ fn log_lines_about_learners_with_a_newer_configuration_are_limited() {
 fn server_stops_if_no_epoch_is_left_for_a_new_leader() {
     let mut fixture = Fixture::of(1, true);
     let core = fixture.world.servers[0].core.as_mut().expect("the server is running");
-    core.peer.as_deref_mut().expect("the server has peers").state.epochs.accepted = EPOCH_MAX;
+    let peer = core.peer.as_deref_mut().expect("the server has peers");
+    peer.state.epochs.accepted = EPOCH_MAX;
     let mut out = Outbox::default();
-    core.lead(&mut out);
+    peer.lead(&mut core.replica, &mut out);
     assert!(matches!(out.outputs(), [Output::Halt { .. }]), "{:?}", out.outputs());
 }
 

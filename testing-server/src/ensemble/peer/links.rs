@@ -1,9 +1,10 @@
-//! Passes events on connections between servers to the modules that process them.
+//! Passes events on connections between servers to the election, the leader or the learner.
 
 use znode::proto::Decoder;
 
-use super::{QuorumPeer, Role};
-use crate::core::ServerCore;
+use super::roles::Handler;
+use super::{PeerState, QuorumPeer, Role};
+use crate::core::Replica;
 use crate::core::input::{ConnId, LinkKind};
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::Outbox;
@@ -12,37 +13,30 @@ use crate::ensemble::election::mesh::{self, Action};
 use crate::ensemble::election::notification::Notification;
 use crate::ensemble::election::vote::ServerState;
 use crate::ensemble::quorum::Sid;
-use crate::ensemble::zab::learner::LearnerRole;
 use crate::ensemble::zab::packet::QuorumPacket;
 
-impl ServerCore {
+impl QuorumPeer {
     /// Processes a new connection from another server.
-    pub(crate) fn link_accepted(&mut self, link: ConnId, kind: LinkKind, out: &mut Outbox) {
-        match (kind, self.peer.as_deref_mut()) {
-            (LinkKind::Election, Some(peer)) => {
+    pub(crate) fn link_accepted(
+        &mut self,
+        link: ConnId,
+        kind: LinkKind,
+        replica: &mut Replica,
+        out: &mut Outbox,
+    ) {
+        match kind {
+            LinkKind::Election => {
                 let mut actions = Vec::new();
-                peer.state.mesh.accepted(link, &mut actions);
+                self.state.mesh.accepted(link, &mut actions);
                 if !actions.is_empty() {
-                    self.log_silent_closed(mesh::SILENT_MAX);
+                    replica.log_silent_closed(mesh::SILENT_MAX);
                 }
-                self.act(actions, out);
+                self.state.act(actions, out);
             }
-            (LinkKind::Quorum, Some(_)) => self.learner_connected(link, out),
-            (_, None) => out.close(link),
-        }
-    }
-
-    /// Logs that the oldest connection was closed over which no message has arrived, because there
-    /// were more than `max` of them. It may have been a connection of another server.
-    #[cold]
-    pub(crate) fn log_silent_closed(&mut self, max: usize) {
-        if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
-            tracing::warn!(
-                connections_max = max,
-                similar_lines_omitted = suppressed,
-                "closing the oldest connection on the quorum or election port: too many have sent \
-                 no message"
-            );
+            LinkKind::Quorum => match self.handler(replica) {
+                Handler::Leader(mut leader) => leader.on_link_accepted(link, out),
+                Handler::Learner(_) | Handler::Looking => out.close(link),
+            },
         }
     }
 
@@ -52,48 +46,52 @@ impl ServerCore {
         kind: LinkKind,
         to: Sid,
         link: Option<ConnId>,
+        replica: &mut Replica,
         out: &mut Outbox,
     ) {
-        match (kind, self.peer.as_deref_mut()) {
-            (LinkKind::Election, Some(peer)) => {
+        match kind {
+            LinkKind::Election => {
+                let state = &mut self.state;
                 let mut actions = Vec::new();
-                peer.state.mesh.dialed(to, link, &mut actions);
-                let decided = peer.state.election.sought(
-                    self.replica.now,
-                    to,
-                    link.is_some(),
-                    &peer.state.quorums,
-                );
-                self.act(actions, out);
+                state.mesh.dialed(to, link, &mut actions);
+                let decided =
+                    state.election.sought(replica.now, to, link.is_some(), &state.quorums);
+                state.act(actions, out);
                 if let Some(leader) = decided {
-                    self.elected(leader, out);
+                    self.elected(leader, replica, out);
                 }
             }
-            (LinkKind::Quorum, Some(_)) => match self.learner() {
-                Some(mut learner) => learner.on_dialed(to, link, out),
-                None => link.into_iter().for_each(|link| out.close(link)),
+            LinkKind::Quorum => match self.handler(replica) {
+                Handler::Learner(mut learner) => learner.on_dialed(to, link, out),
+                Handler::Leader(_) | Handler::Looking => {
+                    link.into_iter().for_each(|link| out.close(link));
+                }
             },
-            (_, None) => link.into_iter().for_each(|link| out.close(link)),
         }
     }
 
     /// Processes an election message.
-    pub(crate) fn link_message(&mut self, link: ConnId, bytes: &[u8], out: &mut Outbox) {
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        if peer.state.mesh.is_stranger(link) {
+    pub(crate) fn link_message(
+        &mut self,
+        link: ConnId,
+        bytes: &[u8],
+        replica: &mut Replica,
+        out: &mut Outbox,
+    ) {
+        let state = &mut self.state;
+        if state.mesh.is_stranger(link) {
             let mut actions = Vec::new();
-            let quorums = &peer.state.quorums;
-            let is_known = |sid| quorums.member(sid).is_some();
-            peer.state.mesh.greeted(link, bytes, is_known, &mut actions);
-            return self.act(actions, out);
+            let is_known = |sid| state.quorums.member(sid).is_some();
+            state.mesh.greeted(link, bytes, is_known, &mut actions);
+            return state.act(actions, out);
         }
-        let Some(from) = peer.state.mesh.peer(link) else {
+        let Some(from) = state.mesh.peer(link) else {
             return out.close(link);
         };
         let notification = match Notification::read(bytes) {
             Ok(notification) => notification,
             Err(error) => {
-                if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
+                if let Some(Admitted { suppressed }) = replica.admit_log(LogTopic::Servers) {
                     tracing::warn!(
                         sid = %from,
                         error,
@@ -104,120 +102,119 @@ impl ServerCore {
                 return;
             }
         };
-        let known = peer.state.quorums.printed().as_bytes();
-        let news = notification.config.filter(|config| *config != known);
-        if let Some(config) = news
-            && self.config_received(&config, out)
+        // A server that has a leader gets the configuration from this leader.
+        if matches!(self.role, Role::Looking)
+            && let Some(config) = notification.config
+            && *config != *state.quorums.printed().as_bytes()
+            && state.config_received(&config, replica, out)
         {
-            self.step_down("another server has sent a newer ensemble configuration", out);
+            self.step_down("another server has sent a newer ensemble configuration", replica, out);
         }
-        let Some(peer) = self.peer.as_deref_mut() else { return };
         let ballot = &notification.ballot;
-        if let Role::Learning(learner) = &peer.role
+        if let Role::Learning(learner) = &self.role
             && learner.awaits(from)
             && ballot.state == ServerState::Looking
             && ballot.vote.leader != from
         {
-            self.step_down("the elected leader now votes for another server", out);
+            self.step_down("the elected leader now votes for another server", replica, out);
         }
-        let Some(peer) = self.peer.as_deref_mut() else { return };
+        let state = &mut self.state;
         let mut messages = Vec::new();
-        let decided = peer.state.election.receive(
-            self.replica.now,
-            from,
-            ballot,
-            &peer.state.quorums,
-            &mut messages,
-        );
-        self.send_votes(&messages, out);
+        let decided =
+            state.election.receive(replica.now, from, ballot, &state.quorums, &mut messages);
+        state.send_votes(&messages, out);
         if let Some(leader) = decided {
-            self.elected(leader, out);
+            self.elected(leader, replica, out);
         }
     }
 
     /// Processes a packet between a leader and a learner.
-    pub(crate) fn link_packet(&mut self, link: ConnId, bytes: &[u8], out: &mut Outbox) {
-        let read = Decoder::new(bytes).read::<QuorumPacket<'_>>();
-        let Ok(packet) = read else {
-            self.link_closed(link, out);
+    pub(crate) fn link_packet(
+        &mut self,
+        link: ConnId,
+        bytes: &[u8],
+        replica: &mut Replica,
+        out: &mut Outbox,
+    ) {
+        let Ok(packet) = Decoder::new(bytes).read::<QuorumPacket<'_>>() else {
+            self.link_closed(link, replica, out);
             return out.close(link);
         };
-        match self.peer.as_deref() {
-            Some(QuorumPeer { role: Role::Leading(_), .. }) => {
-                self.leader_packet(link, &packet, out);
-            }
-            Some(QuorumPeer { role: Role::Learning(_), .. }) => {
-                self.as_learner(out, |learner, out| learner.on_packet(link, &packet, out));
-            }
-            _ => out.close(link),
-        }
+        let outcome = match self.handler(replica) {
+            Handler::Leader(mut leader) => leader.on_packet(link, &packet, out),
+            Handler::Learner(mut learner) => learner.on_packet(link, &packet, out),
+            Handler::Looking => return out.close(link),
+        };
+        self.change_role(outcome, replica, out);
+    }
+
+    /// Processes a snapshot from a leader.
+    pub(crate) fn link_snapshot(
+        &mut self,
+        link: ConnId,
+        bytes: &[u8],
+        replica: &mut Replica,
+        out: &mut Outbox,
+    ) {
+        let outcome = match self.handler(replica) {
+            Handler::Learner(mut learner) => learner.on_snapshot(link, bytes),
+            Handler::Leader(_) | Handler::Looking => return out.close(link),
+        };
+        self.change_role(outcome, replica, out);
     }
 
     /// Records that a part of a snapshot was transferred, so that neither end of the connection
     /// times out.
-    pub(crate) fn link_busy(&mut self, link: ConnId) {
-        let now = self.replica.now;
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-
-        match &mut peer.role {
-            Role::Leading(leader) => leader.delivers(link, now),
-            Role::Learning(learner) => {
-                LearnerRole::new(learner, &mut peer.state, &mut self.replica).on_link_busy(link)
-            }
-            Role::Looking => {}
+    pub(crate) fn link_busy(&mut self, link: ConnId, replica: &mut Replica) {
+        match self.handler(replica) {
+            Handler::Leader(mut leader) => leader.on_link_busy(link),
+            Handler::Learner(mut learner) => learner.on_link_busy(link),
+            // The connection was closed with the previous role.
+            Handler::Looking => {}
         }
-    }
-
-    /// Processes a snapshot from a leader.
-    pub(crate) fn link_snapshot(&mut self, link: ConnId, bytes: &[u8], out: &mut Outbox) {
-        if !self.is_learning() {
-            return out.close(link);
-        }
-        self.as_learner(out, |learner, _| learner.on_snapshot(link, bytes));
     }
 
     /// Processes the end of a connection between servers.
-    pub(crate) fn link_closed(&mut self, link: ConnId, out: &mut Outbox) {
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        if let Some(sid) = peer.state.mesh.closed(link)
-            && peer.state.election.misses(sid, &peer.state.quorums)
+    pub(crate) fn link_closed(&mut self, link: ConnId, replica: &mut Replica, out: &mut Outbox) {
+        let state = &mut self.state;
+        if let Some(sid) = state.mesh.closed(link)
+            && state.election.misses(sid, &state.quorums)
         {
             let mut actions = Vec::new();
-            peer.state.mesh.seek(sid, &mut actions);
-            return self.act(actions, out);
+            state.mesh.seek(sid, &mut actions);
+            return state.act(actions, out);
         }
-        match &peer.role {
-            Role::Leading(_) => {
-                self.learner_lost(link);
-                self.hand_over_alone(out);
-            }
-            Role::Learning(_) => self.as_learner(out, |learner, _| learner.on_link_closed(link)),
-            Role::Looking => {}
-        }
+        let outcome = match self.handler(replica) {
+            Handler::Leader(mut leader) => leader.on_link_closed(link),
+            Handler::Learner(learner) => learner.on_link_closed(link),
+            // This server has only the connections of the election.
+            Handler::Looking => Ok(()),
+        };
+        self.change_role(outcome, replica, out);
     }
+}
 
+impl PeerState {
     /// Sends election notifications to other servers.
-    pub(crate) fn send_votes(&mut self, messages: &[Message], out: &mut Outbox) {
-        let Some(peer) = self.peer.as_deref_mut() else { return };
+    pub(super) fn send_votes(&mut self, messages: &[Message], out: &mut Outbox) {
         if messages.is_empty() {
             return;
         }
-        let config = peer.state.quorums.printed();
+        let config = self.quorums.printed();
         let mut actions = Vec::new();
         for Message { to, ballot } in messages {
             let mut bytes = Vec::new();
             Notification::put(ballot, config, &mut bytes);
-            peer.state.mesh.send(*to, &bytes, &mut actions);
+            self.mesh.send(*to, &bytes, &mut actions);
         }
         self.act(actions, out);
     }
 
-    fn act(&mut self, actions: Vec<Action>, out: &mut Outbox) {
-        let Some(peer) = self.peer.as_deref() else { return };
+    fn act(&self, actions: Vec<Action>, out: &mut Outbox) {
         for action in actions {
             match action {
                 Action::Dial(to, addresses) => {
-                    let member = peer.state.quorums.member(to);
+                    let member = self.quorums.member(to);
                     let known = member.map(|member| {
                         let addresses = member.addresses.iter();
                         addresses.map(|at| (at.host.clone(), at.election_port)).collect()

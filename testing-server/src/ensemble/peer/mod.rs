@@ -4,10 +4,12 @@
 //! | module | content |
 //! |---|---|
 //! | [`links`] | connections between servers, and the messages on them |
-//! | [`roles`] | changes of the server's role |
+//! | [`roles`] | the server's role, and its changes |
 //! | [`status`] | role, state and metrics, for operators |
 //! | [`reconfig`] | changes of the members, and their effects on this server |
 //! | [`state`] | the state that is kept when the role changes |
+//!
+//! [`QuorumPeer`] matches the role once for each input, and passes the input to this role.
 //!
 //! A leader and a learner are implemented in [`zab`](crate::ensemble::zab), and the search for a
 //! leader in [`election`](crate::ensemble::election). A server that gives up its role first looks
@@ -26,14 +28,17 @@ use std::time::Duration;
 use znode::Moment;
 use znode::proto::Zxid;
 
-use crate::core::ServerCore;
-use crate::core::injected_bugs::Bug;
-use crate::core::input::EpochKind;
-use crate::core::outbox::Outbox;
+use crate::core::Replica;
+use crate::core::input::{ConnId, EpochKind};
+use crate::core::outbox::{Outbox, ReplyTo};
+use crate::core::refusal::Refusal;
+use crate::core::session::SessionSlot;
 use crate::ensemble::election::ElectionTimes;
 use crate::ensemble::quorum::Sid;
-use crate::ensemble::zab::leader::{Leader, Phase as Leading};
-use crate::ensemble::zab::learner::{Learner, Phase as Learning};
+use crate::ensemble::zab::leader::Phase as Leading;
+use crate::ensemble::zab::learner::Phase as Learning;
+use roles::Handler;
+pub(crate) use roles::Role;
 pub(crate) use state::{PeerState, Reading};
 
 /// The timeouts and limits for the communication between servers.
@@ -101,18 +106,7 @@ impl Epochs {
     }
 }
 
-/// The role of a server at the moment.
-#[derive(Debug)]
-pub(crate) enum Role {
-    /// The server looks for a leader.
-    Looking,
-    /// The server is the leader.
-    Leading(Box<Leader>),
-    /// The server is a follower or an observer of a leader.
-    Learning(Box<Learner>),
-}
-
-/// A server as a member of an ensemble. Its data is in a [`Replica`](crate::core::Replica).
+/// A server as a member of an ensemble. Its data is in a [`Replica`].
 #[derive(Debug)]
 pub(crate) struct QuorumPeer {
     pub(crate) role: Role,
@@ -145,11 +139,6 @@ impl QuorumPeer {
         matches!(&self.role, Role::Leading(leader) if leader.is_deciding())
     }
 
-    /// Returns whether this server is the leader and can already send its history to learners.
-    pub(crate) fn is_synchronizing(&self) -> bool {
-        matches!(&self.role, Role::Leading(leader) if leader.phase >= Leading::Synchronization)
-    }
-
     /// Restarts the `syncLimit` of the leader, or of each synchronized learner, for which
     /// `is_alive` returns `true`. The caller knows this without a message.
     pub(crate) fn excuse_silence(&mut self, now: Moment, is_alive: impl Fn(Sid) -> bool) {
@@ -162,8 +151,23 @@ impl QuorumPeer {
         }
     }
 
-    fn next_deadline(&self) -> Moment {
+    /// Returns whether the server accepts clients. A leader may be configured to leave them to the
+    /// other servers. It then has no clients at all, because a server disconnects its clients
+    /// before it takes another role.
+    pub(crate) fn accepts_clients(&self) -> bool {
+        let is_leader = matches!(self.role, Role::Leading(_));
+        self.is_serving() && (self.state.settings.leader_serves || !is_leader)
+    }
+
+    /// Returns whether this server is a learner that forwards the writes of clients to its leader.
+    pub(crate) fn is_forwarding(&self) -> bool {
+        matches!(&self.role, Role::Learning(learner) if learner.phase == Learning::Serving)
+    }
+
+    /// Returns the time at which [`tick`](Self::tick) must be called again.
+    pub(crate) fn next_deadline(&self) -> Moment {
         match &self.role {
+            _ if self.state.is_reloading => Moment::NEVER,
             Role::Looking => match self.state.reading {
                 Reading::From(moment) => self.state.election.next_deadline().min(moment),
                 Reading::Open => self.state.election.next_deadline(),
@@ -172,131 +176,105 @@ impl QuorumPeer {
             Role::Learning(learner) => learner.next_deadline(),
         }
     }
-}
 
-impl ServerCore {
-    /// Returns whether the server can process requests. A standalone server always can. An ensemble
-    /// member needs a leader.
-    pub(crate) fn is_serving(&self) -> bool {
-        self.peer.as_ref().is_none_or(|peer| peer.is_serving())
-    }
-
-    /// Returns whether the server accepts clients. A leader may be configured to leave them to the
-    /// other servers. It then has no clients at all, because a server disconnects its clients
-    /// before it takes another role.
-    pub(crate) fn accepts_clients(&self) -> bool {
-        self.peer.as_ref().is_none_or(|peer| {
-            let is_leader = matches!(peer.role, Role::Leading(_));
-            peer.is_serving() && (peer.state.settings.leader_serves || !is_leader)
-        })
-    }
-
-    /// Returns whether the server accepts only read-only clients, because it has no leader.
-    pub(crate) fn is_read_only(&self) -> bool {
-        self.peer.as_ref().is_some_and(|peer| peer.is_read_only())
-    }
-
-    /// Returns whether this server determines the order of writes, and expires sessions.
-    pub(crate) fn is_deciding(&self) -> bool {
-        self.peer.as_ref().is_none_or(|peer| peer.is_leading())
-    }
-
-    /// Returns whether this server is a learner, which forwards writes to a leader.
-    pub(crate) fn is_learning(&self) -> bool {
-        self.peer.as_ref().is_some_and(|peer| matches!(peer.role, Role::Learning(_)))
-    }
-
-    /// Returns whether a test has injected this bug into the server.
-    pub(crate) fn has_bug(&self, bug: Bug) -> bool {
-        self.peer.as_ref().is_some_and(|peer| peer.state.injected.is(bug))
-    }
-
-    /// Returns the epoch in which this server takes part, or zero for a standalone server.
-    pub(crate) fn epoch(&self) -> u32 {
-        self.peer.as_ref().map_or(0, |peer| peer.state.epochs.current)
-    }
-
-    /// Returns whether all logged transactions have been applied.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.peer.as_ref().is_none_or(|peer| peer.state.history.tail_len() == 0)
-    }
-
-    /// Returns the time at which [`peer_tick`](Self::peer_tick) must be called again.
-    pub(crate) fn peer_deadline(&self) -> Moment {
-        let idle = |peer: &&QuorumPeer| !peer.state.is_reloading;
-        self.peer.as_deref().filter(idle).map_or(Moment::NEVER, QuorumPeer::next_deadline)
-    }
-
-    /// Does what is due at this time for an ensemble member, such as sending pings or giving up a
-    /// silent leader.
-    pub(crate) fn peer_tick(&mut self, out: &mut Outbox) {
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        if peer.state.is_reloading {
+    /// Does what is due at this time, such as sending pings or giving up a silent leader.
+    pub(crate) fn tick(&mut self, replica: &mut Replica, out: &mut Outbox) {
+        if self.state.is_reloading {
             return;
         }
-        match &peer.role {
-            Role::Looking => {
-                if matches!(peer.state.reading, Reading::From(moment) if moment <= self.replica.now)
-                {
-                    tracing::info!(
-                        myid = peer.state.me.0,
-                        "no leader found; serving read-only clients"
-                    );
-                    peer.state.reading = Reading::Open;
-                }
-                let mut messages = Vec::new();
-                let decided =
-                    peer.state.election.tick(self.replica.now, &peer.state.quorums, &mut messages);
-                self.send_votes(&messages, out);
-                if let Some(leader) = decided {
-                    self.elected(leader, out);
-                }
-            }
-            Role::Leading(_) => self.leader_tick(out),
-            Role::Learning(_) => self.as_learner(out, |learner, out| learner.tick(out)),
-        }
+        let outcome = match self.handler(replica) {
+            Handler::Leader(mut leader) => leader.tick(out),
+            Handler::Learner(mut learner) => learner.tick(out),
+            Handler::Looking => return self.election_tick(replica, out),
+        };
+        self.change_role(outcome, replica, out);
     }
 
-    /// Records that another server has violated the protocol, so that a simulation can report this.
-    #[cfg(test)]
-    pub(crate) fn accuse(&mut self, why: &str) {
-        if let Some(peer) = self.peer.as_deref_mut() {
-            peer.state.accused = Some(why.to_owned());
+    fn election_tick(&mut self, replica: &mut Replica, out: &mut Outbox) {
+        let state = &mut self.state;
+        if matches!(state.reading, Reading::From(moment) if moment <= replica.now) {
+            tracing::info!(myid = state.me.0, "no leader found; serving read-only clients");
+            state.reading = Reading::Open;
+        }
+        let mut messages = Vec::new();
+        let decided = state.election.tick(replica.now, &state.quorums, &mut messages);
+        state.send_votes(&messages, out);
+        if let Some(leader) = decided {
+            self.elected(leader, replica, out);
         }
     }
 
     /// Records that the disk contains this transaction and all earlier ones.
-    pub(crate) fn peer_persisted(&mut self, zxid: Zxid, out: &mut Outbox) {
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        let last = peer.state.history.last_logged();
-        peer.state.history.persisted = peer.state.history.persisted.max(zxid.min(last));
-        match &peer.role {
-            Role::Leading(_) => {
-                self.count_synchronized(out);
-                self.count_acks(out);
-            }
-            Role::Learning(_) => {
-                self.as_learner(out, |learner, out| learner.on_persisted(zxid, out))
-            }
-            Role::Looking => {}
-        }
+    pub(crate) fn persisted(&mut self, zxid: Zxid, replica: &mut Replica, out: &mut Outbox) {
+        let history = &mut self.state.history;
+        history.persisted = history.persisted.max(zxid.min(history.last_logged()));
+        let outcome = match self.handler(replica) {
+            Handler::Leader(mut leader) => leader.on_persisted(out),
+            Handler::Learner(mut learner) => learner.on_persisted(zxid, out),
+            // The next role finds the new value in the history.
+            Handler::Looking => Ok(()),
+        };
+        self.change_role(outcome, replica, out);
     }
 
     /// Records that the disk contains an epoch, and continues with what waited for this.
-    pub(crate) fn epoch_saved(&mut self, kind: EpochKind, epoch: u32, out: &mut Outbox) {
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        match kind {
-            EpochKind::Accepted => {
-                peer.state.epochs.accepted = peer.state.epochs.accepted.max(epoch);
-                self.leader_promised(epoch, out);
+    pub(crate) fn epoch_saved(
+        &mut self,
+        kind: EpochKind,
+        epoch: u32,
+        replica: &mut Replica,
+        out: &mut Outbox,
+    ) {
+        let saved = match kind {
+            EpochKind::Accepted => &mut self.state.epochs.accepted,
+            EpochKind::Current => &mut self.state.epochs.current,
+        };
+        *saved = epoch.max(*saved);
+        match self.handler(replica) {
+            Handler::Leader(mut leader) => {
+                let outcome = leader.on_epoch_saved(kind, epoch, out);
+                self.change_role(outcome, replica, out);
             }
-            EpochKind::Current => {
-                peer.state.epochs.current = peer.state.epochs.current.max(epoch);
-                self.epoch_began(epoch, out);
-            }
+            Handler::Learner(mut learner) => learner.on_epoch_saved(kind, epoch, out),
+            // The role that has requested the write has ended.
+            Handler::Looking => {}
         }
-        if let Some(mut learner) = self.learner() {
-            learner.on_epoch_saved(kind, epoch, out);
+    }
+
+    /// Asks the leader, which may be this server, to confirm a `sync` that has this body.
+    pub(crate) fn request_sync(
+        &mut self,
+        to: ReplyTo,
+        slot: SessionSlot,
+        body: &[u8],
+        replica: &mut Replica,
+        out: &mut Outbox,
+    ) {
+        match self.handler(replica) {
+            Handler::Leader(mut leader) => leader.sync(to.conn, out),
+            Handler::Learner(mut learner) => learner.forward_sync(to, slot, body, out),
+            Handler::Looking => replica.refuse(to.conn, Refusal::NO_QUORUM, out),
+        }
+    }
+
+    /// Makes the requests of a resumed session wait for earlier writes of the same session. Such
+    /// writes may have arrived over an earlier connection and still be in progress. Without the
+    /// wait, the client might not see their effects and conclude that the writes were lost.
+    pub(crate) fn await_stray_writes(
+        &mut self,
+        conn: ConnId,
+        slot: SessionSlot,
+        replica: &mut Replica,
+        out: &mut Outbox,
+    ) {
+        let has_some = replica.sessions.take_stray_writes(slot);
+        match self.handler(replica) {
+            Handler::Leader(mut leader) => leader.await_stray_writes(conn, out),
+            Handler::Learner(mut learner) if has_some => {
+                learner.await_stray_writes(conn, slot, out);
+            }
+            // The sessions of a server without a leader are read-only.
+            Handler::Learner(_) | Handler::Looking => {}
         }
     }
 }

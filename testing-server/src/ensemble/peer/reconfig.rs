@@ -8,78 +8,16 @@ use std::net::{IpAddr, SocketAddr};
 
 use znode::proto::Zxid;
 
-use super::{PeerState, Role};
-use crate::core::ServerCore;
+use super::PeerState;
+use crate::core::Replica;
 use crate::core::input::ConfigKind;
 use crate::core::log::record::{Body, Logged};
 use crate::core::log_limit::{Admitted, LogTopic, shortened};
 use crate::core::outbox::Outbox;
 use crate::core::settings::Settings;
-use crate::ensemble::election::vote::Vote;
+use crate::ensemble::quorum::QuorumConfig;
 use crate::ensemble::quorum::member::client_host;
 use crate::ensemble::quorum::text::parse;
-use crate::ensemble::quorum::{QuorumConfig, Sid};
-
-impl ServerCore {
-    /// Returns the address at which the committed configuration lets this server listen for
-    /// clients, if it is not `listening`, the address at which the server was started.
-    pub(crate) fn new_client_address(&self, listening: SocketAddr) -> Option<(String, u16)> {
-        let peer = self.peer.as_deref().filter(|_| self.replica.settings.rules.reconfig_enabled)?;
-        let (host, port) = peer.state.client_address(&self.replica.settings)?;
-        // If the line contains a host name, `listening` is the address of that host.
-        let is_other_host = host.parse::<IpAddr>().is_ok_and(|host| host != listening.ip());
-        (port != listening.port() || is_other_host).then(|| (host.to_owned(), port))
-    }
-
-    /// Processes the committed configuration that another server has sent in an election message.
-    /// If this server has a leader, it ignores the configuration, since the leader sends one, too.
-    /// If it looks for a leader, it needs to know the current voters. It may not know any of them
-    /// yet, so it accepts the configuration from any server, as Apache's servers do. Returns `true`
-    /// if the election must start again.
-    pub(crate) fn config_received(&mut self, text: &[u8], out: &mut Outbox) -> bool {
-        let Some(peer) = self.peer.as_deref_mut() else { return false };
-        if !matches!(peer.role, Role::Looking) || !self.replica.settings.rules.reconfig_enabled {
-            return false;
-        }
-        match std::str::from_utf8(text)
-            .map_err(|error| error.to_string())
-            .and_then(|text| parse(text).map_err(|error| error.to_string()))
-        {
-            Ok(config) => {
-                peer.state.commit_config(config, &mut self.replica.settings, out).is_some()
-            }
-            Err(error) => {
-                if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
-                    tracing::warn!(
-                        error = &*shortened(&error),
-                        similar_lines_omitted = suppressed,
-                        "ignoring an invalid ensemble configuration from another server"
-                    );
-                }
-                false
-            }
-        }
-    }
-
-    /// Takes the role that this server has after a reconfiguration. `leader` leads from then on,
-    /// without an election.
-    pub(crate) fn take_role(&mut self, leader: Sid, out: &mut Outbox) {
-        self.leave_role(out);
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        tracing::info!(
-            myid = peer.state.me.0,
-            new_leader = %leader,
-            "a reconfiguration has changed the leader; no election is needed"
-        );
-        let vote = Vote {
-            leader,
-            zxid: peer.state.history.last_logged().max(self.replica.last_processed),
-            peer_epoch: i64::from(peer.state.epochs.current),
-        };
-        peer.state.election.designate(vote, &peer.state.quorums);
-        self.elected(leader, out);
-    }
-}
 
 impl PeerState {
     /// Processes a configuration that was proposed, or that a leader has reported as its newest.
@@ -124,6 +62,51 @@ impl PeerState {
             "ensemble configuration committed"
         );
         (!before.is_same_but_version(now)).then_some(before)
+    }
+
+    /// Processes the committed configuration that another server has sent in an election message,
+    /// while this server looks for a leader. It needs to know the current voters, and may not know
+    /// any of them yet. So it accepts the configuration from any server, as Apache's servers do.
+    /// Returns `true` if the election must start again.
+    pub(super) fn config_received(
+        &mut self,
+        text: &[u8],
+        replica: &mut Replica,
+        out: &mut Outbox,
+    ) -> bool {
+        if !replica.settings.rules.reconfig_enabled {
+            return false;
+        }
+        match std::str::from_utf8(text)
+            .map_err(|error| error.to_string())
+            .and_then(|text| parse(text).map_err(|error| error.to_string()))
+        {
+            Ok(config) => self.commit_config(config, &mut replica.settings, out).is_some(),
+            Err(error) => {
+                if let Some(Admitted { suppressed }) = replica.admit_log(LogTopic::Servers) {
+                    tracing::warn!(
+                        error = &*shortened(&error),
+                        similar_lines_omitted = suppressed,
+                        "ignoring an invalid ensemble configuration from another server"
+                    );
+                }
+                false
+            }
+        }
+    }
+
+    /// Returns the address at which the committed configuration lets this server listen for
+    /// clients, if it is not `listening`, the address at which the server was started.
+    pub(crate) fn new_client_address(
+        &self,
+        listening: SocketAddr,
+        settings: &Settings,
+    ) -> Option<(String, u16)> {
+        let (host, port) =
+            self.client_address(settings).filter(|_| settings.rules.reconfig_enabled)?;
+        // If the line contains a host name, `listening` is the address of that host.
+        let is_other_host = host.parse::<IpAddr>().is_ok_and(|host| host != listening.ip());
+        (port != listening.port() || is_other_host).then(|| (host.to_owned(), port))
     }
 
     /// Returns the address at which this server must listen for clients, according to the

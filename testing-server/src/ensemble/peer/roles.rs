@@ -1,19 +1,38 @@
-//! Changes of a server's role: it looks for a leader, takes the role that an election has given it,
+//! A server's role and its changes: it looks for a leader, takes the role that an election has given it,
 //! and leaves this role again. Its data may be replaced in between.
 
 use std::borrow::Cow;
 
 use znode::Moment;
 
-use super::{QuorumPeer, Reading, Role};
+use super::{QuorumPeer, Reading};
 use crate::core::Replica;
-use crate::core::ServerCore;
 use crate::core::injected_bugs::Bug;
 use crate::core::outbox::Outbox;
+use crate::core::pipeline::sequence::EpochExhausted;
 use crate::ensemble::election::UNTRUSTED;
 use crate::ensemble::election::vote::Vote;
 use crate::ensemble::quorum::Sid;
+use crate::ensemble::zab::leader::{Leader, LeaderRole};
 use crate::ensemble::zab::learner::{Learner, LearnerRole};
+
+/// The role of a server at the moment.
+#[derive(Debug)]
+pub(crate) enum Role {
+    /// The server looks for a leader.
+    Looking,
+    /// The server is the leader.
+    Leading(Box<Leader>),
+    /// The server is a follower or an observer of a leader.
+    Learning(Box<Learner>),
+}
+
+/// The current role, ready to process an input. The role cannot change while this borrows it.
+pub(super) enum Handler<'a> {
+    Looking,
+    Leader(LeaderRole<'a>),
+    Learner(LearnerRole<'a>),
+}
 
 /// The end of a leader or a learner. A method of the role returns it as an error, so that no more
 /// work is done in that role.
@@ -29,6 +48,12 @@ pub(crate) enum RoleChange {
 impl RoleChange {
     pub(crate) fn step_down(why: impl Into<Cow<'static, str>>) -> Self {
         Self::StepDown(why.into())
+    }
+}
+
+impl From<EpochExhausted> for RoleChange {
+    fn from(_: EpochExhausted) -> Self {
+        Self::step_down("all zxids of this epoch are used; the next leader starts a new epoch")
     }
 }
 
@@ -53,107 +78,132 @@ impl From<RoleChange> for PacketError {
     }
 }
 
-impl ServerCore {
+impl QuorumPeer {
+    /// Returns the current role with the parts of the server that it needs.
+    pub(super) fn handler<'a>(&'a mut self, replica: &'a mut Replica) -> Handler<'a> {
+        let state = &mut self.state;
+        match &mut self.role {
+            Role::Looking => Handler::Looking,
+            Role::Leading(leader) => Handler::Leader(LeaderRole::new(leader, state, replica)),
+            Role::Learning(learner) => Handler::Learner(LearnerRole::new(learner, state, replica)),
+        }
+    }
+
+    /// Changes the role if the work of a leader or a learner has ended with this result.
+    #[inline]
+    pub(crate) fn change_role(
+        &mut self,
+        outcome: Result<(), RoleChange>,
+        replica: &mut Replica,
+        out: &mut Outbox,
+    ) {
+        match outcome {
+            Ok(()) => {}
+            Err(RoleChange::StepDown(why)) => self.step_down(&why, replica, out),
+            Err(RoleChange::Designate(leader)) => self.take_role(leader, replica, out),
+        }
+    }
+
     /// Starts this server as an ensemble member, or restarts it. All its earlier connections are
     /// closed.
-    pub(crate) fn peer_starts(&mut self, out: &mut Outbox) {
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        peer.state.mesh.clear();
-        peer.state.election.starts();
-        peer.state.unavailable_since = None;
-        self.leave_role(out);
-        self.look(out);
+    pub(crate) fn start(&mut self, replica: &mut Replica, out: &mut Outbox) {
+        self.state.mesh.clear();
+        self.state.election.starts();
+        self.state.unavailable_since = None;
+        self.leave_role(replica, out);
+        self.look(replica, out);
     }
 
     /// Gives up the current role and looks for a leader. `why` is the reason for the log.
-    pub(crate) fn step_down(&mut self, why: &str, out: &mut Outbox) {
-        if let Some(peer) = self.peer.as_deref() {
-            tracing::info!(myid = peer.state.me.0, reason = why, "looking for a leader");
-        }
-        self.leave_role(out);
-        self.look(out);
+    pub(crate) fn step_down(&mut self, why: &str, replica: &mut Replica, out: &mut Outbox) {
+        tracing::info!(myid = self.state.me.0, reason = why, "looking for a leader");
+        self.leave_role(replica, out);
+        self.look(replica, out);
     }
 
-    fn look(&mut self, out: &mut Outbox) {
-        let last_processed = self.replica.last_processed;
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        if peer.state.is_reloading {
+    fn look(&mut self, replica: &mut Replica, out: &mut Outbox) {
+        let state = &mut self.state;
+        if state.is_reloading {
             return;
         }
-        let mut last = peer.state.history.last_logged().max(last_processed);
-        if peer.state.injected.is(Bug::TailNotCounted) {
-            last = last_processed;
+        let mut last = state.history.last_logged().max(replica.last_processed);
+        if state.injected.is(Bug::TailNotCounted) {
+            last = replica.last_processed;
         }
-        let after = peer.state.settings.read_only_after.filter(|_| peer.state.is_trusted);
-        peer.state.reading =
-            Reading::From(after.map_or(Moment::NEVER, |after| self.replica.now + after));
-        let zxid = if peer.state.is_trusted { last } else { UNTRUSTED };
-        let own =
-            Vote { leader: peer.state.me, zxid, peer_epoch: i64::from(peer.state.epochs.current) };
-        let vote = match peer.state.quorums.committed.is_voter(peer.state.me) {
+        let after = state.settings.read_only_after.filter(|_| state.is_trusted);
+        state.reading = Reading::From(after.map_or(Moment::NEVER, |after| replica.now + after));
+        let zxid = if state.is_trusted { last } else { UNTRUSTED };
+        let own = Vote { leader: state.me, zxid, peer_epoch: i64::from(state.epochs.current) };
+        let vote = match state.quorums.committed.is_voter(state.me) {
             true => own,
             // A server that will become a voter may not know this yet, so it cannot vote for
             // itself. It can still vote for another server whose history is at least as new.
-            false if peer.state.quorums.is_voter(peer.state.me) => {
-                Vote { leader: Vote::NONE.leader, ..own }
-            }
+            false if state.quorums.is_voter(state.me) => Vote { leader: Vote::NONE.leader, ..own },
             false => Vote::NONE,
         };
-        peer.state.election_began = Some(self.replica.now);
-        self.replica.stats.looking += 1;
+        state.election_began = Some(replica.now);
+        replica.stats.looking += 1;
         let mut messages = Vec::new();
-        peer.state.election.look(self.replica.now, vote, &peer.state.quorums, &mut messages);
-        self.send_votes(&messages, out);
-        self.peer_tick(out);
+        state.election.look(replica.now, vote, &state.quorums, &mut messages);
+        state.send_votes(&messages, out);
+        self.tick(replica, out);
     }
 
     /// Takes the role that this server has after an election: it leads or follows.
-    pub(crate) fn elected(&mut self, leader: Sid, out: &mut Outbox) {
+    pub(super) fn elected(&mut self, leader: Sid, replica: &mut Replica, out: &mut Outbox) {
         // Disconnect read-only clients, so that they do not mistake new data for the old state.
         if self.is_read_only() {
-            self.replica.cut_off_clients(out);
+            replica.cut_off_clients(out);
         }
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        peer.state.count_election(&mut self.replica);
-        if leader == peer.state.me { self.lead(out) } else { self.follow(leader, out) }
+        self.state.count_election(replica);
+        if leader == self.state.me {
+            self.lead(replica, out);
+        } else {
+            self.follow(leader, replica, out);
+        }
     }
 
-    /// Starts to follow a leader, or to observe it if this server is an observer.
-    pub(crate) fn follow(&mut self, leader: Sid, out: &mut Outbox) {
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        let learner = Learner::start(&mut peer.state, leader, self.replica.now);
-        peer.role = Role::Learning(Box::new(learner));
-        self.as_learner(out, |learner, out| learner.tick(out));
-    }
-
-    /// Returns the learner, if this server is one.
-    pub(crate) fn learner(&mut self) -> Option<LearnerRole<'_>> {
-        let QuorumPeer { role: Role::Learning(learner), state } = self.peer.as_deref_mut()? else {
-            return None;
+    /// Takes the role that this server has after a reconfiguration. `leader` leads from then on,
+    /// without an election.
+    fn take_role(&mut self, leader: Sid, replica: &mut Replica, out: &mut Outbox) {
+        self.leave_role(replica, out);
+        let state = &mut self.state;
+        tracing::info!(
+            myid = state.me.0,
+            new_leader = %leader,
+            "a reconfiguration has changed the leader; no election is needed"
+        );
+        let vote = Vote {
+            leader,
+            zxid: state.history.last_logged().max(replica.last_processed),
+            peer_epoch: i64::from(state.epochs.current),
         };
-        Some(LearnerRole::new(learner, state, &mut self.replica))
+        state.election.designate(vote, &state.quorums);
+        self.elected(leader, replica, out);
     }
 
-    /// Lets the learner work, if this server is one, and then changes the role if necessary.
-    pub(super) fn as_learner(
-        &mut self,
-        out: &mut Outbox,
-        work: impl FnOnce(&mut LearnerRole<'_>, &mut Outbox) -> Result<(), RoleChange>,
-    ) {
-        match self.learner().and_then(|mut learner| work(&mut learner, out).err()) {
-            Some(RoleChange::StepDown(why)) => self.step_down(&why, out),
-            Some(RoleChange::Designate(leader)) => self.take_role(leader, out),
-            None => {}
+    /// Becomes the leader.
+    pub(crate) fn lead(&mut self, replica: &mut Replica, out: &mut Outbox) {
+        match Leader::start(&mut self.state, replica, out) {
+            Ok(leader) => self.role = Role::Leading(Box::new(leader)),
+            Err(why) => out.halt(why),
         }
+    }
+
+    /// Becomes a follower or an observer of this leader, and connects to it.
+    pub(crate) fn follow(&mut self, leader: Sid, replica: &mut Replica, out: &mut Outbox) {
+        let mut learner = Learner::start(&mut self.state, leader, replica.now);
+        let outcome = LearnerRole::new(&mut learner, &mut self.state, replica).tick(out);
+        self.role = Role::Learning(Box::new(learner));
+        self.change_role(outcome, replica, out);
     }
 
     /// Closes all connections to clients and to other servers. Discards the changes that were
     /// prepared for transactions and not applied yet. The log records of these transactions are
     /// kept.
-    pub(crate) fn leave_role(&mut self, out: &mut Outbox) {
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        peer.state.unavailable_since.get_or_insert(self.replica.now);
-        match std::mem::replace(&mut peer.role, Role::Looking) {
+    fn leave_role(&mut self, replica: &mut Replica, out: &mut Outbox) {
+        self.state.unavailable_since.get_or_insert(replica.now);
+        match std::mem::replace(&mut self.role, Role::Looking) {
             Role::Looking => {}
             Role::Leading(leader) => {
                 out.listen(false);
@@ -161,29 +211,24 @@ impl ServerCore {
             }
             Role::Learning(learner) => learner.link().into_iter().for_each(|link| out.close(link)),
         }
-        for prepared in std::mem::take(&mut self.replica.prepared) {
-            prepared.txn.change.discard(&mut self.replica.tree.acls);
-        }
-        self.replica.end_learner_snapshots(|_| true);
-        self.replica.cut_off_clients(out);
-        self.replica.outstanding.clear(&mut self.replica.tree.acls, 0);
-        self.replica.last_prepared = self.replica.last_processed;
+        replica.end_learner_snapshots(|_| true);
+        replica.cut_off_clients(out);
+        replica.discard_prepared();
     }
 
-    /// Continues after the log was truncated and the files were loaded again, which removes
-    /// uncommitted transactions. `restored` is the loaded data. If there is none, the server starts
-    /// with an empty tree and does not vote until it has received the data of a leader.
-    pub(crate) fn reloaded(&mut self, now: Moment, restored: Option<Replica>, out: &mut Outbox) {
-        self.replica.now = now;
-        let is_trusted = restored.is_some();
-        let restored = restored.unwrap_or_else(|| Replica::new(self.replica.settings.clone()));
-        self.replica.adopt(restored);
-        let last = self.replica.last_processed;
-        if let Some(peer) = self.peer.as_deref_mut() {
-            peer.state.history.restart(last);
-            peer.state.is_trusted = is_trusted;
-            peer.state.is_reloading = false;
-        }
-        self.look(out);
+    /// Looks for a leader again after the files were loaded. `restored` is the loaded data. If
+    /// there is none, the server starts with an empty tree and does not vote until it has received
+    /// the data of a leader.
+    pub(crate) fn reloaded(
+        &mut self,
+        restored: Option<Replica>,
+        replica: &mut Replica,
+        out: &mut Outbox,
+    ) {
+        self.state.is_trusted = restored.is_some();
+        replica.adopt(restored.unwrap_or_else(|| Replica::new(replica.settings.clone())));
+        self.state.history.restart(replica.last_processed);
+        self.state.is_reloading = false;
+        self.look(replica, out);
     }
 }

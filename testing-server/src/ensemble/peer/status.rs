@@ -3,7 +3,6 @@
 use znode::Moment;
 
 use super::{QuorumPeer, Role};
-use crate::core::ServerCore;
 use crate::core::admin::figures::Figures;
 use crate::ensemble::zab::leader::Phase as Leading;
 use crate::ensemble::zab::learner::Phase as Learning;
@@ -30,23 +29,18 @@ impl ProposalSizes {
     }
 }
 
-impl ServerCore {
+impl QuorumPeer {
     /// Returns the mode of the server, such as `leader`. Apache's tools expect these words.
     pub(crate) fn mode(&self) -> &'static str {
-        match self.peer.as_deref() {
-            None => "standalone",
-            Some(QuorumPeer { role: Role::Leading(_), .. }) => "leader",
-            Some(QuorumPeer { role: Role::Learning(learner), .. }) if learner.is_observer => {
-                "observer"
-            }
-            Some(QuorumPeer { role: Role::Learning(_), .. }) => "follower",
-            Some(peer) if peer.is_read_only() => "read-only",
-            Some(QuorumPeer { role: Role::Looking, .. }) => "looking",
+        match &self.role {
+            Role::Leading(_) => "leader",
+            Role::Learning(learner) if learner.is_observer => "observer",
+            Role::Learning(_) => "follower",
+            Role::Looking if self.is_read_only() => "read-only",
+            Role::Looking => "looking",
         }
     }
-}
 
-impl QuorumPeer {
     /// Forgets the sizes of the transactions that this server has proposed.
     pub(crate) fn reset_proposal_sizes(&mut self) {
         if let Role::Leading(leader) = &mut self.role {

@@ -7,10 +7,6 @@ use std::fmt;
 use bytes::Bytes;
 use znode::proto::Zxid;
 
-/// The default number of transactions in a [`CommittedLog`]. A lower number cannot be configured,
-/// as in Apache ZooKeeper.
-pub(crate) const COMMITTED_LOG_COUNT: usize = 500;
-
 /// How much memory a [`CommittedLog`] may use, in bytes for each transaction that it may contain:
 /// 31 MiB for 500 transactions. Without this limit, 500 transactions of 10 MB each would occupy 5
 /// GB.
@@ -271,6 +267,7 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::rules::COMMITTED_LOG_COUNT;
 
     fn zxid(epoch: i64, counter: i64) -> Zxid {
         Zxid(epoch << 32 | counter)

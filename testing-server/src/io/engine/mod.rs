@@ -204,9 +204,10 @@ impl Shared {
         let mut engine = self.lock();
         engine.read_clock();
         let Engine { core, outbox, now, .. } = &mut *engine;
-        core.delete_as_operator(*now, path.as_bytes(), outbox);
-        engine.persist_in_memory();
-        self.settle(&mut engine, None);
+        if core.delete_as_operator(*now, path.as_bytes(), outbox) {
+            engine.persist_in_memory();
+            self.settle(&mut engine, None);
+        }
     }
 
     /// Takes the address to which the client listener has to move.
@@ -222,7 +223,10 @@ impl Shared {
     pub(crate) fn set_ports(&self, plain: Option<SocketAddr>, secure: Option<SocketAddr>) {
         let mut engine = self.lock();
         engine.core.replica.settings.set_ports(plain, secure);
-        engine.new_client_address = plain.and_then(|plain| engine.core.new_client_address(plain));
+        let ServerCore { replica, peer } = &engine.core;
+        let member = plain.zip(peer.as_deref());
+        engine.new_client_address = member
+            .and_then(|(plain, peer)| peer.state.new_client_address(plain, &replica.settings));
         if engine.new_client_address.is_some() {
             self.client_address_changed.notify_one();
         }

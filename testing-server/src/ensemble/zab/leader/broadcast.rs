@@ -1,79 +1,88 @@
 //! The broadcast phase of the leader: it proposes transactions, counts acknowledgements and
 //! commits.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use znode::proto::Zxid;
 
 use super::reconfig::designated;
-use super::{Leader, LearnerHandler, Phase, Stage};
-use crate::core::ServerCore;
+use super::{Leader, LeaderRole, LearnerHandler, Phase, Stage};
+use crate::core::Replica;
 use crate::core::injected_bugs::{Bug, InjectedBug};
 use crate::core::input::ConnId;
-use crate::core::outbox::{Outbox, ReplyTo};
-use crate::core::pipeline::txn::{Change, Prepared, Txn};
-use crate::ensemble::peer::{PeerState, QuorumPeer, Role};
+use crate::core::outbox::Outbox;
+use crate::core::pipeline::sequence::EpochExhausted;
+use crate::core::pipeline::txn::{Change, Prepared};
+use crate::ensemble::peer::PeerState;
 use crate::ensemble::quorum::{Quorums, Sid};
 use crate::ensemble::zab::history::{Entry, History};
 use crate::ensemble::zab::packet::{Kind, QuorumPacket, put};
+use crate::ensemble::zab::stream::PacketLimits;
 
 /// The counter of the last zxid that a leader assigns in one epoch. With a higher counter, the next
 /// zxid could belong to the next epoch (ZOOKEEPER-1277).
 pub(crate) const COUNTER_MAX: u32 = 0xffff_fffe;
 
-impl ServerCore {
-    /// Proposes a transaction to all learners. When the transaction is committed, it is applied and
-    /// the client gets its reply.
+/// A leader in the broadcast phase. Only such a leader assigns zxids and proposes transactions.
+pub(crate) struct Proposer<'a> {
+    pub(super) leader: &'a mut Leader,
+    pub(super) peer: &'a mut PeerState,
+}
+
+impl<'a> Proposer<'a> {
+    /// Returns `None` if the leader has not reached the broadcast phase yet.
+    pub(crate) fn new(leader: &'a mut Leader, peer: &'a mut PeerState) -> Option<Self> {
+        (leader.phase == Phase::Broadcast).then_some(Self { leader, peer })
+    }
+
+    /// Returns `false` while the leader hands over to another one.
+    pub(crate) fn is_deciding(&self) -> bool {
+        self.leader.is_deciding()
+    }
+
+    /// Returns the length in bytes of the longest transaction that learners accept.
+    pub(crate) fn entry_len_max(frame_len_max: usize) -> usize {
+        PacketLimits::new(frame_len_max).entry_len_max()
+    }
+
+    /// Writes a transaction to the log, and proposes it to all learners. `record` is its log record
+    /// in `out`. When the transaction is committed, it is applied and the client gets its reply.
     pub(crate) fn propose(
         &mut self,
-        to: Option<ReplyTo>,
-        cxid: znode::proto::Xid,
-        mut txn: Txn,
+        replica: &mut Replica,
+        prepared: Prepared,
+        record: Range<usize>,
         out: &mut Outbox,
-    ) {
-        let zxid = txn.zxid;
-        // Only a leader assigns zxids. If another server wrote this transaction to its log, it
-        // would have the zxid of a different one.
-        if !self.orders_writes() {
-            txn.change.discard(&mut self.replica.tree.acls);
-            self.replica.outstanding.take_back(&mut self.replica.tree.acls);
-            return self.replica.take_back_zxid();
+    ) -> Result<(), EpochExhausted> {
+        let zxid = prepared.txn.zxid;
+        let bytes = Bytes::copy_from_slice(out.bytes(&record));
+        if let Change::Reconfig { config, .. } = &prepared.txn.change {
+            self.peer.config_seen((**config).clone(), &replica.settings, out);
         }
-        let range = self.log_entry(cxid, &mut txn, out);
-        let bytes = Bytes::copy_from_slice(out.bytes(&range));
-        if let Change::Reconfig { config, .. } = &txn.change
-            && let Some(peer) = &mut self.peer
-        {
-            peer.state.config_seen((**config).clone(), &self.replica.settings, out);
-        }
-        out.append(zxid, range);
-        let Some(QuorumPeer {
-            role: Role::Leading(leader),
-            state: PeerState { history, injected, .. },
-        }) = self.peer.as_deref_mut()
-        else {
-            return;
-        };
-        leader.sizes.note(bytes.len());
-        self.replica.stats.proposals += 1;
-        self.replica.prepared.push_back(Prepared { to, txn });
+        out.append(zxid, record);
+        self.leader.sizes.note(bytes.len());
+        replica.stats.proposals += 1;
+        replica.prepared.push_back(prepared);
         let packet = out.encode_packet(|out| put(Kind::Proposal, zxid, Some(&bytes), out));
-        for (link, learner) in leader.listeners() {
-            let forgets = injected.is(Bug::NotForwarded) && learner.stage != Stage::Serving;
+        for (link, learner) in self.leader.listeners() {
+            let forgets =
+                self.peer.injected.is(Bug::NotForwarded) && learner.stage != Stage::Serving;
             if !learner.is_observer && !forgets {
                 out.send_bytes(link, packet.clone());
             }
         }
-        if let Err(why) = history.push(Entry { zxid, bytes }) {
-            return out.halt(format!(
+        if let Err(why) = self.peer.history.push(Entry { zxid, bytes }) {
+            out.halt(format!(
                 "internal error of this leader: {why}; restart this server, and report this bug"
             ));
+            return Ok(());
         }
-        if zxid.counter() >= COUNTER_MAX {
-            let why = "all zxids of this epoch are used; the next leader starts a new epoch";
-            self.step_down(why, out);
-        }
+        if zxid.counter() >= COUNTER_MAX { Err(EpochExhausted) } else { Ok(()) }
     }
+}
 
+impl LeaderRole<'_> {
     /// Processes an acknowledgement from a learner. It means that the learner's disk contains this
     /// transaction and all earlier ones.
     pub(super) fn learner_acks(
@@ -82,23 +91,18 @@ impl ServerCore {
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), String> {
-        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { history, .. } }) =
-            self.peer.as_deref_mut()
-        else {
-            return Ok(());
-        };
         let zxid = packet.zxid;
         // Every learner sends one more acknowledgement of its new leader when it starts to serve
         // clients.
         if zxid.counter() == 0 {
             return Ok(());
         }
-        if zxid > history.last_logged() {
+        if zxid > self.peer.history.last_logged() {
             return Err(format!(
                 "the learner acknowledged transaction {zxid}, but this leader has not sent it"
             ));
         }
-        let Some(learner) = leader.learners.get_mut(&link) else { return Ok(()) };
+        let Some(learner) = self.leader.learners.get_mut(&link) else { return Ok(()) };
         if learner.is_observer {
             let why = "an observer acknowledged a transaction; only voters may do this";
             return Err(why.to_owned());
@@ -111,22 +115,16 @@ impl ServerCore {
     }
 
     /// Commits all transactions that a quorum of servers has on disk.
-    pub(crate) fn count_acks(&mut self, out: &mut Outbox) {
-        let Some(QuorumPeer {
-            role: Role::Leading(leader),
-            state: PeerState { me, quorums, history, injected, .. },
-        }) = self.peer.as_deref_mut()
-        else {
-            return;
-        };
-        if leader.phase != Phase::Broadcast {
+    pub(super) fn count_acks(&mut self, out: &mut Outbox) {
+        if self.leader.phase != Phase::Broadcast {
             return;
         }
+        let PeerState { me, quorums, history, injected, .. } = self.peer;
         let before = history.committed;
-        let decided = leader.newly_decided(*me, quorums, history, *injected);
-        if let Some(decided) = decided.filter(|_| leader.successor.is_none()) {
+        let decided = self.leader.newly_decided(*me, quorums, history, *injected);
+        if let Some(decided) = decided.filter(|_| self.leader.successor.is_none()) {
             let next = quorums.proposed.clone().filter(|next| next.version <= decided);
-            let acked_by = |sid| leader.acked_by(*me, history, sid);
+            let acked_by = |sid| self.leader.acked_by(*me, history, sid);
             let next = next.map(|next| (designated(*me, quorums, &next, acked_by), next));
             // The next leader must commit the later transactions.
             let decided = match &next {
@@ -138,11 +136,11 @@ impl ServerCore {
             for entry in fresh.take_while(|entry| entry.zxid <= decided) {
                 match &next {
                     Some((designated, next)) if next.version == entry.zxid => {
-                        leader.announce_activation(*designated, entry, out);
+                        self.leader.announce_activation(*designated, entry, out);
                     }
                     _ => {
                         self.replica.stats.commits += 1;
-                        leader.announce_commit(entry, out);
+                        self.leader.announce_commit(entry, out);
                     }
                 }
             }
@@ -159,17 +157,12 @@ impl ServerCore {
 
     /// Applies all transactions that are committed and that this server has on its disk.
     pub(super) fn apply_ready(&mut self, out: &mut Outbox) {
-        let Some(QuorumPeer { state: PeerState { history, injected, .. }, .. }) =
-            self.peer.as_deref_mut()
-        else {
-            return;
-        };
-        while let Some(entry) = history.take_ready() {
+        while let Some(entry) = self.peer.history.take_ready() {
             // The leader need not decode the transactions that it has prepared itself.
             if self.replica.prepared.front().is_some_and(|first| first.txn.zxid == entry.zxid) {
-                self.replica.apply_prepared(*injected, out);
+                self.replica.apply_prepared(self.peer.injected, out);
             } else {
-                self.replica.apply_logged(entry.zxid, &entry.bytes, *injected, out);
+                self.replica.apply_logged(entry.zxid, &entry.bytes, self.peer.injected, out);
             }
         }
     }

@@ -3,13 +3,15 @@
 
 use znode::proto::{Decoder, JutePut, Zxid};
 
-use super::{Leader, LearnerHandler, Phase, Stage};
-use crate::core::ServerCore;
+use super::reconfig::forget_config_unlogged;
+use super::{Leader, LeaderRole, LearnerHandler, Phase, Stage};
+use crate::core::Replica;
 use crate::core::input::{ConnId, EpochKind};
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::Outbox;
 use crate::ensemble::election::UNTRUSTED;
-use crate::ensemble::peer::{PeerState, QuorumPeer, Role};
+use crate::ensemble::peer::PeerState;
+use crate::ensemble::peer::roles::{PacketError, RoleChange};
 use crate::ensemble::quorum::Sid;
 use crate::ensemble::zab::packet::{Kind, LearnerInfo, PROTOCOL, QuorumPacket, put, put_record};
 
@@ -20,37 +22,41 @@ const SILENT_MAX: usize = 256;
 /// The maximum epoch. A higher one would make the zxid negative.
 pub(crate) const EPOCH_MAX: u32 = 0x7fff_ffff;
 
-impl ServerCore {
+impl Leader {
     /// Starts to lead. If no quorum follows this server in time, it looks for a leader again.
-    pub(crate) fn lead(&mut self, out: &mut Outbox) {
-        let now = self.replica.now;
-        self.forget_config_unlogged(out);
-        let Some(peer) = self.peer.as_deref_mut() else { return };
-        let accepted = peer.state.epochs.accepted;
+    ///
+    /// # Errors
+    /// No higher epoch is left. The server must stop.
+    pub(crate) fn start(
+        peer: &mut PeerState,
+        replica: &mut Replica,
+        out: &mut Outbox,
+    ) -> Result<Self, String> {
+        forget_config_unlogged(peer, &replica.settings, out);
+        let accepted = peer.epochs.accepted;
         if accepted >= EPOCH_MAX {
-            return out.halt(format!(
+            return Err(format!(
                 "this server has accepted epoch {accepted}, and no higher epoch is possible for a \
                  new leader; check its file acceptedEpoch"
             ));
         }
-        let give_up = now + peer.state.settings.init_limit;
-        let next_check = now + peer.state.settings.tick;
-        let leader = Leader::new(accepted + 1, next_check, give_up);
-        let last_zxid = peer.state.history.last_logged();
-        tracing::info!(myid = peer.state.me.0, %last_zxid, "elected as leader; waiting for followers");
-        peer.role = Role::Leading(Box::new(leader));
+        let give_up = replica.now + peer.settings.init_limit;
+        let next_check = replica.now + peer.settings.tick;
+        let mut leader = Self::new(accepted + 1, next_check, give_up);
+        let last_zxid = peer.history.last_logged();
+        tracing::info!(myid = peer.me.0, %last_zxid, "elected as leader; waiting for followers");
         out.listen(true);
-        self.count_informed(out);
+        LeaderRole::new(&mut leader, peer, replica).count_informed(out);
+        Ok(leader)
     }
+}
 
+impl LeaderRole<'_> {
     /// Processes a new connection from a learner. If too many learners have connected without
     /// sending a packet, the oldest of these connections is closed.
-    pub(crate) fn learner_connected(&mut self, link: ConnId, out: &mut Outbox) {
+    pub(crate) fn on_link_accepted(&mut self, link: ConnId, out: &mut Outbox) {
         let now = self.replica.now;
-        let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
-            return out.close(link);
-        };
-        if leader.successor.is_some() {
+        if self.leader.successor.is_some() {
             return out.close(link);
         }
         let learner = LearnerHandler {
@@ -62,14 +68,14 @@ impl ServerCore {
             unanswered: std::collections::VecDeque::new(),
             answered: 0,
         };
-        leader.learners.insert(link, learner);
-        let silent = leader.learners.iter().filter(|(_, known)| known.stage == Stage::Connected);
+        self.leader.learners.insert(link, learner);
+        let silent =
+            self.leader.learners.iter().filter(|(_, known)| known.stage == Stage::Connected);
         if silent.clone().count() > SILENT_MAX {
             let first = silent.min_by_key(|(link, known)| (known.last_received, **link));
             if let Some(first) = first.map(|(link, _)| *link) {
-                self.log_silent_closed(SILENT_MAX);
-                self.learner_lost(first);
-                out.close(first);
+                self.replica.log_silent_closed(SILENT_MAX);
+                self.disconnect(first, out);
             }
         }
     }
@@ -82,11 +88,6 @@ impl ServerCore {
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), String> {
-        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { quorums, .. } }) =
-            self.peer.as_deref_mut()
-        else {
-            return Ok(());
-        };
         let is_observer = match packet.kind {
             Kind::FollowerInfo => false,
             Kind::ObserverInfo => true,
@@ -106,8 +107,8 @@ impl ServerCore {
             ));
         }
         let sid = Sid(info.sid);
-        if info.config_version > quorums.committed.version.0 {
-            let committed = quorums.committed.version;
+        if info.config_version > self.peer.quorums.committed.version.0 {
+            let committed = self.peer.quorums.committed.version;
             self.refuse_newer_config(link, &info, committed, out);
             return Ok(());
         }
@@ -120,18 +121,17 @@ impl ServerCore {
             ));
         }
         // A server may reconnect before the loss of its old connection is detected.
-        let old = leader.learners.iter().find(|(_, learner)| learner.sid == sid);
+        let old = self.leader.learners.iter().find(|(_, learner)| learner.sid == sid);
         let old = old.map(|(link, _)| *link);
-        let Some(learner) = leader.learners.get_mut(&link) else { return Ok(()) };
+        let Some(learner) = self.leader.learners.get_mut(&link) else { return Ok(()) };
         learner.sid = sid;
         learner.is_observer = is_observer;
         learner.stage = Stage::Informed;
-        if leader.phase == Phase::Discovery {
-            leader.epoch = leader.epoch.max(promised + 1);
+        if self.leader.phase == Phase::Discovery {
+            self.leader.epoch = self.leader.epoch.max(promised + 1);
         }
         if let Some(old) = old {
-            self.learner_lost(old);
-            out.close(old);
+            self.disconnect(old, out);
         }
         self.count_informed(out);
         self.ask_promises(out);
@@ -158,47 +158,42 @@ impl ServerCore {
                  that {sid} knows"
             );
         }
-        self.learner_lost(link);
-        out.close(link);
+        self.disconnect(link, out);
     }
 
     fn count_informed(&mut self, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { me, quorums, .. } }) =
-            self.peer.as_deref_mut()
-        else {
-            return;
-        };
         let informed = |learner: &LearnerHandler| learner.stage == Stage::Informed;
-        if leader.phase != Phase::Discovery || !leader.is_quorum(*me, quorums, informed) {
+        if self.leader.phase != Phase::Discovery
+            || !self.leader.is_quorum(self.peer.me, &self.peer.quorums, informed)
+        {
             return;
         }
-        leader.phase = Phase::SavingAccepted;
-        out.save_epoch(EpochKind::Accepted, leader.epoch);
+        self.leader.phase = Phase::SavingAccepted;
+        out.save_epoch(EpochKind::Accepted, self.leader.epoch);
     }
 
     /// Continues after the leader's disk contains its own promise.
-    pub(crate) fn leader_promised(&mut self, accepted: u32, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
-            return;
-        };
-        if leader.phase == Phase::SavingAccepted && accepted >= leader.epoch {
-            leader.phase = Phase::Promises;
+    pub(super) fn promise_saved(
+        &mut self,
+        accepted: u32,
+        out: &mut Outbox,
+    ) -> Result<(), RoleChange> {
+        if self.leader.phase == Phase::SavingAccepted && accepted >= self.leader.epoch {
+            self.leader.phase = Phase::Promises;
             self.establish_config(out);
             self.ask_promises(out);
-            self.count_promises(out);
+            self.count_promises(out)?;
         }
+        Ok(())
     }
 
     /// Sends the new epoch to all learners that have not received it yet.
     fn ask_promises(&mut self, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
-            return;
-        };
-        if leader.phase < Phase::Promises {
+        if self.leader.phase < Phase::Promises {
             return;
         }
-        let zxid = leader.first_zxid();
-        for (link, learner) in &mut leader.learners {
+        let zxid = self.leader.first_zxid();
+        for (link, learner) in &mut self.leader.learners {
             if learner.stage == Stage::Informed {
                 learner.stage = Stage::EpochSent;
                 out.packet(*link, |out| put_record(Kind::LeaderInfo, zxid, &PROTOCOL, out));
@@ -213,114 +208,98 @@ impl ServerCore {
         link: ConnId,
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
-    ) -> Result<(), String> {
+    ) -> Result<(), PacketError> {
         if packet.kind != Kind::AckEpoch {
-            return Err(format!("the learner sent {:?} instead of AckEpoch", packet.kind));
+            return Err(format!("the learner sent {:?} instead of AckEpoch", packet.kind).into());
         }
         let last_processed = self.replica.last_processed;
-        let data = packet.data.ok_or("the learner sent AckEpoch without an epoch")?;
+        let data =
+            packet.data.ok_or_else(|| "the learner sent AckEpoch without an epoch".to_owned())?;
         let current: i32 = Decoder::new(data).read().map_err(|error| error.to_string())?;
-        let Some(QuorumPeer {
-            role: Role::Leading(leader),
-            state: PeerState { history, epochs, quorums, .. },
-        }) = self.peer.as_deref_mut()
-        else {
-            return Ok(());
-        };
-        let ours = (i64::from(epochs.current), history.last_logged().max(last_processed));
+        let ours = (
+            i64::from(self.peer.epochs.current),
+            self.peer.history.last_logged().max(last_processed),
+        );
         // The first zxid of an epoch contains no transaction. A learner at this zxid has the same
         // data as every other server in that epoch.
         let last = if packet.zxid.counter() == 0 { Zxid::ZERO } else { packet.zxid };
         let theirs = (i64::from(current), last);
-        let is_counted = leader.phase <= Phase::SavingCurrent;
+        let is_counted = self.leader.phase <= Phase::SavingCurrent;
         // The value -1 means that the learner gave this promise earlier, so it is not a new one.
         let is_new = current != -1;
-        let Some(learner) = leader.learners.get_mut(&link) else { return Ok(()) };
+        let Some(learner) = self.leader.learners.get_mut(&link) else { return Ok(()) };
         if is_counted && is_new && theirs > ours {
             let (sid, last_zxid) = (learner.sid, last);
-            let votes = quorums.is_voter(learner.sid) && !learner.is_observer;
+            let votes = self.peer.quorums.is_voter(learner.sid) && !learner.is_observer;
             if votes && packet.zxid != UNTRUSTED {
                 let why =
                     format!("{sid} has newer transactions than this server, up to {last_zxid}");
-                self.step_down(&why, out);
-            } else {
-                // An election could not resolve this. When a quorum has this leader's history, the
-                // learner will get it too.
-                if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
-                    tracing::info!(
-                        %sid,
-                        server_zxid = %last_zxid,
-                        similar_lines_omitted = suppressed,
-                        "refusing {sid} until a quorum follows this leader; {sid} will then \
-                         discard its transactions that this leader does not have"
-                    );
-                }
-                self.learner_lost(link);
-                out.close(link);
+                return Err(RoleChange::step_down(why).into());
             }
+            // An election could not resolve this. When a quorum has this leader's history, the
+            // learner will get it too.
+            if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
+                tracing::info!(
+                    %sid,
+                    server_zxid = %last_zxid,
+                    similar_lines_omitted = suppressed,
+                    "refusing {sid} until a quorum follows this leader; {sid} will then \
+                     discard its transactions that this leader does not have"
+                );
+            }
+            self.disconnect(link, out);
             return Ok(());
         }
         learner.stage = Stage::Promised(packet.zxid);
         if is_new {
-            leader.promised.insert(learner.sid);
+            self.leader.promised.insert(learner.sid);
         }
-        self.count_promises(out);
-        if self.peer.as_deref().is_some_and(QuorumPeer::is_synchronizing) {
+        self.count_promises(out)?;
+        if self.leader.phase >= Phase::Synchronization {
             self.synchronize(link, out);
         }
         Ok(())
     }
 
-    fn count_promises(&mut self, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { me, quorums, .. } }) =
-            self.peer.as_deref_mut()
-        else {
-            return;
-        };
+    fn count_promises(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
         let follows = |learner: &LearnerHandler| match learner.stage {
             // A server that has lost data does not count.
             Stage::Promised(last) => last != UNTRUSTED,
             _ => false,
         };
-        let promised =
-            |learner: &LearnerHandler| follows(learner) && leader.promised.contains(&learner.sid);
-        if leader.phase != Phase::Promises {
-            return;
+        let promised = |learner: &LearnerHandler| {
+            follows(learner) && self.leader.promised.contains(&learner.sid)
+        };
+        if self.leader.phase != Phase::Promises {
+            return Ok(());
         }
-        if !leader.is_quorum(*me, quorums, promised) {
+        if !self.leader.is_quorum(self.peer.me, &self.peer.quorums, promised) {
             // These servers will not promise the same epoch again, but they will promise the next
             // one.
-            if leader.is_quorum(*me, quorums, follows) {
-                let epoch = leader.epoch;
+            if self.leader.is_quorum(self.peer.me, &self.peer.quorums, follows) {
+                let epoch = self.leader.epoch;
                 let why = format!("other servers have accepted another leader for epoch {epoch}");
-                self.step_down(&why, out);
+                return Err(RoleChange::step_down(why));
             }
-            return;
+            return Ok(());
         }
-        leader.phase = Phase::SavingCurrent;
-        out.save_epoch(EpochKind::Current, leader.epoch);
+        self.leader.phase = Phase::SavingCurrent;
+        out.save_epoch(EpochKind::Current, self.leader.epoch);
+        Ok(())
     }
 
     /// Continues after the leader's disk contains the new epoch. Sends the leader's history to all
     /// learners that have promised the epoch.
-    pub(crate) fn epoch_began(&mut self, current: u32, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
-            return;
-        };
-        if leader.phase != Phase::SavingCurrent || current < leader.epoch {
-            return;
+    pub(super) fn epoch_began(&mut self, current: u32, out: &mut Outbox) -> Result<(), RoleChange> {
+        if self.leader.phase != Phase::SavingCurrent || current < self.leader.epoch {
+            return Ok(());
         }
-        leader.phase = Phase::Synchronization;
-        let links: Vec<ConnId> = leader.learners.keys().copied().collect();
+        self.leader.phase = Phase::Synchronization;
+        let links: Vec<ConnId> = self.leader.learners.keys().copied().collect();
         for link in links {
             self.synchronize(link, out);
         }
-        self.count_synchronized(out);
-    }
-
-    /// Sends a packet without data to a learner.
-    pub(super) fn say(link: ConnId, kind: Kind, zxid: Zxid, out: &mut Outbox) {
-        out.packet(link, |out| put(kind, zxid, None, out));
+        self.count_synchronized(out)
     }
 }
 

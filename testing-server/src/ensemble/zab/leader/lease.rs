@@ -4,38 +4,30 @@
 use tracing::field::display;
 use znode::proto::{Decoder, Zxid};
 
-use super::{LearnerHandler, PendingSync, Phase, Stage, SyncFrom};
-use crate::core::ServerCore;
+use super::{LeaderRole, LearnerHandler, PendingSync, Phase, Stage, SyncFrom, send};
+use crate::core::injected_bugs::Bug;
 use crate::core::input::ConnId;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::Outbox;
-use crate::ensemble::peer::{PeerState, QuorumPeer, Role};
+use crate::core::pipeline::queue::Work;
+use crate::ensemble::peer::roles::RoleChange;
 use crate::ensemble::quorum::Sid;
 use crate::ensemble::zab::packet::{Kind, QuorumPacket, SessionInfo, put};
 
-impl ServerCore {
+impl LeaderRole<'_> {
     /// Sends pings, checks for silent learners, and gives up if no quorum follows this leader any
     /// more.
-    pub(crate) fn leader_tick(&mut self, out: &mut Outbox) {
+    pub(crate) fn tick(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
         let now = self.replica.now;
-        let Some(QuorumPeer {
-            role: Role::Leading(leader),
-            state: PeerState { settings, me, quorums, .. },
-        }) = self.peer.as_deref_mut()
-        else {
-            return;
-        };
-        if leader.phase != Phase::Broadcast {
-            if let Some(why) = self.reason_to_give_up() {
-                self.step_down(why, out);
-            }
-            return;
+        if self.leader.phase != Phase::Broadcast {
+            return self.reason_to_give_up().map_or(Ok(()), |why| Err(RoleChange::step_down(why)));
         }
-        if now < leader.next_ping {
-            return;
+        if now < self.leader.next_ping {
+            return Ok(());
         }
-        leader.next_ping = now + settings.tick / 2;
-        let (init, sync) = (settings.init_limit + settings.sync_limit, settings.sync_limit);
+        self.leader.next_ping = now + self.peer.settings.tick / 2;
+        let sync = self.peer.settings.sync_limit;
+        let init = self.peer.settings.init_limit + sync;
         let is_alive = |learner: &LearnerHandler| match learner.stage {
             Stage::Synchronized | Stage::Serving => now.since(learner.last_received) <= sync,
             _ => now.since(learner.last_received) <= init,
@@ -43,14 +35,15 @@ impl ServerCore {
         let follows = |learner: &LearnerHandler| {
             matches!(learner.stage, Stage::Synchronized | Stage::Serving) && is_alive(learner)
         };
-        if !leader.is_quorum(*me, quorums, follows) {
-            if !self.hand_over(out) {
-                let why = "this server was the leader, but too few servers still follow it";
-                self.step_down(why, out);
-            }
-            return;
+        if !self.leader.is_quorum(self.peer.me, &self.peer.quorums, follows) {
+            let why = "this server was the leader, but too few servers still follow it";
+            return Err(match self.leader.successor {
+                Some(successor) => RoleChange::Designate(successor),
+                None => RoleChange::step_down(why),
+            });
         }
-        let silent: Vec<(ConnId, Sid)> = leader
+        let silent: Vec<(ConnId, Sid)> = self
+            .leader
             .learners
             .iter()
             .filter(|(_, learner)| !is_alive(learner))
@@ -67,9 +60,9 @@ impl ServerCore {
                     "a follower or observer has timed out; closing the connection"
                 );
             }
-            self.learner_lost(link);
-            out.close(link);
+            self.disconnect(link, out);
         }
+        Ok(())
     }
 
     /// Returns why a leader that does not serve clients yet must look for a leader again, or `None`
@@ -80,44 +73,33 @@ impl ServerCore {
     /// a quorum does. So the leader must give up if no quorum is left (ZOOKEEPER-3109).
     fn reason_to_give_up(&mut self) -> Option<&'static str> {
         let now = self.replica.now;
-        let Some(QuorumPeer {
-            role: Role::Leading(leader),
-            state: PeerState { settings, me, quorums, election, .. },
-        }) = self.peer.as_deref_mut()
-        else {
-            return None;
-        };
-        if now >= leader.give_up {
+        if now >= self.leader.give_up {
             return Some(
                 "this server was elected, but too few others followed it within initLimit",
             );
         }
-        if now < leader.next_ping {
+        if now < self.leader.next_ping {
             return None;
         }
-        leader.next_ping = now + settings.tick;
+        self.leader.next_ping = now + self.peer.settings.tick;
         let has_connected = |sid: Sid| {
-            let mut learners = leader.learners.values();
+            let mut learners = self.leader.learners.values();
             learners.any(|learner| learner.sid == sid && !learner.is_observer)
         };
-        let can_follow =
-            |sid: Sid| sid == *me || election.supports_leader(sid) || has_connected(sid);
-        let is_possible = quorums.is_quorum(can_follow);
+        let can_follow = |sid: Sid| {
+            sid == self.peer.me || self.peer.election.supports_leader(sid) || has_connected(sid)
+        };
+        let is_possible = self.peer.quorums.is_quorum(can_follow);
         (!is_possible).then_some("this server was elected, but too few others still vote for it")
     }
 
     fn ping_learners(&mut self, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { history, .. } }) =
-            self.peer.as_deref_mut()
-        else {
-            return;
-        };
-        leader.pings += 1;
-        let round = leader.pings;
-        let zxid = history.last_logged();
+        self.leader.pings += 1;
+        let round = self.leader.pings;
+        let zxid = self.peer.history.last_logged();
         let ping = out.encode_packet(|out| put(Kind::Ping, zxid, None, out));
         // A learner that does not serve clients yet ignores pings.
-        for (link, learner) in &mut leader.learners {
+        for (link, learner) in &mut self.leader.learners {
             if learner.stage == Stage::Serving {
                 learner.unanswered.push_back(round);
                 out.send_bytes(*link, ping.clone());
@@ -142,10 +124,7 @@ impl ServerCore {
                 self.replica.sessions.touch(now, slot);
             }
         }
-        let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
-            return Ok(());
-        };
-        if let Some(learner) = leader.learners.get_mut(&link)
+        if let Some(learner) = self.leader.learners.get_mut(&link)
             && let Some(round) = learner.unanswered.pop_front()
         {
             learner.answered = round;
@@ -159,50 +138,43 @@ impl ServerCore {
     /// after the `sync` arrived. Without the second condition, a leader that was paused and
     /// replaced in the meantime could confirm outdated data.
     pub(super) fn sync_later(&mut self, to: SyncFrom, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { history, .. } }) =
-            self.peer.as_deref_mut()
-        else {
-            return;
-        };
-        let after = history.last_logged();
-        let proof = leader.pings + 1;
-        leader.syncs.push_back(PendingSync { to, after, proof });
-        if leader.proving.is_none() {
-            leader.proving = Some(proof);
+        let after = self.peer.history.last_logged();
+        let proof = self.leader.pings + 1;
+        self.leader.syncs.push_back(PendingSync { to, after, proof });
+        if self.leader.proving.is_none() {
+            self.leader.proving = Some(proof);
             self.ping_learners(out);
         }
         self.answer_syncs(out);
     }
 
     /// Processes a `sync` from a client of this server.
-    pub(crate) fn sync_as_leader(&mut self, conn: ConnId, out: &mut Outbox) {
+    pub(crate) fn sync(&mut self, conn: ConnId, out: &mut Outbox) {
         self.sync_later(SyncFrom::Client(conn), out);
+    }
+
+    /// Makes the requests of a resumed session wait for all writes in progress. The leader may have
+    /// received earlier writes of this session through any server.
+    pub(crate) fn await_stray_writes(&mut self, conn: ConnId, out: &mut Outbox) {
+        if self.peer.history.tail_len() > 0 && !self.peer.injected.is(Bug::StrayWritesIgnored) {
+            self.replica.enqueue_handshake(conn, Work::StrayWrites, out);
+            self.sync(conn, out);
+        }
     }
 
     /// Replies to all `sync` requests whose conditions are met.
     pub(super) fn answer_syncs(&mut self, out: &mut Outbox) {
         loop {
             let last_processed = self.replica.last_processed;
-            let Some(QuorumPeer {
-                role: Role::Leading(leader),
-                state: PeerState { me, quorums, .. },
-            }) = self.peer.as_deref_mut()
-            else {
-                return;
-            };
-            let is_proved = |leader: &super::Leader, proof: u64| {
-                let answered = |learner: &LearnerHandler| learner.answered >= proof;
-                leader.is_quorum(*me, quorums, answered)
-            };
-            if leader.proving.is_some_and(|proof| is_proved(leader, proof)) {
-                leader.proving = None;
+            if self.leader.proving.is_some_and(|proof| self.is_proved(proof)) {
+                self.leader.proving = None;
             }
-            let Some(first) = leader.syncs.front() else { return };
+            let Some(first) = self.leader.syncs.front() else { return };
             let (proof, after) = (first.proof, first.after);
-            if !is_proved(leader, proof) {
-                if leader.proving.is_none() {
-                    leader.proving = Some(proof);
-                    if leader.pings < proof {
+            if !self.is_proved(proof) {
+                if self.leader.proving.is_none() {
+                    self.leader.proving = Some(proof);
+                    if self.leader.pings < proof {
                         self.ping_learners(out);
                     }
                 }
@@ -211,14 +183,19 @@ impl ServerCore {
             if after > last_processed {
                 return;
             }
-            let Some(sync) = leader.syncs.pop_front() else { return };
+            let Some(sync) = self.leader.syncs.pop_front() else { return };
             match sync.to {
-                SyncFrom::Learner(link) if leader.learners.contains_key(&link) => {
-                    Self::say(link, Kind::Sync, Zxid::ZERO, out);
+                SyncFrom::Learner(link) if self.leader.learners.contains_key(&link) => {
+                    send(link, Kind::Sync, Zxid::ZERO, out);
                 }
                 SyncFrom::Learner(_) => {}
                 SyncFrom::Client(conn) => self.replica.confirm_sync(conn, out),
             }
         }
+    }
+
+    /// Returns whether a quorum has answered this round of pings.
+    fn is_proved(&self, round: u64) -> bool {
+        self.leader.is_quorum(self.peer.me, &self.peer.quorums, |learner| learner.answered >= round)
     }
 }

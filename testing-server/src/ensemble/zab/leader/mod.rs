@@ -3,33 +3,40 @@
 //!
 //! | module | content |
 //! |---|---|
+//! | [`events`] | receives connections, packets and results of the disk |
 //! | [`discover`] | finds an epoch that a quorum promises; checks that no learner has newer data |
 //! | [`synchronize`] | sends missing transactions to learners, and counts acknowledgements |
 //! | [`broadcast`] | proposes, counts acknowledgements and commits |
 //! | [`lease`] | sends pings, and confirms that the leader still leads |
 //! | [`reconfig`] | activates a new configuration, and determines its leader |
-//! | [`requests`] | processes packets and forwarded requests from learners |
+//! | [`requests`] | processes the requests that learners forward for their clients |
 //!
 //! Acknowledgements are stored with the learner's connection, and are discarded when the connection
 //! breaks. This is necessary because a server that reconnects may have lost acknowledged data.
 
 pub(crate) mod broadcast;
 mod discover;
+mod events;
 mod lease;
 mod reconfig;
 mod requests;
 mod synchronize;
 
+pub(crate) use broadcast::Proposer;
 pub(crate) use discover::{EPOCH_MAX, put_promise};
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use znode::Moment;
-use znode::proto::Zxid;
+use znode::proto::{SessionId, Zxid};
 
+use crate::core::Replica;
 use crate::core::input::ConnId;
+use crate::core::outbox::Outbox;
+use crate::ensemble::peer::PeerState;
 use crate::ensemble::peer::status::ProposalSizes;
 use crate::ensemble::quorum::{Quorums, Sid};
+use crate::ensemble::zab::packet::{Kind, put};
 
 /// The phase in which a leader is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,6 +55,23 @@ pub(crate) enum Phase {
     Broadcast,
 }
 
+/// A leader, together with the other parts of the server that its work needs.
+pub(crate) struct LeaderRole<'a> {
+    leader: &'a mut Leader,
+    peer: &'a mut PeerState,
+    replica: &'a mut Replica,
+}
+
+impl<'a> LeaderRole<'a> {
+    pub(crate) fn new(
+        leader: &'a mut Leader,
+        peer: &'a mut PeerState,
+        replica: &'a mut Replica,
+    ) -> Self {
+        Self { leader, peer, replica }
+    }
+}
+
 /// The state of a leader.
 #[derive(Debug)]
 pub(crate) struct Leader {
@@ -58,50 +82,53 @@ pub(crate) struct Leader {
     /// The time at which the leader began to serve clients; `None` before that.
     pub(crate) serves_since: Option<Moment>,
     /// The time at which the leader gives up if it does not serve clients by then.
-    pub(super) give_up: Moment,
+    give_up: Moment,
     /// The time of the next ping to the learners. Before the leader serves clients, this is the
     /// time of the next check whether enough servers can still follow it.
-    pub(super) next_ping: Moment,
-    pub(super) learners: BTreeMap<ConnId, LearnerHandler>,
+    next_ping: Moment,
+    learners: BTreeMap<ConnId, LearnerHandler>,
     /// The servers that have promised this epoch to this leader. A server promises an epoch only
     /// once. If it has promised the epoch to another leader, that leader may use the same epoch, so
     /// the server must not be counted here.
-    pub(super) promised: BTreeSet<Sid>,
+    promised: BTreeSet<Sid>,
     /// The number of ping rounds so far. The next field is the round whose answers are needed as
     /// proof that this server still leads; `None` if no `sync` needs a proof.
-    pub(super) pings: u64,
-    pub(super) proving: Option<u64>,
+    pings: u64,
+    proving: Option<u64>,
     /// The sizes of the transactions that this leader has proposed.
     pub(crate) sizes: ProposalSizes,
     /// The next leader, if a reconfiguration has determined one. After that reconfiguration, this
     /// leader commits no more transactions.
-    pub(super) successor: Option<Sid>,
+    successor: Option<Sid>,
     /// The waiting `sync` requests, in order of arrival.
-    pub(super) syncs: VecDeque<PendingSync>,
+    syncs: VecDeque<PendingSync>,
+    /// Learners that have asked whether a closing session still exists. They get the answer when
+    /// the last transaction of the session is prepared.
+    revalidations: Vec<(ConnId, SessionId)>,
 }
 
 /// A waiting `sync` request.
 #[derive(Debug)]
-pub(super) struct PendingSync {
+struct PendingSync {
     /// Who has sent the request: a learner or a client of this server.
-    pub(super) to: SyncFrom,
+    to: SyncFrom,
     /// The last transaction that was proposed before the request. The leader replies after it is
     /// committed.
-    pub(super) after: Zxid,
+    after: Zxid,
     /// The ping round that a quorum must have answered before the leader replies.
-    pub(super) proof: u64,
+    proof: u64,
 }
 
 /// Who has sent a `sync` request: a learner or a client of this server.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum SyncFrom {
+enum SyncFrom {
     Learner(ConnId),
     Client(ConnId),
 }
 
 /// How far a learner is in the protocol.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+enum Stage {
     /// The learner has connected.
     Connected,
     /// The learner has sent its first packet.
@@ -120,7 +147,7 @@ pub(super) enum Stage {
 
 impl Stage {
     /// Returns a description of what the learner is doing, for log lines.
-    pub(super) fn activity(self) -> &'static str {
+    fn activity(self) -> &'static str {
         match self {
             Self::Connected => "connecting",
             Self::Informed => "waiting for the new epoch",
@@ -135,23 +162,23 @@ impl Stage {
 
 /// The leader's state for one learner. It exists as long as the learner's connection is open.
 #[derive(Debug)]
-pub(super) struct LearnerHandler {
-    pub(super) sid: Sid,
-    pub(super) is_observer: bool,
-    pub(super) stage: Stage,
+struct LearnerHandler {
+    sid: Sid,
+    is_observer: bool,
+    stage: Stage,
     /// The last transaction that the learner has acknowledged. Up to there, its log is the same as
     /// the leader's.
-    pub(super) acked: Zxid,
+    acked: Zxid,
     /// The time at which the learner's last message arrived.
-    pub(super) last_received: Moment,
+    last_received: Moment,
     /// The ping rounds that the learner has not answered yet.
-    pub(super) unanswered: VecDeque<u64>,
+    unanswered: VecDeque<u64>,
     /// The last ping round that the learner has answered.
-    pub(super) answered: u64,
+    answered: u64,
 }
 
 impl Leader {
-    pub(super) fn new(epoch: u32, next_check: Moment, give_up: Moment) -> Self {
+    fn new(epoch: u32, next_check: Moment, give_up: Moment) -> Self {
         Self {
             phase: Phase::Discovery,
             epoch,
@@ -165,6 +192,7 @@ impl Leader {
             sizes: ProposalSizes::NONE,
             successor: None,
             syncs: VecDeque::new(),
+            revalidations: Vec::new(),
         }
     }
 
@@ -189,7 +217,7 @@ impl Leader {
     }
 
     /// Returns whether the leader and the learners for which `counts` returns `true` form a quorum.
-    pub(super) fn is_quorum(
+    fn is_quorum(
         &self,
         me: Sid,
         quorums: &Quorums,
@@ -202,16 +230,6 @@ impl Leader {
                     .values()
                     .any(|learner| learner.sid == sid && !learner.is_observer && counts(learner))
         })
-    }
-
-    /// Records that a learner has received a part of the data that it lacks, so that it does not
-    /// time out.
-    pub(crate) fn delivers(&mut self, link: ConnId, now: Moment) {
-        if let Some(learner) = self.learners.get_mut(&link)
-            && matches!(learner.stage, Stage::Synchronizing(_))
-        {
-            learner.last_received = now;
-        }
     }
 
     /// Counts the synchronized learners for which `is_alive` returns `true` as just heard from.
@@ -237,7 +255,7 @@ impl Leader {
 
     /// Returns the learners that currently receive all proposals and commits, with their
     /// connections.
-    pub(super) fn listeners(&self) -> impl Iterator<Item = (ConnId, &LearnerHandler)> {
+    fn listeners(&self) -> impl Iterator<Item = (ConnId, &LearnerHandler)> {
         let learners = self.learners.iter().map(|(link, learner)| (*link, learner));
         learners.filter(|(_, learner)| learner.listens())
     }
@@ -248,4 +266,9 @@ impl Leader {
         let serves = self.learners.values().filter(|learner| learner.stage == Stage::Serving);
         serves.map(|learner| (learner.sid, learner.is_observer))
     }
+}
+
+/// Sends a packet without data to a learner.
+fn send(link: ConnId, kind: Kind, zxid: Zxid, out: &mut Outbox) {
+    out.packet(link, |out| put(kind, zxid, None, out));
 }

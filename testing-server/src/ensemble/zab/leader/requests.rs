@@ -1,105 +1,28 @@
-//! Processes packets from learners: messages of the learners themselves, and requests of their
-//! clients.
+//! Processes the requests that learners forward for their clients.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::field::display;
 use znode::proto::{Decoder, ErrorCode, OpCode, SessionId, Zxid};
 
-use super::{Stage, SyncFrom};
-use crate::core::ServerCore;
+use super::{LeaderRole, Proposer, SyncFrom};
 use crate::core::auth::Identity;
 use crate::core::injected_bugs::Bug;
 use crate::core::input::ConnId;
-use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::Outbox;
 use crate::core::pipeline::local::wants_ephemeral;
+use crate::core::pipeline::sequence::{EpochExhausted, Sequencer};
 use crate::core::pipeline::txn::Change;
 use crate::core::session::Owner;
-use crate::ensemble::peer::{QuorumPeer, Role};
+use crate::ensemble::peer::LocalSessions;
+use crate::ensemble::peer::roles::{PacketError, RoleChange};
 use crate::ensemble::zab::packet::{
     Forwarded, Kind, QuorumPacket, SessionInfo, SessionVerdict, put_record,
 };
 
-impl ServerCore {
-    /// Processes a packet from a learner. If the packet violates the protocol, the connection to
-    /// the learner is closed.
-    pub(crate) fn leader_packet(
-        &mut self,
-        link: ConnId,
-        packet: &QuorumPacket<'_>,
-        out: &mut Outbox,
-    ) {
-        let now = self.replica.now;
-        let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
-            return out.close(link);
-        };
-        let Some(learner) = leader.learners.get_mut(&link) else {
-            return out.close(link);
-        };
-        learner.last_received = now;
-        let (sid, stage) = (learner.sid, learner.stage);
-        let outcome = match stage {
-            Stage::Connected => self.learner_informs(link, packet, out),
-            Stage::EpochSent => self.learner_promises(link, packet, out),
-            Stage::Synchronizing(_) => self.learner_synchronized(link, packet, out),
-            Stage::Informed | Stage::Promised(_) => {
-                let kind = packet.kind;
-                Err(format!(
-                    "the learner sent {kind:?}, but must wait for a message from this leader"
-                ))
-            }
-            Stage::Synchronized | Stage::Serving => self.learner_asks(link, packet, out),
-        };
-        if let Err(why) = outcome {
-            #[cfg(test)]
-            self.accuse(&format!("learner {sid} breaks the rules in {stage:?}: {why}"));
-            if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
-                let sid = (stage != Stage::Connected).then(|| display(sid));
-                tracing::warn!(
-                    sid,
-                    stage = stage.activity(),
-                    error = why,
-                    similar_lines_omitted = suppressed,
-                    "another server has sent an invalid message; closing the connection; if this \
-                     is repeated, check the version of that server"
-                );
-            }
-            self.learner_lost(link);
-            out.close(link);
-        }
-    }
-
-    /// Removes a learner whose connection was closed.
-    pub(crate) fn learner_lost(&mut self, link: ConnId) {
-        self.replica.sessions.closing.forget(link);
-        self.replica.end_learner_snapshots(|learner| learner == link);
-        let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
-            return;
-        };
-        leader.learners.remove(&link);
-    }
-
-    fn learner_asks(
-        &mut self,
-        link: ConnId,
-        packet: &QuorumPacket<'_>,
-        out: &mut Outbox,
-    ) -> Result<(), String> {
-        match packet.kind {
-            Kind::Ack => self.learner_acks(link, packet, out),
-            Kind::Ping => self.learner_pings(link, packet, out),
-            Kind::Revalidate => self.learner_moves_session(link, packet, out),
-            Kind::Request => self.learner_requests(link, packet, out),
-            other => Err(format!(
-                "the learner sent {other:?}, which is not allowed after its synchronization"
-            )),
-        }
-    }
-
+impl LeaderRole<'_> {
     /// Processes the request of a client that wants to resume its session on a learner.
-    fn learner_moves_session(
+    pub(super) fn learner_moves_session(
         &mut self,
         link: ConnId,
         packet: &QuorumPacket<'_>,
@@ -109,7 +32,7 @@ impl ServerCore {
         let data = packet.data.unwrap_or_default();
         let asked: SessionInfo = Decoder::new(data).read().map_err(|error| error.to_string())?;
         if self.replica.sessions.closing.contains(asked.session) {
-            self.replica.sessions.closing.ask(link, asked.session);
+            self.leader.revalidations.push((link, asked.session));
             return Ok(());
         }
         let slot = self.replica.sessions.find(asked.session);
@@ -135,12 +58,12 @@ impl ServerCore {
         Ok(())
     }
 
-    fn learner_requests(
+    pub(super) fn learner_requests(
         &mut self,
         link: ConnId,
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
-    ) -> Result<(), String> {
+    ) -> Result<(), PacketError> {
         let now = self.replica.now;
         let request = Forwarded::read(packet).map_err(|error| {
             format!("cannot decode a request that the learner forwards: {error}")
@@ -151,7 +74,8 @@ impl ServerCore {
             return Err(format!(
                 "the learner has forwarded a client's request with the unknown operation code {}",
                 info.op
-            ));
+            )
+            .into());
         };
         match op {
             OpCode::Sync => {
@@ -171,27 +95,40 @@ impl ServerCore {
                 if let Some(session) = self.replica.sessions.get_mut(slot) {
                     session.admits(Owner::Learner(link));
                 }
-                self.put_in_order(None, info.cxid, session, out, |_, _| {
-                    Change::CreateSession(timeout)
+                return self.sequence(|sequencer| {
+                    sequencer.create_session(None, info.cxid, session, timeout, out)
                 });
-                return Ok(());
             }
             OpCode::CloseSession => {
-                self.close_session_for(session, info.cxid, out);
-                return Ok(());
+                return self
+                    .sequence(|sequencer| sequencer.close_session_for(session, info.cxid, out));
             }
             _ => {}
         }
         let is_binding = wants_ephemeral(op, Decoder::new(body));
         if let Err(error) = self.check_owner(session, link, is_binding) {
-            self.put_in_order(None, info.cxid, session, out, |_, _| Change::Error(error));
-            return Ok(());
+            return self.sequence(|sequencer| {
+                sequencer.put_in_order(None, info.cxid, session, out, |_, _| Change::Error(error))
+            });
         }
         let identities = authinfo.iter().map(|(scheme, id)| Identity::new(scheme, id));
         let identities: Arc<[Identity]> = identities.collect();
-        self.put_in_order(None, info.cxid, session, out, |core, zxid| {
-            core.decide(session, zxid, &identities, op, Decoder::new(body))
-        });
+        self.sequence(|sequencer| {
+            sequencer.put_in_order(None, info.cxid, session, out, |sequencer, zxid| {
+                sequencer.decide(session, zxid, &identities, op, Decoder::new(body))
+            })
+        })
+    }
+
+    /// Makes a transaction of a forwarded request. Before the broadcast phase, no learner may serve
+    /// clients, so the request is dropped.
+    fn sequence(
+        &mut self,
+        work: impl FnOnce(&mut Sequencer<'_>) -> Result<(), EpochExhausted>,
+    ) -> Result<(), PacketError> {
+        if let Some(proposer) = Proposer::new(self.leader, self.peer) {
+            work(&mut Sequencer::leader(self.replica, proposer)).map_err(RoleChange::from)?;
+        }
         Ok(())
     }
 
@@ -208,10 +145,11 @@ impl ServerCore {
         let Some(slot) = self.replica.sessions.find(session) else {
             let is_ours =
                 session.0.cast_unsigned() >> 56 == u64::from(self.replica.settings.server_id);
-            let is_possible = self.begins_locally() && !binds && !is_ours;
+            let is_possible =
+                self.peer.settings.local_sessions != LocalSessions::No && !binds && !is_ours;
             return if is_possible { Ok(()) } else { Err(ErrorCode::SessionExpired) };
         };
-        let is_forgetful = self.has_bug(Bug::OwnerForgotten);
+        let is_forgetful = self.peer.injected.is(Bug::OwnerForgotten);
         let session = self.replica.sessions.get_mut(slot).ok_or(ErrorCode::SessionExpired)?;
         if session.closing || session.is_local() {
             return Err(ErrorCode::SessionExpired);
@@ -220,5 +158,17 @@ impl ServerCore {
             session.owner.take_if(|owner| *owner == Owner::Here);
         }
         if session.admits(Owner::Learner(link)) { Ok(()) } else { Err(ErrorCode::SessionMoved) }
+    }
+}
+
+impl Proposer<'_> {
+    /// Tells the learners that have asked about this session that it no longer exists. The client
+    /// may then open a new session. It does not find nodes of the old session there, because the
+    /// transaction that creates the new session comes later.
+    pub(crate) fn tell_session_ended(&mut self, session: SessionId, out: &mut Outbox) {
+        for (link, _) in self.leader.revalidations.extract_if(.., |(_, asked)| *asked == session) {
+            let verdict = SessionVerdict { session, is_valid: false };
+            out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &verdict, out));
+        }
     }
 }

@@ -3,18 +3,17 @@
 
 use znode::proto::{JutePut, Zxid};
 
-use super::{LearnerHandler, Phase, Stage};
-use crate::core::ServerCore;
+use super::{LeaderRole, LearnerHandler, Phase, Stage, send};
 use crate::core::injected_bugs::Bug;
 use crate::core::input::ConnId;
 use crate::core::log::snapshot::put_end;
 use crate::core::outbox::Outbox;
-use crate::ensemble::peer::{PeerState, QuorumPeer, Role};
+use crate::ensemble::peer::roles::{PacketError, RoleChange};
 use crate::ensemble::quorum::text::print;
 use crate::ensemble::zab::history::Plan;
 use crate::ensemble::zab::packet::{Kind, QuorumPacket, SNAPSHOT_END, put};
 
-impl ServerCore {
+impl LeaderRole<'_> {
     /// Sends a learner the transactions that it lacks, after it has promised the epoch. All of them
     /// are sent in one step. From then on, the learner receives each new transaction when it is
     /// proposed. So no transaction is missing, and none is sent twice (ZOOKEEPER-4785).
@@ -23,17 +22,13 @@ impl ServerCore {
     /// after this packet. Some servers lose uncommitted proposals that arrive before it
     /// (ZOOKEEPER-4394).
     pub(super) fn synchronize(&mut self, link: ConnId, out: &mut Outbox) {
-        let Some(QuorumPeer { role: Role::Leading(leader), state: PeerState { history, .. } }) =
-            self.peer.as_deref_mut()
-        else {
-            return;
-        };
-        let first_zxid = leader.first_zxid();
-        let is_broadcast = leader.phase == Phase::Broadcast;
+        let first_zxid = self.leader.first_zxid();
+        let is_broadcast = self.leader.phase == Phase::Broadcast;
         // The initial history of this leader is committed when it starts to serve. Newer
         // transactions are committed only while it serves.
+        let history = &self.peer.history;
         let decided = if is_broadcast { history.committed } else { history.last_logged() };
-        let Some(learner) = leader.learners.get_mut(&link) else { return };
+        let Some(learner) = self.leader.learners.get_mut(&link) else { return };
         let Stage::Promised(last) = learner.stage else { return };
         learner.stage = Stage::Synchronizing(decided);
         let is_observer = learner.is_observer;
@@ -45,27 +40,23 @@ impl ServerCore {
         } else {
             self.replica.stats.diffs += 1;
         }
-        let Some(QuorumPeer { state: PeerState { history, quorums, injected, .. }, .. }) =
-            self.peer.as_deref_mut()
-        else {
-            return;
-        };
         // A reconfiguration in the initial history will be committed, but a later one may not.
+        let quorums = &self.peer.quorums;
         let config = print(if is_broadcast { &quorums.committed } else { quorums.last_seen() });
         let named = |out: &mut Vec<u8>| {
             put(Kind::NewLeader, first_zxid, Some(config.as_bytes()), out);
         };
-        let too_early = injected.is(Bug::LeaderNamedTooEarly);
+        let too_early = self.peer.injected.is(Bug::LeaderNamedTooEarly);
         let (learner_zxid, committed_zxid) = (last, decided);
         tracing::debug!(%sid, %learner_zxid, %committed_zxid, %plan, "synchronizing a learner");
         let place = match plan {
             Plan::Diff(place) => {
                 let zxid = if place == decided { last } else { decided };
-                Self::say(link, Kind::Diff, zxid, out);
+                send(link, Kind::Diff, zxid, out);
                 place
             }
             Plan::Trunc(place) => {
-                Self::say(link, Kind::Trunc, place, out);
+                send(link, Kind::Trunc, place, out);
                 place
             }
             Plan::Snap => self.replica.last_processed,
@@ -74,11 +65,11 @@ impl ServerCore {
             out.packet(link, named);
         }
         let mut proposed = Vec::new();
-        for entry in history.behind(place) {
+        for entry in self.peer.history.behind(place) {
             if entry.zxid <= decided {
                 let bytes = Some(&entry.bytes[..]);
                 out.packet(link, |out| put(Kind::Proposal, entry.zxid, bytes, out));
-                Self::say(link, Kind::Commit, entry.zxid, out);
+                send(link, Kind::Commit, entry.zxid, out);
             } else if !is_observer {
                 put(Kind::Proposal, entry.zxid, Some(&entry.bytes[..]), &mut proposed);
             }
@@ -110,82 +101,70 @@ impl ServerCore {
         link: ConnId,
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
-    ) -> Result<(), String> {
-        let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
-            return Ok(());
-        };
-        let expected = leader.first_zxid();
-        let Some(learner) = leader.learners.get_mut(&link) else { return Ok(()) };
+    ) -> Result<(), PacketError> {
+        let expected = self.leader.first_zxid();
+        let Some(learner) = self.leader.learners.get_mut(&link) else { return Ok(()) };
         let Stage::Synchronizing(decided) = learner.stage else { return Ok(()) };
         if (packet.kind, packet.zxid) != (Kind::Ack, expected) {
             let (kind, zxid) = (packet.kind, packet.zxid);
-            return Err(format!("the learner sent {kind:?} {zxid} instead of Ack {expected}"));
+            let why = format!("the learner sent {kind:?} {zxid} instead of Ack {expected}");
+            return Err(why.into());
         }
         learner.stage = Stage::Synchronized;
         learner.acked = decided;
-        match leader.phase {
+        match self.leader.phase {
             Phase::Broadcast => {
                 learner.stage = Stage::Serving;
-                Self::say(link, Kind::UpToDate, Zxid(-1), out);
+                send(link, Kind::UpToDate, Zxid(-1), out);
                 self.count_acks(out);
             }
-            _ => self.count_synchronized(out),
+            _ => self.count_synchronized(out)?,
         }
         Ok(())
     }
 
     /// Commits the initial history when a quorum of servers has it on disk, and then starts to
     /// serve clients.
-    pub(crate) fn count_synchronized(&mut self, out: &mut Outbox) {
+    pub(super) fn count_synchronized(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
         let now = self.replica.now;
-        let Some(QuorumPeer {
-            role: Role::Leading(leader),
-            state: PeerState { me, quorums, history, settings, .. },
-        }) = self.peer.as_deref_mut()
-        else {
-            return;
-        };
         let synchronized = |learner: &LearnerHandler| learner.stage == Stage::Synchronized;
-        if leader.phase != Phase::Synchronization
-            || history.persisted < history.last_logged()
-            || !leader.is_quorum(*me, quorums, synchronized)
+        if self.leader.phase != Phase::Synchronization
+            || self.peer.history.persisted < self.peer.history.last_logged()
+            || !self.leader.is_quorum(self.peer.me, &self.peer.quorums, synchronized)
         {
-            return;
+            return Ok(());
         }
-        leader.phase = Phase::Broadcast;
-        leader.serves_since = Some(now);
-        leader.next_ping = now + settings.tick / 2;
-        history.committed = history.last_logged();
-        let (epoch, first_zxid) = (leader.epoch, leader.first_zxid());
+        self.leader.phase = Phase::Broadcast;
+        self.leader.serves_since = Some(now);
+        self.leader.next_ping = now + self.peer.settings.tick / 2;
+        self.peer.history.committed = self.peer.history.last_logged();
+        let (epoch, first_zxid) = (self.leader.epoch, self.leader.first_zxid());
         self.apply_ready(out);
         self.replica.end_fuzzy_range(self.replica.last_processed);
         self.complete_config(out);
-        if let Some(peer) = &mut self.peer
-            && let Some(unavailable) = peer.state.begin_epoch(&mut self.replica, epoch, first_zxid)
-        {
+        if let Some(unavailable) = self.peer.begin_epoch(self.replica, epoch, first_zxid) {
             self.replica.stats.unavailable_as_leader.note_time(unavailable);
         }
         self.replica.sessions.restart(now);
-        let Some(QuorumPeer { role: Role::Leading(leader), .. }) = self.peer.as_deref_mut() else {
-            return;
-        };
-        for (link, learner) in &mut leader.learners {
+        for (link, learner) in &mut self.leader.learners {
             if learner.stage == Stage::Synchronized {
                 learner.stage = Stage::Serving;
                 learner.last_received = now;
-                Self::say(*link, Kind::UpToDate, Zxid(-1), out);
+                send(*link, Kind::UpToDate, Zxid(-1), out);
             }
         }
         // This server is no longer a voter, or its address has changed. Learners that have just
         // received the new configuration look for another leader, and would return to this one if
         // it still led.
-        if leader.successor.is_some() {
-            return self.step_down("the new ensemble configuration requires another leader", out);
+        if self.leader.successor.is_some() {
+            let why = "the new ensemble configuration requires another leader";
+            return Err(RoleChange::step_down(why));
         }
-        let what = match self.accepts_clients() {
+        let what = match self.peer.settings.leader_serves {
             true => "leading with a quorum of followers; serving clients",
             false => "leading with a quorum of followers; refusing clients (leaderServes=no)",
         };
         tracing::info!(epoch, "{what}");
+        Ok(())
     }
 }

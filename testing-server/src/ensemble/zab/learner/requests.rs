@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use znode::proto::{Decoder, JutePut, OpCode, SessionId, Xid, Zxid};
 
-use super::{LearnerRole, Moving, Phase};
+use super::{LearnerRole, Moving};
 use crate::core::auth::Identity;
 use crate::core::connection::Phase as ConnPhase;
 use crate::core::injected_bugs::Bug;
@@ -28,7 +28,7 @@ impl LearnerRole<'_> {
         identities: &[Identity],
         out: &mut Outbox,
     ) {
-        let (Some(link), Phase::Serving) = (self.learner.link, self.learner.phase) else { return };
+        let Some(link) = self.learner.link else { return };
         let info = RequestInfo { session, cxid, op: op.code() };
         let pair = |identity: &Identity| {
             (Cow::Owned(identity.scheme.to_string()), Cow::Owned(identity.id.to_string()))
@@ -74,8 +74,15 @@ impl LearnerRole<'_> {
     }
 
     /// Records that a session was active. The next reply to a ping tells the leader about this.
-    pub(crate) fn touch(&mut self, session: SessionId) {
+    pub(super) fn touch(&mut self, session: SessionId) {
         self.learner.touched.insert(session);
+    }
+
+    /// Does the same as [`touch`](Self::touch), unless the session is local.
+    pub(crate) fn touch_slot(&mut self, slot: SessionSlot) {
+        if let Some(session) = self.replica.sessions.get(slot).filter(|found| !found.is_local()) {
+            self.touch(session.id);
+        }
     }
 
     /// Asks the leader whether a session exists that a client wants to resume on this server.
