@@ -48,16 +48,16 @@ pub(crate) struct Replica {
     pub(crate) digests: Digests,
     /// The snapshots that are currently being written to the disk or sent to learners.
     pub(super) snapshots: Snapshots,
-    pub(crate) watches: Watches,
+    pub(super) watches: Watches,
     pub(crate) schemes: Schemes,
-    pub(crate) outstanding: Outstanding,
+    pub(super) outstanding: Outstanding,
     /// The transactions that this server has prepared and not applied yet, oldest first.
     pub(crate) prepared: VecDeque<Prepared>,
     pub(crate) order: Order,
-    pub(crate) connection_throttle: ConnectionThrottle,
+    pub(super) connection_throttle: ConnectionThrottle,
     /// The requests that the request throttle holds back. They have not been processed at all.
     pub(crate) throttle: Throttle,
-    pub(crate) reaper: Reaper,
+    pub(super) reaper: Reaper,
     /// The zxid of the last applied transaction.
     pub(crate) last_processed: Zxid,
     /// The number of transactions applied since the caller last read and reset this counter.
@@ -73,13 +73,13 @@ pub(crate) struct Replica {
     /// The time of the current step.
     pub(crate) now: Moment,
     /// The time at which the server was last started.
-    pub(crate) started: Moment,
+    pub(super) started: Moment,
     /// The number of nonces created so far.
-    pub(crate) nonces: u64,
+    pub(super) nonces: u64,
     /// A buffer for the receivers of a watch event, which is reused.
-    pub(crate) receivers: Vec<u32>,
+    pub(super) receivers: Vec<u32>,
     /// A buffer for the results of a multi, which is reused.
-    pub(crate) results: Vec<u8>,
+    pub(super) results: Vec<u8>,
 }
 
 impl Replica {

@@ -30,7 +30,7 @@ pub(crate) struct PeerState {
     pub(super) election_began: Option<Moment>,
     /// The time at which the server started or last served clients; `None` while it serves them.
     pub(super) unavailable_since: Option<Moment>,
-    pub(crate) mesh: Mesh,
+    pub(super) mesh: Mesh,
     /// Whether the server still has all data that it has ever acknowledged. If not, it does not
     /// vote.
     pub(crate) is_trusted: bool,
@@ -38,7 +38,7 @@ pub(crate) struct PeerState {
     /// ensemble.
     pub(crate) is_reloading: bool,
     /// Whether the server accepts read-only clients while it looks for a leader.
-    pub(crate) reading: Reading,
+    pub(super) reading: Reading,
     /// The bug that a test has injected.
     pub(crate) injected: InjectedBug,
     /// A description of how another server has violated the protocol. Simulations check that this
