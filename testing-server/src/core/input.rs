@@ -105,9 +105,9 @@ pub(crate) enum Input<'a> {
     Secured {
         /// The connection.
         conn: ConnId,
-        /// The client's certificate in DER format, if the client has sent a certificate. Its issuer
-        /// is trusted.
-        certificate: Option<&'a [u8]>,
+        /// The subject of the client's certificate, if the client has sent one, or an error if it
+        /// cannot be decoded. The issuer of the certificate is trusted.
+        subject: Option<Result<&'a str, ()>>,
     },
     /// A TLS handshake has failed. A separate [`Closed`](Self::Closed) follows for the connection.
     Insecure,

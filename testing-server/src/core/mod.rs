@@ -88,7 +88,7 @@ impl ServerCore {
                 self.four_letter_word(conn, word, sizes, out);
             }
             (Input::Securing { conn }, _) => replica.securing(conn),
-            (Input::Secured { conn, certificate }, _) => replica.secured(conn, certificate, out),
+            (Input::Secured { conn, subject }, _) => replica.secured(conn, subject, out),
             (Input::Insecure, _) => replica.insecure(),
             (Input::Closed { conn }, _) => replica.forget(conn),
             (Input::Tick, _) => self.tick(now, out),

@@ -5,7 +5,6 @@
 //! and `super` are not schemes; the permission check handles them itself.
 
 pub(crate) mod check;
-pub(crate) mod der;
 pub(crate) mod digest;
 pub(crate) mod digest_algorithm;
 pub(crate) mod ip;

@@ -1,13 +1,9 @@
-//! Distinguished names in the format of Java's `X500Principal`, which differs from RFC 2253 in some
-//! details. `print` corresponds to `getName()`, and `is_valid` to the constructor.
-
-use std::fmt::Write as _;
-
-use super::der::{Element, OBJECT_ID, SEQUENCE, SET};
+//! Checks distinguished names as the constructor of Java's `X500Principal` does, which differs from
+//! RFC 2253 in some details. `io/tls/subject.rs` prints the name in a certificate.
 
 /// The attribute types that are printed with a keyword, as defined in RFC 2253. Other types are
 /// printed as object identifiers.
-const PRINTED: [(&str, &str); 9] = [
+pub(crate) const PRINTED: [(&str, &str); 9] = [
     ("2.5.4.3", "CN"),
     ("2.5.4.6", "C"),
     ("2.5.4.7", "L"),
@@ -33,79 +29,6 @@ const READ: [&str; 11] = [
     "EMAILADDRESS",
     "SERIALNUMBER",
 ];
-
-/// The tags of the DER string types whose values are printed as text.
-const STRINGS: [u8; 6] = [0x0c, 0x13, 0x14, 0x16, 0x1b, 0x1e];
-
-/// Formats a distinguished name. As in Java, its parts are in reverse order. Returns `None` if the
-/// element is not a valid name.
-pub(crate) fn print(name: &Element<'_>) -> Option<String> {
-    let mut parts = Vec::new();
-    for part in name.children_of(SEQUENCE)?.iter().rev() {
-        let values: Option<Vec<String>> = part.children_of(SET)?.iter().map(print_value).collect();
-        parts.push(values?.join("+"));
-    }
-    Some(parts.join(","))
-}
-
-fn print_value(value: &Element<'_>) -> Option<String> {
-    let parts = value.children_of(SEQUENCE)?;
-    let [object_id, value] = &parts[..] else { return None };
-    let object_id = print_object_id(object_id)?;
-    let word = PRINTED.iter().find(|(id, _)| **id == object_id).map(|(_, word)| *word);
-    Some(match word {
-        Some(word) if STRINGS.contains(&value.tag) => {
-            format!("{word}={}", escaped(&String::from_utf8_lossy(value.content)))
-        }
-        word => {
-            let mut text = format!("{}=#", word.unwrap_or(&object_id));
-            for byte in value.whole {
-                _ = write!(text, "{byte:02x}");
-            }
-            text
-        }
-    })
-}
-
-fn print_object_id(element: &Element<'_>) -> Option<String> {
-    let (first, rest) = element.content.split_first()?;
-    if element.tag != OBJECT_ID || element.content.last()? & 0x80 != 0 {
-        return None;
-    }
-    let top = (first / 40).min(2);
-    let mut text = format!("{top}.{}", first - 40 * top);
-    let mut number = 0_u64;
-    for byte in rest {
-        number = number.checked_mul(128)? | u64::from(byte & 0x7f);
-        if byte & 0x80 == 0 {
-            _ = write!(text, ".{number}");
-            number = 0;
-        }
-    }
-    Some(text)
-}
-
-fn escaped(value: &str) -> String {
-    let mut text = String::with_capacity(value.len());
-    for c in value.chars() {
-        match c {
-            '\0' => text.push_str("\\00"),
-            ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\' => text.extend(['\\', c]),
-            _ => text.push(c),
-        }
-    }
-    let blank = [' ', '\r'];
-    let lead = text.len() - text.trim_start_matches(blank).len();
-    let trail = text.trim_end_matches(blank).len();
-    let mut out = String::with_capacity(text.len());
-    for (at, c) in text.char_indices() {
-        if at < lead || at >= trail {
-            out.push('\\');
-        }
-        out.push(c);
-    }
-    out
-}
 
 /// Returns whether Java accepts a text as a distinguished name.
 pub(crate) fn is_valid(name: &str) -> bool {
@@ -205,59 +128,23 @@ fn is_der(hex: &str) -> bool {
         hex.chars().map(|c| c.to_digit(16).and_then(|digit| u8::try_from(digit).ok())).collect();
     let Some(digits) = digits.filter(|digits| digits.len() % 2 == 0) else { return false };
     let bytes: Vec<u8> = digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect();
-    Element::read(&bytes).is_some_and(|(_, behind)| behind.is_empty())
+    match &bytes[..] {
+        // A tag of several bytes is refused.
+        [tag, ..] if tag & 0x1f == 0x1f => false,
+        [_, len @ 0..=0x7f, content @ ..] => content.len() == usize::from(*len),
+        // The length has between one and four bytes of its own.
+        [_, first @ 0x81..=0x84, rest @ ..] => {
+            rest.split_at_checked(usize::from(first - 0x80)).is_some_and(|(len, content)| {
+                content.len() == len.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte))
+            })
+        }
+        _ => false,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn bytes(hex: &str) -> Vec<u8> {
-        (0..hex.len())
-            .step_by(2)
-            .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
-            .collect()
-    }
-
-    /// Each pair contains a name in DER format and the result of `X500Principal.getName()` in
-    /// OpenJDK 17.
-    #[test]
-    fn x500_names_are_printed_as_in_java() {
-        let sd = "0c0173";
-        for (der, printed) in [
-            (
-                "3035310b300906035504061302444531143012060355040a0c0b7a6e6f646520746573747331\
-                 10300e06035504030c0762696c6c696e67",
-                "CN=billing,O=znode tests,C=DE",
-            ),
-            (
-                "302e310b300906035504040c02736e310b3009060355040513023432311230\
-                 1006092a864886f70d0109011603614062",
-                "1.2.840.113549.1.9.1=#1603614062,2.5.4.5=#13023432,2.5.4.4=#0c02736e",
-            ),
-            ("30163114300806035504030c01613008060355040b0c0162", "CN=a+OU=b"),
-            (
-                "3021311f301d06035504030c162023612c623d632b643c653e663b6722685c69232020",
-                r#"CN=\ \#a\,b\=c\+d\<e\>f\;g\"h\\i\#\ \ "#,
-            ),
-            ("300d310b300906035504030c022020", r"CN=\ \ "),
-            ("301a3118301606035504030c0f4ac3bc7267656e20cf8020f09f9880", "CN=Jürgen π 😀"),
-            ("300d310b3009060355040314024afc", "CN=J\u{fffd}"),
-            ("300f310d300b06035504031e0400610062", r"CN=\00a\00b"),
-            ("300f310d300b06035504031c0400000061", "CN=#1c0400000061"),
-            ("300f310d300b06035504030c040d61620d", "CN=\\\rab\\\r"),
-            ("30123110300e06035504030c076100620d0a097f", "CN=a\\00b\r\n\t\u{7f}"),
-            ("300b3109300706035504030c00", "CN="),
-            ("300c310a30080603550403020105", "CN=#020105"),
-            ("3000", ""),
-        ] {
-            let der = bytes(&der.replace(' ', ""));
-            let (name, _) = Element::read(&der).unwrap();
-            assert_eq!(print(&name).as_deref(), Some(printed));
-        }
-        let dc = format!("3013311130 0f060a0992268993f22c640119{sd}").replace(' ', "");
-        assert_eq!(print(&Element::read(&bytes(&dc)).unwrap().0).unwrap(), "DC=s");
-    }
 
     /// The expected results are those of the constructor in OpenJDK 17.
     #[test]
@@ -272,6 +159,7 @@ mod tests {
             "1.2.3=a",
             "OID.1.2.3=a",
             "1.2.3=#0c0161",
+            "1.2.3=#0c810161",
             "EMAILADDRESS=a",
             "CN=",
             r#"CN="a,b""#,
@@ -325,6 +213,9 @@ mod tests {
             ",",
             "CN=a,,O=b",
             "CN=#61",
+            "CN=#0c0261",
+            "CN=#0c016161",
+            "CN=#0c80",
         ] {
             assert!(!is_valid(name), "{name}");
         }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{AuthScheme, Identity, der, x500};
+use super::{AuthScheme, Identity, x500};
 
 /// The `x509` scheme. A client gets an identity of this scheme from the certificate of its TLS
 /// connection, not by an `auth` request.
@@ -42,14 +42,12 @@ impl AuthScheme for X509 {
     }
 }
 
-/// Returns the identities of a client with this certificate, or `None` if the subject of the
-/// certificate cannot be decoded.
-pub(crate) fn identities(certificate: &[u8], super_user: Option<&str>) -> Option<Vec<Identity>> {
-    let subject = x500::print(&der::subject(certificate)?)?;
+/// Returns the identities of a client whose certificate has this subject.
+pub(crate) fn identities(subject: &str, super_user: Option<&str>) -> Vec<Identity> {
     let mut identities = Vec::with_capacity(2);
-    if super_user == Some(&*subject) {
-        identities.push(Identity::new("super", &subject));
+    if super_user == Some(subject) {
+        identities.push(Identity::new("super", subject));
     }
-    identities.push(Identity::new("x509", &subject));
-    Some(identities)
+    identities.push(Identity::new("x509", subject));
+    identities
 }

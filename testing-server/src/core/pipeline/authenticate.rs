@@ -10,6 +10,7 @@ use znode::proto::{Decoder, ErrorCode, JutePut, Zxid};
 use crate::core::Replica;
 use crate::core::auth::Identity;
 use crate::core::auth::sasl::{Step, nonce};
+use crate::core::auth::x509;
 use crate::core::connection::Wire;
 use crate::core::input::ConnId;
 use crate::core::log_limit::{Admitted, LogTopic};
@@ -42,20 +43,25 @@ impl Replica {
 
     /// Records that a connection is encrypted. If the client has sent a certificate, its identities
     /// are added to the connection.
-    pub(crate) fn secured(&mut self, conn: ConnId, certificate: Option<&[u8]>, out: &mut Outbox) {
+    pub(crate) fn secured(
+        &mut self,
+        conn: ConnId,
+        subject: Option<Result<&str, ()>>,
+        out: &mut Outbox,
+    ) {
         let Some(connection) = self.connections.get_mut(conn) else {
             return;
         };
         connection.wire = Wire::Secure;
-        let Some(certificate) = certificate else {
+        let Some(subject) = subject else {
             return;
         };
-        let super_user = self.settings.rules.x509_super_user.as_deref();
-        let Some(proved) = crate::core::auth::x509::identities(certificate, super_user) else {
+        let Ok(subject) = subject else {
             self.stats.auth_failed += 1;
             return self.refuse(conn, Refusal::NO_SUBJECT, out);
         };
-        if !self.identify(conn, proved) {
+        let identities = x509::identities(subject, self.settings.rules.x509_super_user.as_deref());
+        if !self.identify(conn, identities) {
             self.stats.auth_failed += 1;
             self.close(conn, out);
         }

@@ -318,7 +318,8 @@ pub(super) fn sasl(bytes: &[u8]) {
 
 /// A certificate in DER, and a distinguished name.
 pub(super) fn certificate(bytes: &[u8]) {
-    if let Some(identities) = x509::identities(bytes, Some("CN=super")) {
+    if let Some(subject) = crate::io::tls::subject::subject(bytes) {
+        let identities = x509::identities(&subject, Some("CN=super"));
         assert!(identities.iter().any(|identity| &*identity.scheme == "x509"), "no x509 identity");
     }
     x500::is_valid(&String::from_utf8_lossy(bytes));

@@ -84,7 +84,9 @@ impl std::fmt::Debug for TlsAcceptor {
 
 fn tell_who(shared: &Shared, conn: ConnId, stream: &TlsStream<TcpStream>) {
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    shared.run([Input::Secured { conn, certificate: certificate.map(|one| &**one) }]);
+    let subject = certificate.map(|certificate| super::subject::subject(certificate));
+    let subject = subject.as_ref().map(|subject| subject.as_deref().ok_or(()));
+    shared.run([Input::Secured { conn, subject }]);
 }
 
 fn refuse(shared: &Shared, conn: ConnId, peer: SocketAddr, error: &io::Error) {

@@ -15,6 +15,7 @@ mod peer_names;
 mod peers;
 mod reload;
 mod stores;
+pub(crate) mod subject;
 
 pub use options::{ClientAuth, ServerTls, ServerTlsError};
 pub(crate) use options::{SecurePort, TLS_VERSIONS, cipher_suites};
