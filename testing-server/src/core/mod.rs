@@ -5,8 +5,10 @@
 //! clock or answer an operator. No method awaits, reads a clock or touches a socket. `io/` does
 //! that, and reports a broken connection, or a finished write to disk, as an input.
 //!
-//! | folder | what it contains |
+//! | module | what it contains |
 //! |---|---|
+//! | [`replica`] | the data and the clients of the server, whatever its role is |
+//! | [`role`] | which clients the server accepts in its role, and where their writes go |
 //! | [`pipeline`] | the stages of a request |
 //! | [`tree`] | nodes, watches, ephemerals, access control lists, quotas, digests |
 //! | [`session`] | sessions, their passwords and their expiry |
