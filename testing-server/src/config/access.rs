@@ -124,7 +124,7 @@ impl InstanceSpec {
     /// Sets whether a client whose SASL authentication fails may stay connected without an identity
     /// (`allowSaslFailedClients`). The default is `false`.
     pub fn allow_sasl_failed_clients(mut self, allow: bool) -> Self {
-        self.rules.logins.failed_may_stay = allow;
+        self.rules.logins.allow_failed = allow;
         self
     }
 }

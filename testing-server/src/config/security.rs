@@ -137,7 +137,7 @@ fn logins(key: &str) -> Option<Key> {
             Key::Used(Kind::AnyText, |said, v| said.security.logins.anyone = v.optional_text())
         }
         "allowSaslFailedClients" => {
-            Key::Used(Kind::OnlyTrue, |said, v| said.security.logins.failed_may_stay = v.flag())
+            Key::Used(Kind::OnlyTrue, |said, v| said.security.logins.allow_failed = v.flag())
         }
         "sessionRequireClientSASLAuth" => {
             Key::Used(Kind::Safeguard, |said, v| said.security.sasl_required = v.flag())

@@ -9,7 +9,7 @@ use znode::Moment;
 
 use super::input::ConnId;
 use crate::core::admin::stats::ConnectionStats;
-use crate::core::auth::sasl::Conversation;
+use crate::core::auth::sasl::SaslState;
 use crate::core::auth::{Identity, ip};
 use crate::core::pipeline::queue::RequestQueue;
 use crate::core::session::SessionSlot;
@@ -24,7 +24,7 @@ pub(crate) enum Phase {
     Open(SessionSlot),
     /// The client resumes a session, and the server waits for the leader to confirm that the
     /// session exists. Requests that arrive in the meantime wait in the inbox.
-    Moving,
+    Revalidating,
     /// The connection will be closed after the pending replies have been sent. Further frames are
     /// ignored.
     Closing(SessionSlot),
@@ -34,7 +34,7 @@ impl Phase {
     /// Returns the session of the connection, also while the connection is closing.
     pub(crate) fn session(self) -> Option<SessionSlot> {
         match self {
-            Self::Handshake | Self::Moving => None,
+            Self::Handshake | Self::Revalidating => None,
             Self::Open(slot) | Self::Closing(slot) => Some(slot),
         }
     }
@@ -42,7 +42,7 @@ impl Phase {
 
 /// Whether a connection is encrypted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wire {
+pub(crate) enum TlsState {
     /// The connection is not encrypted.
     Plain,
     /// The TLS handshake is in progress.
@@ -65,9 +65,9 @@ pub(crate) struct Connection {
     /// The identities of the client.
     pub(crate) identities: Arc<[Identity]>,
     /// Whether the connection is encrypted.
-    pub(crate) wire: Wire,
+    pub(crate) tls: TlsState,
     /// The state of the client's SASL authentication.
-    pub(crate) sasl: Conversation,
+    pub(crate) sasl: SaslState,
     /// The requests that are not answered yet, except for those that the request throttle holds.
     pub(crate) requests: RequestQueue,
     /// The number of requests that the request throttle holds.
@@ -107,8 +107,8 @@ impl Connections {
             established: now,
             phase: Phase::Handshake,
             identities: [ip::identity(peer.ip())].into(),
-            wire: Wire::Plain,
-            sasl: Conversation::default(),
+            tls: TlsState::Plain,
+            sasl: SaslState::default(),
             requests: RequestQueue::default(),
             held: 0,
             read_only: None,

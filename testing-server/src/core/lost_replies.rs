@@ -8,7 +8,7 @@ use super::outbox::ReplyTo;
 
 /// A reply to lose, and the requests whose reply can be this one.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Loss {
+pub(crate) struct LostReplyRule {
     /// The operation of the request; `None` for any write. `Create` stands for all variants of the
     /// create operation.
     pub(crate) op: Option<OpCode>,
@@ -16,11 +16,11 @@ pub(crate) struct Loss {
     /// has this path.
     pub(crate) path: Option<Box<[u8]>>,
     /// The number of matching requests that get their reply before a reply is lost.
-    pub(crate) spared: u32,
+    pub(crate) skip_count: u32,
 }
 
-impl Loss {
-    fn concerns(&self, op: OpCode, body: &Decoder<'_>) -> bool {
+impl LostReplyRule {
+    fn matches(&self, op: OpCode, body: &Decoder<'_>) -> bool {
         let is_create = matches!(
             op,
             OpCode::Create | OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl
@@ -30,12 +30,12 @@ impl Loss {
             Some(OpCode::Create) => is_create,
             Some(wanted) => wanted == op,
         };
-        is_op && self.path.as_deref().is_none_or(|path| names(op, body, path))
+        is_op && self.path.as_deref().is_none_or(|path| has_path(op, body, path))
     }
 }
 
 /// Returns whether a request is about the node at `path`.
-fn names(op: OpCode, body: &Decoder<'_>, path: &[u8]) -> bool {
+fn has_path(op: OpCode, body: &Decoder<'_>, path: &[u8]) -> bool {
     let mut from = body.clone();
     if op == OpCode::Multi {
         let request = from.read::<MultiRequest<'_>>();
@@ -58,8 +58,8 @@ fn path_of<'a>(op: &'a MultiOp<'_>) -> &'a [u8] {
 
 /// The replies that tests want to be lost.
 #[derive(Debug, Default)]
-pub(crate) struct Losses {
-    losses: Vec<Loss>,
+pub(crate) struct LostReplies {
+    losses: Vec<LostReplyRule>,
     /// Requests whose reply may be lost. Each has the index of the matching entry in `losses`.
     candidates: Vec<(ReplyTo, usize)>,
     /// Connections that must close because of a lost reply and are not closed yet.
@@ -68,9 +68,9 @@ pub(crate) struct Losses {
     count: u64,
 }
 
-impl Losses {
+impl LostReplies {
     /// Requests that a reply is lost.
-    pub(crate) fn add(&mut self, loss: Loss) {
+    pub(crate) fn add(&mut self, loss: LostReplyRule) {
         self.losses.push(loss);
     }
 
@@ -93,14 +93,14 @@ impl Losses {
 
     /// Records a request if its reply may be lost.
     pub(crate) fn note(&mut self, to: ReplyTo, op: OpCode, body: &Decoder<'_>) {
-        if let Some(at) = self.losses.iter().position(|loss| loss.concerns(op, body)) {
+        if let Some(at) = self.losses.iter().position(|loss| loss.matches(op, body)) {
             self.candidates.push((to, at));
         }
     }
 
     /// Returns whether this reply is lost. Its connection must then close. Replies with an error
     /// are never lost, since nothing was committed.
-    pub(crate) fn takes(&mut self, to: ReplyTo, error: ErrorCode) -> bool {
+    pub(crate) fn should_drop(&mut self, to: ReplyTo, error: ErrorCode) -> bool {
         let Some(found) = self.candidates.iter().position(|(noted, _)| *noted == to) else {
             return false;
         };
@@ -109,8 +109,8 @@ impl Losses {
             return false;
         }
         let loss = &mut self.losses[at];
-        if loss.spared > 0 {
-            loss.spared -= 1;
+        if loss.skip_count > 0 {
+            loss.skip_count -= 1;
             return false;
         }
         self.losses.remove(at);
@@ -127,12 +127,12 @@ impl Losses {
 
     /// Returns whether a connection closes because of a lost reply. No more data must be sent on
     /// this connection.
-    pub(crate) fn has_cut(&self, conn: ConnId) -> bool {
+    pub(crate) fn must_close(&self, conn: ConnId) -> bool {
         self.cut.contains(&conn)
     }
 
     /// Returns the connections that must close, and clears the list.
-    pub(crate) fn take_cut(&mut self) -> Vec<ConnId> {
+    pub(crate) fn take_closing(&mut self) -> Vec<ConnId> {
         std::mem::take(&mut self.cut)
     }
 }

@@ -149,7 +149,7 @@ impl ServerCore {
                 self.release_held(out);
             }
             if !out.losses.is_empty() {
-                out.losses.take_cut().into_iter().for_each(|conn| self.replica.forget(conn));
+                out.losses.take_closing().into_iter().for_each(|conn| self.replica.forget(conn));
             }
             if self.replica.order.is_resumed() {
                 return;
@@ -162,8 +162,8 @@ impl ServerCore {
     pub(crate) fn next_deadline(&self) -> Moment {
         let handshake = self.replica.handshake_deadline();
         let reaper =
-            if self.is_deciding() { self.replica.reaper_deadline() } else { Moment::NEVER };
-        let expiry = if self.ends_sessions() {
+            if self.is_ordering_writes() { self.replica.reaper_deadline() } else { Moment::NEVER };
+        let expiry = if self.expires_sessions() {
             self.replica.sessions.next_deadline()
         } else {
             Moment::NEVER

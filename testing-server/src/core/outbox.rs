@@ -6,7 +6,7 @@ use std::ops::Range;
 use znode::proto::{ErrorCode, EventType, JutePut, KeeperState, Xid, Zxid};
 
 use super::input::{ConfigKind, ConnId, EpochKind, LinkKind};
-use super::lost_replies::Losses;
+use super::lost_replies::LostReplies;
 use crate::core::admin::stats::Sent;
 use crate::core::tree::node::count;
 use crate::ensemble::quorum::member::MemberAddress;
@@ -131,7 +131,7 @@ pub(crate) struct Outbox {
     /// The epochs to be written that [`take_saved`](Self::take_saved) has not returned yet.
     saved: Vec<(EpochKind, u32)>,
     /// The replies that a test wants to be lost.
-    pub(crate) losses: Losses,
+    pub(crate) losses: LostReplies,
     /// The applied writes, if a simulation asks for them.
     #[cfg(feature = "simulation")]
     pub(crate) writes: super::writes::Writes,
@@ -226,7 +226,7 @@ impl Outbox {
     }
 
     /// Discards the bytes that were stored last, because no action needs them.
-    pub(crate) fn take_back_entry(&mut self, range: &Range<usize>) {
+    pub(crate) fn discard_entry(&mut self, range: &Range<usize>) {
         debug_assert_eq!(range.end, self.arena.len(), "only the newest bytes can be discarded");
         self.arena.truncate(range.start);
     }
@@ -353,7 +353,7 @@ impl Outbox {
         error: ErrorCode,
         body: impl FnOnce(&mut Vec<u8>),
     ) {
-        if !self.losses.is_empty() && self.losses.takes(to, error) {
+        if !self.losses.is_empty() && self.losses.should_drop(to, error) {
             return self.close(to.conn);
         }
         self.frame(to.conn, |buffer| {
@@ -393,7 +393,7 @@ impl Outbox {
 
     /// Sends bytes that do not count as a frame for a client, such as a packet for another server.
     pub(crate) fn send_bytes(&mut self, conn: ConnId, range: Range<usize>) {
-        if !self.losses.is_empty() && self.losses.has_cut(conn) {
+        if !self.losses.is_empty() && self.losses.must_close(conn) {
             return;
         }
         match self.outputs.last_mut() {

@@ -129,7 +129,7 @@ impl Replica {
         if settings.rules.digest {
             tree.keep_digest();
             if settings.durable {
-                outstanding.foretell(tree.digest());
+                outstanding.predict_digest(tree.digest());
             }
         }
         (tree, outstanding)
@@ -209,7 +209,7 @@ impl Replica {
     /// Logs that the oldest connection was closed over which no message has arrived, because there
     /// were more than `max` of them. It may have been a connection of another server.
     #[cold]
-    pub(crate) fn log_silent_closed(&mut self, max: usize) {
+    pub(crate) fn log_silent_link_closed(&mut self, max: usize) {
         if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Servers) {
             tracing::warn!(
                 connections_max = max,
@@ -311,7 +311,7 @@ impl Replica {
     }
 
     /// Closes the connections of all clients and removes all local sessions.
-    pub(crate) fn cut_off_clients(&mut self, out: &mut Outbox) {
+    pub(crate) fn disconnect_clients(&mut self, out: &mut Outbox) {
         let clients: Vec<_> = self.connections.iter().map(|connection| connection.id).collect();
         if !clients.is_empty() {
             tracing::info!(
@@ -320,7 +320,7 @@ impl Replica {
             );
         }
         clients.into_iter().for_each(|conn| self.close(conn, out));
-        self.sessions.unsettle();
+        self.sessions.discard_uncommitted();
     }
 
     /// Replaces the data of this server with the data in `other`.
@@ -328,7 +328,7 @@ impl Replica {
         // Snapshots of the old data are not needed any more.
         self.abandon_snapshots();
         let before = std::mem::replace(&mut self.tree, other.tree);
-        self.tree.count_freezes_on(&before);
+        self.tree.continue_freeze_ids(&before);
         // Otherwise, this server could generate the id of a session that it does not remember: its
         // clock may have been set back since it lost its data.
         self.session_ids.follow(&other.session_ids);

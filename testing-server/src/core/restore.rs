@@ -10,7 +10,7 @@ use super::Replica;
 use super::settings::Settings;
 use crate::core::log::record::{Body, Logged};
 use crate::core::log::snapshot::Snapshot;
-use crate::core::session::Standing;
+use crate::core::session::SessionScope;
 use crate::core::tree::NewNode;
 use crate::core::tree::acl_cache::AclId;
 use crate::core::tree::digest::DIGEST_VERSION;
@@ -39,7 +39,7 @@ impl Replica {
     ) -> Result<Self, String> {
         let mut replica = Self::new(settings);
         for (session, timeout_ms) in &snapshot.sessions {
-            replica.session_was_opened(*session, *timeout_ms);
+            replica.restore_session(*session, *timeout_ms);
         }
         for (path, record) in &snapshot.nodes {
             let path_text = || String::from_utf8_lossy(path).into_owned();
@@ -82,11 +82,11 @@ impl Replica {
                 ));
             }
         }
-        replica.tree.settle_quotas();
+        replica.tree.rebuild_quotas();
         if replica.settings.rules.digest {
             replica.tree.keep_digest();
         }
-        replica.passed(zxid);
+        replica.advance_zxid(zxid);
         replica.loaded_digest(snapshot.digest, zxid);
         Ok(replica)
     }
@@ -97,19 +97,19 @@ impl Replica {
         let header = &logged.header;
         match &logged.body {
             Body::CreateSession(timeout_ms) => {
-                self.session_was_opened(header.session, *timeout_ms);
+                self.restore_session(header.session, *timeout_ms);
             }
             Body::CloseSession(paths) => {
                 self.sessions.remove(header.session);
-                paths.iter().for_each(|path| self.tree.delete_again(path, header.zxid));
+                paths.iter().for_each(|path| self.tree.replay_delete(path, header.zxid));
                 let left = self.tree.ephemerals().of(header.session);
                 let left: Vec<Box<[u8]>> =
                     left.map(|id| self.tree.at(id).image.path().into()).collect();
-                left.iter().for_each(|path| self.tree.delete_again(path, header.zxid));
+                left.iter().for_each(|path| self.tree.replay_delete(path, header.zxid));
             }
             body => self.replay_change(body, header.zxid, header.time_ms),
         }
-        self.passed(header.zxid);
+        self.advance_zxid(header.zxid);
         let digest = logged.digest.filter(|digest| digest.version == DIGEST_VERSION);
         self.digest_replayed(header.zxid, digest.map(|digest| digest.digest.cast_unsigned()));
     }
@@ -123,9 +123,9 @@ impl Replica {
                     owner: *owner,
                     parent_cversion: *parent_cversion,
                 };
-                self.tree.create_again(new, *plain, zxid, time_ms);
+                self.tree.replay_create(new, *plain, zxid, time_ms);
             }
-            Body::Delete(path) => self.tree.delete_again(path, zxid),
+            Body::Delete(path) => self.tree.replay_delete(path, zxid),
             Body::SetData(txn) => {
                 let image = self.image(txn.path.0, txn.data);
                 // If the node does not exist, a later transaction has deleted it.
@@ -150,7 +150,7 @@ impl Replica {
         if self.outstanding.digest().is_some() { image.with_crc() } else { image }
     }
 
-    pub(crate) fn session_was_opened(&mut self, session: SessionId, timeout_ms: i32) {
+    pub(crate) fn restore_session(&mut self, session: SessionId, timeout_ms: i32) {
         self.session_ids.skip(session);
         let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
         let slot = match self.sessions.find(session) {
@@ -159,16 +159,16 @@ impl Replica {
         };
         if let Some(session) = self.sessions.get_mut(slot) {
             session.timeout = timeout;
-            session.standing = Standing::Opened;
+            session.scope = SessionScope::Global;
         }
     }
 
     /// Updates the zxid of the last applied transaction. This zxid never decreases.
-    fn passed(&mut self, zxid: Zxid) {
+    fn advance_zxid(&mut self, zxid: Zxid) {
         self.last_processed = self.last_processed.max(zxid);
         self.last_prepared = self.last_processed;
         if self.outstanding.digest().is_some() {
-            self.outstanding.foretell(self.tree.digest());
+            self.outstanding.predict_digest(self.tree.digest());
         }
     }
 }

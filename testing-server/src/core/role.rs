@@ -69,7 +69,7 @@ impl ServerCore {
     }
 
     /// Returns whether this server determines the order of writes, and expires sessions.
-    pub(crate) fn is_deciding(&self) -> bool {
+    pub(crate) fn is_ordering_writes(&self) -> bool {
         self.peer.as_deref().is_none_or(QuorumPeer::is_leading)
     }
 
@@ -79,7 +79,7 @@ impl ServerCore {
     }
 
     /// Returns whether new sessions start as local sessions.
-    pub(super) fn begins_locally(&self) -> bool {
+    pub(super) fn opens_local_sessions(&self) -> bool {
         self.is_read_only() || self.local_sessions() != LocalSessions::No
     }
 

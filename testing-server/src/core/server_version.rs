@@ -34,7 +34,7 @@ impl ServerVersion {
     }
 
     /// Returns a transaction as the version executes it: older ones take `create2` for `create`.
-    pub(crate) fn executed(self, mut request: MultiRequest<'_>) -> MultiRequest<'_> {
+    pub(crate) fn as_executed(self, mut request: MultiRequest<'_>) -> MultiRequest<'_> {
         if self < Self::V3_9 {
             for op in &mut request.ops {
                 if let MultiOp::Create(code @ OpCode::Create2, _) = op {

@@ -78,7 +78,7 @@ impl Settings {
 impl Settings {
     /// Returns the settings of [`fixed`](Self::fixed), with rules that `change` has changed.
     #[cfg(any(test, feature = "fuzzing"))]
-    pub(crate) fn ruled(change: impl FnOnce(&mut Rules)) -> Self {
+    pub(crate) fn with_rules(change: impl FnOnce(&mut Rules)) -> Self {
         let mut settings = Self::fixed();
         change(&mut settings.rules);
         settings

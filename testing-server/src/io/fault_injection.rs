@@ -7,7 +7,7 @@ use std::time::Duration;
 use znode::Moment;
 
 use super::engine::{Engine, Shared};
-use crate::core::lost_replies::Loss;
+use crate::core::lost_replies::LostReplyRule;
 
 impl Shared {
     /// Pauses the server, as `SIGSTOP` pauses a process, or resumes it.
@@ -57,7 +57,7 @@ impl Shared {
 
 impl Engine {
     /// Loses a future reply.
-    pub(crate) fn lose_reply(&mut self, loss: Loss) {
+    pub(crate) fn lose_reply(&mut self, loss: LostReplyRule) {
         self.outbox.losses.add(loss);
     }
 
@@ -91,11 +91,11 @@ impl Engine {
     /// Keeps the server from giving up another server of its cluster, unless the test has injected
     /// a fault between the two. Without one, the other server is silent only because its thread
     /// gets no processor time. If it stops, its connections are closed.
-    pub(super) fn excuse_silence(&mut self, now: Moment) {
+    pub(super) fn restart_sync_limit(&mut self, now: Moment) {
         if let (Some(plug), Some(peer)) = (&self.cluster_faults, self.core.peer.as_deref_mut())
             && !plug.take_resumed()
         {
-            peer.excuse_silence(now, |other| !plug.has_fault(other));
+            peer.restart_sync_limit(now, |other| !plug.has_fault(other));
         }
     }
 

@@ -86,13 +86,13 @@ mod tests {
         let mut received = vec![0; expected.len()];
         let (first, rest) = received.split_at_mut(PIECE_LEN);
         learner.read_exact(first).await.unwrap();
-        let is_copied = shared.lock().core.replica.tree.keeps_nothing_back();
+        let is_copied = shared.lock().core.replica.tree.has_no_freeze();
         assert!(!is_copied, "the whole snapshot was copied at once");
         shared.lock().create_long_nodes(["/later"]);
         assert!(shared.lock().buffer(link).unwrap().push(b", later"));
         learner.read_exact(rest).await.unwrap();
         assert!(received == expected);
-        assert!(shared.lock().core.replica.tree.keeps_nothing_back());
+        assert!(shared.lock().core.replica.tree.has_no_freeze());
     }
 
     #[tokio::test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use znode::proto::OpCode;
 
 use crate::TestingServer;
-use crate::core::lost_replies::Loss;
+use crate::core::lost_replies::LostReplyRule;
 
 /// Selects a reply that the server loses after it has executed the request. The client then cannot
 /// know whether its write was executed.
@@ -24,19 +24,19 @@ use crate::core::lost_replies::Loss;
 /// ```
 #[derive(Clone, PartialEq, Eq)]
 #[must_use = "pass it to `TestingServer::lose_reply`"]
-pub struct LostReply(Loss);
+pub struct LostReply(LostReplyRule);
 
 impl LostReply {
     /// Selects the reply to the next write of any kind.
     pub fn of_any_write() -> Self {
-        Self(Loss { op: None, path: None, spared: 0 })
+        Self(LostReplyRule { op: None, path: None, skip_count: 0 })
     }
 
     /// Selects the reply to the next request with this operation. `Create` matches every variant of
     /// the create operation, since clients choose the variant whose reply contains the most
     /// information.
     pub fn of(op: OpCode) -> Self {
-        Self(Loss { op: Some(op), path: None, spared: 0 })
+        Self(LostReplyRule { op: Some(op), path: None, skip_count: 0 })
     }
 
     /// Matches only requests for this path. A transaction matches if one of its operations is for
@@ -48,7 +48,7 @@ impl LostReply {
 
     /// Delivers the replies to the first `count` matching requests, and loses the next one.
     pub fn after(mut self, count: u32) -> Self {
-        self.0.spared = count;
+        self.0.skip_count = count;
         self
     }
 }
@@ -63,7 +63,7 @@ impl fmt::Debug for LostReply {
         if let Some(path) = &self.0.path {
             write!(f, ".at({:?})", String::from_utf8_lossy(path))?;
         }
-        match self.0.spared {
+        match self.0.skip_count {
             0 => Ok(()),
             count => write!(f, ".after({count})"),
         }

@@ -359,7 +359,7 @@ impl TestingServer {
             let epochs = epochs(&files, options, core.replica.last_processed)?;
             self.join(&mut core, quorums, epochs);
             if let Some(peer) = core.peer.as_deref_mut() {
-                peer.state.history.recall(loaded.committed_log);
+                peer.state.history.set_committed_log(loaded.committed_log);
                 peer.state.trust_data(loaded.is_trusted);
             }
         }

@@ -11,7 +11,7 @@ use super::stats::{ConnectionStats, OpenFiles};
 use super::text::mean;
 use crate::core::auth::Identity;
 use crate::core::auth::check::check_acl;
-use crate::core::connection::{Connection, Phase, Wire};
+use crate::core::connection::{Connection, Phase, TlsState};
 use crate::core::outbox::Outbox;
 use crate::core::tree::digest::DIGEST_VERSION;
 use crate::core::{Replica, ServerCore};
@@ -83,7 +83,7 @@ pub(crate) enum Command {
 
 /// Information that the replies to commands contain but that the server core does not have.
 #[derive(Debug, Default, Clone)]
-pub(crate) struct Facts {
+pub(crate) struct ShellInfo {
     /// The total size of the snapshots and the total size of the logs, in bytes.
     pub(crate) sizes: (u64, u64),
     /// The zxid of the newest snapshot, and the time at which it was written, in seconds since
@@ -109,7 +109,7 @@ impl Command {
     }
 
     /// Returns whether this command needs a server that serves clients.
-    fn needs_service(self) -> bool {
+    fn needs_serving(self) -> bool {
         !matches!(
             self,
             Self::Environment
@@ -122,7 +122,7 @@ impl Command {
     }
 
     /// Returns whether the reply to this command contains information about files.
-    pub(crate) fn wants_files(self) -> bool {
+    pub(crate) fn needs_file_info(self) -> bool {
         matches!(self, Self::Dirs | Self::LastSnapshot | Self::ServerStats | Self::Stats)
     }
 }
@@ -147,11 +147,11 @@ impl ServerCore {
     /// the same one.
     pub(crate) fn command_error(&self, command: Command) -> Option<&'static str> {
         let is_serving = self.is_serving() || self.is_read_only();
-        (command.needs_service() && !is_serving).then(|| NOT_SERVING.trim_end())
+        (command.needs_serving() && !is_serving).then(|| NOT_SERVING.trim_end())
     }
 
     /// Returns the entries in the reply to a command.
-    pub(crate) fn command(&mut self, command: Command, facts: &Facts, out: &mut Outbox) -> Map {
+    pub(crate) fn command(&mut self, command: Command, facts: &ShellInfo, out: &mut Outbox) -> Map {
         (self.replica.sent, self.replica.open_files) = (out.sent(), facts.open_files);
         match command {
             Command::Configuration => self.configuration_entries(),
@@ -234,12 +234,12 @@ impl ServerCore {
             ),
             entry("min_session_timeout", ms(settings.rules.session_timeout_min)),
             entry("max_session_timeout", ms(settings.rules.session_timeout_max)),
-            entry("server_id", Json::whole(self.own_number())),
+            entry("server_id", Json::whole(self.my_id())),
             entry("client_port_listen_backlog", Json::whole(-1)),
         ]
     }
 
-    fn server_entries(&self, facts: &Facts) -> Map {
+    fn server_entries(&self, facts: &ShellInfo) -> Map {
         let latency = self.replica.stats.latency();
         let responses = self.replica.response_entries();
         let stats = vec![
@@ -307,7 +307,7 @@ impl Replica {
     fn all_connections(&self, out: &Outbox, brief: bool) -> Map {
         let of = |secure: bool| {
             let all = self.connections.iter();
-            let all = all.filter(|connection| (connection.wire != Wire::Plain) == secure);
+            let all = all.filter(|connection| (connection.tls != TlsState::Plain) == secure);
             Json::List(all.map(|one| Json::Map(self.connection_entries(one, out, brief))).collect())
         };
         vec![entry("connections", of(false)), entry("secure_connections", of(true))]
@@ -390,13 +390,13 @@ fn buffer_sizes(last: i64, min: i64, max: i64) -> Map {
 /// Returns the reply to `set_trace_mask`. This server has no trace mask. As in Apache ZooKeeper,
 /// the reply repeats the requested value.
 fn set_trace_mask(asked: Option<&str>) -> Map {
-    const WANTED: &str = "setTraceMask requires long traceMask argument";
+    const TRACE_MASK_MISSING: &str = "setTraceMask requires long traceMask argument";
     match asked.map(|asked| (asked, asked.parse::<i64>())) {
         Some((_, Ok(mask))) => vec![entry("tracemask", Json::whole(mask))],
         Some((asked, Err(_))) => {
-            vec![entry("error", Json::text(format!("{WANTED}, got {asked}")))]
+            vec![entry("error", Json::text(format!("{TRACE_MASK_MISSING}, got {asked}")))]
         }
-        None => vec![entry("error", Json::text(WANTED))],
+        None => vec![entry("error", Json::text(TRACE_MASK_MISSING))],
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) const TRACE_MASK: i64 = 306;
 pub(super) const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";
 
 /// The four-letter words that a server answers normally even while it accepts no clients.
-const SPEAKS_FOR_ITSELF: [&[u8; 4]; 3] = [b"envi", b"gtmk", b"stmk"];
+const ALWAYS_ANSWERED: [&[u8; 4]; 3] = [b"envi", b"gtmk", b"stmk"];
 
 impl ServerCore {
     /// Returns the reply to a four-letter word. `sizes` contains the total size of the snapshots
@@ -68,7 +68,7 @@ impl ServerCore {
             b"isro" => "rw".to_owned(),
             name if !self.accepts_clients()
                 && !self.is_read_only()
-                && !SPEAKS_FOR_ITSELF.contains(&name) =>
+                && !ALWAYS_ANSWERED.contains(&name) =>
             {
                 NOT_SERVING.to_owned()
             }
@@ -174,7 +174,7 @@ impl ServerCore {
             ms(settings.rules.tick),
             ms(settings.rules.session_timeout_min),
             ms(settings.rules.session_timeout_max),
-            self.own_number(),
+            self.my_id(),
             self.ensemble_configuration(),
         )
     }

@@ -24,7 +24,7 @@ const NOT_IN_AN_ENSEMBLE: &str = "server is not initialized";
 
 impl ServerCore {
     /// Returns the number of this server in its ensemble, or zero for a standalone server.
-    pub(super) fn own_number(&self) -> i64 {
+    pub(super) fn my_id(&self) -> i64 {
         self.peer.as_deref().map_or(0, |peer| peer.state.me.0)
     }
 
@@ -141,14 +141,14 @@ impl ServerCore {
 }
 
 #[cfg(feature = "admin")]
-fn place(host: &str, port: u16) -> String {
+fn host_and_port(host: &str, port: u16) -> String {
     format!("{}:{port}", Bracketed(host))
 }
 
 /// Returns the places at which these addresses have this port.
 #[cfg(feature = "admin")]
-fn places(addresses: &[MemberAddress], port: fn(&MemberAddress) -> u16) -> Json {
-    Json::List(addresses.iter().map(|at| Json::Text(place(&at.host, port(at)))).collect())
+fn address_list(addresses: &[MemberAddress], port: fn(&MemberAddress) -> u16) -> Json {
+    Json::List(addresses.iter().map(|at| Json::Text(host_and_port(&at.host, port(at)))).collect())
 }
 
 /// Returns the hosts of these addresses, each of them once.
@@ -173,11 +173,11 @@ fn distinct<T: PartialEq>(values: impl Iterator<Item = T>) -> Vec<T> {
 #[cfg(feature = "admin")]
 fn client_address(line: Option<&(String, u16)>, settings: &Settings) -> Json {
     match (line, settings.client_port) {
-        (Some((host, port)), _) => Json::Text(place(host, *port)),
+        (Some((host, port)), _) => Json::Text(host_and_port(host, *port)),
         (None, 0) => Json::Null,
         (None, port) => {
             let host = settings.client_host.as_deref().unwrap_or("0.0.0.0");
-            Json::Text(place(host, port))
+            Json::Text(host_and_port(host, port))
         }
     }
 }
@@ -189,7 +189,7 @@ fn address_sets(addresses: &[MemberAddress], port: fn(&MemberAddress) -> u16) ->
     let hosts = hosts(addresses).into_iter().map(Json::text);
     let ports = distinct(addresses.iter().map(port)).into_iter().map(Json::whole);
     vec![
-        entry("all_addresses", places(addresses, port)),
+        entry("all_addresses", address_list(addresses, port)),
         entry("all_host_strings", Json::List(hosts.collect())),
         entry("all_ports", Json::List(ports.collect())),
     ]
@@ -197,10 +197,10 @@ fn address_sets(addresses: &[MemberAddress], port: fn(&MemberAddress) -> u16) ->
 
 #[cfg(feature = "admin")]
 fn view(member: &Member) -> Map {
-    let client = member.client.as_ref().map(|(host, port)| place(host, *port));
+    let client = member.client.as_ref().map(|(host, port)| host_and_port(host, *port));
     vec![
-        entry("serverAddresses", places(&member.addresses, |at| at.quorum_port)),
-        entry("electionAddresses", places(&member.addresses, |at| at.election_port)),
+        entry("serverAddresses", address_list(&member.addresses, |at| at.quorum_port)),
+        entry("electionAddresses", address_list(&member.addresses, |at| at.election_port)),
         entry("clientAddress", Json::Text(client.unwrap_or_default())),
         entry("learnerType", Json::Text(member.role.to_string())),
     ]

@@ -4,7 +4,7 @@ use super::distribution::Distribution;
 use super::figures::{Figures, Summary};
 use super::four_letter_words::version;
 use super::text::mean;
-use crate::core::connection::{Connection, Wire};
+use crate::core::connection::{Connection, TlsState};
 use crate::core::{Replica, ServerCore};
 
 impl ServerCore {
@@ -70,7 +70,7 @@ impl ServerCore {
         figures.gauge("max_file_descriptor_count", known(self.replica.open_files.max));
         figures.gauge("approximate_data_size", self.replica.tree.data_size());
         figures.gauge("uptime", self.replica.now.since(self.replica.started).as_millis());
-        let securing = |connection: &&Connection| connection.wire == Wire::Securing;
+        let securing = |connection: &&Connection| connection.tls == TlsState::Securing;
         let securing = self.replica.connections.iter().filter(securing).count();
         figures.gauge("outstanding_tls_handshake", securing);
         if let Some(peer) = &self.peer {

@@ -28,13 +28,14 @@ pub(crate) fn check_acl(
     if list.is_empty() || identities.iter().any(|identity| &*identity.scheme == "super") {
         return Ok(());
     }
-    let granted = |entry: &Acl| entry.perms.intersects(wanted) && means(schemes, entry, identities);
+    let granted =
+        |entry: &Acl| entry.perms.intersects(wanted) && applies_to(schemes, entry, identities);
     if list.iter().any(granted) { Ok(()) } else { Err(ErrorCode::NoAuth) }
 }
 
 /// Returns whether an entry of an access control list applies to everyone or to one of
 /// `identities`.
-fn means(schemes: &Schemes, entry: &Acl, identities: &[Identity]) -> bool {
+fn applies_to(schemes: &Schemes, entry: &Acl, identities: &[Identity]) -> bool {
     if (&*entry.scheme, &*entry.id) == ("world", "anyone") {
         return true;
     }
@@ -70,7 +71,7 @@ pub(crate) fn fixup_acl<'a>(
         [only] => vec![only],
         _ => without_duplicates(wanted)?,
     };
-    let mut fixed = Fixed { list: Vec::with_capacity(unique.len()), room };
+    let mut fixed = AclBuilder { list: Vec::with_capacity(unique.len()), room };
     for entry in unique {
         fixup_entry(schemes, identities, entry, &mut fixed)?;
     }
@@ -78,12 +79,12 @@ pub(crate) fn fixup_acl<'a>(
 }
 
 /// An access control list that is being built, and the number of bytes that it may still use.
-struct Fixed<'a, 'r> {
+struct AclBuilder<'a, 'r> {
     list: Vec<AclRecord<'a>>,
     room: &'r mut usize,
 }
 
-impl<'a> Fixed<'a, '_> {
+impl<'a> AclBuilder<'a, '_> {
     fn push(&mut self, entry: AclRecord<'a>) -> Result<(), ErrorCode> {
         let len = |text: &Option<Cow<'_, str>>| text.as_ref().map_or(0, |text| text.len());
         let taken = ENTRY_LEN_MIN + len(&entry.id.scheme) + len(&entry.id.id);
@@ -111,15 +112,18 @@ fn without_duplicates<'e, 'a>(
 }
 
 /// The permissions, the scheme and the id of an entry.
-type Parts<'e> = (i32, Option<&'e str>, Option<&'e str>);
+type EntryKey<'e> = (i32, Option<&'e str>, Option<&'e str>);
 
 /// Returns whether an entry differs from all earlier entries, which are in `seen`. Returns an error
 /// if Apache's server would fail on a null: it compares permissions, schemes and ids in this order,
 /// stops at the first difference, and cannot compare a null.
-fn is_new<'e>(entry: &'e AclRecord<'_>, seen: &mut BTreeSet<Parts<'e>>) -> Result<bool, ErrorCode> {
+fn is_new<'e>(
+    entry: &'e AclRecord<'_>,
+    seen: &mut BTreeSet<EntryKey<'e>>,
+) -> Result<bool, ErrorCode> {
     let parts = (entry.perms.0, entry.id.scheme.as_deref(), entry.id.id.as_deref());
     let (perms, scheme, id) = parts;
-    let start: Parts<'e> = (perms, scheme, None);
+    let start: EntryKey<'e> = (perms, scheme, None);
     let is_null_compared = match (scheme, id) {
         (Some(_), Some(_)) => false,
         _ => seen
@@ -134,7 +138,7 @@ fn fixup_entry<'a>(
     schemes: &Schemes,
     identities: &'a [Identity],
     entry: &AclRecord<'a>,
-    fixed: &mut Fixed<'a, '_>,
+    fixed: &mut AclBuilder<'a, '_>,
 ) -> Result<(), ErrorCode> {
     let scheme = entry.id.scheme.as_deref().ok_or(ErrorCode::InvalidAcl)?;
     if scheme == "auth" {

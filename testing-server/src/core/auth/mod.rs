@@ -150,8 +150,9 @@ mod tests {
 
     #[test]
     fn digest_scheme_can_be_disabled() {
-        let schemes =
-            |enabled| Schemes::new(&Settings::ruled(|rules| rules.has_digest_scheme = enabled));
+        let schemes = |enabled| {
+            Schemes::new(&Settings::with_rules(|rules| rules.has_digest_scheme = enabled))
+        };
         assert!(schemes(true).find("digest").is_some());
         assert!(schemes(false).find("digest").is_none() && schemes(false).find("ip").is_some());
     }

@@ -30,7 +30,7 @@ pub(crate) struct Logins {
     pub(crate) anyone: Option<String>,
     /// Whether clients that fail to authenticate may stay connected without an identity:
     /// `allowSaslFailedClients`.
-    pub(crate) failed_may_stay: bool,
+    pub(crate) allow_failed: bool,
     /// A client must authenticate with one of these schemes before it may send requests. The list
     /// contains `sasl` with `sessionRequireClientSASLAuth`, otherwise the schemes in
     /// `enforce.auth.schemes`.
@@ -62,14 +62,14 @@ impl Logins {
 
 /// The state of a client's SASL authentication.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) enum Conversation {
+pub(crate) enum SaslState {
     /// The client has not started the authentication.
     #[default]
-    Silent,
+    NotStarted,
     /// The server has sent a challenge with this nonce.
     Challenged { nonce: String },
     /// The authentication has succeeded or failed.
-    Over,
+    Finished,
 }
 
 /// The result of processing a SASL token from a client.
@@ -79,18 +79,18 @@ pub(crate) enum Step {
     Challenge(String),
     /// The client has authenticated as this user. The server must send `proof` to the client. It
     /// proves that the server knows the password, too.
-    Proved { user: String, proof: String },
+    Authenticated { user: String, proof: String },
     /// The authentication has failed. The text is the reason for the log.
     Failed(&'static str),
 }
 
-impl Conversation {
+impl SaslState {
     /// Processes a SASL token from the client. If the result is a challenge, it contains `nonce`.
     pub(crate) fn answer(&mut self, logins: &Logins, token: &[u8], nonce: String) -> Step {
-        match std::mem::replace(self, Self::Over) {
+        match std::mem::replace(self, Self::Finished) {
             // A client may begin with the response from an earlier login. Apache's server ignores
             // it and sends a challenge, which RFC 2831 allows in section 2.2.
-            Self::Silent => {
+            Self::NotStarted => {
                 let challenge = format!(
                     "realm=\"{SERVER}\",nonce=\"{nonce}\",charset=utf-8,algorithm=md5-sess"
                 );
@@ -98,10 +98,10 @@ impl Conversation {
                 Step::Challenge(challenge)
             }
             Self::Challenged { nonce } => match check(logins, token, &nonce) {
-                Ok((user, proof)) => Step::Proved { user, proof },
+                Ok((user, proof)) => Step::Authenticated { user, proof },
                 Err(why) => Step::Failed(why),
             },
-            Self::Over => {
+            Self::Finished => {
                 Step::Failed("the client has sent another login message after the login had ended")
             }
         }
@@ -234,7 +234,7 @@ mod tests {
     /// Runs a complete authentication, and returns the server's result and the client's state.
     fn talk(user: &str, password: &str) -> (Step, Box<dyn SaslConversation>) {
         let mut client = client(user, password);
-        let mut server = Conversation::default();
+        let mut server = SaslState::default();
         let opening = client.open().unwrap();
         let Step::Challenge(challenge) = server.answer(&logins(), &opening, nonce([1, 2], 3))
         else {
@@ -250,7 +250,7 @@ mod tests {
     fn client_and_server_authenticate_each_other() {
         for (user, password) in [("bob", "secret"), ("J\u{fc}rgen", "\u{3c0}")] {
             let (step, mut client) = talk(user, password);
-            let Step::Proved { user: proved, proof } = step else { panic!("{step:?}") };
+            let Step::Authenticated { user: proved, proof } = step else { panic!("{step:?}") };
             assert_eq!(proved, user);
             assert_eq!(client.answer(Some(proof.as_bytes())).unwrap(), SaslStep::Done);
         }
@@ -266,18 +266,21 @@ mod tests {
     /// A SASL response is valid once, and only for the challenge that it answers.
     #[test]
     fn sasl_response_cannot_be_replayed() {
-        let mut first = Conversation::default();
+        let mut first = SaslState::default();
         first.answer(&logins(), b"", "one".to_owned());
         let mut bob = client("bob", "secret");
         let challenge = b"realm=\"zk-sasl-md5\",nonce=\"one\",algorithm=md5-sess";
         let Ok(SaslStep::Send(response)) = bob.answer(Some(challenge)) else { panic!() };
-        let mut second = Conversation::default();
+        let mut second = SaslState::default();
         second.answer(&logins(), b"", "two".to_owned());
         assert!(matches!(second.answer(&logins(), &response, String::new()), Step::Failed(_)));
-        assert!(matches!(first.answer(&logins(), &response, String::new()), Step::Proved { .. }));
+        assert!(matches!(
+            first.answer(&logins(), &response, String::new()),
+            Step::Authenticated { .. }
+        ));
         assert!(matches!(first.answer(&logins(), &response, String::new()), Step::Failed(_)));
         assert!(matches!(first.answer(&logins(), b"", String::new()), Step::Failed(_)));
-        let early = Conversation::default().answer(&logins(), &response, String::new());
+        let early = SaslState::default().answer(&logins(), &response, String::new());
         assert!(matches!(early, Step::Challenge(_)));
     }
 

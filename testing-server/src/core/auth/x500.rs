@@ -16,7 +16,7 @@ pub(crate) const PRINTED: [(&str, &str); 9] = [
 ];
 
 /// The keywords that Java accepts in a distinguished name in addition to those in [`PRINTED`].
-const READ: [&str; 11] = [
+const PARSED_ONLY: [&str; 11] = [
     "S",
     "T",
     "IP",
@@ -61,7 +61,9 @@ impl Scanner<'_> {
         self.rest = rest.trim_start_matches([' ', '\n']);
         let word = word.trim().to_ascii_uppercase();
         let known = PRINTED.iter().any(|(_, printed)| *printed == word);
-        known || READ.contains(&&*word) || is_object_id(word.strip_prefix("OID.").unwrap_or(&word))
+        known
+            || PARSED_ONLY.contains(&&*word)
+            || is_object_id(word.strip_prefix("OID.").unwrap_or(&word))
     }
 
     fn value(&mut self) -> bool {

@@ -251,7 +251,7 @@ fn body<'a>(
     let unknown = DecodeError::UnknownValue { what: "transaction type", value: kind.into() };
     match kind {
         CREATE_SESSION => return from.read().map(Body::CreateSession),
-        CLOSE_SESSION if names_no_paths(from) => return Ok(Body::CloseSession(Vec::new())),
+        CLOSE_SESSION if lacks_paths(from) => return Ok(Body::CloseSession(Vec::new())),
         CLOSE_SESSION => {
             let paths: Vec<PathBytes<'a>> = from.read()?;
             return Ok(Body::CloseSession(paths.iter().map(|path| path.0).collect()));
@@ -287,7 +287,7 @@ fn body<'a>(
 /// such lists, and newer servers can be configured to omit them. Only a digest can follow in this
 /// case. A digest cannot be confused with a list of paths, since a list of the same length would
 /// have to contain two empty paths.
-fn names_no_paths(from: &Decoder<'_>) -> bool {
+fn lacks_paths(from: &Decoder<'_>) -> bool {
     let is_digest = || {
         let version = from.clone().read::<i32>();
         from.remaining() == DIGEST_LEN && version.is_ok_and(|version| version == DIGEST_VERSION)

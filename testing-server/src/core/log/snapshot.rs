@@ -102,7 +102,7 @@ pub(crate) struct Snapshot<'a> {
 impl<'a> Snapshot<'a> {
     /// Returns whether a snapshot file seems complete. The file is not decoded. It seems complete
     /// if it ends with an end mark.
-    pub(crate) fn looks_whole(bytes: &[u8]) -> bool {
+    pub(crate) fn has_end_mark(bytes: &[u8]) -> bool {
         bytes.len() >= 10 && bytes.ends_with(&[0, 0, 0, 1, b'/'])
     }
 
@@ -129,7 +129,7 @@ impl<'a> Snapshot<'a> {
         if !bytes.starts_with(&FILE_HEADER) {
             return Err(Damage::new(0, "the file does not start with the header of a snapshot"));
         }
-        if !Self::looks_whole(bytes) {
+        if !Self::has_end_mark(bytes) {
             let why = "the snapshot is incomplete: its end mark is missing";
             return Err(Damage::new(bytes.len(), why));
         }
@@ -235,7 +235,7 @@ pub(crate) fn put_end(out: &mut Vec<u8>) {
 /// access control lists.
 pub(crate) fn put_head(tree: &Tree, sessions: &SessionTracker, out: &mut Vec<u8>) {
     out.extend_from_slice(&FILE_HEADER);
-    let opened: Vec<_> = sessions.iter().filter(|session| session.is_opened()).collect();
+    let opened: Vec<_> = sessions.iter().filter(|session| session.is_global()).collect();
     out.put_len(opened.len());
     for session in opened {
         out.put(&session.id);

@@ -29,7 +29,7 @@ pub(crate) struct Delivery<'a> {
 impl Delivery<'_> {
     /// Notifies the clients that watch a node and may read it. A one-shot watch is removed even if
     /// its client may not read the node and gets no event.
-    pub(super) fn tell(
+    pub(super) fn notify(
         &mut self,
         acls: &AclCache,
         event: EventType,
@@ -107,7 +107,7 @@ impl Applier<'_> {
         match change {
             Change::Create(op, new) => {
                 let id = self.tree.create(new, self.zxid, self.time_ms);
-                self.tell_created(id);
+                self.notify_created(id);
                 Outcome::Created(op, id)
             }
             Change::Delete(path) => {
@@ -143,7 +143,7 @@ impl Applier<'_> {
         let acls = &self.tree.acls;
         #[cfg(feature = "simulation")]
         self.delivery.out.writes.note(self.tree, path, self.zxid);
-        self.delivery.tell(acls, EventType::NodeDataChanged, path, acl, self.zxid);
+        self.delivery.notify(acls, EventType::NodeDataChanged, path, acl, self.zxid);
         Some(id)
     }
 
@@ -163,23 +163,23 @@ impl Applier<'_> {
         for path in paths {
             let id = self.tree.lookup(path);
             if id.is_some_and(|id| !self.tree.at(id).children().is_empty()) {
-                self.tree.delete_again(path, self.zxid);
+                self.tree.replay_delete(path, self.zxid);
             } else {
                 self.delete(path);
             }
         }
     }
 
-    pub(super) fn tell_created(&mut self, id: NodeId) {
+    pub(super) fn notify_created(&mut self, id: NodeId) {
         let node = self.tree.at(id);
         let acls = &self.tree.acls;
         let path = node.image.path();
         #[cfg(feature = "simulation")]
         self.delivery.out.writes.note(self.tree, path, self.zxid);
-        self.delivery.tell(acls, EventType::NodeCreated, path, node.acl, self.zxid);
+        self.delivery.notify(acls, EventType::NodeCreated, path, node.acl, self.zxid);
         let above = self.tree.at(node.parent);
         let path = above.image.path();
-        self.delivery.tell(acls, EventType::NodeChildrenChanged, path, above.acl, self.zxid);
+        self.delivery.notify(acls, EventType::NodeChildrenChanged, path, above.acl, self.zxid);
     }
 
     pub(super) fn delete(&mut self, path: &[u8]) {
@@ -189,10 +189,10 @@ impl Applier<'_> {
         let acls = &self.tree.acls;
         #[cfg(feature = "simulation")]
         self.delivery.out.writes.note(self.tree, path, self.zxid);
-        self.delivery.tell(acls, EventType::NodeDeleted, path, node.acl, self.zxid);
+        self.delivery.notify(acls, EventType::NodeDeleted, path, node.acl, self.zxid);
         let above = self.tree.at(node.parent);
         let path = above.image.path();
-        self.delivery.tell(acls, EventType::NodeChildrenChanged, path, above.acl, self.zxid);
+        self.delivery.notify(acls, EventType::NodeChildrenChanged, path, above.acl, self.zxid);
         self.tree.acls.release(node.acl);
     }
 

@@ -40,7 +40,7 @@ impl Replica {
         self.applied_count += 1;
         match &logged.body {
             Body::CreateSession(timeout_ms) => {
-                self.session_was_opened(header.session, *timeout_ms);
+                self.restore_session(header.session, *timeout_ms);
                 if let (Some(slot), Some(to)) = (self.sessions.find(header.session), to) {
                     self.sessions.touch(self.now, slot);
                     self.send_connect_response(to.conn, Some(slot), out);
@@ -141,7 +141,7 @@ impl Applier<'_> {
                 if self.tree.node(path).is_some_and(|node| node.children().is_empty()) {
                     self.delete(path);
                 } else {
-                    self.tree.delete_again(path, self.zxid);
+                    self.tree.replay_delete(path, self.zxid);
                 }
                 Outcome::Done(OpCode::Delete)
             }
@@ -175,13 +175,13 @@ impl Applier<'_> {
         let above = parent(path).and_then(|above| self.tree.lookup(above));
         let exists = self.tree.lookup(path).is_some();
         if above.is_none() || exists {
-            self.tree.create_again(new, plain, self.zxid, self.time_ms);
+            self.tree.replay_create(new, plain, self.zxid, self.time_ms);
             let error = if exists { ErrorCode::NodeExists } else { ErrorCode::NoNode };
             return Outcome::Failed(error);
         }
         let op = if plain { OpCode::Create } else { OpCode::Create2 };
         let id = self.tree.create(new, self.zxid, self.time_ms);
-        self.tell_created(id);
+        self.notify_created(id);
         Outcome::Created(op, id)
     }
 }

@@ -7,7 +7,7 @@ use super::sequence::Sequencer;
 use super::txn::{Change, Prepared, Txn};
 use crate::core::injected_bugs::InjectedBug;
 use crate::core::outbox::{Outbox, ReplyTo};
-use crate::core::session::Standing;
+use crate::core::session::SessionScope;
 use crate::core::{Replica, ServerCore};
 
 impl ServerCore {
@@ -105,7 +105,7 @@ impl Replica {
             return;
         };
         if let Some(session) = self.sessions.get_mut(slot) {
-            session.standing = Standing::Opened;
+            session.scope = SessionScope::Global;
         }
         if let Some(to) = to {
             let client = self.client_address(to.conn).map(tracing::field::display);

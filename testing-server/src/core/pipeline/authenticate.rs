@@ -11,7 +11,7 @@ use crate::core::Replica;
 use crate::core::auth::Identity;
 use crate::core::auth::sasl::{Step, nonce};
 use crate::core::auth::x509;
-use crate::core::connection::Wire;
+use crate::core::connection::TlsState;
 use crate::core::input::ConnId;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::{Outbox, ReplyTo};
@@ -31,7 +31,7 @@ impl Replica {
     /// Records that a connection has started a TLS handshake.
     pub(crate) fn securing(&mut self, conn: ConnId) {
         if let Some(connection) = self.connections.get_mut(conn) {
-            connection.wire = Wire::Securing;
+            connection.tls = TlsState::Securing;
         }
     }
 
@@ -52,7 +52,7 @@ impl Replica {
         let Some(connection) = self.connections.get_mut(conn) else {
             return;
         };
-        connection.wire = Wire::Secure;
+        connection.tls = TlsState::Secure;
         let Some(subject) = subject else {
             return;
         };
@@ -137,7 +137,7 @@ impl Replica {
                 }
                 token(to, ErrorCode::Ok, Some(&challenge), out);
             }
-            Step::Proved { user, proof } => {
+            Step::Authenticated { user, proof } => {
                 let proved = logins.identities(&user);
                 if !self.identify(to.conn, proved) {
                     token(to, ErrorCode::AuthFailed, None, out);
@@ -156,7 +156,7 @@ impl Replica {
                         "SASL authentication failed for a client"
                     );
                 }
-                if logins.failed_may_stay && !logins.is_required() {
+                if logins.allow_failed && !logins.is_required() {
                     return token(to, ErrorCode::Ok, None, out);
                 }
                 let error = match logins.is_required() {
@@ -173,10 +173,10 @@ impl Replica {
     /// the client gets an error, and the connection is closed.
     #[inline]
     pub(super) fn enforce(&mut self, to: ReplyTo, out: &mut Outbox) -> bool {
-        self.settings.rules.logins.enforced.is_empty() || self.admit_known(to, out)
+        self.settings.rules.logins.enforced.is_empty() || self.check_enforced_schemes(to, out)
     }
 
-    fn admit_known(&mut self, to: ReplyTo, out: &mut Outbox) -> bool {
+    fn check_enforced_schemes(&mut self, to: ReplyTo, out: &mut Outbox) -> bool {
         let Some(connection) = self.connections.get(to.conn) else {
             return false;
         };

@@ -25,7 +25,7 @@ impl ServerCore {
     pub(crate) fn can_expire(&self, session: SessionId) -> bool {
         let slot = self.replica.sessions.find(session);
         slot.is_some_and(|slot| {
-            self.replica.is_local(slot) || self.is_deciding() || self.is_forwarding()
+            self.replica.is_local(slot) || self.is_ordering_writes() || self.is_forwarding()
         })
     }
 
@@ -48,7 +48,7 @@ impl ServerCore {
             return self.replica.session_closed(session, None, out);
         }
         match self.route() {
-            Route::Sequence(mut sequencer) if sequencer.is_deciding() => {
+            Route::Sequence(mut sequencer) if sequencer.is_ordering_writes() => {
                 let outcome = sequencer.begin_close(slot, None, Xid(0), is_urgent, out);
                 self.step_down_if_exhausted(outcome, out);
             }
@@ -114,7 +114,7 @@ impl Sequencer<'_> {
         if matches!(txn.change, Change::CloseSession(_)) {
             self.append(to, cxid, txn, out)?;
             if let Some(proposer) = &mut self.proposer {
-                proposer.tell_session_ended(session, out);
+                proposer.answer_revalidations(session, out);
             }
             return Ok(());
         }

@@ -26,8 +26,8 @@ impl ServerCore {
             return self.replica.refuse(conn, Refusal::INVALID_REQUEST, out);
         };
         // A read-only server accepts only clients that allow a read-only connection.
-        let is_content = self.is_read_only() && request.read_only == Some(true);
-        if !self.accepts_clients() && !is_content {
+        let is_read_only_client = self.is_read_only() && request.read_only == Some(true);
+        if !self.accepts_clients() && !is_read_only_client {
             let why = match (self.is_read_only(), self.is_serving()) {
                 (true, _) => Refusal::READ_ONLY,
                 (false, true) => Refusal::LEADER,
@@ -36,7 +36,7 @@ impl ServerCore {
             return self.replica.refuse(conn, why, out);
         }
         let opening = match request.session_id == SessionId::NONE {
-            true if self.begins_locally() => Opening::Local,
+            true if self.opens_local_sessions() => Opening::Local,
             true => Opening::Global,
             false => Opening::Renewal,
         };
@@ -117,7 +117,7 @@ impl ServerCore {
             && here.is_none()
             && let Route::Forward(mut learner) = self.route()
         {
-            return learner.move_session(conn, request.session_id, timeout, out);
+            return learner.revalidate(conn, request.session_id, timeout, out);
         }
         let known =
             is_admitted.then(|| self.replica.sessions.find(request.session_id)).flatten().filter(

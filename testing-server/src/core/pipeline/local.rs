@@ -15,26 +15,26 @@ use super::prepare::read_multi;
 use crate::core::connection::Phase;
 use crate::core::input::ConnId;
 use crate::core::outbox::{Outbox, ReplyTo};
-use crate::core::session::{Session, SessionSlot, Standing};
+use crate::core::session::{Session, SessionScope, SessionSlot};
 use crate::core::{Replica, ServerCore};
 
 impl ServerCore {
     /// Returns whether this server expires sessions. A leader or a standalone server expires all
     /// sessions, and other servers expire only their local sessions.
-    pub(crate) fn ends_sessions(&self) -> bool {
-        self.is_deciding() || self.begins_locally()
+    pub(crate) fn expires_sessions(&self) -> bool {
+        self.is_ordering_writes() || self.opens_local_sessions()
     }
 
     /// Expires all sessions that have timed out and that this server may expire.
     pub(crate) fn expire_due(&mut self, now: Moment, out: &mut Outbox) {
         // When the last zxid of the epoch has been used, another leader must expire the remaining
         // sessions.
-        while self.ends_sessions()
+        while self.expires_sessions()
             && let Some(session) = self.replica.sessions.expired(now)
         {
             let is_local =
                 self.replica.sessions.find(session).is_some_and(|slot| self.replica.is_local(slot));
-            if is_local || self.is_deciding() {
+            if is_local || self.is_ordering_writes() {
                 self.replica.stats.expired += 1;
                 self.expire(session, false, out);
             }
@@ -58,7 +58,7 @@ impl ServerCore {
             return false;
         }
         if let Some(session) = self.replica.sessions.get_mut(slot) {
-            session.standing = Standing::Asked;
+            session.scope = SessionScope::Creating;
             let (session, timeout) = (session.id, session.timeout);
             self.create_session(conn, None, session, timeout, out);
         }
@@ -83,7 +83,7 @@ impl Replica {
         let session = self.session_ids.next();
         let slot = self.sessions.track(now, session, timeout, Some(conn));
         if let Some(session) = self.sessions.get_mut(slot) {
-            session.standing = Standing::Local;
+            session.scope = SessionScope::Local;
         }
         if let Some(connection) = self.connections.get_mut(conn) {
             connection.phase = Phase::Open(slot);

@@ -92,7 +92,7 @@ impl ServerCore {
                 let requests = &connection.requests;
                 requests.is_ended
                     && requests.started_count() + requests.inbox_count() == 0
-                    && connection.phase != Phase::Moving
+                    && connection.phase != Phase::Revalidating
             });
             if is_done {
                 self.replica.close(conn, out);
@@ -128,7 +128,7 @@ impl ServerCore {
 impl Replica {
     fn may_start(&self, connection: &Connection, bytes: &[u8], out: &Outbox) -> bool {
         let requests = &connection.requests;
-        connection.phase != Phase::Moving
+        connection.phase != Phase::Revalidating
             && out.unsent(connection.id) + requests.reserved() <= REPLIES_LEN_MAX
             && requests
                 .first_started()

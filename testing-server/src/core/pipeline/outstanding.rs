@@ -96,13 +96,13 @@ impl Outstanding {
     }
 
     /// Removes the records of the newest transaction, because it will not be executed.
-    pub(crate) fn take_back(&mut self, acls: &mut AclCache) {
+    pub(crate) fn discard_newest(&mut self, acls: &mut AclCache) {
         self.roll_back(acls, self.begun);
     }
 
     /// Starts to predict the digest of the tree. `digest` is the current digest. There must be no
     /// records yet.
-    pub(crate) fn foretell(&mut self, digest: u64) {
+    pub(crate) fn predict_digest(&mut self, digest: u64) {
         debug_assert!(self.records.is_empty(), "the digest does not include pending changes");
         self.digest = Some(digest);
     }

@@ -23,14 +23,14 @@ impl<'a> Iterator for Paths<'a> {
     type Item = &'a [u8];
 
     fn next(&mut self) -> Option<&'a [u8]> {
-        let (frame, rest) = cut(self.0)?;
+        let (frame, rest) = split_item(self.0)?;
         self.0 = rest;
-        Some(frame.get(HEADER_LEN..).and_then(cut).map_or(&[], |(path, _)| path))
+        Some(frame.get(HEADER_LEN..).and_then(split_item).map_or(&[], |(path, _)| path))
     }
 }
 
 /// Splits off the first length-prefixed item, and returns it and the remaining bytes.
-fn cut(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_item(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (len, rest) = bytes.split_first_chunk::<4>()?;
     rest.split_at_checked(usize::try_from(i32::from_be_bytes(*len)).ok()?)
 }

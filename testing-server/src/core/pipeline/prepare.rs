@@ -415,7 +415,11 @@ impl Preparer<'_> {
         self.outstanding.add(&mut self.tree.acls, self.zxid, path, before, state);
     }
 
-    fn record_deletion(&mut self, (path, node): Place<'_>, (above_path, above): Place<'_>) {
+    fn record_deletion(
+        &mut self,
+        (path, node): PendingNode<'_>,
+        (above_path, above): PendingNode<'_>,
+    ) {
         let mut left = NodeState { child_count: above.child_count - 1, ..*above };
         left.meta.pzxid = left.meta.pzxid.max(self.zxid);
         self.record(above_path, Some(above), Some(left));
@@ -424,7 +428,7 @@ impl Preparer<'_> {
 }
 
 /// A path, and the state that its node will have after all pending transactions.
-type Place<'a> = (&'a [u8], &'a NodeState);
+type PendingNode<'a> = (&'a [u8], &'a NodeState);
 
 /// Returns the path of the parent of a node that is to be created or deleted. Returns `None` if the
 /// path contains no slash or contains a NUL character. Other errors in the path are not checked

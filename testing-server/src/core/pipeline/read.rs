@@ -22,12 +22,12 @@ pub(crate) const MULTI_READ_LEN_MAX: usize = 64 * 1024 * 1024;
 /// The body of most reads: a path, and whether the client wants to watch the node. The path may
 /// contain invalid UTF-8. This is not checked, because no node has such a path.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Watched<'a> {
+pub(super) struct WatchableRead<'a> {
     pub(super) path: &'a [u8],
     pub(super) watch: bool,
 }
 
-impl<'a> Watched<'a> {
+impl<'a> WatchableRead<'a> {
     fn read(body: &'a [u8]) -> Result<Self, ErrorCode> {
         let mut from = Decoder::new(body);
         let path = path(&mut from)?;
@@ -143,13 +143,13 @@ impl Replica {
         identities: &[Identity],
         out: &mut Outbox,
     ) -> Result<(), ErrorCode> {
-        let Watched { path, watch } = Watched::read(body)?;
+        let WatchableRead { path, watch } = WatchableRead::read(body)?;
         let node = self.readable(path, identities)?;
         self.answer(to, out, |body| {
             body.put_buffer(node.image.data());
             body.put(&node.stat());
         });
-        self.leave(to, path, watch, Modes::DATA);
+        self.set_watch(to, path, watch, Modes::DATA);
         Ok(())
     }
 
@@ -162,7 +162,7 @@ impl Replica {
         identities: &[Identity],
         out: &mut Outbox,
     ) -> Result<(), ErrorCode> {
-        let Watched { path, watch } = Watched::read(body)?;
+        let WatchableRead { path, watch } = WatchableRead::read(body)?;
         if path.contains(&0) {
             return Err(ErrorCode::BadArguments);
         }
@@ -171,7 +171,7 @@ impl Replica {
             Err(error) => out.reply(to, self.last_processed, error),
             Ok(node) => self.answer(to, out, |body| body.put(&node.stat())),
         }
-        self.leave(to, path, watch, Modes::DATA);
+        self.set_watch(to, path, watch, Modes::DATA);
         Ok(())
     }
 
@@ -183,7 +183,7 @@ impl Replica {
         with_stat: bool,
         out: &mut Outbox,
     ) -> Result<(), ErrorCode> {
-        let Watched { path, watch } = Watched::read(body)?;
+        let WatchableRead { path, watch } = WatchableRead::read(body)?;
         let node = self.readable(path, identities)?;
         self.answer(to, out, |body| {
             self.put_names(node, body);
@@ -191,13 +191,13 @@ impl Replica {
                 body.put(&node.stat());
             }
         });
-        self.leave(to, path, watch, Modes::CHILD);
+        self.set_watch(to, path, watch, Modes::CHILD);
         Ok(())
     }
 
     /// Sets a watch if `watch` is `true`. The empty path means the root in all reads, but a watch
     /// on the empty path is never triggered, as in Apache ZooKeeper.
-    fn leave(&mut self, to: ReplyTo, path: &[u8], watch: bool, modes: Modes) {
+    fn set_watch(&mut self, to: ReplyTo, path: &[u8], watch: bool, modes: Modes) {
         if watch {
             self.watches.add(path, to.conn.slot, modes);
         }

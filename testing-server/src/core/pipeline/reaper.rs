@@ -42,7 +42,7 @@ pub(crate) struct Reaper {
 impl Reaper {
     /// Creates a reaper that searches for the first time when `interval` has passed.
     pub(crate) fn new(interval: Duration) -> Self {
-        let due = following(Moment::START, interval);
+        let due = next_multiple(Moment::START, interval);
         Self { due, found: VecDeque::new(), next: Moment::START, jump: None }
     }
 
@@ -78,7 +78,7 @@ impl crate::core::ServerCore {
         self.replica.now = now;
         let crate::core::role::Route::Sequence(mut sequencer) = self.route() else { return false };
         let nobody = SessionId::NONE;
-        let outcome = sequencer.put_in_order(None, Xid(0), nobody, out, |sequencer, zxid| {
+        let outcome = sequencer.add_transaction(None, Xid(0), nobody, out, |sequencer, zxid| {
             let deleted = sequencer.preparer(nobody, zxid, &[]).delete_as_operator(path);
             deleted.unwrap_or_else(Change::Error)
         });
@@ -91,15 +91,15 @@ impl Sequencer<'_> {
     /// Searches for nodes to delete at every multiple of the interval, and deletes them one at a
     /// time. The rate is limited, since many deletions at once would delay all clients.
     pub(crate) fn reap(&mut self, now: Moment, out: &mut Outbox) -> Result<(), EpochExhausted> {
-        if !self.is_deciding() {
+        if !self.is_ordering_writes() {
             return Ok(());
         }
         if self.replica.reaper.found.is_empty() && now >= self.replica.reaper.due {
             self.replica.reaper.due =
-                following(now, self.replica.settings.rules.container_check_interval);
+                next_multiple(now, self.replica.settings.rules.container_check_interval);
             self.replica.reaper.next = now;
             let wall_ms = self.replica.wall_ms(now);
-            let nodes = self.replica.tree.may_be_reaped().map(|id| self.replica.tree.at(id));
+            let nodes = self.replica.tree.reapable_nodes().map(|id| self.replica.tree.at(id));
             let candidates = nodes.filter(|node| self.replica.is_candidate(node, wall_ms));
             self.replica.reaper.found = candidates.map(|node| node.image.path().into()).collect();
         }
@@ -124,7 +124,7 @@ impl Sequencer<'_> {
     /// meantime, the transaction fails and changes nothing.
     fn delete_container(&mut self, path: &[u8], out: &mut Outbox) -> Result<(), EpochExhausted> {
         let nobody = SessionId::NONE;
-        self.put_in_order(None, Xid(0), nobody, out, |sequencer, zxid| {
+        self.add_transaction(None, Xid(0), nobody, out, |sequencer, zxid| {
             let deleted = sequencer.preparer(nobody, zxid, &[]).delete_container(path);
             deleted.unwrap_or_else(Change::Error)
         })
@@ -137,7 +137,7 @@ impl Replica {
     pub(crate) fn reaper_deadline(&self) -> Moment {
         if !self.reaper.found.is_empty() {
             self.reaper.next
-        } else if self.tree.may_be_reaped().next().is_some() {
+        } else if self.tree.reapable_nodes().next().is_some() {
             self.reaper.due
         } else {
             Moment::NEVER
@@ -165,7 +165,7 @@ impl Replica {
 }
 
 /// Returns the first multiple of `interval` that is later than `now`.
-fn following(now: Moment, interval: Duration) -> Moment {
+fn next_multiple(now: Moment, interval: Duration) -> Moment {
     let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).max(1);
     let next_ms = (now.as_millis() / interval_ms).saturating_add(1).saturating_mul(interval_ms);
     Moment::START + Duration::from_millis(next_ms)

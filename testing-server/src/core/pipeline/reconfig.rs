@@ -33,7 +33,7 @@ impl ServerCore {
         };
         let zxid = sequencer.replica.next_zxid();
         let prepared = sequencer.prepare_reconfig(session, zxid, None, request);
-        let change = prepared.inspect_err(|_| sequencer.replica.take_back_zxid())?;
+        let change = prepared.inspect_err(|_| sequencer.replica.release_zxid())?;
         let txn = Txn { zxid, time_ms, session, change, digest: None };
         let outcome = sequencer.append(None, Xid(0), txn, out);
         self.step_down_if_exhausted(outcome, out);

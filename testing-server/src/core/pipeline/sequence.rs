@@ -41,8 +41,8 @@ impl<'a> Sequencer<'a> {
 impl Sequencer<'_> {
     /// Returns whether this server expires sessions and deletes containers. A leader that hands
     /// over leaves this to the next one.
-    pub(super) fn is_deciding(&self) -> bool {
-        self.proposer.as_ref().is_none_or(Proposer::is_deciding)
+    pub(super) fn is_ordering_writes(&self) -> bool {
+        self.proposer.as_ref().is_none_or(Proposer::is_ordering_writes)
     }
 
     /// Returns the [`Preparer`] for the next transaction. `zxid` is the zxid of this transaction.
@@ -71,7 +71,7 @@ impl Sequencer<'_> {
 
     /// Assigns the next zxid, prepares a transaction with `decide`, and requests that the
     /// transaction is written to the disk.
-    pub(crate) fn put_in_order(
+    pub(crate) fn add_transaction(
         &mut self,
         to: Option<ReplyTo>,
         cxid: Xid,
@@ -94,7 +94,7 @@ impl Sequencer<'_> {
         timeout: Duration,
         out: &mut Outbox,
     ) -> Result<(), EpochExhausted> {
-        self.put_in_order(to, cxid, session, out, |_, _| Change::CreateSession(timeout))
+        self.add_transaction(to, cxid, session, out, |_, _| Change::CreateSession(timeout))
     }
 
     /// Requests that a transaction is written to the disk. It is applied and answered when it is
@@ -142,10 +142,10 @@ impl Sequencer<'_> {
                 "write refused: the transaction is too long for the log; both lengths are in bytes"
             );
         }
-        out.take_back_entry(&range);
+        out.discard_entry(&range);
         let refused = Change::Error(ErrorCode::MarshallingError);
         std::mem::replace(&mut txn.change, refused).discard(&mut self.replica.tree.acls);
-        self.replica.outstanding.take_back(&mut self.replica.tree.acls);
+        self.replica.outstanding.discard_newest(&mut self.replica.tree.acls);
         txn.digest = None;
         out.entry(|bytes| put_txn(txn, cxid, &self.replica.tree.acls, bytes))
     }
@@ -157,7 +157,7 @@ impl Sequencer<'_> {
         let frame_len_max = self.replica.settings.rules.frame_len_max.max(FRAME_LEN_MAX);
         let format_max = match self.proposer {
             Some(_) => Proposer::entry_len_max(frame_len_max),
-            None => ALONE_LEN_MAX,
+            None => STANDALONE_LEN_MAX,
         };
         frame_len_max.saturating_mul(2).min(format_max)
     }
@@ -172,11 +172,11 @@ impl Replica {
     }
 
     /// Makes the last assigned zxid available again, because no transaction has used it.
-    pub(super) fn take_back_zxid(&mut self) {
+    pub(super) fn release_zxid(&mut self) {
         self.last_prepared.0 -= 1;
     }
 }
 
 /// The maximum length of a transaction on a standalone server, in bytes. A log stores this length
 /// as a signed number of four bytes.
-const ALONE_LEN_MAX: usize = 0x7fff_ffff;
+const STANDALONE_LEN_MAX: usize = 0x7fff_ffff;

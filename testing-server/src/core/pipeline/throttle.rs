@@ -30,7 +30,7 @@ pub(crate) struct ThrottleSettings {
 
 /// A request that the throttle holds back.
 #[derive(Debug)]
-struct Held {
+struct ThrottledRequest {
     conn: ConnId,
     /// The complete frame.
     bytes: Box<[u8]>,
@@ -40,7 +40,7 @@ struct Held {
 /// The requests that the throttle holds back, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Throttle {
-    queue: VecDeque<Held>,
+    queue: VecDeque<ThrottledRequest>,
 }
 
 impl Throttle {
@@ -72,7 +72,7 @@ impl ServerCore {
         if let Some(connection) = self.replica.connections.get_mut(conn) {
             connection.held += 1;
         }
-        self.replica.throttle.queue.push_back(Held {
+        self.replica.throttle.queue.push_back(ThrottledRequest {
             conn,
             bytes: bytes.into(),
             since: self.replica.now,

@@ -97,7 +97,7 @@ impl Sequencer<'_> {
             Ok(change) => change,
             Err(Unprepared::Refused(error)) => Change::Error(error),
             Err(Unprepared::Unreadable) => {
-                self.replica.take_back_zxid();
+                self.replica.release_zxid();
                 return Ok(Work::Refuse(ErrorCode::MarshallingError));
             }
         };
@@ -108,7 +108,7 @@ impl Sequencer<'_> {
 
     /// Prepares a write that a client has sent to another server. Returns its changes, or an error
     /// as a change without effects.
-    pub(crate) fn decide(
+    pub(crate) fn prepare_forwarded(
         &mut self,
         session: SessionId,
         zxid: Zxid,
@@ -149,7 +149,7 @@ impl Sequencer<'_> {
                 Ok(request) if !request.ops.iter().all(|op| version.knows(op.op())) => {
                     Err(ErrorCode::MarshallingError)
                 }
-                Ok(request) => preparer.multi(&version.executed(request)),
+                Ok(request) => preparer.multi(&version.as_executed(request)),
                 Err(Fault::NullAcl) => return Err(Unprepared::Unreadable),
                 Err(Fault::Nonsense) => Err(ErrorCode::MarshallingError),
             },

@@ -48,7 +48,7 @@ pub(crate) struct Session {
     /// connection ended.
     pub(crate) has_stray_writes: bool,
     /// Which servers know the session: all of them, or only this one.
-    pub(crate) standing: Standing,
+    pub(crate) scope: SessionScope,
     /// Whether the session is closing. The transaction that closes the session may still wait for
     /// the disk.
     pub(crate) closing: bool,
@@ -66,12 +66,12 @@ pub(crate) enum Owner {
 
 /// Which servers know a session: all of them, or only one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum SessionScope {
     /// The session is being created: the transaction that creates the session is not applied yet.
     /// Snapshots must not contain the session.
-    Asked,
+    Creating,
     /// All servers know the session, and it is stored in their files.
-    Opened,
+    Global,
     /// Only the server on which the session was opened knows the session. This server closes the
     /// session without a transaction.
     Local,
@@ -79,13 +79,13 @@ pub(crate) enum Standing {
 
 impl Session {
     /// Returns whether all servers know the session.
-    pub(crate) fn is_opened(&self) -> bool {
-        self.standing == Standing::Opened
+    pub(crate) fn is_global(&self) -> bool {
+        self.scope == SessionScope::Global
     }
 
     /// Returns whether only this server knows the session.
     pub(crate) fn is_local(&self) -> bool {
-        self.standing == Standing::Local
+        self.scope == SessionScope::Local
     }
 
     /// Returns whether the client of the session may write through `owner`. If the session has no
@@ -138,7 +138,7 @@ impl SessionTracker {
             conn,
             owner: conn.map(|_| Owner::Here),
             has_stray_writes: false,
-            standing: Standing::Asked,
+            scope: SessionScope::Creating,
             closing: false,
         }));
         self.by_id.insert(id, slot);
@@ -226,10 +226,10 @@ impl SessionTracker {
 
     /// Discards changes that are not committed: removes sessions that not all servers know, and
     /// reopens sessions that were closing.
-    pub(crate) fn unsettle(&mut self) {
+    pub(crate) fn discard_uncommitted(&mut self) {
         self.closing.clear();
         let unopened: Vec<SessionId> =
-            self.iter().filter(|session| !session.is_opened()).map(|session| session.id).collect();
+            self.iter().filter(|session| !session.is_global()).map(|session| session.id).collect();
         for id in unopened {
             self.remove(id);
         }

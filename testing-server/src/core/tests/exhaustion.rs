@@ -189,7 +189,7 @@ fn length_of_the_reply_to_a_multi_read_is_limited() {
 
 #[test]
 fn containers_and_ttl_nodes_are_deleted_at_a_limited_rate() {
-    let settings = Settings::ruled(|rules| rules.containers_per_minute_max = 600);
+    let settings = Settings::with_rules(|rules| rules.containers_per_minute_max = 600);
     let mut world = World::with(settings);
     let (good, ..) = world.connect_for(60_000);
     for i in 0..50 {

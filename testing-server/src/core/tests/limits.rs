@@ -11,7 +11,7 @@ use crate::core::auth::{AuthScheme, Identity};
 /// Tests the protection against exhaustion.
 #[test]
 fn connections_above_the_limit_per_address_are_refused() {
-    let settings = Settings::ruled(|rules| rules.connections_per_address_max = Some(2));
+    let settings = Settings::with_rules(|rules| rules.connections_per_address_max = Some(2));
     let mut world = World::with(settings);
     let conns = [world.accept(), world.accept(), world.accept()];
     assert_eq!(conns.map(|conn| world.is_closed(conn)), [false, false, true]);
@@ -27,7 +27,7 @@ fn connections_above_the_limit_per_address_are_refused() {
 /// Tests the protection against exhaustion.
 #[test]
 fn connections_above_the_limit_per_server_are_refused() {
-    let mut world = World::with(Settings::ruled(|rules| rules.connections_max = 1));
+    let mut world = World::with(Settings::with_rules(|rules| rules.connections_max = 1));
     let conns = [world.accept(), world.accept()];
     assert_eq!(conns.map(|conn| world.is_closed(conn)), [false, true]);
 }
@@ -35,7 +35,7 @@ fn connections_above_the_limit_per_server_are_refused() {
 /// Tests the protection against exhaustion.
 #[test]
 fn connection_throttle_limits_how_fast_sessions_are_opened() {
-    let mut world = World::with(Settings::ruled(|rules| {
+    let mut world = World::with(Settings::with_rules(|rules| {
         rules.connection_throttle.tokens_max = 2;
         rules.connection_throttle.fill_time_ms = 1000;
     }));
@@ -52,7 +52,7 @@ fn connection_throttle_limits_how_fast_sessions_are_opened() {
 
 #[test]
 fn every_operation_is_allowed_if_acls_are_skipped() {
-    let mut world = World::with(Settings::ruled(|rules| rules.skip_acl = true));
+    let mut world = World::with(Settings::with_rules(|rules| rules.skip_acl = true));
     let c = world.connect();
     world.create(c, "/a");
     let nobody = set_acl("/a", acl(Perms::READ, "digest", "a:b"), -1);
@@ -64,7 +64,7 @@ fn every_operation_is_allowed_if_acls_are_skipped() {
 /// large requests from all clients.
 #[test]
 fn connection_is_closed_if_too_many_large_requests_are_waiting() {
-    let settings = Settings::ruled(|rules| {
+    let settings = Settings::with_rules(|rules| {
         rules.large_request_threshold = Some(1000);
         rules.large_request_bytes_max = 5000;
     });
@@ -113,7 +113,8 @@ impl AuthScheme for Password {
 
 #[test]
 fn server_accepts_credentials_of_a_custom_scheme() {
-    let mut world = World::with(Settings::ruled(|rules| rules.schemes = vec![Arc::new(Password)]));
+    let mut world =
+        World::with(Settings::with_rules(|rules| rules.schemes = vec![Arc::new(Password)]));
     let (c, stranger) = (world.connect(), world.connect());
     assert_eq!(world.add_auth(c, "word", b"sesame"), ErrorCode::Ok);
     assert_eq!(world.add_auth(stranger, "word", b"please"), ErrorCode::AuthFailed);

@@ -1,12 +1,12 @@
 //! Tests of replies that are lost after the commit.
 
 use super::*;
-use crate::core::lost_replies::Loss;
+use crate::core::lost_replies::LostReplyRule;
 
 impl World {
-    fn lose(&mut self, op: Option<OpCode>, path: Option<&str>, spared: u32) {
+    fn lose(&mut self, op: Option<OpCode>, path: Option<&str>, skip_count: u32) {
         let path = path.map(|path| path.as_bytes().into());
-        self.out.losses.add(Loss { op, path, spared });
+        self.out.losses.add(LostReplyRule { op, path, skip_count });
     }
 }
 

@@ -73,7 +73,7 @@ fn writes_with_reads_between_them_share_one_write_to_the_disk() {
 
 #[test]
 fn requests_that_wait_for_a_slow_client_keep_its_session_and_throttle_nobody() {
-    let mut world = World::with(Settings::ruled(|rules| rules.outstanding_max = 10));
+    let mut world = World::with(Settings::with_rules(|rules| rules.outstanding_max = 10));
     let (c, ..) = world.connect_for(1000);
     world.set_data(c, "/", &vec![0; LARGE]);
     world.slow_clients = true;

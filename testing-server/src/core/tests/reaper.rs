@@ -62,7 +62,7 @@ fn nested_containers_are_deleted_one_level_at_a_time() {
 #[test]
 fn unused_container_is_deleted_after_a_configurable_time() {
     let never_used = Some(Duration::from_secs(90));
-    let settings = Settings::ruled(|rules| rules.container_never_used_max = never_used);
+    let settings = Settings::with_rules(|rules| rules.container_never_used_max = never_used);
     let mut world = World::with(settings);
     let c = world.connect();
     container(&mut world, c, "/unused");
@@ -119,7 +119,7 @@ fn jump_of_the_wall_clock_does_not_shorten_the_time_to_live() {
 
 #[test]
 fn reaper_spreads_its_deletions_over_a_minute() {
-    let settings = Settings::ruled(|rules| rules.containers_per_minute_max = 60);
+    let settings = Settings::with_rules(|rules| rules.containers_per_minute_max = 60);
     let mut world = World::with(settings);
     let c = world.connect();
     for n in 0..5 {
@@ -173,7 +173,7 @@ fn pass_slowly(world: &mut World, time: Duration) {
 /// The reaper finds many nodes at once and deletes them one at a time.
 #[test]
 fn ordinary_node_that_replaces_a_container_is_not_deleted() {
-    let settings = Settings::ruled(|rules| rules.containers_per_minute_max = 60);
+    let settings = Settings::with_rules(|rules| rules.containers_per_minute_max = 60);
     let mut world = World::with(settings);
     let c = world.connect();
     for path in ["/c0", "/c1", "/c2"] {

@@ -11,7 +11,7 @@ fn server_refuses_operations_of_newer_versions() {
         (ServerVersion::V3_6, vec![OpCode::WhoAmI]),
         (ServerVersion::V3_9, vec![]),
     ] {
-        let mut world = World::with(Settings::ruled(|rules| rules.server_version = version));
+        let mut world = World::with(Settings::with_rules(|rules| rules.server_version = version));
         for op in unknown {
             let c = world.connect();
             assert_eq!(world.error(c, op, &create("/a", 0)), ErrorCode::Unimplemented, "{op:?}");

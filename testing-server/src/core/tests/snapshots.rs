@@ -113,7 +113,7 @@ proptest! {
             }
             left.check();
         }
-        prop_assert!(world.core.replica.tree.keeps_nothing_back());
+        prop_assert!(world.core.replica.tree.has_no_freeze());
         // Nodes refer to all stored access control lists.
         let whole = world.core.replica.snapshot();
         let snapshot = Snapshot::read(&whole).unwrap();
@@ -143,7 +143,7 @@ fn snapshot_is_returned_in_pieces_of_the_requested_length() {
     }
     assert!(pieces > 50, "{pieces}");
     taken.check();
-    assert!(world.core.replica.tree.keeps_nothing_back());
+    assert!(world.core.replica.tree.has_no_freeze());
 }
 
 #[test]

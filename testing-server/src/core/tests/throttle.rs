@@ -6,7 +6,7 @@ use crate::core::pipeline::throttle::ThrottleSettings;
 const MS: fn(u64) -> Duration = Duration::from_millis;
 
 fn world(throttle: ThrottleSettings) -> (World, ConnId, ConnId) {
-    let mut world = World::with(Settings::ruled(|rules| rules.throttle = throttle));
+    let mut world = World::with(Settings::with_rules(|rules| rules.throttle = throttle));
     let (c, d) = (world.connect(), world.connect());
     world.create(c, "/a");
     world.slow_disk = true;
@@ -50,7 +50,7 @@ fn requests_above_the_limit_wait_and_are_processed_in_order() {
 
 #[test]
 fn server_forgets_waiting_requests_at_a_restart() {
-    let mut world = World::with(Settings::ruled(|rules| {
+    let mut world = World::with(Settings::with_rules(|rules| {
         rules.throttle = ThrottleSettings { requests_max: Some(1), ..ThrottleSettings::default() };
         rules.large_request_threshold = Some(1000);
         rules.large_request_bytes_max = 5000;
@@ -152,7 +152,7 @@ fn request_older_than_the_session_timeout_closes_the_connection() {
 /// Tests the protection against exhaustion.
 #[test]
 fn limit_of_waiting_requests_includes_throttled_requests() {
-    let settings = Settings::ruled(|rules| {
+    let settings = Settings::with_rules(|rules| {
         rules.throttle = two();
         rules.outstanding_max = 10;
     });

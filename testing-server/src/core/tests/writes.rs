@@ -45,7 +45,7 @@ fn create_returns_the_same_errors_as_apache_zookeeper() {
 
 #[test]
 fn create_ttl_is_refused_if_extended_types_are_disabled() {
-    let settings = Settings::ruled(|rules| rules.extended_types = false);
+    let settings = Settings::with_rules(|rules| rules.extended_types = false);
     let mut world = World::with(settings);
     let c = world.connect();
     let error = world.error(c, OpCode::CreateTtl, &create_ttl("no-slash", MODE_TTL, 0));
@@ -235,7 +235,7 @@ fn reconfiguration_is_disabled_on_a_standalone_server() {
     };
     assert_eq!(world.error(c, OpCode::Reconfig, &request), ErrorCode::ReconfigDisabled);
     // Even with reconfiguration enabled, a standalone server has no ensemble to change.
-    let mut world = World::with(Settings::ruled(|rules| rules.reconfig_enabled = true));
+    let mut world = World::with(Settings::with_rules(|rules| rules.reconfig_enabled = true));
     let c = world.connect();
     assert_eq!(world.error(c, OpCode::Reconfig, &request), ErrorCode::Unimplemented);
 }

@@ -63,14 +63,17 @@ impl AclCache {
     pub(crate) fn intern(&mut self, list: &[AclRecord<'_>]) -> AclId {
         let hash = self.hash(list);
         let lists = &mut self.lists;
-        let equal = |id: &u32| lists[*id].hash == hash && same(&lists[*id].list, list);
+        let equal = |id: &u32| lists[*id].hash == hash && is_same_list(&lists[*id].list, list);
         if let Some(id) = self.index.find(u64::from(hash), equal) {
             let id = AclId(*id);
             self.retain(id);
             return id;
         }
-        let id =
-            self.lists.insert(Shared { list: list.iter().map(own).collect(), hash, references: 1 });
+        let id = self.lists.insert(Shared {
+            list: list.iter().map(to_owned_acl).collect(),
+            hash,
+            references: 1,
+        });
         let lists = &self.lists;
         self.index.insert_unique(u64::from(hash), id, |id| u64::from(lists[*id].hash));
         AclId(id)
@@ -117,7 +120,7 @@ impl AclCache {
     }
 }
 
-fn own(acl: &AclRecord<'_>) -> Acl {
+fn to_owned_acl(acl: &AclRecord<'_>) -> Acl {
     Acl {
         perms: acl.perms,
         scheme: acl.id.scheme.as_deref().unwrap_or_default().into(),
@@ -125,7 +128,7 @@ fn own(acl: &AclRecord<'_>) -> Acl {
     }
 }
 
-fn same(kept: &[Acl], asked: &[AclRecord<'_>]) -> bool {
+fn is_same_list(kept: &[Acl], asked: &[AclRecord<'_>]) -> bool {
     kept.len() == asked.len()
         && kept.iter().zip(asked).all(|(kept, asked)| {
             kept.perms == asked.perms

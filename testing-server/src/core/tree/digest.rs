@@ -16,7 +16,7 @@ use super::slab::Slab;
 pub(crate) const DIGEST_VERSION: i32 = 2;
 
 /// Nodes below this path do not count in the digest, since they differ between servers.
-const OWN: &[u8] = b"/zookeeper/";
+const EXCLUDED_PREFIX: &[u8] = b"/zookeeper/";
 
 /// The digest of the tree. It is brought up to date only when it is requested.
 #[derive(Debug, Default)]
@@ -39,14 +39,14 @@ impl Digest {
 
     /// Records that a node is about to change or was just removed.
     #[inline]
-    pub(super) fn changes(&mut self, id: NodeId, node: &DataNode) {
+    pub(super) fn note_changed(&mut self, id: NodeId, node: &DataNode) {
         if self.mark(id) {
             self.sum = self.sum.wrapping_sub(node.digest());
         }
     }
 
     /// Records a new node.
-    pub(super) fn appears(&mut self, id: NodeId) {
+    pub(super) fn note_created(&mut self, id: NodeId) {
         self.mark(id);
     }
 
@@ -128,7 +128,7 @@ pub(crate) fn content_crc(path_len: usize, bytes: &[u8]) -> u32 {
 
 /// Returns the number that a node contributes to the digest of the tree.
 pub(crate) fn share(path: &[u8], content_crc: u32, meta: &Meta) -> u32 {
-    if path.starts_with(OWN) {
+    if path.starts_with(EXCLUDED_PREFIX) {
         return 0;
     }
     let mut hasher = crc32fast::Hasher::new_with_initial(content_crc);

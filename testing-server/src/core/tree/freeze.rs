@@ -20,7 +20,7 @@ use super::slab::Slab;
 
 /// The maximum number of node numbers that one call examines, whether or not a node has this
 /// number.
-const LOOKED_AT_MAX: u32 = 16 * 1024;
+const SCANNED_MAX: u32 = 16 * 1024;
 
 /// Identifies a freeze.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,7 +43,7 @@ struct Freeze {
     /// The old states of nodes that changed after this freeze and before the next one.
     saved: BTreeMap<u32, Saved>,
     /// A bit set with a bit for each node that was already returned.
-    seen: Vec<u64>,
+    visited: Vec<u64>,
     /// The next node number to examine.
     cursor: u32,
 }
@@ -86,7 +86,7 @@ impl Freezes {
 
     /// Saves the state of a node that is about to change or was just removed.
     pub(super) fn save(&mut self, id: NodeId, node: &DataNode, acls: &mut AclCache) {
-        let Some(newest) = self.newest_in_need(id) else { return };
+        let Some(newest) = self.newest_needing(id) else { return };
         newest.saved.entry(id.0).or_insert_with(|| {
             acls.retain(node.acl);
             let (meta, parent, acl) = (node.meta(), node.parent, node.acl);
@@ -110,14 +110,14 @@ impl Freezes {
     /// freeze.
     #[inline]
     pub(super) fn created(&mut self, id: NodeId) {
-        if let Some(newest) = self.newest_in_need(id) {
+        if let Some(newest) = self.newest_needing(id) {
             newest.saved.entry(id.0).or_insert(Saved::Nothing);
         }
     }
 
     /// Returns the newest freeze, which saves the old state of a node. Returns `None` if no freeze
     /// needs this state.
-    fn newest_in_need(&mut self, id: NodeId) -> Option<&mut Freeze> {
+    fn newest_needing(&mut self, id: NodeId) -> Option<&mut Freeze> {
         if !self.list.iter().any(|freeze| freeze.needs(id)) {
             return None;
         }
@@ -131,15 +131,15 @@ impl Freezes {
 
 impl Freeze {
     fn needs(&self, id: NodeId) -> bool {
-        id.0 < self.bound && !self.has_seen(id)
+        id.0 < self.bound && !self.is_visited(id)
     }
 
-    fn has_seen(&self, id: NodeId) -> bool {
-        self.seen.get(id.0 as usize / 64).is_some_and(|bits| bits >> (id.0 % 64) & 1 == 1)
+    fn is_visited(&self, id: NodeId) -> bool {
+        self.visited.get(id.0 as usize / 64).is_some_and(|bits| bits >> (id.0 % 64) & 1 == 1)
     }
 
-    fn see(&mut self, id: NodeId) {
-        if let Some(bits) = self.seen.get_mut(id.0 as usize / 64) {
+    fn mark_visited(&mut self, id: NodeId) {
+        if let Some(bits) = self.visited.get_mut(id.0 as usize / 64) {
             *bits |= 1 << (id.0 % 64);
         }
     }
@@ -152,14 +152,14 @@ impl Tree {
         let id = FreezeId(self.freezes.next);
         self.freezes.next = self.freezes.next.wrapping_add(1);
         let bound = self.nodes.bound();
-        let seen = vec![0; bound as usize / 64 + 1];
-        self.freezes.list.push(Freeze { id, bound, saved: BTreeMap::new(), seen, cursor: 0 });
+        let visited = vec![0; bound as usize / 64 + 1];
+        self.freezes.list.push(Freeze { id, bound, saved: BTreeMap::new(), visited, cursor: 0 });
         id
     }
 
     /// Continues the numbering of freezes of another tree, which this tree replaces. So the id of a
     /// freeze of the old tree never identifies a freeze of this tree.
-    pub(crate) fn count_freezes_on(&mut self, before: &Self) {
+    pub(crate) fn continue_freeze_ids(&mut self, before: &Self) {
         self.freezes.next = self.freezes.next.max(before.freezes.next);
     }
 
@@ -174,14 +174,14 @@ impl Tree {
         let at = self.freezes.find(id)?;
         let freeze = &self.freezes.list[at];
         let (from, bound) = (freeze.cursor, freeze.bound);
-        let end = bound.min(from.saturating_add(LOOKED_AT_MAX));
+        let end = bound.min(from.saturating_add(SCANNED_MAX));
         let mut above = Vec::new();
         for number in from..end {
             self.freezes.list[at].cursor = number + 1;
             self.chain(at, NodeId(number), &mut above);
             let mut enough = false;
             while let Some(id) = above.pop() {
-                enough |= self.hand_out(at, id, &mut put);
+                enough |= self.visit(at, id, &mut put);
             }
             if enough {
                 break;
@@ -214,7 +214,7 @@ impl Tree {
     /// first, and its highest ancestor last.
     fn chain(&self, at: usize, id: NodeId, above: &mut Vec<NodeId>) {
         let mut id = id;
-        while !self.freezes.list[at].has_seen(id)
+        while !self.freezes.list[at].is_visited(id)
             && let Some(node) = view(&self.nodes, &self.freezes.list[at..], id)
         {
             above.push(id);
@@ -225,7 +225,7 @@ impl Tree {
         }
     }
 
-    fn hand_out(
+    fn visit(
         &mut self,
         at: usize,
         id: NodeId,
@@ -234,7 +234,7 @@ impl Tree {
         let node = view(&self.nodes, &self.freezes.list[at..], id);
         let enough = put(node.expect("the freeze contains the node"));
         let freeze = &mut self.freezes.list[at];
-        freeze.see(id);
+        freeze.mark_visited(id);
         // No older freeze needs this node any more.
         if at == 0
             && let Some(Saved::Node(node)) = freeze.saved.remove(&id.0)
@@ -293,7 +293,7 @@ fn view<'a>(
 #[cfg(test)]
 impl Tree {
     /// Returns whether there is no active freeze, so that no old states are saved.
-    pub(crate) fn keeps_nothing_back(&self) -> bool {
+    pub(crate) fn has_no_freeze(&self) -> bool {
         self.freezes.list.is_empty()
     }
 }

@@ -148,7 +148,7 @@ impl Tree {
             self.freezes.save(id, node, &mut self.acls);
         }
         if let Some(digest) = &mut self.digest {
-            digest.changes(id, node);
+            digest.note_changed(id, node);
         }
         change(node)
     }
@@ -239,7 +239,7 @@ impl Tree {
     }
 
     /// Returns the containers and the nodes with a time to live, sorted by their numbers.
-    pub(crate) fn may_be_reaped(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn reapable_nodes(&self) -> impl Iterator<Item = NodeId> {
         self.reapable.iter().copied()
     }
 
@@ -248,13 +248,13 @@ impl Tree {
     /// case, the node is added to the usage of the quota that applies to it.
     fn count_new(&mut self, id: NodeId) {
         let node = self.at(id);
-        if !self.quotas.concern(node.image.path()) {
+        if !self.quotas.may_apply_to(node.image.path()) {
             return;
         }
         let bytes = node.image.data_len();
         let path: Box<[u8]> = node.image.path().into();
         match QuotaNode::of(&path) {
-            Some(QuotaNode::Limits(of)) => self.quotas.arm(of),
+            Some(QuotaNode::Limits(of)) => self.quotas.activate(of),
             Some(QuotaNode::Usage(of)) => self.recount(of, id),
             None => {}
         }
@@ -303,7 +303,7 @@ impl Tree {
         let node = self.nodes.remove(id.0)?;
         self.data_size -= node.image.size();
         if let Some(digest) = &mut self.digest {
-            digest.changes(id, &node);
+            digest.note_changed(id, &node);
         }
         self.index.remove(hash, id.0);
         self.unlink(&node);
@@ -313,7 +313,7 @@ impl Tree {
         }
         self.reapable.remove(&id);
         if let Some(QuotaNode::Limits(of)) = QuotaNode::of(path) {
-            self.quotas.disarm(of);
+            self.quotas.deactivate(of);
         }
         self.count_usage(path, -1, -len(node.image.data_len()));
         let deleted = Deleted { acl: node.acl, parent: node.parent };
@@ -376,7 +376,7 @@ impl Tree {
         self.data_size += node.image.size();
         let id = self.nodes.insert(node);
         if let Some(digest) = &mut self.digest {
-            digest.appears(NodeId(id));
+            digest.note_created(NodeId(id));
         }
         self.freezes.created(NodeId(id));
         self.index.insert(hash, id);

@@ -20,7 +20,7 @@ const TEXT_LEN_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
     /// The paths for which a node with limits exists.
-    armed: BTreeSet<Box<[u8]>>,
+    active: BTreeSet<Box<[u8]>>,
 }
 
 /// What a node below `/zookeeper/quota` contains.
@@ -50,29 +50,29 @@ impl<'a> QuotaNode<'a> {
 
 impl Quotas {
     /// Activates the quota of a path.
-    pub(super) fn arm(&mut self, path: &[u8]) {
-        self.armed.insert(path.into());
+    pub(super) fn activate(&mut self, path: &[u8]) {
+        self.active.insert(path.into());
     }
 
     /// Deactivates the quota of a path.
-    pub(super) fn disarm(&mut self, path: &[u8]) {
-        self.armed.remove(path);
+    pub(super) fn deactivate(&mut self, path: &[u8]) {
+        self.active.remove(path);
     }
 
     /// Returns whether the node at `path` may belong to a quota, or may count in one. This is a
     /// fast check, since most trees have no quotas.
-    pub(super) fn concern(&self, path: &[u8]) -> bool {
-        !self.armed.is_empty() || path.starts_with(QUOTA)
+    pub(super) fn may_apply_to(&self, path: &[u8]) -> bool {
+        !self.active.is_empty() || path.starts_with(QUOTA)
     }
 
     /// Returns the path whose quota applies to `path`: the path itself or its closest ancestor with
     /// a quota.
     pub(crate) fn deepest<'a>(&self, path: &'a [u8]) -> Option<&'a [u8]> {
-        if self.armed.is_empty() {
+        if self.active.is_empty() {
             return None;
         }
         std::iter::successors(Some(path), |path| parent(path))
-            .find(|path| self.armed.contains(*path))
+            .find(|path| self.active.contains(*path))
     }
 }
 
@@ -205,12 +205,12 @@ mod tests {
     #[test]
     fn closest_quota_applies_to_a_path() {
         let mut quotas = Quotas::default();
-        quotas.arm(b"/a");
-        quotas.arm(b"/a/b");
+        quotas.activate(b"/a");
+        quotas.activate(b"/a/b");
         assert_eq!(quotas.deepest(b"/a/b/c"), Some(&b"/a/b"[..]));
         assert_eq!(quotas.deepest(b"/a/bc"), Some(&b"/a"[..]));
         assert_eq!(quotas.deepest(b"/b"), None);
-        quotas.disarm(b"/a/b");
+        quotas.deactivate(b"/a/b");
         assert_eq!(quotas.deepest(b"/a/b"), Some(&b"/a"[..]));
         assert_eq!(QuotaNode::of(b"/zookeeper/quota/zookeeper_limits"), None);
         let limits = b"/zookeeper/quota/a/b/zookeeper_limits";

@@ -84,7 +84,7 @@ impl Tree {
 
     /// Activates the quotas in a snapshot and computes their usage again. The usage in the snapshot
     /// may be outdated, since changes of the usage are not transactions.
-    pub(crate) fn settle_quotas(&mut self) {
+    pub(crate) fn rebuild_quotas(&mut self) {
         let mut paths = Vec::new();
         self.each_parent_first(|node| {
             if QuotaNode::of(node.image.path()).is_some() {
@@ -93,7 +93,7 @@ impl Tree {
         });
         for path in &paths {
             if let Some(QuotaNode::Limits(of)) = QuotaNode::of(path) {
-                self.quotas.arm(of);
+                self.quotas.activate(of);
             }
         }
         for path in &paths {
@@ -107,7 +107,13 @@ impl Tree {
     /// Replays the creation of a node. If the node already exists, only its access control list is
     /// updated. If `plain` is set, the number of created children of its parent is then updated,
     /// too.
-    pub(crate) fn create_again(&mut self, mut new: NewNode, plain: bool, zxid: Zxid, time_ms: i64) {
+    pub(crate) fn replay_create(
+        &mut self,
+        mut new: NewNode,
+        plain: bool,
+        zxid: Zxid,
+        time_ms: i64,
+    ) {
         let Some(above) = parent(new.image.path()).and_then(|above| self.lookup(above)) else {
             return self.acls.release(new.acl);
         };
@@ -128,7 +134,7 @@ impl Tree {
 
     /// Replays the deletion of a node. The metadata of the parent is updated even if the node no
     /// longer exists.
-    pub(crate) fn delete_again(&mut self, path: &[u8], zxid: Zxid) {
+    pub(crate) fn replay_delete(&mut self, path: &[u8], zxid: Zxid) {
         let Some(above) = parent(path).and_then(|above| self.lookup(above)) else {
             return;
         };
@@ -175,7 +181,7 @@ mod tests {
         load(&mut tree, "/a", "", OwnerKind::Container.encode());
         load(&mut tree, "/b", "", OwnerKind::Ttl(5).encode());
         load(&mut tree, "/c", "", 0);
-        assert_eq!(tree.may_be_reaped().count(), 2);
+        assert_eq!(tree.reapable_nodes().count(), 2);
     }
 
     #[test]
@@ -195,7 +201,7 @@ mod tests {
         load(&mut tree, "/zookeeper/quota/a", "", 0);
         load(&mut tree, "/zookeeper/quota/a/zookeeper_limits", "count=9,bytes=-1", 0);
         load(&mut tree, "/zookeeper/quota/a/zookeeper_stats", "count=77,bytes=77", 0);
-        tree.settle_quotas();
+        tree.rebuild_quotas();
         assert_eq!(tree.quotas.deepest(b"/a/b"), Some(&b"/a"[..]));
         let usage = tree.node(b"/zookeeper/quota/a/zookeeper_stats").unwrap();
         assert_eq!(usage.image.data(), Some(&b"count=2,bytes=9"[..]));

@@ -28,7 +28,7 @@ impl<T> Slab<T> {
     pub(crate) fn insert(&mut self, value: T) -> u32 {
         self.len += 1;
         if let Some(id) = self.free.pop() {
-            let (chunk, at) = place(id);
+            let (chunk, at) = locate(id);
             self.chunks[chunk][at] = Some(value);
             return id;
         }
@@ -50,7 +50,7 @@ impl<T> Slab<T> {
 
     /// Removes and returns a value, and frees its number.
     pub(crate) fn remove(&mut self, id: u32) -> Option<T> {
-        let (chunk, at) = place(id);
+        let (chunk, at) = locate(id);
         let value = self.chunks.get_mut(chunk)?.get_mut(at)?.take()?;
         self.free.push(id);
         self.len -= 1;
@@ -59,13 +59,13 @@ impl<T> Slab<T> {
 
     /// Returns the value with this number, if the number is in use.
     pub(crate) fn get(&self, id: u32) -> Option<&T> {
-        let (chunk, at) = place(id);
+        let (chunk, at) = locate(id);
         self.chunks.get(chunk)?.get(at)?.as_ref()
     }
 
     /// Returns a mutable reference to the value with this number.
     pub(crate) fn get_mut(&mut self, id: u32) -> Option<&mut T> {
-        let (chunk, at) = place(id);
+        let (chunk, at) = locate(id);
         self.chunks.get_mut(chunk)?.get_mut(at)?.as_mut()
     }
 
@@ -103,7 +103,7 @@ impl<T> std::ops::IndexMut<u32> for Slab<T> {
 }
 
 /// Returns the index of the chunk that contains a number, and the index of its value in this chunk.
-fn place(id: u32) -> (usize, usize) {
+fn locate(id: u32) -> (usize, usize) {
     let id = id as usize;
     (id / CHUNK_LEN, id % CHUNK_LEN)
 }

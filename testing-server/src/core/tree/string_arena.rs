@@ -53,7 +53,8 @@ impl StringArena {
             return StringId::new(LONG | self.long.insert(string.into()));
         };
         let units = units(string.len());
-        let id = self.free.get_mut(units).and_then(Vec::pop).unwrap_or_else(|| self.room(units));
+        let id =
+            self.free.get_mut(units).and_then(Vec::pop).unwrap_or_else(|| self.allocate(units));
         self.packed += 1;
         let place = self.place_mut(id);
         place[0] = len;
@@ -67,7 +68,7 @@ impl StringArena {
         if id.get() & LONG != 0 {
             return &self.long[id.get() & !LONG];
         }
-        let (block, at) = place(id);
+        let (block, at) = locate(id);
         let place = &self.blocks[block][at..];
         &place[1..=usize::from(place[0])]
     }
@@ -95,7 +96,7 @@ impl StringArena {
     }
 
     /// Allocates space of this size at the end of the last block, or in a new block.
-    fn room(&mut self, units: usize) -> StringId {
+    fn allocate(&mut self, units: usize) -> StringId {
         if self.blocks.is_empty() || self.taken + units > BLOCK_LEN / UNIT {
             self.blocks.push(vec![0; BLOCK_LEN].into_boxed_slice());
             self.taken = 0;
@@ -107,7 +108,7 @@ impl StringArena {
     }
 
     fn place_mut(&mut self, id: StringId) -> &mut [u8] {
-        let (block, at) = place(id);
+        let (block, at) = locate(id);
         &mut self.blocks[block][at..]
     }
 }
@@ -129,7 +130,7 @@ fn units(len: usize) -> usize {
 
 /// Returns the index of the block that contains a string, and the offset of the string in this
 /// block.
-fn place(id: StringId) -> (usize, usize) {
+fn locate(id: StringId) -> (usize, usize) {
     let unit = id.get() as usize - 1;
     (unit / (BLOCK_LEN / UNIT), unit % (BLOCK_LEN / UNIT) * UNIT)
 }

@@ -5,7 +5,7 @@ use std::hint::black_box;
 use znode::proto::{EventType, Zxid};
 
 use super::Work;
-use super::server::{DATA, NODES, Served, path};
+use super::server::{CountedServer, DATA, NODES, path};
 use crate::core::log::record::Logged;
 use crate::core::tree::acl_cache::AclId;
 use crate::core::tree::node::Image;
@@ -77,7 +77,7 @@ pub(super) fn unwatched() -> Work {
 }
 
 pub(super) fn replay() -> Work {
-    let mut served = Served::new(true);
+    let mut served = CountedServer::new(true);
     Box::new(move || {
         let logged = Logged::read(&served.logged).expect("the server can read its own log");
         served.core.replica.replay(&logged);
@@ -86,6 +86,6 @@ pub(super) fn replay() -> Work {
 
 /// The snapshot also contains the system nodes and the nodes of the client.
 pub(super) fn snapshot() -> Work {
-    let mut served = Served::new(false);
+    let mut served = CountedServer::new(false);
     Box::new(move || _ = black_box(served.core.replica.snapshot()))
 }

@@ -24,7 +24,7 @@ const FEW: usize = 100;
 pub(super) const DATA: &[u8] = &[b'x'; 100];
 
 /// A server with a disk and one client.
-pub(super) struct Served {
+pub(super) struct CountedServer {
     pub(super) core: ServerCore,
     out: Outbox,
     client: ConnId,
@@ -36,7 +36,7 @@ pub(super) struct Served {
     answer: Vec<u8>,
 }
 
-impl Served {
+impl CountedServer {
     /// Creates a server, with or without a log.
     pub(super) fn new(durable: bool) -> Self {
         let mut settings = Settings::fixed();
@@ -145,7 +145,7 @@ fn read(op: OpCode, path: &str, watch: bool) -> Vec<u8> {
 }
 
 /// Creates work that sends these requests in turn, one at a time.
-fn each(mut served: Served, requests: Vec<Vec<u8>>) -> Work {
+fn each(mut served: CountedServer, requests: Vec<Vec<u8>>) -> Work {
     requests.iter().for_each(|request| served.submit(request));
     let mut next = 0;
     Box::new(move || {
@@ -164,37 +164,37 @@ fn sets() -> Vec<Vec<u8>> {
 }
 
 pub(super) fn get() -> Work {
-    each(Served::new(false), of_each(|path| read(OpCode::GetData, path, false)))
+    each(CountedServer::new(false), of_each(|path| read(OpCode::GetData, path, false)))
 }
 
 pub(super) fn list() -> Work {
-    each(Served::new(false), vec![read(OpCode::GetChildren2, "/few", false)])
+    each(CountedServer::new(false), vec![read(OpCode::GetChildren2, "/few", false)])
 }
 
 pub(super) fn set() -> Work {
-    each(Served::new(false), sets())
+    each(CountedServer::new(false), sets())
 }
 
 pub(super) fn set_logged() -> Work {
-    each(Served::new(true), sets())
+    each(CountedServer::new(true), sets())
 }
 
 pub(super) fn multi() -> Work {
     let paths: Vec<String> = (0..10).map(path).collect();
     let ops = paths.iter().map(|path| MultiOp::SetData(set_record(path))).collect();
-    each(Served::new(false), vec![request(OpCode::Multi, &MultiRequest { ops })])
+    each(CountedServer::new(false), vec![request(OpCode::Multi, &MultiRequest { ops })])
 }
 
 pub(super) fn create_delete() -> Work {
     let body = DeleteRequest { path: "/all/another".into(), version: Version::ANY };
     let requests = [create("/all/another"), request(OpCode::Delete, &body)];
-    let mut served = Served::new(false);
+    let mut served = CountedServer::new(false);
     requests.iter().for_each(|request| served.submit(request));
     Box::new(move || requests.iter().for_each(|request| served.ask(request)))
 }
 
 pub(super) fn watched_set() -> Work {
-    let mut served = Served::new(false);
+    let mut served = CountedServer::new(false);
     let looks = of_each(|path| read(OpCode::GetData, path, true));
     let sets = sets();
     let mut next = 0;
@@ -208,11 +208,11 @@ pub(super) fn watched_set() -> Work {
 pub(super) fn ping() -> Work {
     let mut bytes = Vec::new();
     bytes.put(&RequestHeader { xid: Xid::PING, op: OpCode::Ping.code() });
-    each(Served::new(false), vec![bytes])
+    each(CountedServer::new(false), vec![bytes])
 }
 
 pub(super) fn session() -> Work {
-    let mut served = Served::new(false);
+    let mut served = CountedServer::new(false);
     let mut goodbye = Vec::new();
     goodbye.put(&RequestHeader { xid: Xid(1), op: OpCode::CloseSession.code() });
     Box::new(move || {

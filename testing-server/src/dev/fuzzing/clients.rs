@@ -14,7 +14,7 @@ use znode::proto::{
 
 use super::Choices;
 use super::world::{World, assert_frames, hello, request};
-use crate::core::auth::sasl::Conversation;
+use crate::core::auth::sasl::SaslState;
 use crate::core::auth::{x500, x509};
 use crate::core::input::{ConnId, Input};
 use crate::io::framing::{Next, next};
@@ -299,10 +299,10 @@ pub(super) fn admin_http(bytes: &[u8]) {
 pub(super) fn sasl(bytes: &[u8]) {
     let mut world = World::new();
     let logins = &world.core.replica.settings.rules.logins;
-    let mut conversation = Conversation::default();
+    let mut conversation = SaslState::default();
     conversation.answer(logins, b"", "nonce".to_owned());
     let step = conversation.answer(logins, bytes, "other".to_owned());
-    let proved = matches!(step, crate::core::auth::sasl::Step::Proved { .. });
+    let proved = matches!(step, crate::core::auth::sasl::Step::Authenticated { .. });
     assert!(!proved || bytes.windows(5).any(|part| part == b"nonce"), "{step:?}");
     let over = conversation.answer(logins, bytes, "third".to_owned());
     assert!(matches!(over, crate::core::auth::sasl::Step::Failed(_)), "a third token was accepted");

@@ -20,7 +20,7 @@ const PLAIN_HEADER: [u8; 16] = *b"ZKLG\0\0\0\x02\0\0\0\0\0\0\0\0";
 /// A snapshot, read as a file, and as the body that a leader sends. The body has no checksums,
 /// which would reject most inputs.
 pub(super) fn snapshot(bytes: &[u8]) {
-    Snapshot::looks_whole(bytes);
+    Snapshot::has_end_mark(bytes);
     let read = [Snapshot::read(bytes), Snapshot::read_body(bytes)];
     for snapshot in read {
         let snapshot = match snapshot {

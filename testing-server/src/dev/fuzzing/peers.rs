@@ -46,7 +46,7 @@ impl Peer {
     fn new() -> Self {
         let mut core = ServerCore::new(Settings {
             server_id: 2,
-            ..Settings::ruled(|rules| rules.reconfig_enabled = true)
+            ..Settings::with_rules(|rules| rules.reconfig_enabled = true)
         });
         let epochs = Epochs::default();
         let quorums = Quorums::new(ensemble());
@@ -453,7 +453,7 @@ mod tests {
             let mut bytes = Vec::new();
             put_promise(Zxid::ZERO, Some(0), &mut bytes);
             peer.step(Input::LinkPacket { link, bytes: &bytes });
-            assert!(!peer.core.replica.tree.keeps_nothing_back(), "the learner gets no snapshot");
+            assert!(!peer.core.replica.tree.has_no_freeze(), "the learner gets no snapshot");
             match is_learner_lost {
                 true => peer.step(Input::LinkClosed { link }),
                 false => {
@@ -461,7 +461,7 @@ mod tests {
                     member.step_down("test", &mut peer.core.replica, &mut peer.out);
                 }
             }
-            assert!(peer.core.replica.tree.keeps_nothing_back());
+            assert!(peer.core.replica.tree.has_no_freeze());
         }
     }
 

@@ -12,7 +12,7 @@ use znode::proto::{
 
 use super::late_writes::{LostWrites, Step};
 use super::oracle::Oracle;
-use super::requests::{Asked, Request, Requests};
+use super::requests::{ExpectedReply, Request, Requests};
 use crate::core::input::ConnId;
 
 /// A simulated client.
@@ -28,7 +28,7 @@ pub(super) struct Client {
     timeout_ms: i32,
     /// The highest zxid in any reply. The zxid of a reply must never be lower.
     seen: Zxid,
-    asked: VecDeque<(Xid, Asked)>,
+    asked: VecDeque<(Xid, ExpectedReply)>,
     /// The time at which the client last sent requests.
     asked_at: Moment,
     /// The state that every read must include, because of an earlier `sync`.
@@ -101,7 +101,7 @@ impl Client {
         let asked = std::mem::take(&mut self.asked);
         if let Some(lost_writes) = &mut self.lost_writes {
             let steps = asked.into_iter().filter_map(|(_, asked)| match asked {
-                Asked::Step(step) => Some(step),
+                ExpectedReply::Step(step) => Some(step),
                 _ => None,
             });
             if lost_writes.connection_lost(steps) {
@@ -201,24 +201,27 @@ impl Client {
         let (expected, asked) = self.asked.pop_front().expect("an unexpected reply");
         assert_eq!(header.xid, expected, "the reply belongs to another request");
         self.answered += 1;
-        if asked == Asked::Credentials {
+        if asked == ExpectedReply::Credentials {
             return assert_eq!(header.error, ErrorCode::Ok, "credentials were refused");
         }
         assert!(header.zxid >= self.seen, "zxid went back from {} to {}", self.seen, header.zxid);
-        assert!(asked != Asked::Write || header.zxid > self.seen, "a read has seen a later write");
+        assert!(
+            asked != ExpectedReply::Write || header.zxid > self.seen,
+            "a read has seen a later write"
+        );
         self.seen = header.zxid;
         for (path, since) in &self.watches {
             let has_changed = oracle.has_changed(path, *since, header.zxid);
             assert!(!has_changed, "a reply has overtaken the event of {path}");
         }
         match asked {
-            Asked::Write if header.error == ErrorCode::Ok => oracle.acknowledges(header.zxid),
-            Asked::Sync { floor } => self.read_floor = floor,
-            Asked::Close => {
+            ExpectedReply::Write if header.error == ErrorCode::Ok => oracle.record_ack(header.zxid),
+            ExpectedReply::Sync { floor } => self.read_floor = floor,
+            ExpectedReply::Close => {
                 self.is_open = false;
                 self.forget_session();
             }
-            Asked::Get { path, watch } => {
+            ExpectedReply::Get { path, watch } => {
                 assert!(
                     header.zxid >= self.read_floor,
                     "a read after sync returned the state at {}, but {} was acknowledged before",
@@ -239,15 +242,15 @@ impl Client {
                     self.watches.insert(path, header.zxid);
                 }
             }
-            Asked::Step(step) => {
+            ExpectedReply::Step(step) => {
                 if matches!(step, Step::Write(_)) && header.error == ErrorCode::Ok {
-                    oracle.acknowledges(header.zxid);
+                    oracle.record_ack(header.zxid);
                 }
                 if let Some(lost_writes) = &mut self.lost_writes {
                     lost_writes.answered(step, header.error, from, self.session, oracle);
                 }
             }
-            Asked::Write | Asked::Ping | Asked::Credentials => {}
+            ExpectedReply::Write | ExpectedReply::Ping | ExpectedReply::Credentials => {}
         }
     }
 

@@ -29,8 +29,8 @@ fn elect(participants: u32, servers: &[usize]) -> World {
 /// Returns whether a leader begins to serve clients within [`OUTAGE_MAX`].
 fn gets_a_leader(world: &mut World) -> bool {
     let end = world.now + OUTAGE_MAX;
-    while !world.is_led() && world.step(end) {}
-    world.is_led()
+    while !world.has_leader() && world.step(end) {}
+    world.has_leader()
 }
 
 /// Apache's issue ZOOKEEPER-3109.

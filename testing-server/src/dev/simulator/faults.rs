@@ -108,7 +108,7 @@ impl World {
         };
         for server in 0..self.servers.len() {
             let this = &self.servers[server];
-            let decides = this.core.as_ref().is_some_and(ServerCore::is_deciding);
+            let decides = this.core.as_ref().is_some_and(ServerCore::is_ordering_writes);
             if decides && !this.is_paused {
                 // The leader may refuse the request.
                 let _ = self.ask_reconfiguration(server, &request);
@@ -192,7 +192,7 @@ impl World {
         let Some(session) = self.clients[client].session() else { return };
         for server in 0..self.servers.len() {
             let this = &self.servers[server];
-            let decides = this.core.as_ref().is_some_and(ServerCore::is_deciding);
+            let decides = this.core.as_ref().is_some_and(ServerCore::is_ordering_writes);
             if decides && !this.is_paused {
                 self.input(server, Input::Expire(session));
             }

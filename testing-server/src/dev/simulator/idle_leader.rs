@@ -37,7 +37,7 @@ fn core(world: &World, server: usize) -> Option<&ServerCore> {
 }
 
 fn leader(world: &World) -> usize {
-    let leads = |server: &usize| core(world, *server).is_some_and(ServerCore::is_deciding);
+    let leads = |server: &usize| core(world, *server).is_some_and(ServerCore::is_ordering_writes);
     (0..world.servers.len()).find(leads).expect("a leader was elected")
 }
 

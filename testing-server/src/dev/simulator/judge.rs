@@ -14,16 +14,16 @@ impl World {
     pub(super) fn judge(&mut self, server: usize) {
         let Some(core) = &self.servers[server].core else { return };
         let Some(peer) = core.peer.as_deref() else { return };
-        assert_eq!(peer.state.accused, None, "a server violates the protocol");
+        assert_eq!(peer.state.protocol_violation, None, "a server violates the protocol");
         let epochs = self.servers[server].disk.epochs;
         let is_accepted = epochs.accepted >= epochs.current;
         assert!(is_accepted, "the current epoch was never accepted: {epochs:?}");
         if let Role::Leading(leader) = &peer.role
             && leader.phase == Leading::Broadcast
         {
-            self.oracle.establishes(leader.epoch, server);
+            self.oracle.record_leader(leader.epoch, server);
         }
-        self.oracle.agrees(&peer.state.quorums.committed);
+        self.oracle.record_config(&peer.state.quorums.committed);
         let (is_serving, last) = (peer.is_serving(), core.replica.last_processed);
         let started = is_serving && !self.servers[server].was_serving;
         self.servers[server].was_serving = is_serving;
@@ -33,7 +33,7 @@ impl World {
         // it read from its own log.
         let mut fresh: Vec<Entry> = if started && !self.in_memory {
             let before = self.oracle.index(last);
-            let behind = self.decided_at(before.min(at));
+            let behind = self.committed_at(before.min(at));
             let log = self.servers[server].disk.after(behind);
             log.filter(|entry| entry.zxid <= last).cloned().collect()
         } else {
@@ -71,7 +71,7 @@ impl World {
         known.filter(|entry| entry.zxid <= zxid).cloned().collect()
     }
 
-    fn decided_at(&self, index: usize) -> Zxid {
+    fn committed_at(&self, index: usize) -> Zxid {
         self.oracle.at(index)
     }
 
@@ -85,15 +85,18 @@ impl World {
             let server = usize::try_from(sid.0 - 1).expect("few servers");
             self.servers[server].disk.held(zxid)
         };
-        for config in self.oracle.deciding(zxid) {
-            let decided = config.is_quorum(|sid| holds(&sid));
-            assert!(decided, "{zxid}: too few servers have it on disk: {config:?}");
+        for config in self.oracle.required_configs(zxid) {
+            let committed = config.is_quorum(|sid| holds(&sid));
+            assert!(committed, "{zxid}: too few servers have it on disk: {config:?}");
         }
     }
 
     /// Returns whether a leader serves clients.
-    pub(super) fn is_led(&self) -> bool {
-        self.servers.iter().filter_map(|server| server.core.as_ref()).any(ServerCore::is_deciding)
+    pub(super) fn has_leader(&self) -> bool {
+        self.servers
+            .iter()
+            .filter_map(|server| server.core.as_ref())
+            .any(ServerCore::is_ordering_writes)
     }
 
     /// Returns whether one leader serves clients, and all other servers follow it with the same
@@ -107,7 +110,8 @@ impl World {
                 && core.replica.last_processed.max(last) == core.replica.last_processed
                 && core.peer.as_ref().is_some_and(|peer| peer.state.history.tail_len() == 0)
         };
-        cores.iter().all(settled) && cores.iter().filter(|core| core.is_deciding()).count() == 1
+        cores.iter().all(settled)
+            && cores.iter().filter(|core| core.is_ordering_writes()).count() == 1
     }
 
     /// Returns the digest and the sessions of each server. They must be equal once the servers
@@ -117,7 +121,7 @@ impl World {
             let core = server.core.as_mut().expect("the server is running");
             assert_eq!(core.replica.stats.digest_mismatches, 0, "digest mismatch");
             let digest = core.replica.tree.digest();
-            let sessions = core.replica.sessions.iter().filter(|session| session.is_opened());
+            let sessions = core.replica.sessions.iter().filter(|session| session.is_global());
             let sessions = sessions.map(|session| (session.id.0, session.timeout.as_millis()));
             (digest, sessions.collect())
         };

@@ -17,7 +17,7 @@ use znode::proto::{
 };
 
 use super::oracle::Oracle;
-use super::requests::{Asked, Request};
+use super::requests::{ExpectedReply, Request};
 use super::world::World;
 use crate::core::injected_bugs::Bug;
 use crate::ensemble::peer::LocalSessions;
@@ -112,7 +112,7 @@ impl LostWrites {
             self.lost.retain(|write| write.session == session);
         }
         if !self.lost.is_empty() {
-            return self.look(session);
+            return self.probe_requests(session);
         }
         match self.random.below(24) {
             0 => vec![request(Step::CloseSession, OpCode::CloseSession, &Nothing)],
@@ -127,7 +127,7 @@ impl LostWrites {
     /// Returns the requests that look for lost writes. If the writes were sent through the same
     /// server in the same session, the reads wait for them, even on another connection. Otherwise a
     /// `sync` is necessary.
-    fn look(&mut self, session: SessionId) -> Vec<Request> {
+    fn probe_requests(&mut self, session: SessionId) -> Vec<Request> {
         let is_here = |write: &Write| write.session == session && write.through == self.at;
         let needs_sync = !self.lost.iter().all(is_here);
         let sync = (needs_sync || self.always_syncs)
@@ -204,7 +204,7 @@ impl LostWrites {
                     self.has_own_node = error != ErrorCode::NoNode;
                 }
                 if error != ErrorCode::Ok {
-                    oracle.rules_out(&write.data, false, None);
+                    oracle.record_not_found(&write.data, false, None);
                 }
             }
             (Step::List, ErrorCode::Ok) => {
@@ -247,14 +247,14 @@ impl LostWrites {
                     // A late write of an earlier, local session may have replaced the data.
                     Kind::Data => self.has_local_sessions,
                 };
-                oracle.rules_out(&write.data, may_be_undone, while_alive);
+                oracle.record_not_found(&write.data, may_be_undone, while_alive);
             }
         }
     }
 }
 
 fn request(step: Step, op: OpCode, record: &impl Encode) -> Request {
-    Request::new(Asked::Step(step), op, record)
+    Request::new(ExpectedReply::Step(step), op, record)
 }
 
 fn create<'a>(path: &'a str, data: &'a str, flags: i32) -> CreateRequest<'a> {

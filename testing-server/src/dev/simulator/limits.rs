@@ -44,7 +44,7 @@ impl Fixture {
         let servers = world.servers.len();
         (0..servers).for_each(|server| world.start(server));
         settle(&mut world);
-        let decides = |server: &usize| core(&world, *server).is_deciding() == of_leader;
+        let decides = |server: &usize| core(&world, *server).is_ordering_writes() == of_leader;
         let server = (0..servers).find(decides).expect("the ensemble has a leader and followers");
         let conn = world.servers[server].open();
         let epoch = core(&world, server).epoch();

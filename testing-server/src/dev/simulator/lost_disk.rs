@@ -53,7 +53,7 @@ fn without_the_third(injected: Option<Bug>) -> World {
 #[test]
 fn server_that_has_lost_its_data_does_not_vote() {
     let mut world = without_the_third(None);
-    assert!(!world.is_led(), "a leader without all acknowledged writes was elected");
+    assert!(!world.has_leader(), "a leader without all acknowledged writes was elected");
     world.start(2);
     world.pass(2);
     assert!(world.is_settled());
@@ -63,11 +63,11 @@ fn server_that_has_lost_its_data_does_not_vote() {
     // After it has synchronized, the server votes again.
     world.kill(2);
     world.pass(2);
-    assert!(world.is_led());
+    assert!(world.has_leader());
 }
 
 /// The ensemble then elects a leader without all acknowledged writes.
 #[test]
 fn injected_bug_lets_a_server_vote_without_its_data() {
-    assert!(without_the_third(Some(Bug::MissingDataTrusted)).is_led());
+    assert!(without_the_third(Some(Bug::MissingDataTrusted)).has_leader());
 }

@@ -24,11 +24,11 @@ use crate::ensemble::zab::packet::{Forwarded, Kind, RequestInfo, put};
 
 /// A duration that is long enough for a few round trips, but shorter than the timeouts between
 /// servers.
-const A_WHILE: Duration = Duration::from_millis(60);
+const FEW_ROUND_TRIPS: Duration = Duration::from_millis(60);
 
 /// A connection of a client.
 #[derive(Debug, Clone, Copy)]
-struct At {
+struct ClientConn {
     server: usize,
     conn: ConnId,
 }
@@ -51,7 +51,7 @@ impl Ensemble {
         (0..4).for_each(|server| world.start(server));
         let end = world.now + Duration::from_secs(3);
         while world.step(end) {}
-        let leads = |server: &usize| node(&world, *server).is_deciding();
+        let leads = |server: &usize| node(&world, *server).is_ordering_writes();
         let leader = (0..3).find(leads).expect("a leader was elected");
         let followers = [(leader + 1) % 3, (leader + 2) % 3];
         let session = SessionId::NONE;
@@ -59,13 +59,13 @@ impl Ensemble {
     }
 
     fn pass(&mut self) {
-        let end = self.world.now + A_WHILE;
+        let end = self.world.now + FEW_ROUND_TRIPS;
         while self.world.step(end) {}
     }
 
     /// Connects the client without waiting for the answer. If the client has no session yet, this
     /// opens one.
-    fn start_connecting(&mut self, server: usize) -> At {
+    fn start_connecting(&mut self, server: usize) -> ClientConn {
         let conn = self.world.accept_client(server, 0);
         let (session_id, password) = (self.session, password(self.session));
         let hello = ConnectRequest {
@@ -79,10 +79,10 @@ impl Ensemble {
         let mut bytes = Vec::new();
         bytes.put(&hello);
         self.world.input(server, Input::Frame { conn, bytes: &bytes });
-        At { server, conn }
+        ClientConn { server, conn }
     }
 
-    fn connect(&mut self, server: usize) -> At {
+    fn connect(&mut self, server: usize) -> ClientConn {
         let at = self.start_connecting(server);
         self.pass();
         let node = node(&self.world, server);
@@ -94,12 +94,12 @@ impl Ensemble {
         at
     }
 
-    fn disconnect(&mut self, at: At) {
+    fn disconnect(&mut self, at: ClientConn) {
         self.world.servers[at.server].ends.remove(&at.conn);
         self.world.input(at.server, Input::Closed { conn: at.conn });
     }
 
-    fn send(&mut self, at: At, op: OpCode, body: &impl Encode) -> Xid {
+    fn send(&mut self, at: ClientConn, op: OpCode, body: &impl Encode) -> Xid {
         self.xid += 1;
         let xid = Xid(self.xid);
         let mut bytes = Vec::new();
@@ -118,11 +118,11 @@ impl Ensemble {
         self.pass();
     }
 
-    fn is_open(&self, at: At) -> bool {
+    fn is_open(&self, at: ClientConn) -> bool {
         node(&self.world, at.server).replica.connections.get(at.conn).is_some()
     }
 
-    fn has_answered(&self, at: At, xid: Xid) -> bool {
+    fn has_answered(&self, at: ClientConn, xid: Xid) -> bool {
         let node = node(&self.world, at.server);
         node.replica.connections.get(at.conn).is_some_and(|found| found.stats.last_xid == xid)
     }
@@ -166,7 +166,7 @@ fn create(path: &str, flags: i32) -> CreateRequest<'_> {
 }
 
 /// Sends one write of each kind. Each would change what [`Ensemble::tree`] shows.
-fn send_writes(ensemble: &mut Ensemble, at: At) {
+fn send_writes(ensemble: &mut Ensemble, at: ClientConn) {
     ensemble.send(at, OpCode::Create, &create("/late", 1));
     ensemble.send(at, OpCode::Create2, &create("/late-", 3));
     ensemble.send(at, OpCode::Create, &create("/late-and-persistent", 0));

@@ -13,7 +13,7 @@ use crate::ensemble::zab::history::Entry;
 #[derive(Debug, Default)]
 pub(super) struct Oracle {
     /// The committed transactions, in order.
-    decided: Vec<Entry>,
+    committed: Vec<Entry>,
     /// The data of each node after each transaction that changed it; `None` after its deletion.
     nodes: BTreeMap<Vec<u8>, Vec<(Zxid, Option<Bytes>)>>,
     /// The leader of each epoch.
@@ -31,14 +31,14 @@ pub(super) struct Oracle {
 
 impl Oracle {
     /// Records that a server leads a quorum. An epoch has only one leader.
-    pub(super) fn establishes(&mut self, epoch: u32, server: usize) {
+    pub(super) fn record_leader(&mut self, epoch: u32, server: usize) {
         let leader = *self.leaders.entry(epoch).or_insert(server);
         assert_eq!(leader, server, "two leaders in epoch {epoch}");
     }
 
     /// Records a committed configuration. All servers must have the same configuration for a
     /// version.
-    pub(super) fn agrees(&mut self, config: &QuorumConfig) {
+    pub(super) fn record_config(&mut self, config: &QuorumConfig) {
         // Version zero is the configuration with which a server starts. It was never committed.
         if config.version == Zxid::ZERO && !self.configs.is_empty() {
             return;
@@ -49,7 +49,7 @@ impl Oracle {
 
     /// Returns the configurations in which a quorum must have a transaction: the newest one, and
     /// for the transaction that created it also the previous one.
-    pub(super) fn deciding(&self, zxid: Zxid) -> impl Iterator<Item = &QuorumConfig> {
+    pub(super) fn required_configs(&self, zxid: Zxid) -> impl Iterator<Item = &QuorumConfig> {
         let newest = self.configs.values().rev();
         let makes = self.configs.keys().next_back() == Some(&zxid);
         newest.take(if makes { 2 } else { 1 })
@@ -57,20 +57,20 @@ impl Oracle {
 
     /// Returns the number of committed transactions up to `zxid`.
     pub(super) fn index(&self, zxid: Zxid) -> usize {
-        self.decided.partition_point(|entry| entry.zxid <= zxid)
+        self.committed.partition_point(|entry| entry.zxid <= zxid)
     }
 
     /// Records that a server has applied a transaction after `index` others. Returns whether it is
     /// the first server to apply it.
     pub(super) fn applies(&mut self, index: usize, entry: &Entry) -> bool {
-        if let Some(known) = self.decided.get(index) {
+        if let Some(known) = self.committed.get(index) {
             assert_eq!(known.zxid, entry.zxid, "the servers disagree on the order of transactions");
             assert_eq!(known.bytes, entry.bytes, "different contents of {}", entry.zxid);
             return false;
         }
-        let last = self.decided.last().map_or(Zxid::ZERO, |last| last.zxid);
+        let last = self.committed.last().map_or(Zxid::ZERO, |last| last.zxid);
         assert!(entry.zxid > last, "{} is committed after {last}", entry.zxid);
-        self.decided.push(entry.clone());
+        self.committed.push(entry.clone());
         let logged = Logged::read(&entry.bytes).expect("a committed transaction is valid");
         if matches!(logged.body, Body::CloseSession(_)) {
             let ended = Some(logged.header.session);
@@ -123,7 +123,7 @@ impl Oracle {
     /// never take effect. The data of the write is unique. If `may_be_undone` is set, it is
     /// possible that the write took effect earlier, and that a later transaction has undone it.
     /// With a `session`, the conclusion holds only while that session exists.
-    pub(super) fn rules_out(
+    pub(super) fn record_not_found(
         &mut self,
         data: &str,
         may_be_undone: bool,
@@ -138,9 +138,9 @@ impl Oracle {
     }
 
     /// Records that a server has acknowledged a write.
-    pub(super) fn acknowledges(&mut self, zxid: Zxid) {
+    pub(super) fn record_ack(&mut self, zxid: Zxid) {
         let at = self.index(zxid);
-        let known = at.checked_sub(1).map(|at| self.decided[at].zxid);
+        let known = at.checked_sub(1).map(|at| self.committed[at].zxid);
         assert_eq!(known, Some(zxid), "a write was acknowledged but not committed");
         self.acked = self.acked.max(zxid);
     }
@@ -148,12 +148,12 @@ impl Oracle {
     /// Returns the zxid of the transaction at this position, counted from one. Position zero is
     /// before the first transaction.
     pub(super) fn at(&self, index: usize) -> Zxid {
-        index.checked_sub(1).map_or(Zxid::ZERO, |last| self.decided[last].zxid)
+        index.checked_sub(1).map_or(Zxid::ZERO, |last| self.committed[last].zxid)
     }
 
     /// Returns the number of committed transactions.
     pub(super) fn len(&self) -> usize {
-        self.decided.len()
+        self.committed.len()
     }
 
     /// Returns the number of committed reconfigurations. The configurations at the start of an
@@ -164,6 +164,6 @@ impl Oracle {
 
     /// Returns the zxid of the last committed transaction.
     pub(super) fn last(&self) -> Zxid {
-        self.decided.last().map_or(Zxid::ZERO, |entry| entry.zxid)
+        self.committed.last().map_or(Zxid::ZERO, |entry| entry.zxid)
     }
 }

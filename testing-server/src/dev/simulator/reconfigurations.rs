@@ -56,8 +56,9 @@ fn voters(world: &World, server: usize) -> Vec<i64> {
 }
 
 fn leader(world: &World) -> usize {
-    let leads =
-        |server: &usize| world.servers[*server].core.as_ref().is_some_and(ServerCore::is_deciding);
+    let leads = |server: &usize| {
+        world.servers[*server].core.as_ref().is_some_and(ServerCore::is_ordering_writes)
+    };
     let leaders: Vec<usize> = (0..world.servers.len()).filter(leads).collect();
     assert_eq!(leaders.len(), 1, "{leaders:?}");
     leaders[0]
@@ -93,7 +94,7 @@ fn second_reconfiguration_is_refused_while_the_first_is_in_progress() {
     cut(&mut world, leads, 1 - leads);
     let moves = request("server.1=h1:1:7;9", "");
     let zxid = change(&mut world, leads, &moves);
-    assert_eq!(peer(&world, leads).state.reconfig_under_way(), Some(zxid));
+    assert_eq!(peer(&world, leads).state.proposed_version(), Some(zxid));
     let again = world.ask_reconfiguration(leads, &moves);
     assert_eq!(again, Err(ErrorCode::ReconfigInProgress));
     world.end_faults();
@@ -139,7 +140,7 @@ fn new_leader_completes_a_proposed_reconfiguration() {
     let leaving = (others[0] + 1).to_string();
     let zxid = change(&mut world, leads, &request("", &leaving));
     pass(&mut world, Duration::from_millis(60));
-    assert_eq!(peer(&world, others[1]).state.reconfig_under_way(), Some(zxid));
+    assert_eq!(peer(&world, others[1]).state.proposed_version(), Some(zxid));
     world.kill(leads);
     settle(&mut world);
     // One of the two remaining servers leaves with the proposal, so they need the third one for a
@@ -189,7 +190,7 @@ fn learners_do_not_return_to_the_previous_leader() {
     cut(&mut world, other, leads);
     let moves = request(&format!("server.{0}=h{0}:7:2;9", leads + 1), "");
     let zxid = change(&mut world, leads, &moves);
-    while peer(&world, next).state.reconfig_under_way() != Some(zxid) {
+    while peer(&world, next).state.proposed_version() != Some(zxid) {
         assert!(world.step(Moment::NEVER));
     }
     cut(&mut world, leads, next);
@@ -226,14 +227,10 @@ fn reconfiguration_that_only_one_server_knows_is_discarded() {
     settle(&mut world);
     assert_eq!(voters(&world, others[0]), [1, 2, 3]);
     world.start(leads);
-    assert_eq!(
-        peer(&world, leads).state.reconfig_under_way(),
-        Some(zxid),
-        "the proposal is on disk"
-    );
+    assert_eq!(peer(&world, leads).state.proposed_version(), Some(zxid), "the proposal is on disk");
     settle(&mut world);
     assert_eq!((voters(&world, leads), agreed(&world, leads).version.0), (vec![1, 2, 3], 1 << 32));
-    assert_eq!(peer(&world, leads).state.reconfig_under_way(), None);
+    assert_eq!(peer(&world, leads).state.proposed_version(), None);
 }
 
 #[test]
@@ -249,12 +246,12 @@ fn reconfiguration_without_a_logged_transaction_is_discarded() {
     (0..3).for_each(|server| world.kill(server));
     world.cut.clear();
     (0..3).for_each(|server| world.start(server));
-    assert_eq!(peer(&world, leads).state.reconfig_under_way(), Some(zxid));
+    assert_eq!(peer(&world, leads).state.proposed_version(), Some(zxid));
     settle(&mut world);
     assert_eq!(leader(&world), leads);
     for server in 0..3 {
         assert_eq!(voters(&world, server), [1, 2, 3], "{server}");
-        assert_eq!(peer(&world, server).state.reconfig_under_way(), None, "{server}");
+        assert_eq!(peer(&world, server).state.proposed_version(), None, "{server}");
     }
     let digests = world.digests();
     assert!(digests.iter().all(|digest| *digest == digests[0]), "{digests:?}");
@@ -305,7 +302,7 @@ fn new_voter_can_vote_before_it_knows_its_new_role() {
     let zxid = change(&mut world, 0, &request("server.2=h2:1:2;9", ""));
     settle(&mut world);
     assert!(!peer(&world, 0).is_serving(), "both voters are needed");
-    assert_eq!(peer(&world, 1).state.reconfig_under_way(), None);
+    assert_eq!(peer(&world, 1).state.proposed_version(), None);
     // Its election round is then ahead of that of the other server.
     world.kill(0);
     settle(&mut world);
@@ -326,8 +323,8 @@ fn server_votes_only_for_known_voters() {
     let leaving = (other + 1).to_string();
     let zxid = change(&mut world, leads, &request("server.3=h3:1:2;9", &leaving));
     pass(&mut world, Duration::from_millis(60));
-    assert_eq!(peer(&world, 2).state.reconfig_under_way(), Some(zxid));
-    assert_eq!(peer(&world, other).state.reconfig_under_way(), None);
+    assert_eq!(peer(&world, 2).state.proposed_version(), Some(zxid));
+    assert_eq!(peer(&world, other).state.proposed_version(), None);
     world.kill(leads);
     world.cut.clear();
     world.start(leads);

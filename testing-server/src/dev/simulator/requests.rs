@@ -19,14 +19,14 @@ const PIPELINE_MAX: usize = 12;
 /// A request without its header.
 #[derive(Debug)]
 pub(super) struct Request {
-    pub(super) asked: Asked,
+    pub(super) asked: ExpectedReply,
     pub(super) op: OpCode,
     pub(super) body: Vec<u8>,
 }
 
 /// What a client must know about a request to check its reply.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Asked {
+pub(super) enum ExpectedReply {
     Write,
     Get {
         path: String,
@@ -56,7 +56,7 @@ pub(super) struct Requests {
 }
 
 impl Request {
-    pub(super) fn new(asked: Asked, op: OpCode, record: &impl Encode) -> Self {
+    pub(super) fn new(asked: ExpectedReply, op: OpCode, record: &impl Encode) -> Self {
         let mut body = Vec::new();
         record.encode(&mut body);
         Self { asked, op, body }
@@ -64,11 +64,11 @@ impl Request {
 
     fn get(path: String, watch: bool) -> Self {
         let record = ReadRequest { path: path.clone().into(), watch };
-        Self::new(Asked::Get { path, watch }, OpCode::GetData, &record)
+        Self::new(ExpectedReply::Get { path, watch }, OpCode::GetData, &record)
     }
 
     fn sync(oracle: &Oracle) -> Self {
-        let asked = Asked::Sync { floor: oracle.acked };
+        let asked = ExpectedReply::Sync { floor: oracle.acked };
         Self::new(asked, OpCode::Sync, &PathRequest { path: Some("/".into()) })
     }
 }
@@ -114,11 +114,11 @@ impl Requests {
                 0 => {
                     let record =
                         AuthRequest { kind: 0, scheme: "digest".into(), auth: Some(b"a:b") };
-                    requests.push(Request::new(Asked::Credentials, OpCode::Auth, &record));
+                    requests.push(Request::new(ExpectedReply::Credentials, OpCode::Auth, &record));
                 }
                 1 => {
                     let record = SaslRequest { token: Some(b"") };
-                    requests.push(Request::new(Asked::Credentials, OpCode::Sasl, &record));
+                    requests.push(Request::new(ExpectedReply::Credentials, OpCode::Sasl, &record));
                 }
                 2 => requests.push(Request::sync(oracle)),
                 3 | 4 => requests.push(Request::get(self.node(), true)),
@@ -127,7 +127,7 @@ impl Requests {
         }
         if self.random.once_in(50) {
             requests.push(Request {
-                asked: Asked::Close,
+                asked: ExpectedReply::Close,
                 op: OpCode::CloseSession,
                 body: Vec::new(),
             });
@@ -147,22 +147,22 @@ impl Requests {
         let create = |path: String, flags| {
             let acl = Some(vec![AclRecord::new(Perms::ALL, "world", "anyone")]);
             let record = CreateRequest { path: path.into(), data, acl, flags };
-            Request::new(Asked::Write, OpCode::Create, &record)
+            Request::new(ExpectedReply::Write, OpCode::Create, &record)
         };
         vec![match self.random.below(12) {
             0..=3 => {
                 let record = SetDataRequest { path: node.into(), data, version: Version::ANY };
-                Request::new(Asked::Write, OpCode::SetData, &record)
+                Request::new(ExpectedReply::Write, OpCode::SetData, &record)
             }
             4 | 5 => create(node, 0),
             6 => create(format!("/e{}-", self.client), 3),
             7 => {
                 let record = DeleteRequest { path: node.into(), version: Version::ANY };
-                Request::new(Asked::Write, OpCode::Delete, &record)
+                Request::new(ExpectedReply::Write, OpCode::Delete, &record)
             }
             // A read follows at once, to check that it shows the state that `sync` promises.
             8 => return vec![Request::sync(oracle), Request::get(node, false)],
-            9 => Request { asked: Asked::Ping, op: OpCode::Ping, body: Vec::new() },
+            9 => Request { asked: ExpectedReply::Ping, op: OpCode::Ping, body: Vec::new() },
             _ => Request::get(node, false),
         }]
     }

@@ -14,7 +14,7 @@ use crate::core::injected_bugs::Bug;
 struct Outcome {
     /// A hash of all events. It is equal for equal runs.
     trace: u64,
-    decided: usize,
+    committed: usize,
     /// The number of reconfigurations.
     agreed: usize,
     /// The simulated duration of the run.
@@ -49,8 +49,8 @@ fn run(draw: Draw, seed: u64, injected: Option<Bug>) -> Outcome {
     assert!(world.is_settled(), "the servers do not converge within 30 s");
     let digests = world.digests();
     assert!(digests.iter().all(|digest| *digest == digests[0]), "{digests:?}");
-    let (decided, agreed) = (world.oracle.len(), world.oracle.configurations());
-    Outcome { trace: world.trace, decided, agreed, lasted: world.now.since(Moment::START) }
+    let (committed, agreed) = (world.oracle.len(), world.oracle.configurations());
+    Outcome { trace: world.trace, committed, agreed, lasted: world.now.since(Moment::START) }
 }
 
 /// Runs one seed, and returns the message of the panic if a rule is violated.
@@ -70,12 +70,12 @@ fn number(name: &str, default: u64) -> u64 {
 fn seeds_with_random_faults_violate_no_guarantee() {
     let first = number("ZNODE_SIM_SEED", 1);
     let count = number("ZNODE_SIM_SEEDS", 10);
-    let (mut decided, mut agreed, mut lasted) = (0, 0, Duration::ZERO);
+    let (mut committed, mut agreed, mut lasted) = (0, 0, Duration::ZERO);
     let mut violations = Vec::new();
     for seed in first..first + count {
         match try_run(World::new, seed, None) {
             Ok(ran) => {
-                decided += ran.decided;
+                committed += ran.committed;
                 agreed += ran.agreed;
                 lasted += ran.lasted;
             }
@@ -87,9 +87,9 @@ fn seeds_with_random_faults_violate_no_guarantee() {
         violations.is_empty(),
         "to repeat a run, set ZNODE_SIM_SEED=… ZNODE_SIM_SEEDS=1:\n{listed}"
     );
-    println!("{count} seeds, {decided} transactions, {agreed} reconfigurations");
+    println!("{count} seeds, {committed} transactions, {agreed} reconfigurations");
     println!("simulated seconds: {}", lasted.as_secs());
-    assert!(decided > 0);
+    assert!(committed > 0);
     assert!(agreed > 0 || count < 10);
 }
 
@@ -101,7 +101,7 @@ fn seeds_with_lost_connections_cause_no_late_write() {
     let (mut writes, mut violations) = (0, Vec::new());
     for seed in first..first + count {
         match try_run(World::with_lost_connections, seed, None) {
-            Ok(ran) => writes += ran.decided,
+            Ok(ran) => writes += ran.committed,
             Err(text) => violations.push(format!("seed {seed}: {text}")),
         }
     }

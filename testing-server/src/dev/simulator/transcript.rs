@@ -42,7 +42,7 @@ fn notification(bytes: &[u8]) -> String {
     if ballot.vote == Vote::NONE {
         return format!("{state} no server, round {round}");
     }
-    format!("{state} {leader} with zxid {}, epoch {peer_epoch}, round {round}", place(zxid))
+    format!("{state} {leader} with zxid {}, epoch {peer_epoch}, round {round}", zxid_text(zxid))
 }
 
 fn snapshot(bytes: &[u8]) -> String {
@@ -60,7 +60,7 @@ fn packet(bytes: &[u8]) -> Option<String> {
         return Some("invalid packet".to_owned());
     };
     let data = packet.data.unwrap_or_default();
-    let at = place(packet.zxid);
+    let at = zxid_text(packet.zxid);
     Some(match packet.kind {
         Kind::Ping => return None,
         Kind::FollowerInfo | Kind::ObserverInfo => {
@@ -107,7 +107,7 @@ fn members(config: &QuorumConfig) -> String {
         false => sid.0.to_string(),
     };
     let members: Vec<String> = config.members.keys().map(named).collect();
-    format!("members {}, version {}", members.join(" "), place(config.version))
+    format!("members {}, version {}", members.join(" "), zxid_text(config.version))
 }
 
 fn name(op: i32) -> String {
@@ -115,7 +115,7 @@ fn name(op: i32) -> String {
 }
 
 /// Formats a zxid as epoch and counter, separated by a point.
-fn place(zxid: Zxid) -> String {
+fn zxid_text(zxid: Zxid) -> String {
     match zxid.0 {
         ..0 => "untrusted".to_owned(),
         _ => format!("{}.{}", zxid.epoch(), zxid.counter()),

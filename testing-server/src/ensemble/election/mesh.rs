@@ -26,7 +26,7 @@ const MESSAGE_MAX: usize = 512 * 1024;
 /// The maximum number of remembered servers that are in no configuration. Such a server connects
 /// when it wants to join the ensemble. If there are too many, the oldest one without a connection
 /// is forgotten. It can connect again.
-const STRANGERS_MAX: usize = 32;
+const UNKNOWN_PEERS_MAX: usize = 32;
 
 /// The maximum number of connections over which no greeting has arrived yet. A server sends its
 /// greeting at once, so few are needed.
@@ -90,7 +90,7 @@ pub(crate) struct Mesh {
     greeting: Vec<u8>,
     peers: BTreeMap<Sid, Peer>,
     /// The connections over which no greeting has arrived yet, oldest first.
-    strangers: VecDeque<ConnId>,
+    awaiting_greeting: VecDeque<ConnId>,
     by_link: BTreeMap<ConnId, Sid>,
     /// The number of greetings received so far.
     greetings: u64,
@@ -114,7 +114,7 @@ impl Mesh {
     pub(crate) fn new(me: Sid, addresses: &[MemberAddress]) -> Self {
         let greeting = greeting(me, addresses);
         let (peers, by_link) = (BTreeMap::new(), BTreeMap::new());
-        Self { me, greeting, peers, strangers: VecDeque::new(), by_link, greetings: 0 }
+        Self { me, greeting, peers, awaiting_greeting: VecDeque::new(), by_link, greetings: 0 }
     }
 
     /// Sets new addresses of this server, which later greetings contain.
@@ -158,15 +158,15 @@ impl Mesh {
     /// Processes a connection that another server has opened. If too many connections have not sent
     /// a greeting, the oldest of them is closed.
     pub(crate) fn accepted(&mut self, link: ConnId, actions: &mut Vec<Action>) {
-        self.strangers.push_back(link);
-        if self.strangers.len() > SILENT_MAX {
-            actions.extend(self.strangers.pop_front().map(Action::Close));
+        self.awaiting_greeting.push_back(link);
+        if self.awaiting_greeting.len() > SILENT_MAX {
+            actions.extend(self.awaiting_greeting.pop_front().map(Action::Close));
         }
     }
 
     /// Returns whether the greeting of a connection has not arrived yet.
-    pub(crate) fn is_stranger(&self, link: ConnId) -> bool {
-        self.strangers.contains(&link)
+    pub(crate) fn awaits_greeting(&self, link: ConnId) -> bool {
+        self.awaiting_greeting.contains(&link)
     }
 
     /// Processes the greeting of a connection. `is_known` returns whether a server is in the
@@ -178,7 +178,7 @@ impl Mesh {
         is_known: impl Fn(Sid) -> bool,
         actions: &mut Vec<Action>,
     ) {
-        self.strangers.retain(|stranger| *stranger != link);
+        self.awaiting_greeting.retain(|stranger| *stranger != link);
         let Ok((sid, addresses)) = read_greeting(bytes) else {
             return actions.push(Action::Close(link));
         };
@@ -205,11 +205,11 @@ impl Mesh {
     /// Returns whether one more server that is in no configuration can be remembered. If there are
     /// too many, the oldest one without a connection is forgotten first.
     fn has_room(&mut self, is_known: impl Fn(Sid) -> bool) -> bool {
-        let strangers = self.peers.iter().filter(|(sid, _)| !is_known(**sid));
-        if strangers.clone().count() < STRANGERS_MAX {
+        let awaiting_greeting = self.peers.iter().filter(|(sid, _)| !is_known(**sid));
+        if awaiting_greeting.clone().count() < UNKNOWN_PEERS_MAX {
             return true;
         }
-        let left = strangers.filter(|(_, peer)| peer.link.is_none());
+        let left = awaiting_greeting.filter(|(_, peer)| peer.link.is_none());
         let first = left.min_by_key(|(_, peer)| peer.greeted).map(|(sid, _)| *sid);
         first.is_some_and(|first| self.peers.remove(&first).is_some())
     }
@@ -222,7 +222,7 @@ impl Mesh {
     /// Removes a closed connection. Returns the server at its other end, unless there is a newer
     /// connection to this server.
     pub(crate) fn closed(&mut self, link: ConnId) -> Option<Sid> {
-        self.strangers.retain(|stranger| *stranger != link);
+        self.awaiting_greeting.retain(|stranger| *stranger != link);
         let sid = self.by_link.remove(&link)?;
         let peer = self.peers.get_mut(&sid).filter(|peer| peer.link == Some(link))?;
         peer.link = None;
@@ -230,7 +230,7 @@ impl Mesh {
     }
 
     /// Connects to a server again, unless an attempt is already in progress.
-    pub(crate) fn seek(&mut self, sid: Sid, actions: &mut Vec<Action>) {
+    pub(crate) fn redial(&mut self, sid: Sid, actions: &mut Vec<Action>) {
         if let Some(peer) = self.peers.get_mut(&sid) {
             peer.dial(sid, actions);
         }
@@ -239,7 +239,7 @@ impl Mesh {
     /// Forgets all connections and all other servers, because this server restarts.
     pub(crate) fn clear(&mut self) {
         self.peers.clear();
-        self.strangers.clear();
+        self.awaiting_greeting.clear();
         self.by_link.clear();
     }
 
@@ -370,7 +370,7 @@ mod tests {
             does(|actions| zero.accepted(conn, actions));
             does(|actions| zero.greeted(conn, &mesh(sid + 1).greeting, |_| false, actions));
         }
-        assert_eq!(zero.peers.len(), STRANGERS_MAX);
+        assert_eq!(zero.peers.len(), UNKNOWN_PEERS_MAX);
     }
 
     #[test]
@@ -396,13 +396,13 @@ mod tests {
                 mesh_of_us.closed(conn);
                 assert!(mesh_of_us.peers.contains_key(&Sid(sid)), "{me} refuses {sid}");
             }
-            assert_eq!(mesh_of_us.peers.len(), STRANGERS_MAX + 1);
+            assert_eq!(mesh_of_us.peers.len(), UNKNOWN_PEERS_MAX + 1);
             assert!(mesh_of_us.peers.contains_key(&Sid(7)), "members are never forgotten");
             // A server that was removed during the connection attempt is not added again by its
             // result.
             let answer = does(|actions| mesh_of_us.dialed(Sid(100), Some(link(5000)), actions));
             assert_eq!(answer, [Action::Close(link(5000))]);
-            assert_eq!(mesh_of_us.peers.len(), STRANGERS_MAX + 1);
+            assert_eq!(mesh_of_us.peers.len(), UNKNOWN_PEERS_MAX + 1);
         }
     }
 
@@ -415,7 +415,7 @@ mod tests {
         }
         let close = does(|actions| nine.accepted(conn(SILENT_MAX), actions));
         assert_eq!(close, [Action::Close(conn(0))]);
-        assert!(nine.is_stranger(conn(1)) && !nine.is_stranger(conn(0)));
+        assert!(nine.awaits_greeting(conn(1)) && !nine.awaits_greeting(conn(0)));
         // A connection that has sent its greeting no longer counts towards the limit.
         let greeting = mesh(10).greeting;
         does(|actions| nine.greeted(conn(1), &greeting, |_| true, actions));

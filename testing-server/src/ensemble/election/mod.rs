@@ -28,7 +28,7 @@ use vote::{Ballot, ServerState, Vote};
 /// Divides the time to wait for a server's vote if the connection to this server broke and could be
 /// opened again. The server may have been shutting down, so a shorter wait is enough. If it is
 /// still running, it sends its vote at once.
-const LOST_SHARE: u32 = 10;
+const LOST_WAIT_DIVISOR: u32 = 10;
 
 /// The highest election round that is accepted. No ensemble ever reaches it. Messages with a higher
 /// round are ignored, since there might be no number left for the next round.
@@ -244,7 +244,7 @@ impl Election {
 
     /// Records that the connection to another server broke. Returns whether the caller should
     /// connect to this server again. The result is `true` at most once per election and server.
-    pub(crate) fn misses(&mut self, sid: Sid, quorums: &Quorums) -> bool {
+    pub(crate) fn on_disconnected(&mut self, sid: Sid, quorums: &Quorums) -> bool {
         // Any peer can connect, claim to be this server, and disconnect.
         if !quorums.is_voter(sid) {
             return false;
@@ -255,7 +255,7 @@ impl Election {
 
     /// Forgets which servers have disconnected, because this server restarts. The other servers may
     /// be restarting at the same time.
-    pub(crate) fn starts(&mut self) {
+    pub(crate) fn restart(&mut self) {
         self.lost.clear();
     }
 
@@ -265,7 +265,7 @@ impl Election {
     /// If no connection to a server has existed yet, the server may be about to start, and the
     /// election waits for its vote. Otherwise, servers that start at the same time would elect
     /// different leaders, and then fail to connect to them.
-    pub(crate) fn sought(
+    pub(crate) fn on_dialed(
         &mut self,
         now: Moment,
         sid: Sid,
@@ -414,7 +414,8 @@ impl Election {
         let decide = quorums.is_quorum(agrees).then(|| {
             let is_awaited = |sid: &Sid| !agrees(*sid) && !looking.absent.contains(sid);
             let longest = self.times.finalize_wait;
-            let wait = |sid| if self.lost.contains(&sid) { longest / LOST_SHARE } else { longest };
+            let wait =
+                |sid| if self.lost.contains(&sid) { longest / LOST_WAIT_DIVISOR } else { longest };
             let waits = quorums.voters().into_iter().filter(is_awaited).map(wait);
             let decide = now + waits.max().unwrap_or_default();
             looking.decide.map_or(decide, |before| before.min(decide))

@@ -180,10 +180,10 @@ fn election_does_not_wait_for_a_server_that_crashed() {
     assert!(ensemble.leaders.is_empty(), "the third server may still vote");
     let quorums = &ensemble.quorums;
     for server in ensemble.servers.values_mut() {
-        assert!(server.misses(Sid(3), quorums));
-        assert!(!server.misses(Sid(3), quorums), "the caller reconnects only once");
-        assert!(!server.misses(Sid(9), quorums), "unknown servers have no vote");
-        let decided = server.sought(ensemble.now, Sid(3), false, quorums);
+        assert!(server.on_disconnected(Sid(3), quorums));
+        assert!(!server.on_disconnected(Sid(3), quorums), "the caller reconnects only once");
+        assert!(!server.on_disconnected(Sid(9), quorums), "unknown servers have no vote");
+        let decided = server.on_dialed(ensemble.now, Sid(3), false, quorums);
         assert_eq!(decided, Some(Sid(2)));
     }
 }
@@ -195,9 +195,9 @@ fn election_waits_briefly_for_a_server_that_closed_its_connection() {
     let (mut ensemble, _) = without_the_third();
     let (now, quorums) = (ensemble.now, &ensemble.quorums);
     for server in ensemble.servers.values_mut() {
-        assert!(server.misses(Sid(3), quorums));
-        assert_eq!(server.sought(now, Sid(3), true, quorums), None);
-        let moment = now + TIMES.finalize_wait / LOST_SHARE;
+        assert!(server.on_disconnected(Sid(3), quorums));
+        assert_eq!(server.on_dialed(now, Sid(3), true, quorums), None);
+        let moment = now + TIMES.finalize_wait / LOST_WAIT_DIVISOR;
         assert_eq!(server.next_deadline(), moment);
         assert_eq!(server.tick(moment, quorums, &mut Vec::new()), Some(Sid(2)));
     }
@@ -210,7 +210,7 @@ fn election_waits_briefly_for_a_server_that_closed_its_connection() {
 fn election_waits_for_a_server_that_was_never_connected() {
     let (mut ensemble, third) = without_the_third();
     for server in ensemble.servers.values_mut() {
-        let decided = server.sought(ensemble.now, Sid(3), false, &ensemble.quorums);
+        let decided = server.on_dialed(ensemble.now, Sid(3), false, &ensemble.quorums);
         assert_eq!(decided, None);
     }
     ensemble.servers.insert(Sid(3), third);
@@ -225,9 +225,9 @@ fn restarted_server_waits_for_servers_that_crashed_before_its_restart() {
     let (mut ensemble, _) = without_the_third();
     let (now, quorums) = (ensemble.now, &ensemble.quorums);
     for server in ensemble.servers.values_mut() {
-        server.misses(Sid(3), quorums);
-        server.starts();
-        assert_eq!(server.sought(now, Sid(3), false, quorums), None);
+        server.on_disconnected(Sid(3), quorums);
+        server.restart();
+        assert_eq!(server.on_dialed(now, Sid(3), false, quorums), None);
         assert!(server.next_deadline() > now, "the third server may start soon");
     }
 }
@@ -240,9 +240,9 @@ fn election_waits_for_a_server_that_has_reconnected() {
     let lost = ensemble.servers.remove(&Sid(3)).unwrap();
     ensemble.look(vote(1, 5, 1));
     let first = ensemble.servers.get_mut(&Sid(1)).unwrap();
-    assert!(first.misses(Sid(3), &ensemble.quorums));
+    assert!(first.on_disconnected(Sid(3), &ensemble.quorums));
     for is_there in [false, true] {
-        let decided = first.sought(ensemble.now, Sid(3), is_there, &ensemble.quorums);
+        let decided = first.on_dialed(ensemble.now, Sid(3), is_there, &ensemble.quorums);
         assert_eq!(decided, None, "one vote is not a quorum");
     }
     ensemble.look(vote(1, 7, 2));
@@ -360,7 +360,7 @@ fn broken_connection_is_no_vote_against_a_leader_after_a_reconfiguration() {
     let leader = ensemble.servers.get_mut(&Sid(2)).unwrap();
     assert!(leader.tick(ensemble.now + TIMES.finalize_wait, quorums, &mut Vec::new()).is_some());
     assert!(leader.supports_leader(Sid(1)) && !leader.supports_leader(Sid(3)));
-    leader.misses(Sid(1), quorums);
+    leader.on_disconnected(Sid(1), quorums);
     assert!(!leader.supports_leader(Sid(1)));
 
     leader.designate(vote(1, 5, 2), quorums);
@@ -439,7 +439,7 @@ fn joining_server_does_not_delay_the_election() {
         parse(&format!("{lines}version={version}")).unwrap()
     };
     ensemble.quorums = Quorums::new(two([1, 3], 1));
-    assert!(ensemble.quorums.see(two([2, 3], 2)));
+    assert!(ensemble.quorums.record_proposed(two([2, 3], 2)));
     // The second server becomes a voter when the configuration is committed. It has looked for a
     // leader before without success.
     let nobody = Vote { leader: Sid(i64::MIN), ..vote(1, 9, 0) };
@@ -464,7 +464,7 @@ fn joining_servers_do_not_increase_the_election_round_forever() {
             parse(&format!("{lines}version={version}")).unwrap()
         };
         ensemble.quorums = Quorums::new(of(&[1, 3], 1));
-        assert!(ensemble.quorums.see(of(&[1, 2, 3, 4, 5], 2)));
+        assert!(ensemble.quorums.record_proposed(of(&[1, 2, 3, 4, 5], 2)));
         // These servers become voters when the configuration is committed.
         let nobody = Vote { leader: Sid(i64::MIN), ..vote(1, 9, 0) };
         for sid in [2, 4, 5].map(Sid) {

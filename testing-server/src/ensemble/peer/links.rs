@@ -29,9 +29,9 @@ impl QuorumPeer {
                 let mut actions = Vec::new();
                 self.state.mesh.accepted(link, &mut actions);
                 if !actions.is_empty() {
-                    replica.log_silent_closed(mesh::SILENT_MAX);
+                    replica.log_silent_link_closed(mesh::SILENT_MAX);
                 }
-                self.state.act(actions, out);
+                self.state.execute(actions, out);
             }
             LinkKind::Quorum => match self.handler(replica) {
                 Handler::Leader(mut leader) => leader.on_link_accepted(link, out),
@@ -55,8 +55,8 @@ impl QuorumPeer {
                 let mut actions = Vec::new();
                 state.mesh.dialed(to, link, &mut actions);
                 let decided =
-                    state.election.sought(replica.now, to, link.is_some(), &state.quorums);
-                state.act(actions, out);
+                    state.election.on_dialed(replica.now, to, link.is_some(), &state.quorums);
+                state.execute(actions, out);
                 if let Some(leader) = decided {
                     self.elected(leader, replica, out);
                 }
@@ -79,11 +79,11 @@ impl QuorumPeer {
         out: &mut Outbox,
     ) {
         let state = &mut self.state;
-        if state.mesh.is_stranger(link) {
+        if state.mesh.awaits_greeting(link) {
             let mut actions = Vec::new();
             let is_known = |sid| state.quorums.member(sid).is_some();
             state.mesh.greeted(link, bytes, is_known, &mut actions);
-            return state.act(actions, out);
+            return state.execute(actions, out);
         }
         let Some(from) = state.mesh.peer(link) else {
             return out.close(link);
@@ -178,11 +178,11 @@ impl QuorumPeer {
     pub(crate) fn link_closed(&mut self, link: ConnId, replica: &mut Replica, out: &mut Outbox) {
         let state = &mut self.state;
         if let Some(sid) = state.mesh.closed(link)
-            && state.election.misses(sid, &state.quorums)
+            && state.election.on_disconnected(sid, &state.quorums)
         {
             let mut actions = Vec::new();
-            state.mesh.seek(sid, &mut actions);
-            return state.act(actions, out);
+            state.mesh.redial(sid, &mut actions);
+            return state.execute(actions, out);
         }
         let outcome = match self.handler(replica) {
             Handler::Leader(mut leader) => leader.on_link_closed(link),
@@ -207,10 +207,10 @@ impl PeerState {
             Notification::put(ballot, config, &mut bytes);
             self.mesh.send(*to, &bytes, &mut actions);
         }
-        self.act(actions, out);
+        self.execute(actions, out);
     }
 
-    fn act(&self, actions: Vec<Action>, out: &mut Outbox) {
+    fn execute(&self, actions: Vec<Action>, out: &mut Outbox) {
         for action in actions {
             match action {
                 Action::Dial(to, addresses) => {

@@ -39,7 +39,7 @@ use crate::ensemble::zab::leader::Phase as Leading;
 use crate::ensemble::zab::learner::Phase as Learning;
 use roles::Handler;
 pub(crate) use roles::Role;
-pub(crate) use state::{PeerState, Reading};
+pub(crate) use state::{PeerState, ReadOnlyMode};
 
 /// The timeouts and limits for the communication between servers.
 #[derive(Debug, Clone)]
@@ -131,21 +131,21 @@ impl QuorumPeer {
 
     /// Returns whether the server accepts only read-only clients, because it has no leader.
     pub(crate) fn is_read_only(&self) -> bool {
-        matches!(self.role, Role::Looking) && self.state.reading == Reading::Open
+        matches!(self.role, Role::Looking) && self.state.read_only == ReadOnlyMode::Open
     }
 
     /// Returns whether this server is the leader and currently determines the order of writes.
     pub(crate) fn is_leading(&self) -> bool {
-        matches!(&self.role, Role::Leading(leader) if leader.is_deciding())
+        matches!(&self.role, Role::Leading(leader) if leader.is_ordering_writes())
     }
 
     /// Restarts the `syncLimit` of the leader, or of each synchronized learner, for which
     /// `is_alive` returns `true`. The caller knows this without a message.
-    pub(crate) fn excuse_silence(&mut self, now: Moment, is_alive: impl Fn(Sid) -> bool) {
+    pub(crate) fn restart_sync_limit(&mut self, now: Moment, is_alive: impl Fn(Sid) -> bool) {
         match &mut self.role {
-            Role::Leading(leader) => leader.excuse_silence(now, is_alive),
+            Role::Leading(leader) => leader.restart_sync_limit(now, is_alive),
             Role::Learning(learner) if is_alive(learner.leader) => {
-                learner.excuse_silence(now + self.state.settings.sync_limit);
+                learner.restart_sync_limit(now + self.state.settings.sync_limit);
             }
             Role::Learning(_) | Role::Looking => {}
         }
@@ -168,9 +168,9 @@ impl QuorumPeer {
     pub(crate) fn next_deadline(&self) -> Moment {
         match &self.role {
             _ if self.state.is_reloading => Moment::NEVER,
-            Role::Looking => match self.state.reading {
-                Reading::From(moment) => self.state.election.next_deadline().min(moment),
-                Reading::Open => self.state.election.next_deadline(),
+            Role::Looking => match self.state.read_only {
+                ReadOnlyMode::From(moment) => self.state.election.next_deadline().min(moment),
+                ReadOnlyMode::Open => self.state.election.next_deadline(),
             },
             Role::Leading(leader) => leader.next_deadline(),
             Role::Learning(learner) => learner.next_deadline(),
@@ -192,9 +192,9 @@ impl QuorumPeer {
 
     fn election_tick(&mut self, replica: &mut Replica, out: &mut Outbox) {
         let state = &mut self.state;
-        if matches!(state.reading, Reading::From(moment) if moment <= replica.now) {
+        if matches!(state.read_only, ReadOnlyMode::From(moment) if moment <= replica.now) {
             tracing::info!(myid = state.me.0, "no leader found; serving read-only clients");
-            state.reading = Reading::Open;
+            state.read_only = ReadOnlyMode::Open;
         }
         let mut messages = Vec::new();
         let decided = state.election.tick(replica.now, &state.quorums, &mut messages);

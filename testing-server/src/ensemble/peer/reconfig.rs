@@ -22,13 +22,13 @@ use crate::ensemble::quorum::text::parse;
 impl PeerState {
     /// Processes a configuration that was proposed, or that a leader has reported as its newest.
     /// The configuration is written to the disk before any later write.
-    pub(crate) fn config_seen(
+    pub(crate) fn record_proposed_config(
         &mut self,
         config: QuorumConfig,
         settings: &Settings,
         out: &mut Outbox,
     ) {
-        if settings.rules.reconfig_enabled && self.quorums.see(config) {
+        if settings.rules.reconfig_enabled && self.quorums.record_proposed(config) {
             out.save_config(ConfigKind::Next, self.quorums.last_seen());
         }
     }
@@ -139,7 +139,7 @@ impl PeerState {
     }
 
     /// Returns the version of the proposed configuration while a reconfiguration is in progress.
-    pub(crate) fn reconfig_under_way(&self) -> Option<Zxid> {
+    pub(crate) fn proposed_version(&self) -> Option<Zxid> {
         self.quorums.proposed.as_ref().map(|config| config.version)
     }
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use znode::Moment;
 
-use super::{QuorumPeer, Reading};
+use super::{QuorumPeer, ReadOnlyMode};
 use crate::core::Replica;
 use crate::core::injected_bugs::Bug;
 use crate::core::outbox::Outbox;
@@ -108,7 +108,7 @@ impl QuorumPeer {
     /// closed.
     pub(crate) fn start(&mut self, replica: &mut Replica, out: &mut Outbox) {
         self.state.mesh.clear();
-        self.state.election.starts();
+        self.state.election.restart();
         self.state.unavailable_since = None;
         self.leave_role(replica, out);
         self.look(replica, out);
@@ -131,7 +131,8 @@ impl QuorumPeer {
             last = replica.last_processed;
         }
         let after = state.settings.read_only_after.filter(|_| state.is_trusted);
-        state.reading = Reading::From(after.map_or(Moment::NEVER, |after| replica.now + after));
+        state.read_only =
+            ReadOnlyMode::From(after.map_or(Moment::NEVER, |after| replica.now + after));
         let zxid = if state.is_trusted { last } else { UNTRUSTED };
         let own = Vote { leader: state.me, zxid, peer_epoch: i64::from(state.epochs.current) };
         let vote = match state.quorums.committed.is_voter(state.me) {
@@ -153,7 +154,7 @@ impl QuorumPeer {
     pub(super) fn elected(&mut self, leader: Sid, replica: &mut Replica, out: &mut Outbox) {
         // Disconnect read-only clients, so that they do not mistake new data for the old state.
         if self.is_read_only() {
-            replica.cut_off_clients(out);
+            replica.disconnect_clients(out);
         }
         self.state.count_election(replica);
         if leader == self.state.me {
@@ -212,7 +213,7 @@ impl QuorumPeer {
             Role::Learning(learner) => learner.link().into_iter().for_each(|link| out.close(link)),
         }
         replica.end_learner_snapshots(|_| true);
-        replica.cut_off_clients(out);
+        replica.disconnect_clients(out);
         replica.discard_prepared();
     }
 

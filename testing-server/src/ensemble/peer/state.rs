@@ -38,18 +38,18 @@ pub(crate) struct PeerState {
     /// ensemble.
     pub(crate) is_reloading: bool,
     /// Whether the server accepts read-only clients while it looks for a leader.
-    pub(super) reading: Reading,
+    pub(super) read_only: ReadOnlyMode,
     /// The bug that a test has injected.
     pub(crate) injected: InjectedBug,
     /// A description of how another server has violated the protocol. Simulations check that this
     /// never happens.
     #[cfg(test)]
-    pub(crate) accused: Option<String>,
+    pub(crate) protocol_violation: Option<String>,
 }
 
 /// Whether a server that looks for a leader accepts read-only clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reading {
+pub(crate) enum ReadOnlyMode {
     /// The server accepts no read-only clients before this time.
     From(Moment),
     /// The server accepts read-only clients. They may read outdated data.
@@ -82,18 +82,18 @@ impl PeerState {
             addresses,
             is_trusted: true,
             is_reloading: false,
-            reading: Reading::From(Moment::NEVER),
+            read_only: ReadOnlyMode::From(Moment::NEVER),
             injected: InjectedBug::default(),
             #[cfg(test)]
-            accused: None,
+            protocol_violation: None,
             settings,
         }
     }
 
     /// Sets whether the server still has all data that it has ever acknowledged. If not, it neither
     /// votes nor leads until it has received the history of a leader.
-    pub(crate) fn trust_data(&mut self, is_all_there: bool) {
-        self.is_trusted = is_all_there || self.injected.is(Bug::MissingDataTrusted);
+    pub(crate) fn trust_data(&mut self, is_complete: bool) {
+        self.is_trusted = is_complete || self.injected.is(Bug::MissingDataTrusted);
     }
 
     /// Starts to process requests in a new epoch. Returns for how long the server has served no

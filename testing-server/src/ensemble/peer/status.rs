@@ -82,17 +82,17 @@ impl QuorumPeer {
         figures.gauge("quorum_size", self.state.quorums.committed.voters().count());
         figures.text("peer_state", self.describe());
         let Role::Leading(leader) = &self.role else { return };
-        let (mut followers, mut strangers, mut observers) = (0, 0, 0);
+        let (mut followers, mut non_voters, mut observers) = (0, 0, 0);
         for (sid, is_observer) in leader.serving() {
             match (is_observer, self.state.quorums.is_voter(sid)) {
                 (true, _) => observers += 1,
                 (false, true) => followers += 1,
-                (false, false) => strangers += 1,
+                (false, false) => non_voters += 1,
             }
         }
         figures.gauge("learners", leader.learners().count());
         figures.gauge("synced_followers", followers);
-        figures.gauge("synced_non_voting_followers", strangers);
+        figures.gauge("synced_non_voting_followers", non_voters);
         figures.gauge("synced_observers", observers);
         figures.gauge("pending_syncs", leader.pending_syncs());
         let uptime = leader.serves_since.map_or(0, |since| now.since(since).as_millis());

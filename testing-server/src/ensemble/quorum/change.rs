@@ -76,7 +76,7 @@ impl QuorumConfig {
                 InvalidConfig::number(why)
             })?);
         }
-        let mut places = Places::default();
+        let mut places = AddressIndex::default();
         next.members.iter().for_each(|(sid, member)| places.add(*sid, member));
         for joiner in items(joining) {
             let wrong = |why: &str| InvalidConfig::rule(format!("{joiner}: {why}"));
@@ -135,17 +135,17 @@ fn items(list: Option<&str>) -> impl Iterator<Item = &str> {
 /// The addresses at which servers listen, and the servers at each of them. With this index, the
 /// time to check a request grows with its length, not with the square of its length.
 #[derive(Debug, Default)]
-struct Places(BTreeMap<(String, u16), BTreeSet<Sid>>);
+struct AddressIndex(BTreeMap<(String, u16), BTreeSet<Sid>>);
 
-impl Places {
+impl AddressIndex {
     fn add(&mut self, sid: Sid, member: &Member) {
-        for (host, port) in member.places() {
+        for (host, port) in member.listening_addresses() {
             self.0.entry((host.to_owned(), port)).or_default().insert(sid);
         }
     }
 
     fn remove(&mut self, sid: Sid, member: &Member) {
-        for (host, port) in member.places() {
+        for (host, port) in member.listening_addresses() {
             if let Some(sids) = self.0.get_mut(&(host.to_owned(), port)) {
                 sids.remove(&sid);
             }
@@ -154,7 +154,7 @@ impl Places {
 
     /// Returns a server that listens at an address of `member`, and this address.
     fn shared<'a>(&self, member: &'a Member) -> Option<(Sid, (&'a str, u16))> {
-        member.places().find_map(|(host, port)| {
+        member.listening_addresses().find_map(|(host, port)| {
             let sids = self.0.get(&(host.to_owned(), port))?;
             Some((*sids.first()?, (host, port)))
         })
@@ -164,14 +164,14 @@ impl Places {
 impl Member {
     /// Returns all addresses at which this server listens, except loopback and wildcard addresses,
     /// since each machine has its own.
-    fn places(&self) -> impl Iterator<Item = (&str, u16)> {
+    fn listening_addresses(&self) -> impl Iterator<Item = (&str, u16)> {
         let peers = self
             .addresses
             .iter()
             .flat_map(|at| [(&*at.host, at.quorum_port), (&*at.host, at.election_port)]);
         let clients = self.client.iter().chain(&self.secure_client);
         let clients = clients.map(|(host, port)| (&**host, *port));
-        peers.chain(clients).filter(|(host, _)| !is_everywhere(host))
+        peers.chain(clients).filter(|(host, _)| !is_loopback_or_wildcard(host))
     }
 
     /// Returns this member with another role.
@@ -180,7 +180,7 @@ impl Member {
     }
 }
 
-fn is_everywhere(host: &str) -> bool {
+fn is_loopback_or_wildcard(host: &str) -> bool {
     let address = host.parse::<IpAddr>();
     let special = |address: IpAddr| address.is_loopback() || address.is_unspecified();
     host == "localhost" || address.is_ok_and(special)

@@ -165,7 +165,7 @@ impl Quorums {
     /// this configuration is newer than the committed one, a quorum in both is required from now
     /// on. Otherwise, no reconfiguration is in progress any more. Returns whether the state has
     /// changed.
-    pub(crate) fn see(&mut self, config: QuorumConfig) -> bool {
+    pub(crate) fn record_proposed(&mut self, config: QuorumConfig) -> bool {
         let proposed = Some(config).filter(|config| config.version > self.committed.version);
         let version = |config: &Option<QuorumConfig>| config.as_ref().map(|config| config.version);
         // A version identifies exactly one configuration.
@@ -291,16 +291,16 @@ mod tests {
         let at = |version: i64, text: &str| config(&format!("{text}\nversion={version:x}"));
         let three = "server.1=a:1:2\nserver.2=a:1:2\nserver.3=a:1:2";
         let mut quorums = Quorums::new(at(5, three));
-        assert!(!quorums.see(at(5, three)), "already committed");
-        assert!(quorums.see(at(9, "server.1=a:1:2\nserver.4=a:1:2")));
-        assert!(!quorums.see(at(9, three)), "same version");
+        assert!(!quorums.record_proposed(at(5, three)), "already committed");
+        assert!(quorums.record_proposed(at(9, "server.1=a:1:2\nserver.4=a:1:2")));
+        assert!(!quorums.record_proposed(at(9, three)), "same version");
         assert!(quorums.is_voter(Sid(4)) && quorums.is_voter(Sid(3)));
         // A leader that does not know the proposed configuration leads, so the proposal was never
         // committed.
-        assert!(quorums.see(at(5, three)));
+        assert!(quorums.record_proposed(at(5, three)));
         assert!(!quorums.is_voter(Sid(4)));
 
-        quorums.see(at(9, "server.1=a:1:2\nserver.4=a:1:2"));
+        quorums.record_proposed(at(9, "server.1=a:1:2\nserver.4=a:1:2"));
         assert!(quorums.commit(at(5, three)).is_none(), "older than the committed one");
         assert_eq!(quorums.commit(at(7, three)).unwrap().version, Zxid(5));
         assert_eq!(quorums.last_seen().version, Zxid(9));

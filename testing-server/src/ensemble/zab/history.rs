@@ -204,7 +204,7 @@ impl History {
     /// Sets the applied transactions that the server has read from its files when it started. With
     /// them, a leader that has just started can send learners only the missing transactions, not a
     /// whole snapshot.
-    pub(crate) fn recall(&mut self, applied: CommittedLog) {
+    pub(crate) fn set_committed_log(&mut self, applied: CommittedLog) {
         self.applied = applied;
     }
 
@@ -232,14 +232,14 @@ impl History {
         true
     }
 
-    /// Returns how to bring a learner to the history of this server up to `decided`. `peer` is the
+    /// Returns how to bring a learner to the history of this server up to `committed`. `peer` is the
     /// last zxid in the learner's log.
-    pub(crate) fn plan(&self, peer: Zxid, decided: Zxid) -> Plan {
+    pub(crate) fn plan(&self, peer: Zxid, committed: Zxid) -> Plan {
         // The learner's log is truncated only within one epoch or at the end of this server's
         // history. New transactions are added only after a zxid that is in this history. So no
         // transaction can be missing in between (ZOOKEEPER-2418, 4352).
-        let last = self.place(decided).unwrap_or(self.applied.base);
-        let Some(place) = self.place(peer).map(|place| place.min(last)) else {
+        let last = self.floor(committed).unwrap_or(self.applied.base);
+        let Some(place) = self.floor(peer).map(|place| place.min(last)) else {
             return Plan::Snap;
         };
         // A learner at the first zxid of an epoch has exactly the initial history of that epoch's
@@ -251,14 +251,14 @@ impl History {
     }
 
     /// Returns the highest zxid in the history that is not higher than `zxid`.
-    fn place(&self, zxid: Zxid) -> Option<Zxid> {
+    fn floor(&self, zxid: Zxid) -> Option<Zxid> {
         let places = self.applied.entries.iter().chain(&self.tail).map(|entry| entry.zxid);
         let places = std::iter::once(self.applied.base).chain(places);
         places.take_while(|place| *place <= zxid).last()
     }
 
     /// Returns all transactions whose zxid is higher than `place`.
-    pub(crate) fn behind(&self, place: Zxid) -> impl Iterator<Item = &Entry> {
+    pub(crate) fn entries_after(&self, place: Zxid) -> impl Iterator<Item = &Entry> {
         let entries = self.applied.entries.iter().chain(&self.tail);
         entries.filter(move |entry| entry.zxid > place)
     }
@@ -284,12 +284,12 @@ mod tests {
         for place in [zxid(1, 3), zxid(1, 4), zxid(2, 1)] {
             applied.push(entry(place));
         }
-        history.recall(applied);
+        history.set_committed_log(applied);
         assert_eq!(history.last_logged(), zxid(2, 1));
         let plan = |peer| history.plan(peer, zxid(2, 1));
         assert_eq!(plan(zxid(2, 1)), Plan::Diff(zxid(2, 1)));
         assert_eq!(plan(zxid(1, 3)), Plan::Diff(zxid(1, 3)));
-        assert_eq!(history.behind(zxid(1, 3)).count(), 2);
+        assert_eq!(history.entries_after(zxid(1, 3)).count(), 2);
         // The limit on kept transactions applies to these transactions too.
         assert_eq!(plan(zxid(1, 2)), Plan::Snap);
         assert_eq!(plan(zxid(2, 5)), Plan::Trunc(zxid(2, 1)));
@@ -364,7 +364,7 @@ mod tests {
         let last = history.last_logged();
         assert_eq!(history.plan(zxid(1, 9), last), Plan::Snap);
         assert_eq!(history.plan(zxid(1, 10), last), Plan::Diff(zxid(1, 10)));
-        assert_eq!(history.behind(zxid(1, 10)).count(), COMMITTED_LOG_COUNT);
+        assert_eq!(history.entries_after(zxid(1, 10)).count(), COMMITTED_LOG_COUNT);
     }
 
     /// Without this behaviour, the memory that a server needs would depend on the size of the

@@ -163,7 +163,7 @@ record! {
 record! {
     /// The leader's answer to the question whether a session exists that a client wants to resume.
     #[derive(Copy)]
-    pub struct SessionVerdict {
+    pub struct RevalidateReply {
         /// The session that the client wants to resume.
         pub session: SessionId,
         /// Whether the session exists, so that the client can resume it.

@@ -13,7 +13,7 @@ use super::super::descriptors::open_files;
 use super::super::engine::{Engine, Shared};
 use super::super::files;
 use super::{Answer, Reply, SnapshotRequest, of_type, status};
-use crate::core::admin::commands::{Command, Facts, answer};
+use crate::core::admin::commands::{Command, ShellInfo, answer};
 use crate::core::admin::json::Map;
 
 const JSON_TYPE: &str = "application/json";
@@ -160,10 +160,12 @@ fn authorize(
     }
 }
 
-fn facts(shared: &Shared, command: Command, query: &str) -> Facts {
-    let mut facts =
-        Facts { trace_mask: parameter(query, "traceMask").map(str::to_owned), ..Facts::default() };
-    if command.wants_files() {
+fn facts(shared: &Shared, command: Command, query: &str) -> ShellInfo {
+    let mut facts = ShellInfo {
+        trace_mask: parameter(query, "traceMask").map(str::to_owned),
+        ..ShellInfo::default()
+    };
+    if command.needs_file_info() {
         let settings = shared.lock().core.replica.settings.clone();
         facts.sizes = files::sizes(&settings);
         facts.last_snapshot = files::last_snapshot(&settings);
@@ -188,7 +190,7 @@ fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
 
 impl Engine {
     /// Returns the result of a command.
-    fn command(&mut self, command: Command, facts: &Facts) -> Map {
+    fn command(&mut self, command: Command, facts: &ShellInfo) -> Map {
         self.with_outbox(|core, out| core.command(command, facts, out))
     }
 }

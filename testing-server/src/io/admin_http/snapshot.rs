@@ -123,6 +123,6 @@ mod tests {
         let shared = Shared::new(Settings::fixed());
         shared.lock().create_long_nodes(["/a", "/b"]);
         assert!(REQUEST.answer(&shared).now_or_never().is_none());
-        assert!(shared.lock().core.replica.tree.keeps_nothing_back());
+        assert!(shared.lock().core.replica.tree.has_no_freeze());
     }
 }

@@ -65,7 +65,7 @@ pub(crate) fn load(storage: &impl Storage, options: &DiskOptions) -> io::Result<
     };
     let mut quorums = Quorums::new(committed);
     if let Some(next) = read_next(storage, file)? {
-        quorums.see(next);
+        quorums.record_proposed(next);
     }
     Ok(Some(quorums))
 }

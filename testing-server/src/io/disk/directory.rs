@@ -178,7 +178,7 @@ fn is_whole(storage: &impl Storage, named: &Named) -> bool {
     match named.compression {
         Compression::None => {
             let tail = storage.read_tail(&named.path, 10);
-            tail.is_ok_and(|tail| Snapshot::looks_whole(&tail))
+            tail.is_ok_and(|tail| Snapshot::has_end_mark(&tail))
         }
         Compression::Gzip => {
             let bytes = storage.read(&named.path).unwrap_or_default();
@@ -187,7 +187,9 @@ fn is_whole(storage: &impl Storage, named: &Named) -> bool {
             let mut piece = vec![0; 64 * 1024];
             loop {
                 match from.read(&mut piece) {
-                    Ok(0) => return bytes.starts_with(&GZIP_MAGIC) && Snapshot::looks_whole(&tail),
+                    Ok(0) => {
+                        return bytes.starts_with(&GZIP_MAGIC) && Snapshot::has_end_mark(&tail);
+                    }
                     Ok(len) => {
                         tail.extend_from_slice(&piece[..len]);
                         tail.drain(..tail.len().saturating_sub(10));

@@ -187,7 +187,7 @@ impl Shared {
     /// The errors of `ServerCore::reconfigure`.
     pub(crate) fn reconfigure(&self, request: &ReconfigRequest<'_>) -> Result<(), ErrorCode> {
         let mut engine = self.lock();
-        if !engine.core.is_deciding() || engine.is_paused {
+        if !engine.core.is_ordering_writes() || engine.is_paused {
             return Ok(());
         }
         let Engine { core, outbox, now, .. } = &mut *engine;
@@ -261,7 +261,7 @@ impl Shared {
         }
         engine.read_clock();
         let now = engine.now;
-        engine.excuse_silence(now);
+        engine.restart_sync_limit(now);
         if engine.core.next_deadline() <= engine.now {
             engine.input(Input::Tick);
             engine.drain(None);

@@ -100,7 +100,7 @@ impl TestingCluster {
             let running = self.servers.iter().filter(|(_, server)| server.is_running());
             let epochs = running.filter_map(|(id, server)| {
                 let engine = server.shared().lock();
-                (engine.is_serving() && engine.core.is_deciding())
+                (engine.is_serving() && engine.core.is_ordering_writes())
                     .then(|| (engine.core.epoch(), *id))
             });
             if let Some((_, id)) = epochs.max() {
@@ -176,7 +176,7 @@ impl TestingCluster {
             if !engine.is_serving() || !engine.core.is_settled() {
                 return false;
             }
-            has_leader |= engine.core.is_deciding();
+            has_leader |= engine.core.is_ordering_writes();
             let state = state(&mut engine);
             if *first.get_or_insert_with(|| state.clone()) != state {
                 return false;
@@ -191,7 +191,7 @@ impl TestingCluster {
 fn state(engine: &mut Engine) -> (Zxid, u64, Vec<SessionId>) {
     let core = &mut engine.core;
     let digest = core.replica.tree.digest();
-    let sessions = core.replica.sessions.iter().filter(|session| session.is_opened());
+    let sessions = core.replica.sessions.iter().filter(|session| session.is_global());
     (core.replica.last_processed, digest, sessions.map(|session| session.id).collect())
 }
 

@@ -182,7 +182,7 @@ fn subtree(replica: &Replica, path: &str) -> Vec<String> {
 fn leader(cluster: &TestingCluster) -> Option<&TestingServer> {
     let leads = |server: &&TestingServer| {
         let engine = server.shared().lock();
-        !engine.is_paused() && engine.core.is_deciding()
+        !engine.is_paused() && engine.core.is_ordering_writes()
     };
     let leaders = servers(cluster).filter(|server| server.is_running()).filter(leads);
     leaders.max_by_key(|server| server.shared().lock().core.epoch())

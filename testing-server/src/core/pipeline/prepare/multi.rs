@@ -18,7 +18,7 @@ impl Preparer<'_> {
         &mut self,
         request: &MultiRequest<'_>,
     ) -> Result<Change, ErrorCode> {
-        let ops: Vec<_> = request.ops.iter().map(flavour).collect();
+        let ops: Vec<_> = request.ops.iter().map(classify).collect();
         let mark = self.outstanding.mark();
         let mut changes = Vec::with_capacity(ops.len());
         for op in &ops {
@@ -42,10 +42,10 @@ impl Preparer<'_> {
         Ok(Change::Multi(changes))
     }
 
-    fn op(&mut self, op: &Flavoured<'_, '_>) -> Result<Change, ErrorCode> {
+    fn op(&mut self, op: &ClassifiedOp<'_, '_>) -> Result<Change, ErrorCode> {
         match op {
-            Flavoured::Create(op, request) => self.create(*op, request),
-            Flavoured::PlainCreate(request) => {
+            ClassifiedOp::Create(op, request) => self.create(*op, request),
+            ClassifiedOp::PlainCreate(request) => {
                 let mode = Mode::of(request.flags).ok_or(ErrorCode::BadArguments)?;
                 let (op, owner) = match mode.kind {
                     ModeKind::Container => (OpCode::CreateContainer, OwnerKind::Container),
@@ -55,11 +55,11 @@ impl Preparer<'_> {
                 let acl = request.acl.as_deref();
                 self.create_node(op, &request.path, request.data, acl, mode, owner)
             }
-            Flavoured::CreateTtl(request) => self.create_ttl(request),
-            Flavoured::Other(MultiOp::Delete(request)) => self.delete(request),
-            Flavoured::Other(MultiOp::SetData(request)) => self.set_data(request),
-            Flavoured::Other(MultiOp::Check(request)) => self.check(request),
-            Flavoured::Other(_) => Err(ErrorCode::MarshallingError),
+            ClassifiedOp::CreateTtl(request) => self.create_ttl(request),
+            ClassifiedOp::Other(MultiOp::Delete(request)) => self.delete(request),
+            ClassifiedOp::Other(MultiOp::SetData(request)) => self.set_data(request),
+            ClassifiedOp::Other(MultiOp::Check(request)) => self.check(request),
+            ClassifiedOp::Other(_) => Err(ErrorCode::MarshallingError),
         }
     }
 }
@@ -109,7 +109,7 @@ pub(in crate::core::pipeline) fn read_multi<'a>(
 }
 
 /// An operation of a multi. Create operations are distinguished by their flags.
-enum Flavoured<'r, 'a> {
+enum ClassifiedOp<'r, 'a> {
     Create(OpCode, &'r CreateRequest<'a>),
     /// A `createTTL` with a mode that does not support a time to live.
     PlainCreate(&'r CreateTtlRequest<'a>),
@@ -119,18 +119,18 @@ enum Flavoured<'r, 'a> {
 
 /// Determines which kind of create an operation is. In a multi, this depends on the flags of the
 /// operation and not on its operation code.
-fn flavour<'r, 'a>(op: &'r MultiOp<'a>) -> Flavoured<'r, 'a> {
+fn classify<'r, 'a>(op: &'r MultiOp<'a>) -> ClassifiedOp<'r, 'a> {
     let kind = |flags| Mode::of(flags).map(|mode| mode.kind);
     match op {
         MultiOp::Create(_, request) if kind(request.flags) == Some(ModeKind::Container) => {
-            Flavoured::Create(OpCode::CreateContainer, request)
+            ClassifiedOp::Create(OpCode::CreateContainer, request)
         }
-        MultiOp::Create(op, request) => Flavoured::Create(*op, request),
+        MultiOp::Create(op, request) => ClassifiedOp::Create(*op, request),
         MultiOp::CreateTtl(request) if kind(request.flags) == Some(ModeKind::Ttl) => {
-            Flavoured::CreateTtl(request)
+            ClassifiedOp::CreateTtl(request)
         }
-        MultiOp::CreateTtl(request) => Flavoured::PlainCreate(request),
-        other => Flavoured::Other(other),
+        MultiOp::CreateTtl(request) => ClassifiedOp::PlainCreate(request),
+        other => ClassifiedOp::Other(other),
     }
 }
 

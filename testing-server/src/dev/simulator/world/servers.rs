@@ -28,7 +28,7 @@ impl World {
             server_id,
             // Even a single voter runs as an ensemble.
             standalone_enabled: false,
-            ..Settings::ruled(|rules| {
+            ..Settings::with_rules(|rules| {
                 rules.session_timeout_min = session_timeout_min;
                 rules.reconfig_enabled = self.reconfigures;
             })
@@ -83,7 +83,7 @@ impl World {
                 let (base, logged) = this.disk.recent();
                 let mut applied = CommittedLog::new(base, self.committed_log);
                 logged.into_iter().for_each(|entry| applied.push(entry));
-                peer.state.history.recall(applied);
+                peer.state.history.set_committed_log(applied);
                 peer.state.injected.bug = self.injected;
                 peer.state.trust_data(!this.disk.is_lost);
                 core.peer = Some(Box::new(peer));

@@ -37,8 +37,8 @@ impl<'a> Proposer<'a> {
     }
 
     /// Returns `false` while the leader hands over to another one.
-    pub(crate) fn is_deciding(&self) -> bool {
-        self.leader.is_deciding()
+    pub(crate) fn is_ordering_writes(&self) -> bool {
+        self.leader.is_ordering_writes()
     }
 
     /// Returns the length in bytes of the longest transaction that learners accept.
@@ -58,14 +58,14 @@ impl<'a> Proposer<'a> {
         let zxid = prepared.txn.zxid;
         let bytes = Bytes::copy_from_slice(out.bytes(&record));
         if let Change::Reconfig { config, .. } = &prepared.txn.change {
-            self.peer.config_seen((**config).clone(), &replica.settings, out);
+            self.peer.record_proposed_config((**config).clone(), &replica.settings, out);
         }
         out.append(zxid, record);
         self.leader.sizes.note(bytes.len());
         replica.stats.proposals += 1;
         replica.prepared.push_back(prepared);
         let packet = out.encode_packet(|out| put(Kind::Proposal, zxid, Some(&bytes), out));
-        for (link, learner) in self.leader.listeners() {
+        for (link, learner) in self.leader.forwarding_learners() {
             let forgets =
                 self.peer.injected.is(Bug::NotForwarded) && learner.stage != Stage::Serving;
             if !learner.is_observer && !forgets {
@@ -85,7 +85,7 @@ impl<'a> Proposer<'a> {
 impl LeaderRole<'_> {
     /// Processes an acknowledgement from a learner. It means that the learner's disk contains this
     /// transaction and all earlier ones.
-    pub(super) fn learner_acks(
+    pub(super) fn on_ack(
         &mut self,
         link: ConnId,
         packet: &QuorumPacket<'_>,
@@ -121,19 +121,19 @@ impl LeaderRole<'_> {
         }
         let PeerState { me, quorums, history, injected, .. } = self.peer;
         let before = history.committed;
-        let decided = self.leader.newly_decided(*me, quorums, history, *injected);
-        if let Some(decided) = decided.filter(|_| self.leader.successor.is_none()) {
-            let next = quorums.proposed.clone().filter(|next| next.version <= decided);
+        let committed = self.leader.newly_committed(*me, quorums, history, *injected);
+        if let Some(committed) = committed.filter(|_| self.leader.successor.is_none()) {
+            let next = quorums.proposed.clone().filter(|next| next.version <= committed);
             let acked_by = |sid| self.leader.acked_by(*me, history, sid);
             let next = next.map(|next| (designated(*me, quorums, &next, acked_by), next));
             // The next leader must commit the later transactions.
-            let decided = match &next {
+            let committed = match &next {
                 Some((leader, next)) if leader != me => next.version,
-                _ => decided,
+                _ => committed,
             };
-            history.committed = decided;
+            history.committed = committed;
             let fresh = history.tail().filter(|entry| entry.zxid > before);
-            for entry in fresh.take_while(|entry| entry.zxid <= decided) {
+            for entry in fresh.take_while(|entry| entry.zxid <= committed) {
                 match &next {
                     Some((designated, next)) if next.version == entry.zxid => {
                         self.leader.announce_activation(*designated, entry, out);
@@ -173,25 +173,25 @@ impl Leader {
     fn acked_by(&self, me: Sid, history: &History, sid: Sid) -> Zxid {
         let mine = (sid == me).then_some(history.persisted);
         let learners = self.learners.values().filter(|learner| learner.sid == sid);
-        let others = learners.filter_map(LearnerHandler::counted);
+        let others = learners.filter_map(LearnerHandler::counted_ack);
         others.chain(mine).max().unwrap_or(Zxid(i64::MIN))
     }
 
     /// Returns the last transaction that a quorum of servers has on disk, if it is not committed
     /// yet.
-    fn newly_decided(
+    fn newly_committed(
         &self,
         me: Sid,
         quorums: &Quorums,
         history: &History,
         injected: InjectedBug,
     ) -> Option<Zxid> {
-        let mut places: Vec<Zxid> =
-            self.learners.values().filter_map(LearnerHandler::counted).collect();
-        places.push(history.persisted);
-        places.retain(|zxid| *zxid > history.committed);
-        places.sort_unstable();
-        places.into_iter().rev().find(|zxid| {
+        let mut acked: Vec<Zxid> =
+            self.learners.values().filter_map(LearnerHandler::counted_ack).collect();
+        acked.push(history.persisted);
+        acked.retain(|zxid| *zxid > history.committed);
+        acked.sort_unstable();
+        acked.into_iter().rev().find(|zxid| {
             let agrees = |sid| self.acked_by(me, history, sid) >= *zxid;
             injected.is(Bug::NoQuorum)
                 || (injected.is(Bug::OldVotersAlone) && quorums.committed.is_quorum(agrees))
@@ -205,7 +205,7 @@ impl Leader {
         let zxid = entry.zxid;
         let commit = out.encode_packet(|out| put(Kind::Commit, zxid, None, out));
         let mut inform = None;
-        for (link, learner) in self.listeners() {
+        for (link, learner) in self.forwarding_learners() {
             let packet = if learner.is_observer {
                 let bytes = Some(&entry.bytes[..]);
                 inform.get_or_insert_with(|| {
@@ -221,13 +221,13 @@ impl Leader {
 
 impl LearnerHandler {
     /// Returns whether the learner currently receives all proposals and commits.
-    pub(super) fn listens(&self) -> bool {
+    pub(super) fn is_forwarded_to(&self) -> bool {
         matches!(self.stage, Stage::Synchronizing(_) | Stage::Synchronized | Stage::Serving)
     }
 
     /// Returns the last transaction that the learner has acknowledged. Returns `None` if its
     /// acknowledgements do not count, because it is an observer or is not synchronized yet.
-    fn counted(&self) -> Option<Zxid> {
+    fn counted_ack(&self) -> Option<Zxid> {
         let counts = matches!(self.stage, Stage::Synchronized | Stage::Serving);
         (counts && !self.is_observer).then_some(self.acked)
     }

@@ -3,7 +3,7 @@
 
 use znode::proto::{Decoder, JutePut, Zxid};
 
-use super::reconfig::forget_config_unlogged;
+use super::reconfig::discard_unlogged_config;
 use super::{Leader, LeaderRole, LearnerHandler, Phase, Stage};
 use crate::core::Replica;
 use crate::core::input::{ConnId, EpochKind};
@@ -32,7 +32,7 @@ impl Leader {
         replica: &mut Replica,
         out: &mut Outbox,
     ) -> Result<Self, String> {
-        forget_config_unlogged(peer, &replica.settings, out);
+        discard_unlogged_config(peer, &replica.settings, out);
         let accepted = peer.epochs.accepted;
         if accepted >= EPOCH_MAX {
             return Err(format!(
@@ -74,7 +74,7 @@ impl LeaderRole<'_> {
         if silent.clone().count() > SILENT_MAX {
             let first = silent.min_by_key(|(link, known)| (known.last_received, **link));
             if let Some(first) = first.map(|(link, _)| *link) {
-                self.replica.log_silent_closed(SILENT_MAX);
+                self.replica.log_silent_link_closed(SILENT_MAX);
                 self.disconnect(first, out);
             }
         }
@@ -82,7 +82,7 @@ impl LeaderRole<'_> {
 
     /// Processes the first packet of a learner. It contains the number of the learner's server and
     /// the last epoch that the learner has promised.
-    pub(super) fn learner_informs(
+    pub(super) fn on_learner_info(
         &mut self,
         link: ConnId,
         packet: &QuorumPacket<'_>,
@@ -134,7 +134,7 @@ impl LeaderRole<'_> {
             self.disconnect(old, out);
         }
         self.count_informed(out);
-        self.ask_promises(out);
+        self.send_leader_info(out);
         Ok(())
     }
 
@@ -181,14 +181,14 @@ impl LeaderRole<'_> {
         if self.leader.phase == Phase::SavingAccepted && accepted >= self.leader.epoch {
             self.leader.phase = Phase::Promises;
             self.establish_config(out);
-            self.ask_promises(out);
+            self.send_leader_info(out);
             self.count_promises(out)?;
         }
         Ok(())
     }
 
     /// Sends the new epoch to all learners that have not received it yet.
-    fn ask_promises(&mut self, out: &mut Outbox) {
+    fn send_leader_info(&mut self, out: &mut Outbox) {
         if self.leader.phase < Phase::Promises {
             return;
         }
@@ -203,7 +203,7 @@ impl LeaderRole<'_> {
 
     /// Processes the promise of a learner. The learner has promised that it will not follow a
     /// leader of an earlier epoch.
-    pub(super) fn learner_promises(
+    pub(super) fn on_ack_epoch(
         &mut self,
         link: ConnId,
         packet: &QuorumPacket<'_>,
@@ -290,7 +290,11 @@ impl LeaderRole<'_> {
 
     /// Continues after the leader's disk contains the new epoch. Sends the leader's history to all
     /// learners that have promised the epoch.
-    pub(super) fn epoch_began(&mut self, current: u32, out: &mut Outbox) -> Result<(), RoleChange> {
+    pub(super) fn current_epoch_saved(
+        &mut self,
+        current: u32,
+        out: &mut Outbox,
+    ) -> Result<(), RoleChange> {
         if self.leader.phase != Phase::SavingCurrent || current < self.leader.epoch {
             return Ok(());
         }

@@ -27,9 +27,9 @@ impl LeaderRole<'_> {
         learner.last_received = self.replica.now;
         let (sid, stage) = (learner.sid, learner.stage);
         let outcome = match stage {
-            Stage::Connected => self.learner_informs(link, packet, out).map_err(PacketError::from),
-            Stage::EpochSent => self.learner_promises(link, packet, out),
-            Stage::Synchronizing(_) => self.learner_synchronized(link, packet, out),
+            Stage::Connected => self.on_learner_info(link, packet, out).map_err(PacketError::from),
+            Stage::EpochSent => self.on_ack_epoch(link, packet, out),
+            Stage::Synchronizing(_) => self.on_new_leader_ack(link, packet, out),
             Stage::Informed | Stage::Promised(_) => Err(PacketError::Violation(format!(
                 "the learner sent {:?}, but must wait for a message from this leader",
                 packet.kind
@@ -55,10 +55,10 @@ impl LeaderRole<'_> {
         out: &mut Outbox,
     ) -> Result<(), PacketError> {
         match packet.kind {
-            Kind::Ack => Ok(self.learner_acks(link, packet, out)?),
-            Kind::Ping => Ok(self.learner_pings(link, packet, out)?),
-            Kind::Revalidate => Ok(self.learner_moves_session(link, packet, out)?),
-            Kind::Request => self.learner_requests(link, packet, out),
+            Kind::Ack => Ok(self.on_ack(link, packet, out)?),
+            Kind::Ping => Ok(self.on_ping(link, packet, out)?),
+            Kind::Revalidate => Ok(self.on_revalidate(link, packet, out)?),
+            Kind::Request => self.on_request(link, packet, out),
             other => Err(PacketError::Violation(format!(
                 "the learner sent {other:?}, which is not allowed after its synchronization"
             ))),
@@ -68,7 +68,9 @@ impl LeaderRole<'_> {
     #[cold]
     fn report_violation(&mut self, sid: Sid, stage: Stage, why: &str) {
         #[cfg(test)]
-        self.peer.accused.replace(format!("learner {sid} breaks the rules in {stage:?}: {why}"));
+        self.peer
+            .protocol_violation
+            .replace(format!("learner {sid} breaks the rules in {stage:?}: {why}"));
         if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
             let sid = (stage != Stage::Connected).then(|| display(sid));
             tracing::warn!(
@@ -98,7 +100,7 @@ impl LeaderRole<'_> {
     ) -> Result<(), RoleChange> {
         match kind {
             EpochKind::Accepted => self.promise_saved(epoch, out),
-            EpochKind::Current => self.epoch_began(epoch, out),
+            EpochKind::Current => self.current_epoch_saved(epoch, out),
         }
     }
 
@@ -115,7 +117,7 @@ impl LeaderRole<'_> {
     /// Removes the learner whose connection has closed.
     pub(crate) fn on_link_closed(&mut self, link: ConnId) -> Result<(), RoleChange> {
         self.remove_learner(link);
-        self.hand_over_alone()
+        self.hand_over_if_no_learners()
     }
 
     /// Closes the connection to a learner.

@@ -109,7 +109,7 @@ impl LeaderRole<'_> {
 
     /// Processes the reply of a learner to a ping. It contains the sessions that were active on the
     /// learner.
-    pub(super) fn learner_pings(
+    pub(super) fn on_ping(
         &mut self,
         link: ConnId,
         packet: &QuorumPacket<'_>,
@@ -137,7 +137,7 @@ impl LeaderRole<'_> {
     /// transactions proposed so far are committed, and a quorum has answered a ping that was sent
     /// after the `sync` arrived. Without the second condition, a leader that was paused and
     /// replaced in the meantime could confirm outdated data.
-    pub(super) fn sync_later(&mut self, to: SyncFrom, out: &mut Outbox) {
+    pub(super) fn queue_sync(&mut self, to: SyncFrom, out: &mut Outbox) {
         let after = self.peer.history.last_logged();
         let proof = self.leader.pings + 1;
         self.leader.syncs.push_back(PendingSync { to, after, proof });
@@ -150,7 +150,7 @@ impl LeaderRole<'_> {
 
     /// Processes a `sync` from a client of this server.
     pub(crate) fn sync(&mut self, conn: ConnId, out: &mut Outbox) {
-        self.sync_later(SyncFrom::Client(conn), out);
+        self.queue_sync(SyncFrom::Client(conn), out);
     }
 
     /// Makes the requests of a resumed session wait for all writes in progress. The leader may have

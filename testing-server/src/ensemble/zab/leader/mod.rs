@@ -198,7 +198,7 @@ impl Leader {
 
     /// Returns whether the leader currently orders writes. This is the case while it serves
     /// clients, until it hands over to another leader.
-    pub(crate) fn is_deciding(&self) -> bool {
+    pub(crate) fn is_ordering_writes(&self) -> bool {
         self.phase == Phase::Broadcast && self.successor.is_none()
     }
 
@@ -233,7 +233,7 @@ impl Leader {
     }
 
     /// Counts the synchronized learners for which `is_alive` returns `true` as just heard from.
-    pub(crate) fn excuse_silence(&mut self, now: Moment, is_alive: impl Fn(Sid) -> bool) {
+    pub(crate) fn restart_sync_limit(&mut self, now: Moment, is_alive: impl Fn(Sid) -> bool) {
         for learner in self.learners.values_mut() {
             if matches!(learner.stage, Stage::Synchronized | Stage::Serving)
                 && is_alive(learner.sid)
@@ -255,9 +255,9 @@ impl Leader {
 
     /// Returns the learners that currently receive all proposals and commits, with their
     /// connections.
-    fn listeners(&self) -> impl Iterator<Item = (ConnId, &LearnerHandler)> {
+    fn forwarding_learners(&self) -> impl Iterator<Item = (ConnId, &LearnerHandler)> {
         let learners = self.learners.iter().map(|(link, learner)| (*link, learner));
-        learners.filter(|(_, learner)| learner.listens())
+        learners.filter(|(_, learner)| learner.is_forwarded_to())
     }
 
     /// Returns the servers that follow this leader and serve clients, and whether each is an

@@ -33,10 +33,10 @@ pub(super) fn designated(
 /// Discards a proposed configuration if the log does not contain its transaction. This can happen
 /// after a power failure. No quorum can have committed the configuration in this case, so a new
 /// leader must not complete it.
-pub(super) fn forget_config_unlogged(peer: &mut PeerState, settings: &Settings, out: &mut Outbox) {
+pub(super) fn discard_unlogged_config(peer: &mut PeerState, settings: &Settings, out: &mut Outbox) {
     let version = peer.quorums.last_seen().version;
     if version.counter() > 0 && version > peer.history.last_logged() {
-        peer.config_seen(peer.quorums.committed.clone(), settings, out);
+        peer.record_proposed_config(peer.quorums.committed.clone(), settings, out);
     }
 }
 
@@ -54,7 +54,7 @@ impl Proposer<'_> {
         zxid: Zxid,
         request: &ReconfigRequest<'_>,
     ) -> Result<QuorumConfig, ErrorCode> {
-        if self.peer.reconfig_under_way().is_some() {
+        if self.peer.proposed_version().is_some() {
             return Err(ErrorCode::ReconfigInProgress);
         }
         let now = &self.peer.quorums.committed;
@@ -99,7 +99,7 @@ impl Leader {
         let commit = out.encode_packet(|out| put(Kind::CommitAndActivate, zxid, Some(&data), out));
         data.extend_from_slice(&entry.bytes);
         let inform = out.encode_packet(|out| put(Kind::InformAndActivate, zxid, Some(&data), out));
-        for (link, learner) in self.listeners() {
+        for (link, learner) in self.forwarding_learners() {
             out.send_bytes(link, if learner.is_observer { inform.clone() } else { commit.clone() });
         }
     }
@@ -113,7 +113,7 @@ impl LeaderRole<'_> {
         if self.peer.quorums.last_seen().version == Zxid::ZERO {
             let version = self.leader.first_zxid();
             let config = QuorumConfig { version, ..self.peer.quorums.committed.clone() };
-            self.peer.config_seen(config, &self.replica.settings, out);
+            self.peer.record_proposed_config(config, &self.replica.settings, out);
         }
     }
 
@@ -139,10 +139,10 @@ impl LeaderRole<'_> {
             tracing::info!(new_leader = %designated, "handing leadership over to another server");
             self.leader.successor = Some(designated);
             self.leader.learners.retain(|link, learner| {
-                if !learner.listens() {
+                if !learner.is_forwarded_to() {
                     out.close(*link);
                 }
-                learner.listens()
+                learner.is_forwarded_to()
             });
             out.listen(false);
         }
@@ -150,7 +150,7 @@ impl LeaderRole<'_> {
 
     /// Hands over to the next leader if no learners are left. The leader waits only until the
     /// reconfiguration is applied, so that the client that requested it gets its reply.
-    pub(super) fn hand_over_alone(&self) -> Result<(), RoleChange> {
+    pub(super) fn hand_over_if_no_learners(&self) -> Result<(), RoleChange> {
         let is_applied = self.replica.last_processed >= self.peer.quorums.committed.version;
         match self.leader.successor {
             Some(successor) if is_applied && self.leader.learners.is_empty() => {

@@ -17,12 +17,12 @@ use crate::core::session::Owner;
 use crate::ensemble::peer::LocalSessions;
 use crate::ensemble::peer::roles::{PacketError, RoleChange};
 use crate::ensemble::zab::packet::{
-    Forwarded, Kind, QuorumPacket, SessionInfo, SessionVerdict, put_record,
+    Forwarded, Kind, QuorumPacket, RevalidateReply, SessionInfo, put_record,
 };
 
 impl LeaderRole<'_> {
     /// Processes the request of a client that wants to resume its session on a learner.
-    pub(super) fn learner_moves_session(
+    pub(super) fn on_revalidate(
         &mut self,
         link: ConnId,
         packet: &QuorumPacket<'_>,
@@ -53,12 +53,12 @@ impl LeaderRole<'_> {
         if let Some(conn) = before {
             self.replica.close(conn, out);
         }
-        let verdict = SessionVerdict { session: asked.session, is_valid };
-        out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &verdict, out));
+        let reply = RevalidateReply { session: asked.session, is_valid };
+        out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &reply, out));
         Ok(())
     }
 
-    pub(super) fn learner_requests(
+    pub(super) fn on_request(
         &mut self,
         link: ConnId,
         packet: &QuorumPacket<'_>,
@@ -79,7 +79,7 @@ impl LeaderRole<'_> {
         };
         match op {
             OpCode::Sync => {
-                self.sync_later(SyncFrom::Learner(link), out);
+                self.queue_sync(SyncFrom::Learner(link), out);
                 return Ok(());
             }
             OpCode::CreateSession => {
@@ -108,14 +108,15 @@ impl LeaderRole<'_> {
         let is_binding = wants_ephemeral(op, Decoder::new(body));
         if let Err(error) = self.check_owner(session, link, is_binding) {
             return self.sequence(|sequencer| {
-                sequencer.put_in_order(None, info.cxid, session, out, |_, _| Change::Error(error))
+                sequencer
+                    .add_transaction(None, info.cxid, session, out, |_, _| Change::Error(error))
             });
         }
         let identities = authinfo.iter().map(|(scheme, id)| Identity::new(scheme, id));
         let identities: Arc<[Identity]> = identities.collect();
         self.sequence(|sequencer| {
-            sequencer.put_in_order(None, info.cxid, session, out, |sequencer, zxid| {
-                sequencer.decide(session, zxid, &identities, op, Decoder::new(body))
+            sequencer.add_transaction(None, info.cxid, session, out, |sequencer, zxid| {
+                sequencer.prepare_forwarded(session, zxid, &identities, op, Decoder::new(body))
             })
         })
     }
@@ -165,10 +166,10 @@ impl Proposer<'_> {
     /// Tells the learners that have asked about this session that it no longer exists. The client
     /// may then open a new session. It does not find nodes of the old session there, because the
     /// transaction that creates the new session comes later.
-    pub(crate) fn tell_session_ended(&mut self, session: SessionId, out: &mut Outbox) {
+    pub(crate) fn answer_revalidations(&mut self, session: SessionId, out: &mut Outbox) {
         for (link, _) in self.leader.revalidations.extract_if(.., |(_, asked)| *asked == session) {
-            let verdict = SessionVerdict { session, is_valid: false };
-            out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &verdict, out));
+            let reply = RevalidateReply { session, is_valid: false };
+            out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &reply, out));
         }
     }
 }

@@ -27,12 +27,12 @@ impl LeaderRole<'_> {
         // The initial history of this leader is committed when it starts to serve. Newer
         // transactions are committed only while it serves.
         let history = &self.peer.history;
-        let decided = if is_broadcast { history.committed } else { history.last_logged() };
+        let committed = if is_broadcast { history.committed } else { history.last_logged() };
         let Some(learner) = self.leader.learners.get_mut(&link) else { return };
         let Stage::Promised(last) = learner.stage else { return };
-        learner.stage = Stage::Synchronizing(decided);
+        learner.stage = Stage::Synchronizing(committed);
         let is_observer = learner.is_observer;
-        let (plan, sid) = (history.plan(last, decided), learner.sid);
+        let (plan, sid) = (history.plan(last, committed), learner.sid);
         // A snapshot contains only applied transactions. Later committed ones are sent after it.
         if plan == Plan::Snap {
             self.replica.stats.snaps += 1;
@@ -47,17 +47,17 @@ impl LeaderRole<'_> {
             put(Kind::NewLeader, first_zxid, Some(config.as_bytes()), out);
         };
         let too_early = self.peer.injected.is(Bug::LeaderNamedTooEarly);
-        let (learner_zxid, committed_zxid) = (last, decided);
+        let (learner_zxid, committed_zxid) = (last, committed);
         tracing::debug!(%sid, %learner_zxid, %committed_zxid, %plan, "synchronizing a learner");
-        let place = match plan {
-            Plan::Diff(place) => {
-                let zxid = if place == decided { last } else { decided };
+        let start = match plan {
+            Plan::Diff(start) => {
+                let zxid = if start == committed { last } else { committed };
                 send(link, Kind::Diff, zxid, out);
-                place
+                start
             }
-            Plan::Trunc(place) => {
-                send(link, Kind::Trunc, place, out);
-                place
+            Plan::Trunc(start) => {
+                send(link, Kind::Trunc, start, out);
+                start
             }
             Plan::Snap => self.replica.last_processed,
         };
@@ -65,8 +65,8 @@ impl LeaderRole<'_> {
             out.packet(link, named);
         }
         let mut proposed = Vec::new();
-        for entry in self.peer.history.behind(place) {
-            if entry.zxid <= decided {
+        for entry in self.peer.history.entries_after(start) {
+            if entry.zxid <= committed {
                 let bytes = Some(&entry.bytes[..]);
                 out.packet(link, |out| put(Kind::Proposal, entry.zxid, bytes, out));
                 send(link, Kind::Commit, entry.zxid, out);
@@ -96,7 +96,7 @@ impl LeaderRole<'_> {
 
     /// Processes the acknowledgement of a learner that its disk contains the leader's complete
     /// history.
-    pub(super) fn learner_synchronized(
+    pub(super) fn on_new_leader_ack(
         &mut self,
         link: ConnId,
         packet: &QuorumPacket<'_>,
@@ -104,14 +104,14 @@ impl LeaderRole<'_> {
     ) -> Result<(), PacketError> {
         let expected = self.leader.first_zxid();
         let Some(learner) = self.leader.learners.get_mut(&link) else { return Ok(()) };
-        let Stage::Synchronizing(decided) = learner.stage else { return Ok(()) };
+        let Stage::Synchronizing(committed) = learner.stage else { return Ok(()) };
         if (packet.kind, packet.zxid) != (Kind::Ack, expected) {
             let (kind, zxid) = (packet.kind, packet.zxid);
             let why = format!("the learner sent {kind:?} {zxid} instead of Ack {expected}");
             return Err(why.into());
         }
         learner.stage = Stage::Synchronized;
-        learner.acked = decided;
+        learner.acked = committed;
         match self.leader.phase {
             Phase::Broadcast => {
                 learner.stage = Stage::Serving;

@@ -23,25 +23,25 @@ impl LearnerRole<'_> {
             Kind::Proposal => self.log_received(packet, out)?,
             Kind::Commit => {
                 self.on_commit(packet.zxid)?;
-                self.apply_decided(out)?;
+                self.apply_committed(out)?;
             }
             Kind::Inform => {
                 self.log_received(packet, out)?;
                 self.on_commit(packet.zxid)?;
-                self.apply_decided(out)?;
+                self.apply_committed(out)?;
             }
             Kind::CommitAndActivate => {
                 self.on_commit_and_activate(packet)?;
-                self.apply_decided(out)?;
+                self.apply_committed(out)?;
             }
             Kind::InformAndActivate => {
                 self.on_commit_and_activate(packet)?;
                 self.log_pending(out)?;
-                self.apply_decided(out)?;
+                self.apply_committed(out)?;
             }
             Kind::Ping => self.answer_ping(packet.zxid, out),
-            Kind::Revalidate => self.session_was_judged(packet, out)?,
-            Kind::Sync => self.sync_was_answered(out),
+            Kind::Revalidate => self.on_revalidate(packet, out)?,
+            Kind::Sync => self.on_sync_reply(out),
             Kind::UpToDate | Kind::NewLeader => {}
             other => {
                 return Err(PacketError::Violation(format!(
@@ -70,8 +70,8 @@ impl LearnerRole<'_> {
     }
 
     /// Applies the transactions that the leader has committed, as far as they are on the disk.
-    pub(super) fn apply_decided(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
-        self.peer.history.committed = self.peer.history.committed.max(self.learner.decided);
+    pub(super) fn apply_committed(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
+        self.peer.history.committed = self.peer.history.committed.max(self.learner.committed);
         self.apply_ready(out);
         self.activate(out)
     }
@@ -127,7 +127,7 @@ impl LearnerRole<'_> {
 
     /// Processes the leader's reply to the oldest `sync` that this server has forwarded. The client
     /// gets its reply when this server has applied all transactions that are committed now.
-    fn sync_was_answered(&mut self, out: &mut Outbox) {
+    fn on_sync_reply(&mut self, out: &mut Outbox) {
         if let Some(conn) = self.learner.syncs.pop_front() {
             self.learner.synced.push_back((self.peer.history.committed, conn));
         }

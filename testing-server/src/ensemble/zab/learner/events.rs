@@ -62,7 +62,9 @@ impl LearnerRole<'_> {
     fn report_violation(&mut self, phase: Phase, why: &str) {
         let leader = self.learner.leader;
         #[cfg(test)]
-        self.peer.accused.replace(format!("{leader} breaks the rules in {phase:?}: {why}"));
+        self.peer
+            .protocol_violation
+            .replace(format!("{leader} breaks the rules in {phase:?}: {why}"));
         if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
             tracing::warn!(
                 sid = %leader,

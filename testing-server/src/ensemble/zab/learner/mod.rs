@@ -108,7 +108,7 @@ pub(crate) struct Learner {
     /// The zxid of the last transaction that has arrived.
     last_received: Zxid,
     /// The last transaction that is committed, as far as the leader has reported.
-    decided: Zxid,
+    committed: Zxid,
     /// The configuration that the leader has sent with its history, until it is committed.
     config: Option<QuorumConfig>,
     /// A committed reconfiguration that this server has not applied yet, and the leader after it.
@@ -120,7 +120,7 @@ pub(crate) struct Learner {
     /// The sessions that were active since the previous ping.
     touched: BTreeSet<SessionId>,
     /// The clients that want to resume a session on this server and wait for the leader's answer.
-    moving: BTreeMap<SessionId, Moving>,
+    revalidations: BTreeMap<SessionId, Revalidation>,
     /// The clients' `sync` requests that the leader has not answered yet.
     syncs: VecDeque<ConnId>,
     /// The clients' `sync` requests that the leader has answered. The client gets its reply when
@@ -137,7 +137,7 @@ struct Activation {
 
 /// A client that waits for the leader to confirm its session.
 #[derive(Debug)]
-struct Moving {
+struct Revalidation {
     conn: ConnId,
     timeout: Duration,
     /// The number of requests about this session that the leader has not answered yet. Several are
@@ -168,13 +168,13 @@ impl Learner {
             dials: 0,
             pending: VecDeque::new(),
             last_received: Zxid::ZERO,
-            decided: Zxid::ZERO,
+            committed: Zxid::ZERO,
             config: None,
             activation: None,
             staged: None,
             acked: Zxid::ZERO,
             touched: BTreeSet::new(),
-            moving: BTreeMap::new(),
+            revalidations: BTreeMap::new(),
             syncs: VecDeque::new(),
             synced: VecDeque::new(),
         }
@@ -194,7 +194,7 @@ impl Learner {
     }
 
     /// Keeps the leader at least until this time, if the learner is synchronized with it.
-    pub(crate) fn excuse_silence(&mut self, until: Moment) {
+    pub(crate) fn restart_sync_limit(&mut self, until: Moment) {
         if self.phase >= Phase::Acknowledged {
             self.give_up = self.give_up.max(until);
         }

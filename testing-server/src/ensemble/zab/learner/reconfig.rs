@@ -18,7 +18,7 @@ impl LearnerRole<'_> {
     pub(super) fn log_next(&mut self, entry: Entry, out: &mut Outbox) -> Result<(), String> {
         // The server must know the configuration when it acknowledges the transaction.
         if let Some(config) = config_of(&entry.bytes)? {
-            self.peer.config_seen(config, &self.replica.settings, out);
+            self.peer.record_proposed_config(config, &self.replica.settings, out);
         }
         out.append_bytes(entry.zxid, &entry.bytes);
         self.peer.history.push(entry)
@@ -32,7 +32,7 @@ impl LearnerRole<'_> {
         let Some(text) = data.map(String::from_utf8_lossy) else { return };
         match parse(&text) {
             Ok(config) => {
-                self.peer.config_seen(config.clone(), &self.replica.settings, out);
+                self.peer.record_proposed_config(config.clone(), &self.replica.settings, out);
                 self.learner.config = Some(config);
             }
             Err(error) => {
@@ -45,11 +45,11 @@ impl LearnerRole<'_> {
     /// Commits the configuration that the leader has sent with its history, because a quorum
     /// follows the leader. If the leader has only proposed this configuration, it is not committed
     /// yet. Returns `true` if the role of this server must change.
-    pub(super) fn leaders_config_agreed(&mut self, out: &mut Outbox) -> bool {
-        let decided = self.peer.history.last_logged();
-        let begins = |version: znode::proto::Zxid| version.counter() == 0 || version <= decided;
+    pub(super) fn commit_leaders_config(&mut self, out: &mut Outbox) -> bool {
+        let committed = self.peer.history.last_logged();
+        let begins = |version: znode::proto::Zxid| version.counter() == 0 || version <= committed;
         let config = self.learner.config.take().filter(|config| begins(config.version));
-        config.is_some_and(|config| self.config_agreed(config, None, out))
+        config.is_some_and(|config| self.commit_config(config, None, out))
     }
 
     /// Processes a packet that says that a reconfiguration is committed. The new configuration
@@ -91,7 +91,7 @@ impl LearnerRole<'_> {
         else {
             return Ok(());
         };
-        if self.config_agreed(config, Some(designated), out) {
+        if self.commit_config(config, Some(designated), out) {
             return Err(RoleChange::Designate(designated));
         }
         Ok(())
@@ -99,7 +99,7 @@ impl LearnerRole<'_> {
 
     /// Commits a configuration. `designated` is the leader from then on, if a reconfiguration has
     /// determined one. Returns `true` if this server must change its role or its leader.
-    fn config_agreed(
+    fn commit_config(
         &mut self,
         config: QuorumConfig,
         designated: Option<Sid>,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use znode::proto::{Decoder, JutePut, OpCode, SessionId, Xid, Zxid};
 
-use super::{LearnerRole, Moving};
+use super::{LearnerRole, Revalidation};
 use crate::core::auth::Identity;
 use crate::core::connection::Phase as ConnPhase;
 use crate::core::injected_bugs::Bug;
@@ -14,7 +14,7 @@ use crate::core::outbox::{Outbox, ReplyTo};
 use crate::core::pipeline::queue::Work;
 use crate::core::session::SessionSlot;
 use crate::ensemble::zab::packet::{
-    Forwarded, Kind, QuorumPacket, RequestInfo, SessionInfo, SessionVerdict, put_record,
+    Forwarded, Kind, QuorumPacket, RequestInfo, RevalidateReply, SessionInfo, put_record,
 };
 
 impl LearnerRole<'_> {
@@ -86,7 +86,7 @@ impl LearnerRole<'_> {
     }
 
     /// Asks the leader whether a session exists that a client wants to resume on this server.
-    pub(crate) fn move_session(
+    pub(crate) fn revalidate(
         &mut self,
         conn: ConnId,
         session: SessionId,
@@ -101,12 +101,13 @@ impl LearnerRole<'_> {
             self.replica.close_connection_of(session, out);
         }
         if let Some(connection) = self.replica.connections.get_mut(conn) {
-            connection.phase = ConnPhase::Moving;
+            connection.phase = ConnPhase::Revalidating;
         }
         let Some(link) = self.learner.link else { return };
         let unanswered =
-            self.learner.moving.get(&session).map_or(0, |before| before.unanswered) + 1;
-        let before = self.learner.moving.insert(session, Moving { conn, timeout, unanswered });
+            self.learner.revalidations.get(&session).map_or(0, |before| before.unanswered) + 1;
+        let before =
+            self.learner.revalidations.insert(session, Revalidation { conn, timeout, unanswered });
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         let info = SessionInfo { session, timeout_ms };
         out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &info, out));
@@ -116,24 +117,26 @@ impl LearnerRole<'_> {
     }
 
     /// Processes the leader's answer to the question whether a session exists.
-    pub(super) fn session_was_judged(
+    pub(super) fn on_revalidate(
         &mut self,
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), String> {
         let now = self.replica.now;
         let data = packet.data.unwrap_or_default();
-        let verdict: SessionVerdict =
+        let reply: RevalidateReply =
             Decoder::new(data).read().map_err(|error| error.to_string())?;
-        let session = verdict.session;
-        let Some(moving) = self.learner.moving.get_mut(&session) else { return Ok(()) };
-        moving.unanswered -= 1;
-        if moving.unanswered > 0 {
+        let session = reply.session;
+        let Some(revalidation) = self.learner.revalidations.get_mut(&session) else {
+            return Ok(());
+        };
+        revalidation.unanswered -= 1;
+        if revalidation.unanswered > 0 {
             return Ok(());
         }
-        let Moving { conn, timeout, .. } = *moving;
-        self.learner.moving.remove(&session);
-        if !verdict.is_valid {
+        let Revalidation { conn, timeout, .. } = *revalidation;
+        self.learner.revalidations.remove(&session);
+        if !reply.is_valid {
             self.replica.send_connect_response(conn, None, out);
             self.replica.close(conn, out);
             return Ok(());

@@ -30,7 +30,7 @@ impl LearnerRole<'_> {
                 return Err(why.to_owned().into());
             }
             Kind::Diff => {
-                self.learner.decided = last;
+                self.learner.committed = last;
                 self.learner.phase = Phase::Receiving;
             }
             Kind::Snap if packet.zxid.epoch() > self.learner.epoch => {
@@ -42,13 +42,13 @@ impl LearnerRole<'_> {
             }
             Kind::Snap => {
                 self.learner.last_received = packet.zxid;
-                self.learner.decided = packet.zxid;
+                self.learner.committed = packet.zxid;
                 self.learner.phase = Phase::AwaitingSnapshot;
             }
             Kind::Trunc => {
                 let zxid = packet.zxid;
                 if self.peer.injected.is(Bug::TailKept) {
-                    self.learner.decided = last;
+                    self.learner.committed = last;
                     self.learner.last_received = zxid;
                     self.learner.phase = Phase::Receiving;
                     return Ok(());
@@ -57,7 +57,7 @@ impl LearnerRole<'_> {
                     return Err(self.truncate_and_reload(zxid, out).into());
                 }
                 self.learner.last_received = self.peer.history.last_logged();
-                self.learner.decided = self.learner.last_received;
+                self.learner.committed = self.learner.last_received;
                 self.learner.phase = Phase::Receiving;
                 out.truncate(zxid);
             }
@@ -129,8 +129,8 @@ impl LearnerRole<'_> {
             Kind::CommitAndActivate | Kind::InformAndActivate => {
                 self.on_commit_and_activate(packet)?;
             }
-            Kind::NewLeader => self.take_over(packet, out)?,
-            Kind::UpToDate => self.serve(out)?,
+            Kind::NewLeader => self.on_new_leader(packet, out)?,
+            Kind::UpToDate => self.on_up_to_date(out)?,
             Kind::Ping => {}
             other => {
                 return Err(format!(
@@ -168,9 +168,9 @@ impl LearnerRole<'_> {
     /// Processes a packet that says that a transaction is committed. Transactions are committed in
     /// their order.
     pub(super) fn on_commit(&mut self, zxid: Zxid) -> Result<(), String> {
-        let decided = self.learner.decided;
-        let pending = || first_after(&self.learner.pending, decided);
-        let next = self.peer.history.logged_after(decided).or_else(pending);
+        let committed = self.learner.committed;
+        let pending = || first_after(&self.learner.pending, committed);
+        let next = self.peer.history.logged_after(committed).or_else(pending);
         if next != Some(zxid) {
             return Err(match next {
                 Some(next) => {
@@ -179,14 +179,14 @@ impl LearnerRole<'_> {
                 None => format!("the leader committed transaction {zxid}, but did not send it"),
             });
         }
-        self.learner.decided = zxid;
+        self.learner.committed = zxid;
         Ok(())
     }
 
     /// Processes the `NewLeader` packet, which marks the end of the leader's history. The learner
     /// writes the history to the disk, then the epoch, and only then sends its acknowledgement
     /// (ZOOKEEPER-3911, 4643, 4646).
-    fn take_over(&mut self, packet: &QuorumPacket<'_>, out: &mut Outbox) -> Result<(), String> {
+    fn on_new_leader(&mut self, packet: &QuorumPacket<'_>, out: &mut Outbox) -> Result<(), String> {
         if self.learner.phase != Phase::Receiving {
             return Ok(());
         }
@@ -210,7 +210,8 @@ impl LearnerRole<'_> {
                 if self.replica.settings.durable { self.replica.snapshot() } else { Vec::new() };
             out.save_snapshot(zxid, &bytes);
         }
-        while let Some(entry) = self.learner.pending.pop_front_if_decided(self.learner.decided) {
+        while let Some(entry) = self.learner.pending.pop_front_if_committed(self.learner.committed)
+        {
             self.log_next(entry, out)?;
         }
         self.on_leader_config(packet, out);
@@ -240,48 +241,48 @@ impl LearnerRole<'_> {
 
     /// Starts to serve clients. The leader has reported that a quorum follows it, so the received
     /// history is committed.
-    fn serve(&mut self, out: &mut Outbox) -> Result<(), PacketError> {
+    fn on_up_to_date(&mut self, out: &mut Outbox) -> Result<(), PacketError> {
         let now = self.replica.now;
         if self.learner.phase != Phase::Acknowledged {
             let why = "the leader sent UpToDate before this server had all data";
             return Err(why.to_owned().into());
         }
         let Some(link) = self.learner.link else { return Ok(()) };
-        if self.leaders_config_agreed(out) {
+        if self.commit_leaders_config(out) {
             let why = "a new configuration changes the role of this server or of its leader";
             return Err(RoleChange::step_down(why).into());
         }
         self.learner.phase = Phase::Serving;
-        let decided = self.learner.decided;
+        let committed = self.learner.committed;
         let (epoch, first_zxid) = (self.learner.epoch, Zxid(i64::from(self.learner.epoch) << 32));
         self.peer.history.committed = self.peer.history.last_logged();
         out.packet(link, |out| put(Kind::Ack, first_zxid, None, out));
         // All transactions that the leader applied while it wrote its snapshot are committed by
         // now.
-        self.replica.end_fuzzy_range(decided);
+        self.replica.end_fuzzy_range(committed);
         self.apply_ready(out);
         self.peer.begin_epoch(self.replica, epoch, first_zxid);
         self.replica.sessions.restart(now);
         // Proposals that are not committed yet are processed like all later ones.
         if self.peer.injected.is(Bug::ProposalsForgotten) {
             self.learner.pending.clear();
-            self.learner.decided = self.learner.decided.min(self.peer.history.last_logged());
+            self.learner.committed = self.learner.committed.min(self.peer.history.last_logged());
         }
         for entry in std::mem::take(&mut self.learner.pending) {
             self.log_next(entry, out)?;
         }
-        Ok(self.apply_decided(out)?)
+        Ok(self.apply_committed(out)?)
     }
 }
 
 /// Removes and returns the first transaction if it is committed.
-trait PopDecided {
-    fn pop_front_if_decided(&mut self, decided: Zxid) -> Option<Entry>;
+trait PopCommitted {
+    fn pop_front_if_committed(&mut self, committed: Zxid) -> Option<Entry>;
 }
 
-impl PopDecided for std::collections::VecDeque<Entry> {
-    fn pop_front_if_decided(&mut self, decided: Zxid) -> Option<Entry> {
-        if self.front()?.zxid > decided {
+impl PopCommitted for std::collections::VecDeque<Entry> {
+    fn pop_front_if_committed(&mut self, committed: Zxid) -> Option<Entry> {
+        if self.front()?.zxid > committed {
             return None;
         }
         self.pop_front()

@@ -221,7 +221,7 @@ async fn gap_at_the_start_of_an_epoch_is_reported_and_not_passed_on() {
         let loaded = dir.load().unwrap();
         assert_eq!(loaded.after_gap, (!is_complete).then_some(zxid));
         let mut history = History::new(zxid, 500);
-        history.recall(loaded.committed_log);
+        history.set_committed_log(loaded.committed_log);
         let plan = if is_complete { Plan::Diff(before) } else { Plan::Snap };
         assert_eq!(history.plan(before, zxid), plan, "{zxid}");
         fs::remove_file(next).unwrap();

@@ -235,7 +235,7 @@ impl Recorder for Recording {
         state.last_applied = before.max(core.replica.last_processed);
         let Some(now) = state.now() else { return };
         if core.replica.last_processed > before {
-            let entries = peer.state.history.behind(before);
+            let entries = peer.state.history.entries_after(before);
             for entry in entries.filter(|entry| entry.zxid <= core.replica.last_processed) {
                 // The server has already decoded or encoded the transaction itself.
                 if let Ok(logged) = Logged::read(&entry.bytes) {
