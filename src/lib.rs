@@ -160,8 +160,11 @@
 //! - `sasl`: [`DigestMd5`](sasl), the login with a password that ZooKeeper's servers support; other
 //!   mechanisms need no feature, and Kerberos is in the package `znode-gssapi`;
 //! - `serde`: `Client::typed`, values of your own types as JSON;
-//! - `tls`: `tls://` servers, by rustls;
-//! - `tls-system-roots`: trust in the authorities that the operating system trusts.
+//! - `tls`: `tls://` servers, by rustls and ring;
+//! - `tls-system-roots`: `tls`, and trust in the authorities that the operating system trusts;
+//! - `tls-installed-provider`: instead of these two, for programs that
+//!   [use rustls themselves](manual::tls#programs-that-use-rustls);
+//! - `tls-key-stores`: adds PKCS #12, JKS and encrypted keys to `tls-installed-provider`.
 
 // docs.rs builds with a nightly compiler, which can show the feature that an item needs.
 #![forbid(unsafe_code)]
@@ -207,11 +210,14 @@ pub use framework::{Typed, TypedWatched};
 pub use io::last_step::SessionHold;
 pub use io::stats::ClientStats;
 pub use io::tcp::TcpConnector;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
+#[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-installed-provider"))))]
 pub use io::tls::{KeyStore, TlsConnector, TlsOptions};
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 #[doc(hidden)]
-pub use io::tls::{store as tls_store, trust as tls_trust};
+pub use io::tls::{
+    provider as tls_provider, store as tls_store, trust as tls_trust, verifier as tls_verifier,
+};
 pub use io::transport::{Connecting, Connector, Resolving, Transport};
 #[doc(hidden)]
 pub use io::{event_queue, task};

@@ -45,7 +45,7 @@ Exit codes:
 
 /// What errors of the client and the recipes advise their callers to do in Rust, and what users of
 /// the command can do instead.
-const ADVICE: [(&str, &str); 9] = [
+const ADVICE: [(&str, &str); 10] = [
     (
         "create it, or let ConnectOptions::create_chroot do that",
         "connect without this chroot, and create it as a node",
@@ -54,6 +54,7 @@ const ADVICE: [(&str, &str); 9] = [
     ("set ConnectOptions::tls (crate feature `tls`)", "start another shell for these servers"),
     (", see ConnectOptions::request_len_max", ""),
     ("; see LockOptions::strict", ""),
+    (", expect it with TlsOptions::server_name", ""),
     ("certificates or keys of TlsOptions", "certificates or keys"),
     ("TlsOptions::root_certificates", "tls_roots"),
     ("TlsOptions::accept_common_name", "tls_common_name"),

@@ -1,4 +1,4 @@
-//! The errors of TLS. They also exist in clients that were built without the feature `tls`.
+//! The errors of TLS. They also exist in clients that were built without TLS.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -55,7 +55,8 @@ pub enum TlsFault {
     /// `ConnectOptions::tls`, which requires the crate's feature `tls`, or a connector that
     /// supports TLS.
     NotConfigured,
-    /// The trusted certificates, the client's own certificate or its private key cannot be used.
+    /// The trusted certificates, the client's own certificate or its private key cannot be used, or
+    /// the program has not installed a provider of cryptography.
     InvalidOptions,
     /// The configured name of a server is not a valid name for a certificate.
     InvalidName,
@@ -105,7 +106,7 @@ impl TlsError {
     }
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 impl TlsError {
     pub(crate) fn new(fault: TlsFault) -> Self {
         Self { fault, host: None, explanation: None, source: None }

@@ -34,7 +34,8 @@ mod system_resolver;
 pub mod task;
 pub(crate) mod tcp;
 mod threads;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
+#[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-installed-provider"))))]
 pub(crate) mod tls;
 pub(crate) mod transport;
 pub(crate) mod watchers;

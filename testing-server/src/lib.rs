@@ -47,6 +47,8 @@
 //! - `tls`: [`InstanceSpec::tls`], a port for TLS, which accepts Java's key stores and can
 //!   authenticate clients by their certificates
 //! - `pkcs12`: the same as `tls`
+//! - `tls-installed-provider`: instead of `tls`, for programs that
+//!   [use rustls themselves](znode::manual::tls#programs-that-use-rustls)
 //! - `admin`: [`InstanceSpec::admin`] and [`InstanceSpec::metrics`], HTTP for operators
 //! - `program`: the program `znode-server`, with `tls` and `admin`. Install it with
 //!   `cargo install --path testing-server --features program`
@@ -92,7 +94,8 @@ pub use dev::fuzzing;
 pub use ensemble::quorum::member::{InvalidMember, Member, MemberAddress, Role};
 pub use io::disk::lock::DirectoryInUse;
 pub use io::memory::MemoryConnector;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
+#[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-installed-provider"))))]
 pub use io::tls::{ClientAuth, ServerTls, ServerTlsError};
 #[doc(hidden)]
 pub use testing::attribute;

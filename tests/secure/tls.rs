@@ -56,6 +56,29 @@ async fn many_large_requests_and_replies_can_be_in_flight_over_tls() {
 }
 
 #[tokio::test]
+async fn server_name_is_expected_instead_of_the_host_name() {
+    let fixture = Fixture::start().await;
+    let by_address = fixture.secure().replace("localhost", "127.0.0.1");
+    let error = refused(fixture.trusting(), &by_address).await;
+    assert_eq!(error.kind(), ErrorKind::Tls(TlsFault::WrongName));
+
+    let options = ConnectOptions::new().tls(fixture.trusting().server_name("localhost"));
+    let client = soon(options.connect(&by_address)).await.unwrap();
+    assert!(soon(client.exists("/")).await.unwrap().is_some());
+
+    let error = refused(fixture.trusting().server_name("other"), &fixture.secure()).await;
+    assert_eq!(error.kind(), ErrorKind::Tls(TlsFault::WrongName), "the host name does not count");
+    assert!(error.to_string().contains("is for localhost, not for other"), "{error}");
+}
+
+#[test]
+fn invalid_server_name_is_refused_before_any_connection() {
+    let error = TlsConnector::new(&TlsOptions::new().server_name("zk1:2281")).unwrap_err();
+    assert_eq!(error.fault(), TlsFault::InvalidName);
+    assert!(error.to_string().contains("\"zk1:2281\" is neither a DNS name"), "{error}");
+}
+
+#[tokio::test]
 async fn client_presents_its_certificate_if_the_server_asks_for_it() {
     let fixture = Fixture::start_with(Validity::Now, true).await;
     let us = fixture.authority.issue("billing", &[], Validity::Now);

@@ -15,7 +15,7 @@ use crate::client::session_ticket::SessionTicket;
 use crate::connect::connect_string::{ConnectString, HostPort, Scheme};
 use crate::error::Error;
 use crate::error::tls::TlsError;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use crate::io::tls::TlsConnector;
 use crate::io::transport::{Connecting, Connector, Resolving};
 
@@ -78,7 +78,7 @@ impl ConnectOptions {
     /// on this thread.
     fn secured_connector_now(&self) -> Result<Arc<dyn Connector>, TlsError> {
         let connector = Arc::clone(&self.connector);
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "__tls")]
         if let Some(options) = &self.tls {
             return Ok(Arc::new(TlsConnector::new(options)?.over(connector)));
         }

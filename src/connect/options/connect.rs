@@ -19,7 +19,7 @@ use crate::io::reconnect_jitter::ReconnectJitter;
 use crate::io::send_task::SendTask;
 use crate::io::shared::Shared;
 use crate::io::task::boxed_task;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use crate::io::tls::TlsConnector;
 use crate::io::transport::Connector;
 use crate::proto::SessionId;
@@ -153,7 +153,7 @@ impl ConnectOptions {
     /// Returns the connector of the options, with TLS if that is configured.
     async fn secured_connector(&self) -> Result<Arc<dyn Connector>, TlsError> {
         let connector = Arc::clone(&self.connector);
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "__tls")]
         if let Some(options) = &self.tls {
             return Ok(Arc::new(TlsConnector::load(options.clone()).await?.over(connector)));
         }

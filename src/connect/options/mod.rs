@@ -13,7 +13,7 @@ use crate::connect::connect_string::HostPort;
 use crate::connect::hosts::HostProvider;
 use crate::io::state_log::Purpose;
 use crate::io::tcp::TcpConnector;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use crate::io::tls::TlsOptions;
 use crate::io::transport::Connector;
 use crate::proto::FRAME_LEN_MAX;
@@ -89,7 +89,7 @@ pub struct ConnectOptions {
     session_timeout: Duration,
     connect_timeout: Duration,
     connector: Arc<dyn Connector>,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     tls: Option<TlsOptions>,
     read_only: bool,
     seed: Option<u64>,
@@ -136,7 +136,7 @@ impl ConnectOptions {
             session_timeout: SESSION_TIMEOUT,
             connect_timeout: CONNECT_TIMEOUT,
             connector: Arc::new(TcpConnector),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             tls: None,
             read_only: false,
             seed: None,
@@ -253,7 +253,7 @@ impl ConnectOptions {
     ///
     /// [`TlsOptions`] supports every kind of certificate that ZooKeeper's servers use.
     ///
-    /// Requires the feature `tls`.
+    /// Requires the feature `tls` or `tls-installed-provider`.
     ///
     /// ```no_run
     /// # async fn example(roots: Vec<u8>) -> Result<(), znode::Error> {
@@ -264,7 +264,8 @@ impl ConnectOptions {
     /// # Ok(())
     /// # }
     /// ```
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
+    #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-installed-provider"))))]
     pub fn tls(mut self, options: TlsOptions) -> Self {
         self.tls = Some(options);
         self

@@ -54,7 +54,7 @@ fn waker_of_a_listener_can_read_the_state_of_the_session() {
     assert_eq!(*reader.1.lock().unwrap(), [State::Suspect]);
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 #[test]
 fn timeout_does_not_hide_a_refused_certificate() {
     use crate::error::tls::{TlsError, TlsFault};
@@ -72,7 +72,7 @@ fn timeout_does_not_hide_a_refused_certificate() {
     assert!(!reports_tls(first, io::ErrorKind::ConnectionRefused.into()));
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 #[test]
 fn unfinished_lookup_does_not_hide_a_refused_certificate() {
     use crate::error::tls::{TlsError, TlsFault};

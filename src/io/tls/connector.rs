@@ -1,7 +1,6 @@
 //! Encrypts connections to `tls://` servers, which another connector establishes.
 
 use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -21,7 +20,7 @@ use crate::io::transport::{Connecting, Connector, Resolving, Transport};
 /// [`ConnectOptions::tls`](crate::ConnectOptions::tls) creates such a connector automatically.
 /// Programs need this type only to combine TLS with a connector of their own.
 ///
-/// Requires the feature `tls`.
+/// Requires the feature `tls` or `tls-installed-provider`.
 ///
 /// ```no_run
 /// # fn example(tunnel: impl znode::Connector) -> Result<(), znode::TlsError> {
@@ -36,6 +35,8 @@ use crate::io::transport::{Connecting, Connector, Resolving, Transport};
 pub struct TlsConnector {
     below: Arc<dyn Connector>,
     loader: Arc<Loader>,
+    /// The name that all servers must have, instead of their host names.
+    server_name: Option<ServerName<'static>>,
 }
 
 impl TlsConnector {
@@ -43,9 +44,11 @@ impl TlsConnector {
     /// `options`. It blocks the thread until they are read.
     ///
     /// # Errors
-    /// `InvalidOptions` if certificates or keys cannot be used.
+    /// `InvalidOptions` if certificates or keys cannot be used, or if no provider of cryptography
+    /// is installed. `InvalidName` if the [`server_name`](TlsOptions::server_name) is not valid.
     pub fn new(options: &TlsOptions) -> Result<Self, TlsError> {
-        Ok(Self { below: Arc::new(TcpConnector), loader: options.loader()? })
+        let server_name = options.server_name.as_deref().map(parse_name).transpose()?;
+        Ok(Self { below: Arc::new(TcpConnector), loader: options.loader()?, server_name })
     }
 
     /// Creates a connector like [`new`](Self::new), but reads files on another thread, so that the
@@ -81,8 +84,10 @@ impl TlsConnector {
             return below;
         }
         let (host, loader) = (host.clone(), Arc::clone(&self.loader));
+        // The certificate must have the configured name, whatever its addresses are.
+        let name = self.server_name.clone().map_or_else(|| parse_name(host.configured_name()), Ok);
         Box::pin(async move {
-            let name = server_name(&host)?;
+            let name = name.map_err(|error| error.with_host(&host))?;
             let settings = loader.settings().await;
             let (config, explanation) = settings.of_connection();
             let identity = settings.identity;
@@ -125,14 +130,11 @@ fn plain(host: &HostPort) -> HostPort {
     host.clone().with_scheme(Scheme::Tcp)
 }
 
-/// Returns the name that the certificate of a server must have: the configured name, whatever its
-/// addresses are.
-fn server_name(host: &HostPort) -> io::Result<ServerName<'static>> {
-    let name = host.configured_name();
+/// Parses the name that the certificate of a server must have.
+fn parse_name(name: &str) -> Result<ServerName<'static>, TlsError> {
     ServerName::try_from(name.to_owned()).map_err(|invalid| {
         let explanation = format!("{name:?} is neither a DNS name nor an IP address");
-        let error = TlsError::new(TlsFault::InvalidName).with_host(host);
-        error.explained(Some(explanation.to_owned())).caused_by(invalid).into()
+        TlsError::new(TlsFault::InvalidName).explained(Some(explanation)).caused_by(invalid)
     })
 }
 

@@ -146,7 +146,7 @@ fn wrong_name(trust: &Trust, server: &Certificate<'_>, name: &ServerName<'_>) ->
     if !names.is_empty() {
         return format!(
             "{subject} is for {names}, not for {expected}; connect to one of the names in the \
-             certificate, or {issue}"
+             certificate, expect it with TlsOptions::server_name, or {issue}"
         );
     }
     // An address counts in subjectAltName only.

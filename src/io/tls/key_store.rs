@@ -25,7 +25,8 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// used, for example because the file is still being written, the client logs a warning and
 /// continues with the previous content.
 ///
-/// Requires the feature `tls`.
+/// Requires the feature `tls` or `tls-installed-provider`. With the second one, PKCS #12, JKS and
+/// encrypted keys also require `tls-key-stores`.
 ///
 /// ```no_run
 /// use znode::{ConnectOptions, KeyStore, TlsOptions};

@@ -11,6 +11,7 @@ use rustls::{ClientConfig, RootCertStore};
 
 use super::key_store::{Content, KeyStore};
 use super::options::TlsOptions;
+use super::provider;
 use super::settings::Settings;
 use super::trust::Trust;
 use super::verifier::TrustsAnyone;
@@ -100,8 +101,7 @@ impl Loader {
 
 impl Stores {
     fn read(options: &TlsOptions) -> Result<Self, TlsError> {
-        // The provider is named, so that none needs to be installed for the process.
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = provider::choose().map_err(unusable)?;
         let trusted = options.roots.iter().map(|store| Loaded::new(store, KeyStore::trusted));
         let trusted = trusted.collect::<Result<_, _>>()?;
         let identity = options.client.as_ref().map(|store| Loaded::new(store, identity(&provider)));
@@ -163,7 +163,7 @@ impl Stores {
 }
 
 /// Reads the certificates that the operating system trusts. This blocks the thread.
-#[cfg(feature = "tls-system-roots")]
+#[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
 fn system_roots() -> RootCertStore {
     let found = rustls_native_certs::load_native_certs();
     for error in found.errors {
@@ -177,13 +177,13 @@ fn system_roots() -> RootCertStore {
     roots
 }
 
-#[cfg(not(feature = "tls-system-roots"))]
+#[cfg(not(any(feature = "tls-system-roots", feature = "tls-installed-provider")))]
 fn system_roots() -> RootCertStore {
     RootCertStore::empty()
 }
 
 /// Returns the error for options that the TLS library refuses.
-fn unusable(error: rustls::Error) -> TlsError {
+fn unusable(error: impl std::error::Error + Send + Sync + 'static) -> TlsError {
     let explained = TlsError::new(TlsFault::InvalidOptions).explained(Some(error.to_string()));
     explained.caused_by(error)
 }

@@ -5,7 +5,7 @@
 //! parses certificates and keys. [`connector`] uses these settings to encrypt the connections of
 //! another connector. [`trust`] decides which certificates are accepted, [`verifier`] passes this
 //! decision to rustls, and [`explanation`] says why a certificate was refused. [`connection_error`]
-//! converts all other errors of connections.
+//! converts all other errors of connections. [`provider`] chooses the cryptography.
 
 mod certificate;
 mod connection_error;
@@ -14,11 +14,12 @@ mod explanation;
 mod key_store;
 mod loader;
 mod options;
+pub mod provider;
 mod settings;
 pub mod store;
 mod stream;
 pub mod trust;
-mod verifier;
+pub mod verifier;
 
 pub use connector::TlsConnector;
 pub use key_store::KeyStore;

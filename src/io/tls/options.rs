@@ -16,10 +16,10 @@ use crate::types::secret::Secret;
 /// By default no certificate is trusted, and the client refuses every server. So name at least one
 /// trusted certificate, or use `system_roots`. TLS 1.2 and 1.3 are supported. The certificate of a
 /// server must contain the host name or IP address that the connect string contains for this
-/// server. The client also sends this host name in the handshake (SNI). It never looks up the host
-/// name of an IP address.
+/// server, or else the [`server_name`](Self::server_name). The client also sends this name in the
+/// handshake (SNI). It never looks up the host name of an IP address.
 ///
-/// Requires the feature `tls`.
+/// Requires the feature `tls` or `tls-installed-provider`.
 ///
 /// ```no_run
 /// # fn example() -> std::io::Result<()> {
@@ -43,10 +43,12 @@ use crate::types::secret::Secret;
 pub struct TlsOptions {
     /// The certificates that are trusted.
     pub(super) roots: Vec<KeyStore>,
-    #[cfg(feature = "tls-system-roots")]
+    #[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
     system_roots: bool,
     /// The client's own certificate, and its key.
     pub(super) client: Option<KeyStore>,
+    /// The name that all servers must have, instead of their host names.
+    pub(super) server_name: Option<String>,
     pub(super) accepts_common_name: bool,
     pub(super) trusts_anyone: bool,
     pub(super) ready: Option<Arc<ClientConfig>>,
@@ -66,9 +68,10 @@ impl TlsOptions {
     pub fn new() -> Self {
         Self {
             roots: Vec::new(),
-            #[cfg(feature = "tls-system-roots")]
+            #[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
             system_roots: false,
             client: None,
+            server_name: None,
             accepts_common_name: false,
             trusts_anyone: false,
             ready: None,
@@ -76,9 +79,9 @@ impl TlsOptions {
         }
     }
 
-    /// Creates options from a complete configuration of rustls. The other methods of `TlsOptions`
-    /// then have no effect. Use this for features that these methods do not offer, such as other
-    /// providers of cryptography, revocation lists, or keys in hardware.
+    /// Creates options from a complete configuration of rustls. Of the other methods of
+    /// `TlsOptions`, only [`server_name`](Self::server_name) then has an effect. Use this for
+    /// features that these methods do not offer, such as revocation lists, or keys in hardware.
     ///
     /// ```no_run
     /// # fn example(config: rustls::ClientConfig) {
@@ -111,13 +114,13 @@ impl TlsOptions {
     /// Trusts the certificate authorities that the operating system trusts. Their certificates are
     /// read for each connection.
     ///
-    /// Requires the feature `tls-system-roots`.
+    /// Requires the feature `tls-system-roots` or `tls-installed-provider`.
     ///
     /// ```
     /// let options = znode::ConnectOptions::new().tls(znode::TlsOptions::new().system_roots());
     /// # let _ = options;
     /// ```
-    #[cfg(feature = "tls-system-roots")]
+    #[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
     pub fn system_roots(mut self) -> Self {
         self.system_roots = true;
         self.changed()
@@ -136,6 +139,25 @@ impl TlsOptions {
     pub fn key_store(mut self, store: KeyStore) -> Self {
         self.client = Some(store);
         self.changed()
+    }
+
+    /// Expects `name`, a DNS name or an IP address, in the certificates of all servers, instead of
+    /// their host names. The client also sends this name in the handshake (SNI). Use it if servers
+    /// are reached by IP addresses or through a tunnel, or if they share one certificate.
+    ///
+    /// If the name is not valid, connecting fails with
+    /// [`InvalidName`](crate::TlsFault::InvalidName).
+    ///
+    /// ```no_run
+    /// # async fn example(tls: znode::TlsOptions) -> Result<(), znode::Error> {
+    /// let options = znode::ConnectOptions::new().tls(tls.server_name("zookeeper.example.org"));
+    /// let client = options.connect("tls://10.0.0.1:2281,10.0.0.2:2281").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn server_name(mut self, name: impl Into<String>) -> Self {
+        self.server_name = Some(name.into());
+        self
     }
 
     /// Also accepts a certificate that contains the host name of the server only as its common
@@ -198,9 +220,9 @@ impl TlsOptions {
     }
 
     pub(super) fn trusts_system(&self) -> bool {
-        #[cfg(feature = "tls-system-roots")]
+        #[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
         return self.system_roots;
-        #[cfg(not(feature = "tls-system-roots"))]
+        #[cfg(not(any(feature = "tls-system-roots", feature = "tls-installed-provider")))]
         return false;
     }
 
@@ -216,6 +238,7 @@ impl fmt::Debug for TlsOptions {
         f.debug_struct("TlsOptions")
             .field("roots", &self.roots.len())
             .field("has_client_certificate", &self.client.is_some())
+            .field("server_name", &self.server_name)
             .field("accepts_common_name", &self.accepts_common_name)
             .field("trusts_anyone", &self.trusts_anyone)
             .field("is_ready", &self.ready.is_some())

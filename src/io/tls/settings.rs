@@ -23,9 +23,11 @@ impl Settings {
     /// Returns the configuration for one connection, and the place where its verifier stores an
     /// explanation if it refuses the server.
     pub(super) fn of_connection(&self) -> (Arc<ClientConfig>, Explanation) {
-        let explanation = Explanation::default();
-        let Some(trust) = &self.trust else { return (Arc::clone(&self.config), explanation) };
-        let verifier = Verifier::new(Arc::clone(trust), Arc::clone(&explanation));
+        let Some(trust) = &self.trust else {
+            return (Arc::clone(&self.config), Explanation::default());
+        };
+        let verifier = Verifier::new(Arc::clone(trust), true);
+        let explanation = Arc::clone(&verifier.explanation);
         let mut config = ClientConfig::clone(&self.config);
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
         (Arc::new(config), explanation)

@@ -1,4 +1,7 @@
 //! The verifiers that rustls calls to check the certificate of a server, one for each connection.
+//!
+//! The module does not appear in the documentation. The server in `testing-server` uses it, too,
+//! and it may change in any version.
 
 use std::sync::{Arc, OnceLock};
 
@@ -17,9 +20,10 @@ pub(super) type Explanation = Arc<OnceLock<String>>;
 /// Verifies for rustls that the server's certificate is trusted, and that the server has its
 /// private key.
 #[derive(Debug)]
-pub(super) struct Verifier {
+pub struct Verifier {
     trust: Arc<Trust>,
-    explanation: Explanation,
+    checks_name: bool,
+    pub(super) explanation: Explanation,
 }
 
 /// Accepts every server for rustls; see `TlsOptions::dangerous_trust_any_server`. Not even the
@@ -29,8 +33,9 @@ pub(super) struct Verifier {
 pub(super) struct TrustsAnyone(pub(super) WebPkiSupportedAlgorithms);
 
 impl Verifier {
-    pub(super) fn new(trust: Arc<Trust>, explanation: Explanation) -> Self {
-        Self { trust, explanation }
+    /// Creates a verifier. Without `checks_name`, it accepts trusted certificates for any host.
+    pub fn new(trust: Arc<Trust>, checks_name: bool) -> Self {
+        Self { trust, checks_name, explanation: Explanation::default() }
     }
 }
 
@@ -43,7 +48,11 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        if let Err(error) = self.trust.check(certificate, issuers, name, now) {
+        let checked = match self.checks_name {
+            true => self.trust.check(certificate, issuers, name, now),
+            false => self.trust.check_issuer(certificate, issuers, now),
+        };
+        if let Err(error) = checked {
             self.explanation
                 .get_or_init(|| explain(&self.trust, certificate, issuers, name, &error));
             return Err(error);

@@ -6,9 +6,9 @@ use znode::Secret;
 
 use crate::InstanceSpec;
 use crate::core::auth::AuthScheme;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use crate::io::listeners::PlainPort;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use crate::io::tls::{SecurePort, ServerTls};
 
 impl InstanceSpec {
@@ -38,7 +38,8 @@ impl InstanceSpec {
     /// If a client has a certificate, the identity of the client is the subject of the certificate.
     /// In access control lists, such a client appears as `x509:CN=billing,O=example`, with the
     /// subject in the format and order of RFC 2253.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
+    #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-installed-provider"))))]
     pub fn tls(mut self, tls: ServerTls) -> Self {
         let port = self.secure.and_then(|secure| secure.port).unwrap_or(0);
         self.secure = Some(SecurePort { address: None, port: Some(port), tls });
@@ -49,7 +50,8 @@ impl InstanceSpec {
     ///
     /// # Panics
     /// If [`tls`](Self::tls) was not called before.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
+    #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-installed-provider"))))]
     pub fn secure_port(mut self, port: u16) -> Self {
         self.secure.as_mut().expect("call tls() before this method").port = Some(port);
         self
@@ -61,7 +63,8 @@ impl InstanceSpec {
     ///
     /// # Panics
     /// If [`tls`](Self::tls) was not called before.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
+    #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-installed-provider"))))]
     pub fn unify_ports(mut self) -> Self {
         assert!(self.secure.is_some(), "call tls() before this method");
         self.plain = PlainPort::OrTls;

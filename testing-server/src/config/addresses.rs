@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use super::instance_spec::InstanceSpec;
 use crate::io::listeners::ListenAddresses;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use crate::io::listeners::TlsAddress;
 
 impl InstanceSpec {
@@ -18,7 +18,7 @@ impl InstanceSpec {
             plain: SocketAddr::from((self.address, self.port)),
             has_sockets: self.has_sockets,
             client_sockets: self.client_sockets,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             secure: self.tls_address()?,
             #[cfg(feature = "admin")]
             admin: self.admin.clone(),
@@ -34,7 +34,7 @@ impl InstanceSpec {
         is_restricted.then(|| self.address.to_string())
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     fn tls_address(&self) -> io::Result<Option<TlsAddress>> {
         let Some(port) = &self.secure else { return Ok(None) };
         let ip = port.address.unwrap_or(self.address);

@@ -10,10 +10,10 @@ use crate::core::server_version::ServerVersion;
 #[cfg(feature = "admin")]
 use crate::io::admin_http::AdminPort;
 use crate::io::disk::{Compression, DiskOptions};
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use crate::io::listeners::PlainPort;
 use crate::io::socket_options::SocketOptions;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use crate::io::tls::{PeerTls, SecurePort};
 
 /// The settings with which a [`TestingServer`](crate::TestingServer) starts.
@@ -55,11 +55,11 @@ pub struct InstanceSpec {
     pub(crate) admin: Option<AdminPort>,
     #[cfg(feature = "admin")]
     pub(crate) metrics: Option<SocketAddr>,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     pub(crate) secure: Option<SecurePort>,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     pub(crate) plain: PlainPort,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     pub(crate) peer_tls: Option<PeerTls>,
     pub(crate) words: String,
     pub(crate) disk: Option<DiskOptions>,
@@ -88,11 +88,11 @@ impl InstanceSpec {
             admin: None,
             #[cfg(feature = "admin")]
             metrics: None,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             secure: None,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             plain: PlainPort::Only,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             peer_tls: None,
             words: "*".to_owned(),
             disk: None,
@@ -199,7 +199,7 @@ impl InstanceSpec {
     /// Returns the address on which the server accepts connections without TLS, or `None` if it
     /// accepts only TLS.
     pub fn plain_address(&self) -> Option<SocketAddr> {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "__tls")]
         if self.plain == PlainPort::Absent {
             return None;
         }

@@ -11,7 +11,7 @@ use crate::ensemble::peer::{LocalSessions, PeerSettings};
 use crate::ensemble::quorum::{QuorumConfig, Sid};
 use crate::io::peers::Network;
 use crate::io::peers::tcp::TcpPeers;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use crate::io::tls::PeerTls;
 
 /// The time that Apache's servers wait for a better vote after a quorum has agreed.
@@ -68,7 +68,7 @@ impl Membership {
             sockets: spec.client_sockets.for_other_ports(),
             dial_timeout: Duration::from_millis(ensemble.connection_timeout_ms),
             keep_alive: ensemble.tcp_keep_alive,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             security: spec.peer_tls.as_ref().map(PeerTls::security).transpose()?,
         });
         let config = ensemble.config.clone();

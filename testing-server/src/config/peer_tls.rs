@@ -92,7 +92,7 @@ impl PeerTlsSaid {
     ///
     /// # Errors
     /// The keys whose values are inconsistent, and what is allowed.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     pub(super) fn apply(&self, mut spec: InstanceSpec) -> Result<InstanceSpec, String> {
         let wants_it = match (self.is_wanted, self.plain_too) {
             (true, _) => "sslQuorum=true",
@@ -123,7 +123,7 @@ impl PeerTlsSaid {
         Ok(spec)
     }
 
-    #[cfg(not(feature = "tls"))]
+    #[cfg(not(feature = "__tls"))]
     pub(super) fn apply(&self, spec: InstanceSpec) -> Result<InstanceSpec, String> {
         let key = match (self.is_wanted, self.plain_too) {
             (true, _) => "sslQuorum",
@@ -135,7 +135,7 @@ impl PeerTlsSaid {
 }
 
 #[cfg(test)]
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 mod tests {
     use crate::Config;
 

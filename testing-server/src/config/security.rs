@@ -8,7 +8,7 @@ use znode::Secret;
 use super::jaas;
 use super::keys::{Key, Kind, Value};
 use super::system_properties::SystemProperties;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use super::tls::CLIENTS;
 use super::tls::{STORE_KINDS, TlsSaid};
 use crate::InstanceSpec;
@@ -279,7 +279,7 @@ impl Security {
         })
     }
 
-    #[cfg(not(feature = "tls"))]
+    #[cfg(not(feature = "__tls"))]
     fn secure(&self, spec: InstanceSpec, _: bool) -> Result<InstanceSpec, String> {
         match self.secure_port {
             Some(port) => Err(format!(
@@ -290,7 +290,7 @@ impl Security {
     }
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 impl Security {
     fn secure(&self, mut spec: InstanceSpec, plain: bool) -> Result<InstanceSpec, String> {
         use crate::io::listeners::PlainPort;
@@ -322,7 +322,7 @@ impl Security {
 }
 
 #[cfg(test)]
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 mod tests {
     use crate::{ClientAuth, Config};
 

@@ -1,5 +1,5 @@
 //! The TLS keys for client ports and for connections between servers.
-#![cfg_attr(not(feature = "tls"), expect(dead_code, reason = "checked all the same"))]
+#![cfg_attr(not(feature = "__tls"), expect(dead_code, reason = "checked all the same"))]
 
 use std::path::PathBuf;
 
@@ -47,7 +47,7 @@ pub(super) const CLIENTS: Names =
 pub(super) const PEERS: Names =
     Names { prefix: "ssl.quorum", keys: "ssl.quorum.keyStore", trusted: "ssl.quorum.trustStore" };
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 impl TlsSaid {
     /// Returns the TLS settings, or `None` if no key store is configured.
     ///
@@ -99,7 +99,7 @@ impl TlsSaid {
     }
 
     fn checked_suites(&self, names: &Names) -> Result<Vec<String>, String> {
-        let known = crate::io::tls::cipher_suites();
+        let known = crate::io::tls::cipher_suites().map_err(|error| error.to_string())?;
         match self.suites.iter().find(|suite| !known.contains(suite)) {
             Some(suite) => Err(format!(
                 "{}.ciphersuites={suite}: must be among {}",
@@ -111,7 +111,7 @@ impl TlsSaid {
     }
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 impl StoreSaid {
     fn store(&self, name: &'static str) -> Result<Option<crate::io::tls::Store>, String> {
         use crate::io::tls::{Source, Store, StoreKind};

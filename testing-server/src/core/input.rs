@@ -55,7 +55,7 @@ pub(crate) enum ConfigKind {
 }
 
 /// An event that the server must process.
-#[cfg_attr(not(feature = "tls"), expect(dead_code, reason = "without TLS, nothing is secured"))]
+#[cfg_attr(not(feature = "__tls"), expect(dead_code, reason = "without TLS, nothing is secured"))]
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Input<'a> {
     /// A client has connected.

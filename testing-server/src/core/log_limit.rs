@@ -37,7 +37,7 @@ pub(crate) enum LogTopic {
     /// Expired sessions.
     Sessions,
     /// Failed TLS handshakes.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     Tls,
 }
 

@@ -24,7 +24,7 @@ use super::listener_move::ListenerMove;
 use super::owned_task::OwnedTask;
 use super::peers::{self, Command, Network};
 use super::socket_options::{ListeningSocket, SocketOptions};
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use super::tls::accept::TlsAcceptor;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::refusal::Refusal;
@@ -79,7 +79,7 @@ pub(crate) enum Protocol {
     /// ZooKeeper's protocol in plain text.
     Plain,
     /// ZooKeeper's protocol over TLS, and also in plain text if the port accepts both.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     Tls(TlsAcceptor),
     /// HTTP for operators.
     #[cfg(feature = "admin")]
@@ -164,7 +164,7 @@ impl OpenListener {
     ) {
         match &self.protocol {
             Protocol::Plain => spawn(connections, shared, peer, stream),
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             Protocol::Tls(acceptor) => {
                 connections.spawn(boxed_task(acceptor.clone().serve(
                     Arc::clone(shared),

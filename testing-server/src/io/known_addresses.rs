@@ -6,7 +6,7 @@
 //! another server connects, and its certificate has to belong to its host.
 
 use std::collections::BTreeMap;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -74,7 +74,7 @@ impl KnownAddresses {
     /// Returns whether a host has this address. An address that an earlier lookup has found counts
     /// at once, so that a slow name server delays no election. The lookup then continues, and later
     /// calls use its result.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     pub(super) async fn has_address(
         &self,
         host: &str,
@@ -207,7 +207,7 @@ mod tests {
     }
 
     /// Otherwise, a name server that does not answer would prevent elections.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     #[tokio::test(start_paused = true)]
     async fn remembered_address_counts_without_waiting_for_a_lookup() {
         static LOOKUPS: AtomicU8 = AtomicU8::new(0);
@@ -226,7 +226,7 @@ mod tests {
         assert!(!names.has_address("zk1", address(2).ip(), resolver).await);
     }
 
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     #[tokio::test]
     async fn new_address_of_a_host_is_looked_up() {
         static LOOKUPS: AtomicU8 = AtomicU8::new(0);

@@ -2,16 +2,16 @@
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use std::sync::Arc;
 
 use super::acceptor::{Listener, Protocol};
 #[cfg(feature = "admin")]
 use super::admin_http::{AdminHttp, AdminPort};
 use super::socket_options::SocketOptions;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use super::tls::Reloadable;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use super::tls::accept::TlsAcceptor;
 
 /// The addresses at which a server listens. Port 0 means any free port.
@@ -24,7 +24,7 @@ pub(crate) struct ListenAddresses {
     pub(crate) has_sockets: bool,
     /// The options of the sockets for clients.
     pub(crate) client_sockets: SocketOptions,
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     pub(crate) secure: Option<TlsAddress>,
     #[cfg(feature = "admin")]
     pub(crate) admin: Option<AdminPort>,
@@ -33,7 +33,7 @@ pub(crate) struct ListenAddresses {
 }
 
 /// The address for TLS, and its configuration.
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 #[derive(Debug, Clone)]
 pub(crate) struct TlsAddress {
     /// `None` if only the plain port speaks TLS.
@@ -44,7 +44,7 @@ pub(crate) struct TlsAddress {
 }
 
 /// What the plain port accepts.
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PlainPort {
     /// The server has no plain port.
@@ -72,7 +72,7 @@ impl ListenAddresses {
             let protocol = self.plain_protocol();
             opened.plain = bind(self.plain, protocol, self.client_sockets, &mut listeners)?;
         }
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "__tls")]
         if let Some(secure) = &mut opened.secure
             && let Some(address) = secure.address
         {
@@ -95,7 +95,7 @@ impl ListenAddresses {
     }
 
     fn plain_protocol(&self) -> Protocol {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "__tls")]
         if let Some(secure) = self.secure.as_ref().filter(|secure| secure.plain == PlainPort::OrTls)
         {
             return secure.protocol(true);
@@ -105,7 +105,7 @@ impl ListenAddresses {
 
     /// Returns the address for plain text, or `None` if the server accepts only TLS.
     pub(crate) fn plain(&self) -> Option<SocketAddr> {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "__tls")]
         if self.secure.as_ref().is_some_and(|secure| secure.plain == PlainPort::Absent) {
             return None;
         }
@@ -114,9 +114,9 @@ impl ListenAddresses {
 
     /// Returns the address that accepts only TLS, if there is one.
     pub(crate) fn secure(&self) -> Option<SocketAddr> {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "__tls")]
         return self.secure.as_ref().and_then(|secure| secure.address);
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "__tls"))]
         None
     }
 
@@ -164,7 +164,7 @@ fn reachable(mut address: SocketAddr) -> SocketAddr {
     address
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 impl TlsAddress {
     fn protocol(&self, plain_too: bool) -> Protocol {
         Protocol::Tls(TlsAcceptor::new(self.config.clone(), plain_too))

@@ -61,7 +61,8 @@ mod reply_delay;
 pub(crate) mod reserved_ports;
 pub(crate) mod socket_options;
 pub(crate) mod text_files;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
+#[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-installed-provider"))))]
 pub(crate) mod tls;
 pub(crate) mod wall_clock;
 

@@ -64,7 +64,7 @@ pub(crate) fn decode_utf8(bytes: &[u8]) -> Result<String, InvalidLine> {
 ///
 /// # Errors
 /// The file is in UTF-16, the value is not valid UTF-8, or there is text on other lines.
-#[cfg(any(test, feature = "tls"))]
+#[cfg(any(test, feature = "__tls"))]
 pub(crate) fn decode_value(bytes: &[u8]) -> Result<String, InvalidLine> {
     const SEVERAL_LINES: &str = "must be empty: only the first line may contain text";
 

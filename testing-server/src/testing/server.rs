@@ -478,9 +478,9 @@ fn settings(spec: &InstanceSpec) -> Settings {
         rules: spec.rules.clone(),
         server_id: 1,
         origin_ms: u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX),
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "__tls")]
         x509: spec.secure.is_some(),
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "__tls"))]
         x509: false,
         nonce_seed: [0, 1].map(|part| RandomState::new().hash_one(part)),
         secure_client_port: None,

@@ -28,6 +28,8 @@ pub enum StoreError {
     UnsupportedCipher(String),
     /// This format of key store is not supported.
     UnsupportedKind(&'static str),
+    /// The format can only be read with the feature `tls-key-stores`.
+    FeatureNeeded,
     /// The bytes are damaged, or incomplete.
     Damaged(String),
 }
@@ -64,6 +66,10 @@ impl fmt::Display for StoreError {
                 f,
                 "{kind} stores are not supported; convert the store with `keytool -importkeystore \
                  -deststoretype PKCS12`"
+            ),
+            Self::FeatureNeeded => f.write_str(
+                "PKCS #12, JKS and encrypted keys need the feature `tls-key-stores` of znode; \
+                 enable it, or use PEM without encryption",
             ),
             Self::Damaged(why) => write!(f, "it cannot be parsed: {why}"),
         }

@@ -11,9 +11,8 @@ use pkcs8::spki::AlgorithmIdentifierRef;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use sha1::{Digest as _, Sha1};
 
-use super::{Identity, StoreError};
+use super::{Identity, JKS_MAGIC, StoreError};
 
-const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 /// The text that is hashed between the password and the content, to compute the seal (checksum) of
 /// a store.
 const SALT_OF_SEAL: &[u8] = b"Mighty Aphrodite";
@@ -25,11 +24,6 @@ const KEY_PROTECTOR: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.
 enum Entry<'a> {
     Key { hidden: &'a [u8], chain: Vec<CertificateDer<'static>> },
     Trusted(CertificateDer<'static>),
-}
-
-/// Returns whether these bytes are a JKS key store.
-pub(super) fn is_one(bytes: &[u8]) -> bool {
-    bytes.starts_with(&MAGIC)
 }
 
 /// Reads the first private key of a store, and its certificates.
@@ -64,7 +58,7 @@ fn utf16(password: &str) -> Vec<u8> {
 }
 
 fn entries<'a>(bytes: &'a [u8], password: &[u8]) -> Result<Vec<Entry<'a>>, StoreError> {
-    let mut from = Reader(&content(bytes, password)?[MAGIC.len()..]);
+    let mut from = Reader(&content(bytes, password)?[JKS_MAGIC.len()..]);
     let version = from.number()?;
     if version != 1 && version != 2 {
         return Err(StoreError::Damaged(format!("unknown JKS version {version}")));
@@ -86,7 +80,7 @@ fn entries<'a>(bytes: &'a [u8], password: &[u8]) -> Result<Vec<Entry<'a>>, Store
 /// Returns the content of a store without its seal, after checking the seal. Without a password the
 /// seal is not checked, as in Java.
 fn content<'a>(bytes: &'a [u8], password: &[u8]) -> Result<&'a [u8], StoreError> {
-    let cut = bytes.len().checked_sub(SHA1_LEN).filter(|cut| *cut >= MAGIC.len());
+    let cut = bytes.len().checked_sub(SHA1_LEN).filter(|cut| *cut >= JKS_MAGIC.len());
     let (content, seal) = bytes.split_at(cut.ok_or_else(short)?);
     let sealed = Sha1::new().chain_update(password).chain_update(SALT_OF_SEAL);
     if !password.is_empty() && sealed.chain_update(content).finalize()[..] != *seal {
@@ -177,7 +171,7 @@ mod tests {
 
     /// Returns a store that contains `certificate` as its only trusted certificate.
     fn store(certificate: &[u8], password: &str) -> Vec<u8> {
-        let mut bytes = MAGIC.to_vec();
+        let mut bytes = JKS_MAGIC.to_vec();
         for number in [2_u32, 1, 2] {
             bytes.extend_from_slice(&number.to_be_bytes());
         }
@@ -215,7 +209,7 @@ mod tests {
         fn reading_arbitrary_bytes_does_not_panic(
             bytes in proptest::collection::vec(proptest::prelude::any::<u8>(), 0..200)
         ) {
-            let _ = read_trusted(&[&MAGIC[..], &bytes].concat(), "");
+            let _ = read_trusted(&[&JKS_MAGIC[..], &bytes].concat(), "");
         }
     }
 }

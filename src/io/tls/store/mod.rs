@@ -5,9 +5,13 @@
 //! and it may change in any version.
 
 mod ec;
+#[cfg(feature = "tls-key-stores")]
+mod encrypted_key;
 mod error;
+#[cfg(feature = "tls-key-stores")]
 mod jks;
 mod pem;
+#[cfg(feature = "tls-key-stores")]
 mod pkcs12;
 
 use rustls::crypto::CryptoProvider;
@@ -20,6 +24,9 @@ use super::certificate::Certificate;
 
 /// A private key and its certificates: that of the key itself, and those of its issuers.
 pub type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+
+/// The first bytes of a store in the format JKS.
+const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 
 /// The format of a key store.
 enum Kind {
@@ -37,8 +44,12 @@ enum Kind {
 /// The reason why there is no key, or why it cannot be read.
 pub fn read_identity(bytes: &[u8], password: &str) -> Result<Identity, StoreError> {
     let (chain, key) = match kind(bytes)? {
+        #[cfg(feature = "tls-key-stores")]
         Kind::Jks => jks::read_identity(bytes, password)?,
+        #[cfg(feature = "tls-key-stores")]
         Kind::Pkcs12 => pkcs12::read_identity(bytes, password)?,
+        #[cfg(not(feature = "tls-key-stores"))]
+        Kind::Jks | Kind::Pkcs12 => return Err(StoreError::FeatureNeeded),
         Kind::Certificate => return Err(StoreError::NoKey),
         Kind::Pem => pem::read_identity(bytes, password)?,
     };
@@ -50,13 +61,18 @@ pub fn read_identity(bytes: &[u8], password: &str) -> Result<Identity, StoreErro
 ///
 /// # Errors
 /// The reason why there is no certificate, or why it cannot be read.
+#[cfg_attr(not(feature = "tls-key-stores"), expect(unused_variables, reason = "not encrypted"))]
 pub fn read_trusted(
     bytes: &[u8],
     password: &str,
 ) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let trusted = match kind(bytes)? {
+        #[cfg(feature = "tls-key-stores")]
         Kind::Jks => jks::read_trusted(bytes, password)?,
+        #[cfg(feature = "tls-key-stores")]
         Kind::Pkcs12 => pkcs12::read_trusted(bytes, password)?,
+        #[cfg(not(feature = "tls-key-stores"))]
+        Kind::Jks | Kind::Pkcs12 => return Err(StoreError::FeatureNeeded),
         Kind::Certificate => vec![bytes.to_vec().into()],
         Kind::Pem => pem::read_certificates(bytes)?,
     };
@@ -113,7 +129,7 @@ fn kind(bytes: &[u8]) -> Result<Kind, StoreError> {
     /// certificate.
     const LONG: u8 = 0x80;
 
-    if jks::is_one(bytes) {
+    if bytes.starts_with(&JKS_MAGIC) {
         return Ok(Kind::Jks);
     }
     if bytes.starts_with(&JCEKS) {

@@ -1,12 +1,9 @@
 //! Reads PEM: certificates and private keys as text.
 
-use pkcs8::der::{Decode, Reader, SliceReader, asn1::AnyRef};
-use pkcs8::spki::AlgorithmIdentifierRef;
-use pkcs8::{EncryptedPrivateKeyInfoRef, ObjectIdentifier, pkcs5};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use super::{Identity, StoreError, pkcs12};
+use super::{Identity, StoreError};
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
@@ -37,6 +34,7 @@ pub(super) fn read_certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'stat
 }
 
 /// Returns the first private key of a PEM text, after decrypting it if needed.
+#[cfg_attr(not(feature = "tls-key-stores"), expect(unused_variables, reason = "not decrypted"))]
 pub(super) fn read_key(bytes: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
     for section in sections(&text(bytes))? {
         if !section.label.ends_with("PRIVATE KEY") {
@@ -51,7 +49,10 @@ pub(super) fn read_key(bytes: &[u8], password: &str) -> Result<PrivateKeyDer<'st
             "PRIVATE KEY" => Ok(PrivateKeyDer::Pkcs8(der.into())),
             "RSA PRIVATE KEY" => Ok(PrivateKeyDer::Pkcs1(der.into())),
             "EC PRIVATE KEY" => Ok(PrivateKeyDer::Sec1(der.into())),
-            "ENCRYPTED PRIVATE KEY" => decrypted(&der, password),
+            #[cfg(feature = "tls-key-stores")]
+            "ENCRYPTED PRIVATE KEY" => super::encrypted_key::decrypt(&der, password),
+            #[cfg(not(feature = "tls-key-stores"))]
+            "ENCRYPTED PRIVATE KEY" => Err(StoreError::FeatureNeeded),
             label => {
                 let what = format!("a private key of the kind {label:?} is not supported");
                 Err(StoreError::Damaged(what))
@@ -107,38 +108,4 @@ impl Section {
         let info = headers.lines().find_map(|line| line.trim().strip_prefix("DEK-Info:"));
         info.map_or(Some("a cipher"), |info| info.split(',').next().map(str::trim))
     }
-}
-
-/// Decrypts a PKCS #8 key.
-fn decrypted(encrypted: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
-    let algorithm = algorithm(encrypted).map_err(StoreError::damaged)?;
-    let unsupported = |oid: &ObjectIdentifier| {
-        let name = pkcs12::cipher_name(oid.as_bytes()).map(str::to_owned);
-        StoreError::UnsupportedCipher(name.unwrap_or_else(|| oid.to_string()))
-    };
-    let Ok(key) = EncryptedPrivateKeyInfoRef::try_from(encrypted) else {
-        return Err(unsupported(&algorithm));
-    };
-    if password.is_empty() {
-        return Err(StoreError::PasswordNeeded);
-    }
-    match key.decrypt(password) {
-        Ok(key) => Ok(PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into())),
-        Err(pkcs8::Error::EncryptedPrivateKey(error)) => Err(match error {
-            pkcs5::Error::UnsupportedAlgorithm { oid } => unsupported(&oid),
-            pkcs5::Error::NoPbes1CryptSupport => unsupported(&algorithm),
-            _ => StoreError::WrongPassword,
-        }),
-        // By chance, a wrong password may give something that looks decrypted.
-        Err(_) => Err(StoreError::WrongPassword),
-    }
-}
-
-/// Returns the algorithm by which a PKCS #8 key is encrypted.
-fn algorithm(encrypted: &[u8]) -> pkcs8::der::Result<ObjectIdentifier> {
-    SliceReader::new(encrypted)?.sequence(|reader| {
-        let algorithm = AlgorithmIdentifierRef::decode(reader)?;
-        AnyRef::decode(reader)?;
-        Ok(algorithm.oid)
-    })
 }

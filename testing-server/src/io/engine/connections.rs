@@ -23,7 +23,7 @@ impl Shared {
     }
 
     /// Waits until the server core has closed a connection that has no task yet.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     pub(in crate::io) async fn ended(&self, conn: ConnId) {
         use std::task::Poll;
 

@@ -16,7 +16,7 @@ use crate::io::engine::Shared;
 use crate::io::known_addresses::KnownAddresses;
 use crate::io::listen_attempts::system_resolver;
 use crate::io::socket_options::SocketOptions;
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 use crate::io::tls::PeerSecurity;
 
 /// The log message for a server that neither accepts nor refuses connections, or cannot be found.
@@ -40,7 +40,7 @@ pub(crate) struct TcpPeers {
     /// vanished, and routers do not drop idle connections: `tcpKeepAlive`.
     pub(crate) keep_alive: bool,
     /// The TLS configuration; `None` for plain text.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     pub(crate) security: Option<PeerSecurity>,
 }
 
@@ -115,7 +115,7 @@ fn log_problem(shared: &Shared, host: &str, port: u16, error: &io::Error, what: 
     }
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 impl TcpPeers {
     async fn connected(
         &self,
@@ -144,7 +144,7 @@ impl TcpPeers {
     }
 }
 
-#[cfg(not(feature = "tls"))]
+#[cfg(not(feature = "__tls"))]
 #[expect(clippy::unused_async, reason = "with TLS there is something to wait for")]
 impl TcpPeers {
     async fn connected(
@@ -194,7 +194,7 @@ impl TcpPeers {
             sockets: SocketOptions::default(),
             dial_timeout: Duration::from_secs(5),
             keep_alive: false,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "__tls")]
             security: None,
         }
     }

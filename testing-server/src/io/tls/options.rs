@@ -131,7 +131,7 @@ impl ServerTls {
         &self,
         certificates: &Certificates,
     ) -> Result<Arc<ServerConfig>, ServerTlsError> {
-        let provider = self.provider();
+        let provider = self.provider()?;
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&self.versions)
             .map_err(|error| ServerTlsError::new("TLS versions and cipher suites", error))?;
@@ -150,12 +150,15 @@ impl ServerTls {
     }
 
     /// Returns the cryptography provider, with only the allowed cipher suites.
-    pub(super) fn provider(&self) -> Arc<CryptoProvider> {
-        let mut provider = rustls::crypto::ring::default_provider();
+    ///
+    /// # Errors
+    /// The program has not installed a provider.
+    pub(super) fn provider(&self) -> Result<Arc<CryptoProvider>, ServerTlsError> {
+        let mut provider = Arc::unwrap_or_clone(crypto_provider()?);
         if !self.suites.is_empty() {
             provider.cipher_suites.retain(|suite| self.suites.contains(&java_name(suite)));
         }
-        Arc::new(provider)
+        Ok(Arc::new(provider))
     }
 
     fn verifier(
@@ -175,8 +178,19 @@ impl ServerTls {
 }
 
 /// Returns the names in Java of all supported cipher suites.
-pub(crate) fn cipher_suites() -> Vec<String> {
-    rustls::crypto::ring::default_provider().cipher_suites.iter().map(java_name).collect()
+///
+/// # Errors
+/// The program has not installed a provider.
+pub(crate) fn cipher_suites() -> Result<Vec<String>, ServerTlsError> {
+    Ok(crypto_provider()?.cipher_suites.iter().map(java_name).collect())
+}
+
+/// Returns the provider of cryptography, which is the same as the client's.
+///
+/// # Errors
+/// The program has not installed a provider.
+pub(super) fn crypto_provider() -> Result<Arc<CryptoProvider>, ServerTlsError> {
+    znode::tls_provider::choose().map_err(|error| ServerTlsError::new("TLS", error))
 }
 
 fn java_name(suite: &rustls::SupportedCipherSuite) -> String {
@@ -252,7 +266,7 @@ mod tests {
 
     #[test]
     fn tls_cipher_suites_are_named_as_in_java() {
-        let suites = cipher_suites();
+        let suites = cipher_suites().unwrap();
         for name in ["TLS_AES_128_GCM_SHA256", "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"] {
             assert!(suites.iter().any(|suite| suite == name), "{suites:?}");
         }

@@ -100,7 +100,7 @@ gpLM/ZcnSjO9VKmBS8f2mQ==
     fn certificate_with_a_wildcard_is_valid_for_the_members_that_it_matches() {
         let certificates = read_trusted(WILDCARD.as_bytes(), "").unwrap();
         let certificate = certificates[0].clone();
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = znode::tls_provider::choose().unwrap().signature_verification_algorithms;
         let trust = Trust::new(RootCertStore::empty(), certificates, true, algorithms).unwrap();
         let members = ["zk1.zk.example.org", "zk1.example.org", "10.0.0.1"].map(str::to_owned);
         let hosts: Vec<_> = hosts(&trust, &certificate, &[], members.into()).into_iter().collect();

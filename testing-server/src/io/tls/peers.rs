@@ -5,16 +5,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustls::ClientConfig;
 use rustls::client::Resumption;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
+use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use znode::Transport;
 use znode::tls_trust::Trust;
+use znode::tls_verifier::Verifier;
 
 use super::super::engine::Shared;
 use super::super::known_addresses::KnownAddresses;
@@ -99,8 +98,8 @@ impl PeerTls {
         trust: Arc<Trust>,
     ) -> Result<TlsConnector, ServerTlsError> {
         let place = "TLS versions and cipher suites for other servers";
-        let verifier = Verifier { trust, checks_names: self.checks_names };
-        let builder = ClientConfig::builder_with_provider(self.tls.provider())
+        let verifier = Verifier::new(trust, self.checks_names);
+        let builder = ClientConfig::builder_with_provider(self.tls.provider()?)
             .with_protocol_versions(&self.tls.versions)
             .map_err(|error| ServerTlsError::new(place, error))?
             .dangerous()
@@ -232,53 +231,5 @@ async fn in_time<T>(handshake: impl Future<Output = io::Result<T>>) -> io::Resul
 impl std::fmt::Debug for PeerSecurity {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("PeerSecurity").field("plain_too", &self.plain_too).finish_non_exhaustive()
-    }
-}
-
-/// Accepts the certificates that the trust store allows, and checks their host names if
-/// `checks_names` is set. As with Apache's servers, the common name counts if subjectAltName
-/// contains no host name.
-#[derive(Debug)]
-struct Verifier {
-    trust: Arc<Trust>,
-    checks_names: bool,
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        issuers: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        self.trust.check_issuer(certificate, issuers, now)?;
-        if self.checks_names {
-            self.trust.check_name(certificate, issuers, name, now)?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signed, &self.trust.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signed, &self.trust.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.trust.algorithms.supported_schemes()
     }
 }

@@ -10,7 +10,7 @@ use rustls::sign::SingleCertAndKey;
 use znode::tls_trust::Trust;
 use znode::{Secret, tls_store};
 
-use super::options::ServerTlsError;
+use super::options::{ServerTlsError, crypto_provider};
 use crate::io::text_files::decode_value;
 
 /// The location of certificates, and optionally of a private key.
@@ -143,7 +143,7 @@ impl Store {
         &self,
         content: &Content,
     ) -> Result<Arc<SingleCertAndKey>, ServerTlsError> {
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = crypto_provider()?;
         let identity = tls_store::read_identity(content.bytes.expose(), self.password(content)?);
         let identity = identity.map_err(|error| ServerTlsError::new(&self.place(), error))?;
         let key = tls_store::certified_key(identity, &provider);
@@ -158,7 +158,7 @@ impl Store {
     pub(super) fn trust(&self, content: &Content) -> Result<Arc<Trust>, ServerTlsError> {
         let configured = tls_store::read_trusted(content.bytes.expose(), self.password(content)?);
         let configured = configured.map_err(|error| ServerTlsError::new(&self.place(), error))?;
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let algorithms = crypto_provider()?.signature_verification_algorithms;
         let trust = Trust::new(RootCertStore::empty(), configured, true, algorithms);
         trust.map(Arc::new).map_err(|error| ServerTlsError::new(&self.place(), error))
     }

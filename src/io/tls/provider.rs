@@ -1,0 +1,29 @@
+//! Chooses the provider of cryptography for rustls.
+//!
+//! The module does not appear in the documentation. The server in `testing-server` uses it, too,
+//! and it may change in any version.
+
+use std::sync::Arc;
+
+use rustls::crypto::CryptoProvider;
+
+/// The error if the program has not installed a provider, and ring is not linked.
+#[derive(Debug, Clone, Copy, thiserror::Error)]
+#[error(
+    "no provider of cryptography is installed for rustls; at the start of the program, call \
+     install_default() on one, such as rustls::crypto::aws_lc_rs::default_provider()"
+)]
+pub struct NoProvider;
+
+/// Returns the installed provider, if the feature `tls-installed-provider` asks for it. Otherwise
+/// returns ring. Never installs a provider: that is the program's decision.
+///
+/// # Errors
+/// Neither of them is available.
+pub fn choose() -> Result<Arc<CryptoProvider>, NoProvider> {
+    let installed = CryptoProvider::get_default();
+    let installed = installed.filter(|_| cfg!(feature = "tls-installed-provider")).cloned();
+    #[cfg(feature = "tls")]
+    let installed = installed.or_else(|| Some(Arc::new(rustls::crypto::ring::default_provider())));
+    installed.ok_or(NoProvider)
+}
