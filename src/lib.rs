@@ -246,3 +246,5 @@ pub use types::secret::Secret;
 #[doc(hidden)]
 pub use types::state::StateListener;
 pub use types::state::{State, StateChange};
+#[doc(hidden)]
+pub use types::utc;

@@ -30,7 +30,6 @@ pub mod shell;
 mod signals;
 mod subtree;
 mod transfer;
-mod utc;
 mod values;
 
 use std::ffi::OsString;

@@ -12,7 +12,6 @@ use tokio::task::spawn_blocking;
 use znode::Stat;
 
 use crate::progress::Progress;
-use crate::utc;
 
 /// The number of bytes that a long command collects before it writes them.
 const COLLECTED_MAX: usize = 64 * 1024;
@@ -173,7 +172,7 @@ pub(crate) fn put_data(object: &mut Map<String, Value>, data: &[u8]) {
 pub(crate) fn figures(stat: &Stat) -> [(&'static str, String, Value); 11] {
     let number = |name, number: i64| (name, number.to_string(), json!(number));
     let id = |name, id: String| (name, id.clone(), json!(id));
-    let time = |name, ms: i64| (name, utc::format(ms), json!(ms));
+    let time = |name, ms: i64| (name, znode::utc::iso(ms), json!(ms));
     [
         id("cZxid", stat.czxid.to_string()),
         time("ctime", stat.ctime),

@@ -10,3 +10,4 @@ pub mod path;
 pub(crate) mod random;
 pub(crate) mod secret;
 pub(crate) mod state;
+pub mod utc;

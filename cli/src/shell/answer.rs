@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use znode::Stat;
 
-use super::text::{date, one_line};
+use super::text::one_line;
 
 /// The answer of the shell to a command.
 #[derive(Debug)]
@@ -72,7 +72,7 @@ impl Answer {
 /// value as JSON.
 fn figures(stat: &Stat) -> [(&'static str, (String, Value)); 11] {
     let hex = |text: String| (text.clone(), json!(text));
-    let time = |ms: i64| (date(ms), json!(ms));
+    let time = |ms: i64| (znode::utc::java(ms), json!(ms));
     let number = |number: i32| (number.to_string(), json!(number));
     [
         ("cZxid", hex(stat.czxid.to_string())),

@@ -119,40 +119,6 @@ pub(super) fn hex_dump(data: &[u8]) -> String {
     text + LINE
 }
 
-/// Converts milliseconds since 1970 to a date and time in UTC, in the format of `zkCli`.
-pub(super) fn date(ms: i64) -> String {
-    const WEEKDAYS: [&str; 7] = ["Thu", "Fri", "Sat", "Sun", "Mon", "Tue", "Wed"];
-    const MONTHS: [&str; 12] =
-        ["Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec", "Jan", "Feb"];
-    const DAYS_IN_400_YEARS: i64 = 146_097;
-    /// The number of days from March 1st of the year 0 to January 1st, 1970.
-    const DAYS_BEFORE_1970: i64 = 719_468;
-
-    let name = |names: &[&'static str], at: i64| {
-        usize::try_from(at).ok().and_then(|at| names.get(at).copied()).unwrap_or_default()
-    };
-    let seconds = ms.div_euclid(1000);
-    let (days, second) = (seconds.div_euclid(86_400), seconds.rem_euclid(86_400));
-    // Years begin in March here, so that a leap day is the last day of its year.
-    let since_start = days + DAYS_BEFORE_1970;
-    let era = since_start.div_euclid(DAYS_IN_400_YEARS);
-    let day_of_era = since_start.rem_euclid(DAYS_IN_400_YEARS);
-    let leap_days = day_of_era / 1460 - day_of_era / 36_524 + day_of_era / 146_096;
-    let year_of_era = (day_of_era - leap_days) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let year = era * 400 + year_of_era + i64::from(month >= 10);
-    format!(
-        "{} {} {day:02} {:02}:{:02}:{:02} UTC {year}",
-        name(&WEEKDAYS, days.rem_euclid(7)),
-        name(&MONTHS, month),
-        second / 3600,
-        second / 60 % 60,
-        second % 60,
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -197,19 +163,5 @@ mod tests {
         assert_eq!(rows[1], format!("|00000010| 00 7e{} |.~{}|", " ".repeat(42), " ".repeat(14)));
         assert!(dump.lines().all(|line| line.len() == full.len() || line.starts_with("  ")));
         assert_eq!(hex_dump(b""), "");
-    }
-
-    #[test]
-    fn times_are_shown_as_dates() {
-        for (ms, text) in [
-            (0, "Thu Jan 01 00:00:00 UTC 1970"),
-            (-1, "Wed Dec 31 23:59:59 UTC 1969"),
-            (951_782_400_000, "Tue Feb 29 00:00:00 UTC 2000"),
-            (951_868_800_000, "Wed Mar 01 00:00:00 UTC 2000"),
-            (1_553_590_258_999, "Tue Mar 26 08:50:58 UTC 2019"),
-            (1_735_689_599_000, "Tue Dec 31 23:59:59 UTC 2024"),
-        ] {
-            assert_eq!(date(ms), text);
-        }
     }
 }
