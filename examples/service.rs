@@ -8,7 +8,6 @@ use std::error::Error;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch::{self, Receiver};
 use tokio::time::{sleep, timeout};
 use znode::{ConnectOptions, NodeValue, Supervisor};
@@ -24,7 +23,10 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let servers = arguments.next().unwrap_or_else(|| "127.0.0.1:2181".to_owned());
     let id = arguments.next().unwrap_or_else(|| format!("host-{}", std::process::id()));
 
-    let mut terminated = signal(SignalKind::terminate())?;
+    #[cfg(unix)]
+    let mut terminated = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminated = tokio::signal::windows::ctrl_shutdown()?; // how a container is stopped
     let supervisor = Supervisor::connect(ConnectOptions::new(), &servers).await?;
     let _servers = supervisor.follow_config(); // members of the ensemble may be replaced
     let mut events = supervisor.events();

@@ -263,10 +263,13 @@ impl LeaderSelector {
     /// use std::ops::ControlFlow;
     /// use std::sync::atomic::{AtomicU32, Ordering};
     /// use std::time::Duration;
-    /// use tokio::signal::unix::{SignalKind, signal};
+    /// use tokio::signal;
     /// use znode_recipes::LeaderSelector;
     ///
-    /// let mut terminated = signal(SignalKind::terminate())?;
+    /// #[cfg(unix)]
+    /// let mut terminated = signal::unix::signal(signal::unix::SignalKind::terminate())?;
+    /// #[cfg(windows)]
+    /// let mut terminated = signal::windows::ctrl_shutdown()?;
     /// let stop = async { _ = terminated.recv().await };
     /// let (host, reports) = (String::from("host-1"), AtomicU32::new(0));
     /// let (host, reports) = (&host, &reports); // borrowed by the work
