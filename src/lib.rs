@@ -15,7 +15,8 @@
 //! ```
 //!
 //! Locks and other recipes are in `znode-recipes`. `znode-testing` has a ZooKeeper server for unit
-//! tests, which starts in less than a millisecond, without Java or Docker.
+//! tests, which starts in less than a millisecond, without Java or Docker. The [manual] covers all
+//! three packages.
 //!
 //! | to | use |
 //! |---|---|
@@ -146,7 +147,7 @@
 //! The client logs through [`tracing`](https://docs.rs/tracing). A lost session is a warning. The
 //! fields are `session_id`, `server`, `path` and `error`, where they apply. Each operation has a
 //! span of the level `DEBUG` below the caller's current span, from the call of its method until its
-//! future is ready or dropped. The page `docs/logs.md` of the repository has the details.
+//! future is ready or dropped. The [manual](manual::logs) has the details.
 //!
 //! # Features
 //!
@@ -180,10 +181,15 @@ mod connect;
 mod error;
 mod framework;
 mod io;
+#[cfg(test)]
+mod manual_links;
 mod ops;
 mod supervisor;
 mod tap;
 mod types;
+
+// The module `manual`, which `build.rs` makes of the README and the pages in `docs/`.
+include!(concat!(env!("OUT_DIR"), "/manual.rs"));
 
 pub use client::Client;
 pub use client::reply::Reply;

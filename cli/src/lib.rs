@@ -1,5 +1,6 @@
 //! The command `znode`, which reads and changes the nodes of an Apache ZooKeeper ensemble, and runs
-//! programs while it holds a lock. `znode --help` explains it.
+//! programs while it holds a lock. `znode --help` and the
+//! [manual](znode::manual::command_line) explain it.
 //!
 //! Other programs can use [`check`], the health check of `znode check`.
 //!

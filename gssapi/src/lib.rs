@@ -23,7 +23,7 @@
 //! `pkg-config` and `libclang-dev`. Calls that may wait for a Kerberos server run on a separate
 //! thread.
 //!
-//! The page `docs/kerberos.md` in the repository describes the set-up and the errors.
+//! The [manual](znode::manual::kerberos) describes the set-up and the errors.
 
 mod context;
 mod credentials;

@@ -2,6 +2,10 @@
 //! [`znode`]. Each lock returns a guard with a fencing token. Most recipes use the same nodes as
 //! Apache Curator, so programs with either library can work together.
 //!
+//! The [manual](znode::manual) has pages on [locks and leaders](znode::manual::locks),
+//! [queues](znode::manual::queues), [caches](znode::manual::watches#caches),
+//! [other recipes](znode::manual::recipes) and [services](znode::manual::services).
+//!
 //! ```no_run
 //! use znode::Client;
 //! use znode_recipes::{LockError, Mutex};

@@ -27,8 +27,9 @@
 //! # }
 //! ```
 //!
-//! The server speaks the client protocol of ZooKeeper 3.9. `docs/differences.md` in the repository
-//! lists where it differs from Apache's server.
+//! The server speaks the client protocol of ZooKeeper 3.9. The [manual](znode::manual) describes
+//! [testing](znode::manual::testing) and [simulations](znode::manual::simulation), and lists where
+//! the server [differs from Apache's](znode::manual::differences).
 //!
 //! | you test | use |
 //! |---|---|

@@ -8,11 +8,12 @@ use std::process::Command;
 use znode_testing::Config;
 
 /// The pages outside of `docs/`.
-const GUIDES: [&str; 7] = [
+const GUIDES: [&str; 8] = [
     "ARCHITECTURE.md",
     "BENCHMARKS.md",
     "CONTRIBUTING.md",
     "README.md",
+    "cli/README.md",
     "recipes/README.md",
     "testing-server/README.md",
     "testing-server/macros/README.md",
