@@ -143,6 +143,7 @@ impl Running {
 
     /// Waits for a line of standard error that contains `part`. The supervised command may print
     /// other lines before.
+    #[cfg(target_os = "linux")]
     pub(crate) async fn message_with(&mut self, part: &str) -> String {
         loop {
             let message = self.message().await;
@@ -152,6 +153,7 @@ impl Running {
         }
     }
 
+    #[cfg(unix)]
     pub(crate) async fn signal(&self, name: &str) {
         let process = self.child.id().expect("it runs").to_string();
         let sent = Command::new("kill").args([name, &process]).status().await.unwrap();

@@ -5,8 +5,8 @@
 use std::fs;
 use std::path::Path;
 
-#[cfg(target_os = "linux")]
 use tempfile::TempDir;
+#[cfg(target_os = "linux")]
 use znode::Client;
 
 use crate::Config;

@@ -12,6 +12,7 @@ use crate::{Dir, Server, command};
 
 /// The exit code and the output of a command.
 struct Finished {
+    #[cfg_attr(not(unix), expect(dead_code, reason = "only tests for Unix read it"))]
     code: Option<i32>,
     out: String,
     err: String,
@@ -24,6 +25,7 @@ fn run(word: &str, config: &Path) -> Finished {
 }
 
 /// Returns the address of a server that was started in the background.
+#[cfg(unix)]
 fn started(said: &Finished) -> String {
     assert_eq!(said.code, Some(0), "{} {}", said.out, said.err);
     said.out.lines().find(|line| line.starts_with("127.0.0.1:")).unwrap().to_owned()
@@ -44,8 +46,10 @@ fn process_named(word: &str) -> Child {
 }
 
 /// Stops the server in the background, even if the test fails.
+#[cfg(unix)]
 struct StopOnDrop<'a>(&'a Path);
 
+#[cfg(unix)]
 impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         run("stop", self.0);

@@ -1,9 +1,8 @@
 //! The program from its start to its end: log, signals, errors and exit codes.
 
 use std::fs;
-use std::process::Command;
 #[cfg(unix)]
-use std::{sync::mpsc, thread, time::Duration};
+use std::{process::Command, sync::mpsc, thread, time::Duration};
 
 use znode::{Client, CreateMode};
 

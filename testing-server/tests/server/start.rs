@@ -9,7 +9,9 @@ use std::process::{Command, Output};
 #[cfg(unix)]
 use std::time::Duration;
 
-use znode::{Client, CreateMode};
+use znode::Client;
+#[cfg(unix)]
+use znode::CreateMode;
 #[cfg(unix)]
 use znode_tests::support::reserved_port;
 
