@@ -36,7 +36,7 @@
 //! | code that uses ZooKeeper | `#[znode_testing::test]`, or [`TestingServer`] |
 //! | a new leader, or servers that are cut off | [`TestingCluster`] |
 //! | a broken network, also in front of Apache's server | [`FaultProxy`] |
-//! | everything together, with random faults that can be repeated | [`Simulation`] |
+//! | everything together, with repeatable random faults | [`Simulation`](znode::manual::simulation) |
 //!
 //! [`InstanceSpec`] sets up a server, for example with keys of a `zoo.cfg`.
 //!
@@ -44,13 +44,13 @@
 //!
 //! No feature is on by default.
 //!
-//! - `simulation`: [`Simulation`], which runs whole systems in virtual time
-//! - `tls`: [`InstanceSpec::tls`], a port for TLS, which accepts Java's key stores and can
+//! - `simulation`: `Simulation`, which runs whole systems in virtual time
+//! - `tls`: `InstanceSpec::tls`, a port for TLS, which accepts Java's key stores and can
 //!   authenticate clients by their certificates
 //! - `pkcs12`: the same as `tls`
 //! - `tls-installed-provider`: instead of `tls`, for programs that
 //!   [use rustls themselves](znode::manual::tls#programs-that-use-rustls)
-//! - `admin`: [`InstanceSpec::admin`] and [`InstanceSpec::metrics`], HTTP for operators
+//! - `admin`: `InstanceSpec::admin` and `InstanceSpec::metrics`, HTTP for operators
 //! - `program`: the program `znode-server`, with `tls` and `admin`. Install it with
 //!   `cargo install --path testing-server --features program`
 //!
