@@ -26,7 +26,11 @@ def links(page: Path) -> list[str]:
 
 @functools.cache
 def anchors(page: Path) -> set[str]:
-    found = re.findall(r' id="([^"]*)"', page.read_text(encoding="utf-8"))
+    text = page.read_text(encoding="utf-8")
+    # For an item in a private module, rustdoc writes a page that forwards to the public name.
+    if forward := re.search(r'http-equiv="refresh" content="0;URL=([^"]*)"', text):
+        return anchors((page.parent / forward[1]).resolve())
+    found = re.findall(r' id="([^"]*)"', text)
     return {unquote(html.unescape(anchor)) for anchor in found}
 
 

@@ -47,7 +47,7 @@ check_documentation() {
     # Cargo documents no development dependencies.
     sed -i '/^\[dev-dependencies\]$/d' Cargo.toml
     rm -rf "$doc"
-    cargo doc --quiet --no-deps "${LIBRARIES[@]/#/--package=}"
+    RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps "${LIBRARIES[@]/#/--package=}"
     for page in "$ROOT"/docs/*.md; do
         name=$(basename "$page" .md)
         if ! grep -q 'class="docblock"' "$doc/znode/manual/${name//-/_}/index.html"; then
