@@ -273,3 +273,19 @@ fn public_functions_document_errors_and_cancel_safety() {
     assert!(functions > 0, "no public function was found");
     assert_none(&violations);
 }
+
+/// The tests are built with the feature `tls`. So none of them would notice code that is missing
+/// with `tls-installed-provider`.
+#[test]
+fn only_the_choice_of_the_provider_depends_on_the_feature_tls() {
+    let mut violations = Vec::new();
+    for source in sources().iter().filter(|source| source.name != "src/io/tls/provider.rs") {
+        for line in source.text.lines().filter(|line| !line.contains("tls-installed-provider")) {
+            if line.contains(r#"feature = "tls""#) || line.contains(r#"= "tls-system-roots""#) {
+                let advice = "use `__tls`, or also name `tls-installed-provider`";
+                violations.push(format!("{}: {}: {advice}", source.name, line.trim()));
+            }
+        }
+    }
+    assert_none(&violations);
+}
