@@ -203,6 +203,8 @@ pub use connect::follow::Follower;
 pub use connect::follow::HostListUpdater;
 pub use connect::hosts::{Attempt, HostProvider, NearestFirst, ShuffledRing};
 pub use connect::options::ConnectOptions;
+#[doc(hidden)]
+pub use error::refusals;
 pub use error::tls::{TlsError, TlsFault};
 pub use error::{Error, ErrorKind, Outcome};
 pub use framework::retry::{Retries, RetryPolicy};

@@ -11,6 +11,7 @@ const FOLDERS: [&str; 5] = ["src", "recipes/src", "testing-server/src", "cli/src
 
 /// Files and folders whose code does not wait, and uses no clock, socket or file.
 const PURE: &[&str] = &[
+    "src/error/refusals.rs",
     "src/framework/transact/attempt.rs",
     "src/types/random.rs",
     "src/sasl/",
@@ -18,7 +19,6 @@ const PURE: &[&str] = &[
     "src/proto/",
     "src/connect/hosts/",
     "src/supervisor/identities.rs",
-    "src/supervisor/refusals.rs",
     "gssapi/src/exchange.rs",
     "gssapi/src/explain.rs",
     "gssapi/src/server_name.rs",

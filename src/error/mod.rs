@@ -2,6 +2,7 @@
 
 mod kind;
 mod message;
+pub mod refusals;
 pub(crate) mod tls;
 
 use std::borrow::Cow;

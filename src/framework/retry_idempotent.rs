@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::future::{BoxFuture, FutureExt};
 
 use crate::client::Client;
+use crate::error::refusals::ErrorClass;
 use crate::error::{Error, ErrorKind};
 use crate::framework::retry::{Retries, RetryPolicy};
 
@@ -195,7 +196,7 @@ pub(super) fn is_unanswered(error: &Error) -> bool {
 /// Returns whether a write has failed, but may succeed later: it got no answer, or the server is
 /// read-only.
 pub(super) fn is_unwritten(error: &Error) -> bool {
-    is_unanswered(error) || error.kind() == ErrorKind::NotReadOnly
+    is_lost(error) || ErrorClass::of(error) == ErrorClass::Busy
 }
 
 /// Returns whether the connection was lost before the answer to the request arrived. The session

@@ -6,10 +6,10 @@ use std::sync::Weak;
 
 use tokio::time::sleep;
 
-use super::refusals::Refusals;
 use super::task::report;
 use super::{Shared, SupervisorEvent};
 use crate::client::Client;
+use crate::error::refusals::Refusals;
 use crate::error::{Error, ErrorKind};
 
 /// Something that a supervisor registers in every session: a node or a watch.

@@ -10,7 +10,6 @@
 //! | `next_session` | the options, servers and identities for the next session |
 //! | `identities` pure | which identities are replaced, or given up after refusals |
 //! | `keep` | the loop that keeps a registration in one session |
-//! | `refusals` pure | pauses after refusals, and which of them are reported |
 //! | `ephemeral`, `watch` | ephemeral nodes and watches that are registered in every session |
 //! | `watched` | the data and the children of a node, followed through all sessions |
 //! | `ancestors` | parents that are created again as they were |
@@ -21,7 +20,6 @@ mod ephemeral;
 mod identities;
 mod keep;
 mod next_session;
-mod refusals;
 mod session;
 mod start;
 mod task;

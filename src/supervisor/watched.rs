@@ -5,9 +5,9 @@ use bytes::Bytes;
 use tokio::time::sleep;
 
 use super::Supervisor;
-use super::refusals::Refusals;
 use crate::client::Client;
 use crate::error::ErrorKind;
+use crate::error::refusals::Refusals;
 use crate::framework::Watched;
 use crate::proto::{Stat, Zxid};
 

@@ -161,8 +161,9 @@ impl Shared {
             copied.process_events();
             copied.news = News::UNWATCHED;
             let seen = copied.session.client.last_zxid();
-            let cause = Cause::of(error);
-            let interruption = copied.step(|mirror, out| mirror.interrupt(cause, error, seen, out));
+            let (cause, random) = (Cause::of(error), copied.session.client.random());
+            let interruption =
+                copied.step(|mirror, out| mirror.interrupt(cause, error, seen, random, out));
             copied.interrupted = Some(self.path.clone());
             (interruption, copied.watcher.take())
         });

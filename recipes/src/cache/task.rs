@@ -19,7 +19,7 @@ use super::shared::Shared;
 use crate::error::RecipeError;
 use crate::support::catch_up::has_caught_up;
 use crate::support::retry::is_unreadable;
-use crate::support::sessions::{Sessions, lasting_refusals};
+use crate::support::sessions::Sessions;
 
 /// Keeps the copies of a cache up to date, until the cache ends.
 pub(super) fn follow(shared: Arc<Shared>, sessions: Sessions) -> impl Future<Output = ()> + Send {
@@ -68,7 +68,6 @@ impl Drop for Over {
 /// Keeps the copies up to date in one session or, with a supervisor, in each session. Returns why
 /// the cache has ended.
 async fn follow_sessions(shared: &Shared, mut sessions: Sessions) -> RecipeError {
-    let mut refusals = lasting_refusals();
     loop {
         let session = shared.lock().session.clone();
         let Err(error) = follow_session(shared, &session).await;
@@ -92,13 +91,7 @@ async fn follow_sessions(shared: &Shared, mut sessions: Sessions) -> RecipeError
                 }
                 shared.change(|copied| copied.session = Session::present(&sessions));
             }
-            AfterError::Retry => {
-                if interruption.is_first {
-                    refusals = lasting_refusals();
-                }
-                // Never fails, because the number of retries is not limited.
-                let _ = refusals.pause(&session.client, ()).await;
-            }
+            AfterError::Retry(pause) => sleep(pause).await,
         }
     }
 }

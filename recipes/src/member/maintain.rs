@@ -16,7 +16,8 @@ use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
 use crate::node::owner::belongs_to_session;
 use crate::node::read_after_sync::read_after_sync;
-use crate::support::retry::{ATTEMPTS_MAX, Pauses, is_retryable};
+use crate::support::interruption::{Refusals, is_passing};
+use crate::support::retry::{ATTEMPTS_MAX, is_retryable};
 
 /// Maintains a node in one session: creates it, and creates it again whenever it was deleted.
 #[derive(Debug)]
@@ -60,13 +61,14 @@ impl Maintainer {
     /// Maintains the node until a server refuses a request or the session ends, and returns the
     /// reason. After a refusal, this method can be called again.
     pub(super) async fn keep(&mut self) -> RecipeError {
-        let mut pauses = Pauses::between_long_attempts();
+        let mut refusals = Refusals::new();
         loop {
             let wanted = self.status.wanted();
             let stands = match self.make(&wanted).await {
                 // Too many requests are pending, or no server accepts writes.
-                Err(error) if is_retryable(&error) && error.kind() != ErrorKind::ConnectionLoss => {
-                    pauses.after(&self.client, &error).await;
+                Err(error) if is_passing(&error) => {
+                    refusals.is_news(&self.failed(error));
+                    refusals.pause(&self.client).await;
                     continue;
                 }
                 Ok(Some(czxid)) => Ok(Some(czxid)),
@@ -75,7 +77,7 @@ impl Maintainer {
             };
             let stayed = match stands {
                 Ok(Some(czxid)) => {
-                    pauses = Pauses::between_long_attempts();
+                    refusals = Refusals::new();
                     self.log_recovery();
                     self.status.report_existing(czxid, wanted.clone());
                     self.status.report_session(&self.client);

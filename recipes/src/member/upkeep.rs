@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
-use znode::{Client, ErrorKind, Parents, Retries, RetryPolicy, SessionId};
+use znode::{Client, ErrorKind, Parents, SessionId};
 
 use super::maintain::Maintainer;
 use super::node_status::{NodeState, NodeStatus};
@@ -14,22 +14,9 @@ use crate::error::RecipeError;
 use crate::support::interruption::Refusals;
 use crate::support::sessions::Sessions;
 
-/// The shortest pause after several writes of the node have each broken the connection. It is
-/// possible that the server refuses the data in this way, and each attempt interrupts all other
-/// requests of the session.
-const BREAK_PAUSE_MIN: Duration = Duration::from_secs(10);
-/// The longest pause after several writes of the node have each broken the connection.
-const BREAK_PAUSE_MAX: Duration = Duration::from_secs(60);
-
 /// The number of sessions that are remembered as possible owners of the node. An older session has
 /// expired long ago, even if the supervisor could not close it.
 const SESSION_IDS_MAX: usize = 8;
-
-/// Returns the retries after writes that have broken the connection. They have growing pauses and
-/// no limit.
-fn breaks() -> Retries {
-    RetryPolicy::exponential(BREAK_PAUSE_MIN, BREAK_PAUSE_MAX).retries()
-}
 
 /// How a maintained node is created, in every session.
 #[derive(Debug, Clone, Copy)]
@@ -93,8 +80,6 @@ pub(super) struct Upkeep {
     status: Arc<NodeStatus>,
     /// The errors since the node was last maintained successfully.
     refusals: Refusals<RecipeError>,
-    /// The pauses after writes that have each broken the connection.
-    breaks: Retries,
     /// Reports the end of the maintenance, even if the task has never run.
     _over: Over,
 }
@@ -108,17 +93,8 @@ impl Upkeep {
     ) -> Self {
         let over = Over(Arc::clone(status));
         let (path, status) = (Arc::clone(path), Arc::clone(status));
-        let (refusals, breaks) = (Refusals::new(), breaks());
-        Self {
-            sessions,
-            session_ids: Vec::new(),
-            path,
-            spec,
-            status,
-            refusals,
-            breaks,
-            _over: over,
-        }
+        let refusals = Refusals::new();
+        Self { sessions, session_ids: Vec::new(), path, spec, status, refusals, _over: over }
     }
 
     /// Maintains the node until `remove` is sent, or until the maintenance fails.
@@ -182,20 +158,16 @@ impl Upkeep {
                 self.status.report(NodeState::Resumed { generation });
                 return Ok(());
             }
-            let Self { sessions, status, refusals, breaks, .. } = &mut *self;
-            let client = sessions.client();
-            let pause = async {
-                match error.client_error().map(znode::Error::kind) {
-                    // These retries have no limit, so this call does not return an error.
-                    Some(ErrorKind::ConnectionLoss) => _ = breaks.pause(client, ()).await,
-                    _ => refusals.pause(client).await,
-                }
-            };
+            // The maintainer returns this error only after several writes have each broken the
+            // connection. The server may be refusing the data in this way.
+            if error.client_error().map(znode::Error::kind) == Some(ErrorKind::ConnectionLoss) {
+                self.refusals.mark_disruptive();
+            }
             tokio::select! {
                 biased;
-                () = pause => {}
+                () = self.refusals.pause(self.sessions.client()) => {}
                 // The server may accept other data.
-                () = status.until_other_data(number) => {}
+                () = self.status.until_other_data(number) => {}
             }
         }
     }
@@ -204,7 +176,7 @@ impl Upkeep {
     /// the node is maintained again.
     fn report(&mut self, error: &RecipeError) {
         if !matches!(self.status.state(), NodeState::Interrupted { .. }) {
-            (self.refusals, self.breaks) = (Refusals::new(), breaks());
+            self.refusals = Refusals::new();
         }
         if !self.refusals.is_news(error) {
             return;

@@ -3,57 +3,53 @@
 
 use std::fmt;
 
-use znode::{Client, Error, ErrorKind, Retries};
+use tokio::time::sleep;
+use znode::refusals::{self, ErrorClass};
+use znode::{Client, Error, ErrorKind};
 
-use super::retry::Pauses;
-use super::sessions::{SessionError, Sessions, lasting_refusals};
+use super::sessions::{SessionError, Sessions};
 
-/// The errors of a recipe since its last success, and the pauses after them.
+/// The errors of a recipe since its last success. The client's policy decides, and this type waits.
 pub(crate) struct Refusals<E: SessionError> {
-    /// The pauses after temporary refusals.
-    passing: Pauses,
-    lasting: Retries,
-    /// The most recent error of the client, if that was a temporary refusal.
-    passes: Option<Error>,
-    reported: Vec<(E::Kind, Option<ErrorKind>)>,
+    policy: refusals::Refusals<E::Kind>,
+    /// Whether the newest error came from a read-only server.
+    is_read_only: bool,
 }
 
 impl<E: SessionError> Refusals<E> {
     pub(crate) fn new() -> Self {
-        let passing = Pauses::between_long_attempts();
-        Self { passing, lasting: lasting_refusals(), passes: None, reported: Vec::new() }
+        Self { policy: refusals::Refusals::of_recipe(), is_read_only: false }
     }
 
     /// Records an error. Returns whether it is the first of its kind since the last success, so
     /// that the caller reports each kind once.
     pub(crate) fn is_news(&mut self, error: &E) -> bool {
-        self.passes = error.client_error().filter(|error| is_passing(error)).cloned();
-        let kind = (error.kind(), error.client_error().map(Error::kind));
-        let is_news = !self.reported.contains(&kind);
-        if is_news {
-            self.reported.push(kind);
-        }
-        is_news
+        let cause = error.client_error();
+        self.is_read_only = cause.map(Error::kind) == Some(ErrorKind::NotReadOnly);
+        self.policy.record(error.kind(), cause)
     }
 
-    /// Waits until the next attempt is due. After a temporary refusal, this takes up to four
-    /// seconds, and longer if the client has to connect to a server that accepts writes. After
-    /// every other error, it takes up to a minute.
+    /// Records that the newest attempt has itself broken the connection.
+    pub(crate) fn mark_disruptive(&mut self) {
+        self.policy.mark_disruptive();
+    }
+
+    /// Waits until the next attempt is due, and until the client has left a read-only server that
+    /// has refused the newest one.
     ///
     /// # Cancel safety
     /// If the future is dropped, the failed attempt still counts.
     pub(crate) async fn pause(&mut self, client: &Client) {
-        match &self.passes {
-            Some(refused) => self.passing.after(client, refused).await,
-            // These retries have no limit, so this call does not return an error.
-            None => _ = self.lasting.pause(client, ()).await,
+        sleep(self.policy.next_pause(client.random())).await;
+        if self.is_read_only {
+            client.until_writable().await;
         }
     }
 }
 
 impl<E: SessionError> fmt::Debug for Refusals<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Refusals").field("passes", &self.passes).finish_non_exhaustive()
+        f.debug_struct("Refusals").finish_non_exhaustive()
     }
 }
 
@@ -141,5 +137,5 @@ impl<E: SessionError> Interruption<E> {
 /// Returns whether a refusal is temporary: it may end in the same session, without any action of an
 /// operator.
 pub(crate) fn is_passing(error: &Error) -> bool {
-    matches!(error.kind(), ErrorKind::Overloaded | ErrorKind::NotReadOnly)
+    ErrorClass::of(error) == ErrorClass::Busy
 }

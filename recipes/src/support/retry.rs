@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use znode::refusals::ErrorClass;
 use znode::{Client, Error, ErrorKind, Parents, Retries, RetryPolicy};
 
 /// How often an operation creates a missing node before it fails. Each time, another client has
@@ -15,9 +16,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The number of retries without a pause. A parent that was just created usually still exists, so
 /// the first retries are likely to succeed.
 const AT_ONCE: u32 = 3;
-
-const LONG_PAUSE_MIN: Duration = Duration::from_millis(250);
-const LONG_PAUSE_MAX: Duration = Duration::from_secs(4);
 
 /// How often a write is sent if the connection is lost each time and the write was not executed.
 /// After that, the caller gets an error. The write itself may be the reason: a server closes the
@@ -39,12 +37,6 @@ pub(crate) struct Pauses(Retries);
 impl Pauses {
     pub(crate) fn new() -> Self {
         Self(policy().retries())
-    }
-
-    /// Creates longer pauses, for attempts that take several requests each, in a client that may
-    /// run many recipes.
-    pub(crate) fn between_long_attempts() -> Self {
-        Self(RetryPolicy::exponential(LONG_PAUSE_MIN, LONG_PAUSE_MAX).retries())
     }
 
     /// Waits until the next attempt is due.
@@ -95,10 +87,7 @@ pub(crate) async fn make_parent(
 /// Returns whether a write has failed for a temporary reason, so that it can be sent again, to this
 /// server or another one.
 pub(crate) fn is_retryable(error: &Error) -> bool {
-    matches!(
-        error.kind(),
-        ErrorKind::ConnectionLoss | ErrorKind::Overloaded | ErrorKind::NotReadOnly
-    )
+    error.kind() == ErrorKind::ConnectionLoss || ErrorClass::of(error) == ErrorClass::Busy
 }
 
 /// Returns whether an error means that a listed node exists, but that this client cannot read it.

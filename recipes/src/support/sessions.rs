@@ -1,20 +1,12 @@
 //! The sessions in which a recipe works: only the session of a client, or all sessions of a
 //! supervisor, one after the other.
 
-use std::time::Duration;
-
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
 use tokio::time::timeout;
-use znode::{Client, Error, Retries, RetryPolicy, SessionId, Supervisor};
+use znode::{Client, Error, SessionId, Supervisor};
 
 use super::interruption::Refusals;
 use crate::error::{LockError, LockErrorKind, RecipeError, RecipeErrorKind};
-
-/// The shortest pause after a refusal that lasts until an operator changes a permission, a password
-/// or a quota. It is not shorter, because one attempt can take seven requests.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-/// The longest pause after such a refusal.
-const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// The session in which a recipe works. If there is a supervisor, the recipe can continue in the
 /// next session.
@@ -151,12 +143,6 @@ impl Sessions {
         let deleted = timeout(self.client.session_timeout(), deleting).await;
         deleted.unwrap_or_else(|_| Err(ended.unwrap_or_else(|| Error::timeout("delete"))))
     }
-}
-
-/// Returns the retries of a supervised recipe after refusals that last until an operator acts. They
-/// have growing pauses and no limit.
-pub(crate) fn lasting_refusals() -> Retries {
-    RetryPolicy::exponential(PAUSE_MIN, PAUSE_MAX).retries()
 }
 
 /// Returns a stream that consists of the streams that `begin` returns for each session.

@@ -1,7 +1,10 @@
 //! Interruptions of a cache, by the end of a session or by a refusal. The copies are kept, and
 //! compared with the servers again afterwards.
 
-use znode::{ErrorKind, Zxid};
+use std::time::Duration;
+
+use znode::Zxid;
+use znode::refusals::{ErrorClass, Refusals};
 
 use super::slot::Reading;
 use super::{Mirror, Phase};
@@ -9,14 +12,14 @@ use crate::cache::changes::CacheChange;
 use crate::error::{RecipeError, RecipeErrorKind};
 
 /// What a mirror remembers of earlier sessions.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct SessionHistory {
     /// The newest transaction that an earlier session has seen.
     seen: Zxid,
     /// The generation of the most recent session in which the nodes were watched.
     watched_in: Option<u64>,
-    /// The kinds of errors since the mirror was last complete.
-    errors: Vec<(RecipeErrorKind, Option<ErrorKind>)>,
+    /// The errors since the mirror was last complete.
+    refusals: Refusals<RecipeErrorKind>,
 }
 
 /// Why a cache cannot follow its nodes any more.
@@ -36,9 +39,6 @@ pub(in crate::cache) enum Cause {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cache) struct Interruption {
     pub(in crate::cache) then: AfterError,
-    /// Whether this is the first error since the mirror was complete. The pauses grow from this one
-    /// on.
-    pub(in crate::cache) is_first: bool,
     /// Whether this is the first error of its kind since the mirror was complete.
     pub(in crate::cache) is_reported: bool,
 }
@@ -50,15 +50,15 @@ pub(in crate::cache) enum AfterError {
     End,
     /// The cache waits for the next session.
     NextSession,
-    /// The cache tries again in the same session, after a pause.
-    Retry,
+    /// The cache tries again in the same session, after this pause.
+    Retry(Duration),
 }
 
 impl Cause {
     pub(in crate::cache) fn of(error: &RecipeError) -> Self {
-        match error.client_error().map(znode::Error::kind) {
+        match error.client_error().map(ErrorClass::of) {
             _ if error.is_session_over() => Self::SessionOver,
-            Some(ErrorKind::Overloaded | ErrorKind::NotReadOnly) => Self::Busy,
+            Some(ErrorClass::Busy) => Self::Busy,
             Some(_) => Self::Refused,
             None => Self::Invalid,
         }
@@ -68,22 +68,31 @@ impl Cause {
 impl SessionHistory {
     /// Forgets the errors, because the mirror is complete.
     pub(super) fn recover(&mut self) {
-        self.errors = Vec::new();
+        self.refusals = Refusals::of_recipe();
+    }
+}
+
+impl Default for SessionHistory {
+    fn default() -> Self {
+        Self { seen: Zxid::ZERO, watched_in: None, refusals: Refusals::of_recipe() }
     }
 }
 
 impl Mirror {
     /// Processes an error that has ended the reading and watching of the nodes. `seen` is the
     /// newest transaction that the session had seen. The copies are kept, but each node must be
-    /// seen again. The results of earlier reads must not be passed to the mirror any more.
+    /// seen again. The results of earlier reads must not be passed to the mirror any more. The
+    /// number `random` varies the pause.
     pub(in crate::cache) fn interrupt(
         &mut self,
         cause: Cause,
         error: &RecipeError,
         seen: Zxid,
+        random: u64,
         out: &mut Vec<CacheChange>,
     ) -> Interruption {
-        let then = self.after(cause);
+        let is_new = self.sessions.refusals.record(error.kind(), error.client_error());
+        let then = self.after(cause, random);
         self.doubt();
         self.waiting.clear();
         for slot in self.slots.values_mut() {
@@ -92,14 +101,11 @@ impl Mirror {
         }
         let history = &mut self.sessions;
         history.seen = history.seen.max(seen).max(self.processed.zxid);
-        let kind = (error.kind(), error.client_error().map(znode::Error::kind));
-        let is_first = history.errors.is_empty();
-        let is_reported = then != AfterError::End && !history.errors.contains(&kind);
+        let is_reported = is_new && then != AfterError::End;
         if is_reported {
-            history.errors.push(kind);
             out.push(CacheChange::Interrupted { error: error.clone() });
         }
-        Interruption { then, is_first, is_reported }
+        Interruption { then, is_reported }
     }
 
     /// Returns the newest transaction that earlier sessions have seen, if the nodes are not watched
@@ -139,13 +145,14 @@ impl Mirror {
         }
     }
 
-    fn after(&self, cause: Cause) -> AfterError {
+    fn after(&mut self, cause: Cause, random: u64) -> AfterError {
         match cause {
             Cause::SessionOver => AfterError::NextSession,
-            Cause::Busy => AfterError::Retry,
             // `start` returns the error to its caller.
             Cause::Refused if self.phase == Phase::Filling => AfterError::End,
-            Cause::Refused => AfterError::Retry,
+            Cause::Busy | Cause::Refused => {
+                AfterError::Retry(self.sessions.refusals.next_pause(random))
+            }
             Cause::Invalid => AfterError::End,
         }
     }

@@ -1,10 +1,16 @@
 //! Tests a mirror that is used in several sessions, one after the other.
 
+use std::time::Duration;
+
 use super::*;
 use crate::error::RecipeError;
 
 fn error(path: &str) -> RecipeError {
     RecipeError::lost(path, "in this test")
+}
+
+fn retry_after(ms: u64) -> AfterError {
+    AfterError::Retry(Duration::from_millis(ms))
 }
 
 impl Pair {
@@ -27,7 +33,7 @@ impl Pair {
         self.requests.clear();
         self.scheduler = ReadScheduler::new();
         let mut out = Vec::new();
-        let interruption = self.mirror.interrupt(cause, error, self.last_zxid, &mut out);
+        let interruption = self.mirror.interrupt(cause, error, self.last_zxid, 0, &mut out);
         self.carry(out);
         interruption
     }
@@ -99,19 +105,20 @@ fn connections_of_different_sessions_are_distinguished() {
     assert!(pair.mirror.is_followed(second));
 }
 
-/// The same error is reported again if the cache was up to date in between.
+/// The same error is reported again, and the pauses begin again, if the cache was up to date in
+/// between.
 #[test]
 fn repeated_error_is_reported_only_once() {
     let mut pair = Pair::filled(Scope::Node);
     let exhausted = RecipeError::exhausted("/r", "in this test");
     for _ in 0..2 {
         let mut interrupt = |cause, error: &RecipeError| {
-            let Interruption { then, is_first, is_reported } = pair.interrupt(cause, error);
-            (then, is_first, is_reported)
+            let Interruption { then, is_reported } = pair.interrupt(cause, error);
+            (then, is_reported)
         };
-        assert_eq!(interrupt(Cause::Refused, &error("/r")), (AfterError::Retry, true, true));
-        assert_eq!(interrupt(Cause::Busy, &error("/r")), (AfterError::Retry, false, false));
-        assert_eq!(interrupt(Cause::Busy, &exhausted), (AfterError::Retry, false, true));
+        assert_eq!(interrupt(Cause::Refused, &error("/r")), (retry_after(250), true));
+        assert_eq!(interrupt(Cause::Busy, &error("/r")), (retry_after(500), false));
+        assert_eq!(interrupt(Cause::Busy, &exhausted), (retry_after(1000), true));
         assert!(!pair.mirror.watched_in(0, &mut Vec::new()), "the session is the same");
         pair.settle();
         assert_eq!(pair.marks.split_off(1), ["interrupted", "interrupted", "resynced"]);
@@ -125,7 +132,7 @@ fn repeated_error_is_reported_only_once() {
 fn cache_is_filled_despite_a_lost_session() {
     let mut pair = Pair::new(Scope::Tree);
     PATHS.iter().for_each(|path| pair.carry_out(path, 0));
-    assert_eq!(pair.interrupt(Cause::Busy, &error("/r")).then, AfterError::Retry);
+    assert_eq!(pair.interrupt(Cause::Busy, &error("/r")).then, retry_after(250));
     assert_eq!(pair.interrupt(Cause::Refused, &error("/r")).then, AfterError::End);
     pair.end_session();
     pair.settle();

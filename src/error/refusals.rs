@@ -1,0 +1,311 @@
+//! The policy of supervisors and supervised recipes for errors: how an error is classified, whether
+//! it is reported, and how long the pause before the next attempt is. This file does no I/O.
+
+use std::time::Duration;
+
+use super::{Error, ErrorKind, Outcome};
+use crate::framework::retry::jittered;
+
+/// How often a request may break a connection that has just answered a read, before the request
+/// counts as the cause. A server closes the connection after a request that is longer than its
+/// `jute.maxbuffer`, which also ends every other request of the session.
+const BROKEN_MAX: u32 = 3;
+
+/// What has to change before a failed attempt can succeed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorClass {
+    /// The client or the server is overloaded, or the server is read-only. This ends in the same
+    /// session, without any action of a user.
+    Busy,
+    /// A connection or a session has failed, or another client has changed a node.
+    Transient,
+    /// A user has to change a permission, a password, a quota or some data.
+    Lasting,
+    /// As `Lasting`, or the server has to be upgraded. In addition, each attempt breaks the
+    /// connection of the session.
+    Disruptive,
+}
+
+/// What is repeated after an error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Work {
+    /// A request of a supervisor.
+    Request,
+    /// An attempt of a recipe. It can take seven requests, and a client may run many recipes.
+    Recipe,
+}
+
+/// The errors of some work since its last success. `K` is the type by which the caller tells its
+/// own kinds of errors apart.
+#[derive(Debug)]
+pub struct Refusals<K = ()> {
+    work: Work,
+    /// The class of the newest error.
+    class: ErrorClass,
+    /// The number of pauses so far, for each class.
+    pauses: [u32; 4],
+    /// How often the request has broken a connection that worked.
+    broken: u32,
+    reported: Vec<(K, Option<ErrorKind>)>,
+}
+
+/// What a supervisor does after a refusal.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Consequence {
+    /// The pause before the next attempt.
+    pub(crate) pause: Duration,
+    /// Whether the refusal is reported. Only the first refusal of each kind is.
+    pub(crate) is_reported: bool,
+}
+
+impl ErrorClass {
+    /// Classifies an error. There is no arm for "all others", so a new kind must be added here.
+    pub fn of(error: &Error) -> Self {
+        match error.kind() {
+            ErrorKind::Overloaded | ErrorKind::NotReadOnly => Self::Busy,
+            ErrorKind::ConnectionLoss
+            | ErrorKind::Timeout
+            | ErrorKind::ConnectTimeout
+            | ErrorKind::Unreachable
+            | ErrorKind::Tls(_)
+            | ErrorKind::SessionExpired
+            | ErrorKind::Closed
+            | ErrorKind::NoNode
+            | ErrorKind::NodeExists
+            | ErrorKind::BadVersion
+            | ErrorKind::NotEmpty
+            | ErrorKind::NoWatcher
+            | ErrorKind::Conflict
+            | ErrorKind::Other(_) => Self::Transient,
+            ErrorKind::NoAuth
+            | ErrorKind::AuthFailed
+            | ErrorKind::QuotaExceeded
+            | ErrorKind::NoChildrenForEphemerals
+            | ErrorKind::EphemeralOnLocalSession
+            | ErrorKind::BadArguments
+            | ErrorKind::InvalidAcl
+            | ErrorKind::InvalidPath
+            | ErrorKind::InvalidConnectString
+            | ErrorKind::InvalidTtl
+            | ErrorKind::InvalidData
+            | ErrorKind::TooLarge
+            | ErrorKind::Marshalling
+            | ErrorKind::Protocol => Self::Lasting,
+            // Servers close the connection after an operation that they do not know.
+            ErrorKind::Unimplemented | ErrorKind::AnswerTooLarge => Self::Disruptive,
+        }
+    }
+
+    /// Returns the first and the longest pause between two attempts.
+    fn pauses(self, work: Work) -> (Duration, Duration) {
+        let (first_ms, longest_s) = match (work, self) {
+            (Work::Request, Self::Busy | Self::Transient) => (10, 1),
+            (Work::Request, Self::Lasting) => (100, 60),
+            (Work::Request, Self::Disruptive) => (1_000, 600),
+            (Work::Recipe, Self::Busy) => (250, 4),
+            // A recipe repeats its requests after lost connections and races, before it fails.
+            (Work::Recipe, Self::Transient | Self::Lasting) => (500, 60),
+            (Work::Recipe, Self::Disruptive) => (10_000, 60),
+        };
+        (Duration::from_millis(first_ms), Duration::from_secs(longest_s))
+    }
+}
+
+impl<K: PartialEq> Refusals<K> {
+    /// Creates the state for a recipe that has had no error.
+    pub fn of_recipe() -> Self {
+        Self::new(Work::Recipe)
+    }
+
+    fn new(work: Work) -> Self {
+        Self { work, class: ErrorClass::Lasting, pauses: [0; 4], broken: 0, reported: Vec::new() }
+    }
+
+    /// Records an error, with the client's error if that is its cause. Returns whether the caller
+    /// reports it, which is so only for the first error of each kind.
+    pub fn record(&mut self, kind: K, cause: Option<&Error>) -> bool {
+        self.class = cause.map_or(ErrorClass::Lasting, ErrorClass::of);
+        let kinds = (kind, cause.map(Error::kind));
+        let is_first = !self.reported.contains(&kinds);
+        if is_first {
+            self.reported.push(kinds);
+        }
+        is_first
+    }
+
+    /// Records that the newest attempt has itself broken the connection.
+    pub fn mark_disruptive(&mut self) {
+        self.class = ErrorClass::Disruptive;
+    }
+
+    /// Returns the pause after the newest error. Pauses double with each error of the same class,
+    /// even if other errors come in between. The number `random` shortens the pause by up to one
+    /// half, so that many clients do not try again at the same time.
+    pub fn next_pause(&mut self, random: u64) -> Duration {
+        let (first, longest) = self.class.pauses(self.work);
+        let count = &mut self.pauses[self.class as usize];
+        let pause = first.saturating_mul(1 << (*count).min(16)).min(longest);
+        *count = count.saturating_add(1);
+        jittered(pause, random)
+    }
+}
+
+impl Refusals {
+    pub(crate) fn is_any_reported(&self) -> bool {
+        !self.reported.is_empty()
+    }
+
+    /// Records the refusal of a supervisor's request, and returns what to do next. `is_proven` says
+    /// whether the connection had answered a read right before.
+    pub(crate) fn refused(&mut self, error: &Error, is_proven: bool, random: u64) -> Consequence {
+        let is_lost = error.kind() == ErrorKind::ConnectionLoss;
+        if !is_lost {
+            self.broken = 0;
+        } else if is_proven && error.outcome() == Outcome::Unknown {
+            self.broken = self.broken.saturating_add(1);
+        }
+        let is_cause = self.broken >= BROKEN_MAX;
+        // The session reports a lost connection, unless the request is the cause.
+        let is_reported = (!is_lost || is_cause) && self.record((), Some(error));
+        self.class = if is_cause { ErrorClass::Disruptive } else { ErrorClass::of(error) };
+        Consequence { pause: self.next_pause(random), is_reported }
+    }
+}
+
+/// The state for a request of a supervisor that has had no error.
+impl Default for Refusals {
+    fn default() -> Self {
+        Self::new(Work::Request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::ErrorCode;
+    use crate::session::{Cause, Failure};
+
+    fn rejected(code: ErrorCode) -> Error {
+        Error::rejected("create", code)
+    }
+
+    fn lost(sent: bool) -> Error {
+        Error::failed("create", Failure { cause: Cause::ConnectionLoss, sent })
+    }
+
+    /// Returns the pauses after `count` refusals with the same error, and the number of refusals
+    /// that were reported.
+    fn after(count: u32, error: &Error, is_proven: bool) -> (Vec<Duration>, usize) {
+        let mut refusals = Refusals::default();
+        // The largest part of the random half.
+        let random = u64::MAX;
+        let consequences = (0..count).map(|_| refusals.refused(error, is_proven, random));
+        let consequences: Vec<_> = consequences.collect();
+        let reports = consequences.iter().filter(|consequence| consequence.is_reported).count();
+        (consequences.into_iter().map(|consequence| consequence.pause).collect(), reports)
+    }
+
+    #[test]
+    fn pauses_grow_up_to_a_maximum_that_depends_on_the_error() {
+        let cases = [
+            (rejected(ErrorCode::NoNode), Duration::from_secs(1)),
+            (rejected(ErrorCode::NotReadOnly), Duration::from_secs(1)),
+            (lost(false), Duration::from_secs(1)),
+            (rejected(ErrorCode::NoAuth), Duration::from_secs(60)),
+            (rejected(ErrorCode::AuthFailed), Duration::from_secs(60)),
+        ];
+        for (error, longest) in cases {
+            let (pauses, _) = after(20, &error, false);
+            assert!(pauses[0] <= Duration::from_millis(100), "{error}: {pauses:?}");
+            assert!(pauses.windows(2).all(|pair| pair[1] >= pair[0] / 2), "{error}: {pauses:?}");
+            let last = pauses[19];
+            assert!(last >= longest / 2 && last <= longest, "{error}: {last:?}");
+        }
+    }
+
+    #[test]
+    fn recipes_pause_for_at_most_a_minute() {
+        for (cause, first_ms, longest_s) in [
+            (Some(rejected(ErrorCode::ThrottledOp)), 250, 4),
+            (Some(rejected(ErrorCode::NotReadOnly)), 250, 4),
+            (Some(rejected(ErrorCode::NoNode)), 500, 60),
+            (Some(rejected(ErrorCode::NoAuth)), 500, 60),
+            (None, 500, 60),
+            (Some(rejected(ErrorCode::Unimplemented)), 10_000, 60),
+        ] {
+            let mut refusals = Refusals::of_recipe();
+            refusals.record((), cause.as_ref());
+            // The random number 0 halves each pause.
+            let pauses: Vec<_> = (0..40).map(|_| 2 * refusals.next_pause(0)).collect();
+            let first = Duration::from_millis(first_ms);
+            let expected = [first, 2 * first, Duration::from_secs(longest_s)];
+            assert_eq!([pauses[0], pauses[1], pauses[39]], expected, "{cause:?}");
+        }
+    }
+
+    #[test]
+    fn pauses_grow_if_errors_of_two_classes_alternate() {
+        let mut refusals = Refusals::default();
+        let mut last = Duration::ZERO;
+        for _ in 0..20 {
+            refusals.refused(&lost(false), false, 0);
+            last = refusals.refused(&rejected(ErrorCode::NoAuth), false, 0).pause;
+        }
+        assert_eq!(last, Duration::from_secs(30));
+    }
+
+    #[test]
+    fn errors_of_a_recipe_are_told_apart_by_their_kind_and_their_cause() {
+        let mut refusals = Refusals::of_recipe();
+        let denied = rejected(ErrorCode::NoAuth);
+        let errors = [('a', None), ('b', None), ('a', Some(&denied)), ('a', None)];
+        assert_eq!(errors.map(|(kind, by)| refusals.record(kind, by)), [true, true, true, false]);
+    }
+
+    #[test]
+    fn each_kind_of_refusal_is_reported_only_once() {
+        let mut refusals = Refusals::default();
+        let mut reported = |code| refusals.refused(&rejected(code), false, 0).is_reported;
+        let [missing, denied] = [ErrorCode::NoNode, ErrorCode::NoAuth];
+        let reports = [missing, missing, denied, missing, denied].map(&mut reported);
+        assert_eq!(reports, [true, false, true, false, false]);
+    }
+
+    #[test]
+    fn lost_connection_is_not_reported_as_a_refusal() {
+        assert_eq!(after(20, &lost(true), false).1, 0);
+        assert_eq!(after(20, &lost(false), true).1, 0);
+    }
+
+    #[test]
+    fn request_that_always_breaks_the_connection_is_rarely_repeated() {
+        let (pauses, reports) = after(20, &lost(true), true);
+        assert_eq!(reports, 1);
+        assert!(pauses[1] < Duration::from_millis(100) && pauses[2] >= Duration::from_millis(500));
+        assert!(pauses[19] >= Duration::from_secs(300), "{pauses:?}");
+        let first_hour = pauses.iter().scan(Duration::ZERO, |at, pause| {
+            *at += *pause;
+            Some(*at)
+        });
+        assert!(first_hour.take_while(|at| *at < Duration::from_secs(3600)).count() < 20);
+    }
+
+    #[test]
+    fn operation_that_the_server_does_not_know_is_rarely_repeated() {
+        let (pauses, reports) = after(20, &rejected(ErrorCode::Unimplemented), false);
+        assert_eq!(reports, 1);
+        assert!(pauses[0] >= Duration::from_millis(500), "{pauses:?}");
+        assert!(pauses[19] >= Duration::from_secs(300), "{pauses:?}");
+    }
+
+    #[test]
+    fn refused_request_resets_the_count_of_broken_connections() {
+        let mut refusals = Refusals::default();
+        for _ in 0..10 {
+            for _ in 1..BROKEN_MAX {
+                assert!(!refusals.refused(&lost(true), true, 0).is_reported);
+            }
+            refusals.refused(&rejected(ErrorCode::NoNode), true, 0);
+        }
+    }
+}
