@@ -6,6 +6,7 @@ use std::future::Future;
 use futures::stream::{BoxStream, StreamExt, iter, unfold};
 use znode::Supervisor;
 
+use super::item_source::{self, ItemSource};
 use super::ordered::Queue;
 use super::sharded::ShardedQueue;
 use super::simple::SimpleQueue;
@@ -76,14 +77,7 @@ impl Queue {
     /// The stream yields every other error of [`take`](Self::take), and then tries to take an item
     /// again, after a pause that grows with each error.
     pub fn supervised_deliveries(&self, supervisor: &Supervisor) -> Deliveries {
-        let (queue, sessions) = (self.clone(), Sessions::of_recipe(&self.paths.client, supervisor));
-        let supervisor = supervisor.clone();
-        Deliveries::new(in_each_session(sessions, move |client| {
-            until_error(
-                queue.in_session(client, &supervisor),
-                |queue| async move { queue.take().await },
-            )
-        }))
+        supervised_deliveries(self.clone(), supervisor.clone())
     }
 }
 
@@ -120,14 +114,7 @@ impl ShardedQueue {
     /// The stream yields every other error of [`take`](Self::take), and then tries to take an item
     /// again, after a pause that grows with each error.
     pub fn supervised_deliveries(&self, supervisor: &Supervisor) -> Deliveries {
-        let queues = self.clone();
-        let sessions = Sessions::of_recipe(&self.paths.client, supervisor);
-        let supervisor = supervisor.clone();
-        Deliveries::new(in_each_session(sessions, move |client| {
-            until_error(queues.in_session(client, &supervisor), |queues| async move {
-                queues.take().await
-            })
-        }))
+        supervised_deliveries(self.clone(), supervisor.clone())
     }
 }
 
@@ -177,6 +164,14 @@ impl SimpleQueue {
         });
         Deliveries::new(items.map(|item| item.and_then(identity)).boxed())
     }
+}
+
+fn supervised_deliveries(source: impl ItemSource, supervisor: Supervisor) -> Deliveries {
+    let sessions = Sessions::of_recipe(&source.paths().client, &supervisor);
+    Deliveries::new(in_each_session(sessions, move |client| {
+        let source = source.in_session(client, &supervisor);
+        until_error(source, |source| async move { item_source::take(&source).await })
+    }))
 }
 
 /// Returns a stream of the items that `take` takes from `queue`, one after the other. It ends after

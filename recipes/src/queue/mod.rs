@@ -29,6 +29,7 @@ mod deliveries;
 mod delivery;
 mod growth;
 mod item;
+mod item_source;
 mod line;
 mod listing;
 mod names;

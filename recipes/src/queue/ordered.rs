@@ -1,6 +1,5 @@
 //! A queue that delivers items again if they are not acknowledged.
 
-use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -10,16 +9,12 @@ use znode::{Client, Supervisor};
 use super::backlog::{Candidate, Role};
 use super::consumer::Consumer;
 use super::delivery::{DeadLetters, Delivery};
+use super::item_source::{self, ItemSource, Taken};
 use super::names::{Order, as_name};
 use super::paths::QueuePaths;
 use crate::error::RecipeError;
 use crate::node::witness::Witnesses;
-use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::none_without_node;
-use crate::support::runtime::now;
-
-/// The suffix that is appended to the path of a queue for the claims to its items.
-const CLAIMS: &str = "-locks";
 
 /// A queue that delivers each item at least once. A worker takes an item and acknowledges it;
 /// without an acknowledgement, the item returns to the queue. Each item is put exactly once, even
@@ -134,8 +129,7 @@ impl Queue {
     }
 
     fn ordered(client: &Client, path: String, order: Order) -> Self {
-        let (client, claims) = (client.without_deadline(), format!("{path}{CLAIMS}").into());
-        Self::at(QueuePaths::new(client, path.into(), claims, order), None)
+        Self::at(QueuePaths::with_default_claims(client, path, order), None)
     }
 
     pub(super) fn at(paths: QueuePaths, dead_letters: Option<DeadLetters>) -> Self {
@@ -242,15 +236,7 @@ impl Queue {
     /// # Panics
     /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn take(&self) -> Result<Delivery, RecipeError> {
-        let span = RecipeSpan::begin("take", self.path());
-        let taking = async {
-            loop {
-                if let Some(delivery) = self.take_as(Role::Outside, None).await? {
-                    return Ok(delivery);
-                }
-            }
-        };
-        span.run(pin!(taking)).await
+        item_source::take(self).await
     }
 
     /// Takes an item as [`take`](Self::take) does. Returns `None` if there is none and `role` does
@@ -286,7 +272,7 @@ impl Queue {
     /// # Panics
     /// As [`take`](Self::take).
     pub async fn try_take(&self) -> Result<Option<Delivery>, RecipeError> {
-        RecipeSpan::begin("try_take", self.path()).run(pin!(self.take_as(Role::Once, None))).await
+        item_source::try_take(self).await
     }
 
     /// Takes an item as [`take`](Self::take) does, but waits for an item no longer than `limit`,
@@ -304,11 +290,7 @@ impl Queue {
     /// # Panics
     /// As [`take`](Self::take).
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, RecipeError> {
-        if limit.is_zero() {
-            return self.try_take().await;
-        }
-        let span = RecipeSpan::begin("take", self.path());
-        span.run(pin!(self.take_as(Role::Outside, now().checked_add(limit)))).await
+        item_source::take_timeout(self, limit).await
     }
 
     /// Removes all items with this id that no worker has taken. Returns how many were removed.
@@ -323,10 +305,7 @@ impl Queue {
     /// As [`take`](Self::take).
     pub async fn remove(&self, id: &str) -> Result<usize, RecipeError> {
         self.check_paths()?;
-        if self.paths.order != Order::Id {
-            let what = "the items of this queue have no ids; create the queue with Queue::by_id";
-            return Err(RecipeError::invalid_argument(self.path(), what));
-        }
+        self.paths.check_has_ids("Queue")?;
         let id = as_name(id);
         let (client, failed) = (&self.paths.client, |error| self.paths.failed(error));
         let names = client.retry_idempotent(|| client.get_children(self.path())).await;
@@ -347,12 +326,6 @@ impl Queue {
 }
 
 impl Queue {
-    /// Returns a handle for the same queue with a client that `Sessions::of_recipe` has made.
-    pub(super) fn in_session(&self, client: &Client, supervisor: &Supervisor) -> Self {
-        let paths = self.paths.in_session(client, supervisor);
-        Self { capacity: self.capacity, ..Self::at(paths, self.dead_letters.clone()) }
-    }
-
     /// Returns the next item to try, or `None` if there is none and `role` does not wait.
     pub(super) async fn look(&self, role: Role) -> Result<Option<Candidate>, RecipeError> {
         let next = self.consumer.next(&self.paths, &mut self.consumer.call(role), None).await;
@@ -372,5 +345,24 @@ impl Queue {
             Some(dead_letters) => self.paths.target(&dead_letters.paths).map(drop),
             None => Ok(()),
         }
+    }
+}
+
+impl ItemSource for Queue {
+    fn paths(&self) -> &QueuePaths {
+        &self.paths
+    }
+
+    fn in_session(&self, client: &Client, supervisor: &Supervisor) -> Self {
+        let paths = self.paths.in_session(client, supervisor);
+        Self { capacity: self.capacity, ..Self::at(paths, self.dead_letters.clone()) }
+    }
+
+    fn take_now(&self) -> impl Future<Output = Taken> + Send {
+        self.take_as(Role::Once, None)
+    }
+
+    fn take_until(&self, deadline: Option<Instant>) -> impl Future<Output = Taken> + Send {
+        self.take_as(Role::Outside, deadline)
     }
 }

@@ -10,6 +10,8 @@ use super::shards::Child;
 use crate::error::RecipeError;
 use crate::support::retry::is_unreadable;
 
+/// The suffix that is appended to the path of a queue for the claims to its items.
+const CLAIMS: &str = "-locks";
 /// The suffix that is appended to the path of a queue for the nodes of clients that wait in line.
 const LINE: &str = "-waiting";
 
@@ -35,6 +37,12 @@ pub(super) struct QueuePaths {
 impl QueuePaths {
     pub(super) fn new(client: Client, path: Arc<str>, claims: Arc<str>, order: Order) -> Self {
         Self { client, path, claims, order, supervisor: None }
+    }
+
+    /// Returns the paths of a queue whose claims are at their default path.
+    pub(super) fn with_default_claims(client: &Client, path: String, order: Order) -> Self {
+        let claims = format!("{path}{CLAIMS}").into();
+        Self::new(client.without_deadline(), path.into(), claims, order)
     }
 
     /// Returns the same paths for a stream of `supervisor`, with a client that
@@ -147,6 +155,16 @@ impl QueuePaths {
             znode::path::validate(path).map_err(RecipeError::invalid_path)?;
         }
         Ok(())
+    }
+
+    /// Returns an error if the items have no ids. `recipe` is the name of the queue's type.
+    pub(super) fn check_has_ids(&self, recipe: &str) -> Result<(), RecipeError> {
+        if self.order == Order::Id {
+            return Ok(());
+        }
+        let what =
+            format!("the items of this queue have no ids; create the queue with {recipe}::by_id");
+        Err(RecipeError::invalid_argument(&self.path, what))
     }
 
     /// Returns an error if the other queue's client has another chroot. One transaction can change

@@ -9,20 +9,18 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::Instant;
-use znode::{Client, ErrorKind, Supervisor};
+use znode::Client;
 
 use super::delivery::DeadLetters;
 use super::item::Item;
 use super::names::Order;
 use super::ordered::Queue;
 use super::paths::QueuePaths;
-use super::shards::{Shards, only_shards};
+use super::shards::Shards;
 use super::taker::Taker;
 use crate::error::RecipeError;
 use crate::support::recipe_span::RecipeSpan;
 
-/// The suffix that is appended to the path of a sharded queue for the claims to its items.
-const CLAIMS: &str = "-locks";
 /// The suffix that is appended to the path of a sharded queue for the leader election. Only the
 /// leader adds shards.
 const LEADERS: &str = "-leaders";
@@ -140,13 +138,12 @@ impl ShardedQueue {
     }
 
     fn ordered(client: &Client, path: String, order: Order) -> Self {
-        let client = client.without_deadline();
-        let (claims, leaders) = (format!("{path}{CLAIMS}"), format!("{path}{LEADERS}").into());
+        let leaders = format!("{path}{LEADERS}").into();
+        let paths = QueuePaths::with_default_claims(client, path, order);
         let shards = Shards::new(LIMIT, SHARDS_MAX);
         let (checked_at, is_left_to_others, queues) = (None, false, BTreeMap::new());
         let state = State { shards, checked_at, is_left_to_others, queues };
-        let taker = Taker::new(&client, &path);
-        let paths = QueuePaths::new(client, path.into(), claims.into(), order);
+        let taker = Taker::new(&paths.client, &paths.path);
         let (check_interval, state) = (CHECK_INTERVAL, Arc::new(Mutex::new(state)));
         Self { paths, leaders, check_interval, dead_letters: None, state, taker }
     }
@@ -339,11 +336,7 @@ impl ShardedQueue {
     /// As [`take`](Self::take).
     pub async fn remove(&self, id: &str) -> Result<usize, RecipeError> {
         self.check_paths()?;
-        if self.paths.order != Order::Id {
-            let what = "the items of this queue have no ids; create the queue with \
-                        ShardedQueue::by_id";
-            return Err(RecipeError::invalid_argument(self.path(), what));
-        }
+        self.paths.check_has_ids("ShardedQueue")?;
         let mut removed = 0;
         for name in self.names().await? {
             removed += self.queue(&name).remove(id).await?;
@@ -353,12 +346,6 @@ impl ShardedQueue {
 }
 
 impl ShardedQueue {
-    /// Returns a handle for the same queue with a client that `Sessions::of_recipe` has made.
-    pub(super) fn in_session(&self, client: &Client, supervisor: &Supervisor) -> Self {
-        let paths = self.paths.in_session(client, supervisor);
-        Self { paths, ..self.clone() }.reopened()
-    }
-
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -375,12 +362,7 @@ impl ShardedQueue {
 
     /// Lists the names of the shards.
     pub(super) async fn names(&self) -> Result<Vec<Arc<str>>, RecipeError> {
-        let (client, path) = (&self.paths.client, self.path());
-        let names = match client.retry_idempotent(|| client.get_children(path)).await {
-            Err(error) if error.kind() == ErrorKind::NoNode => Vec::new(),
-            listed => listed.map_err(|error| RecipeError::client(path, error))?,
-        };
-        only_shards(path, names)
+        self.taker.names().await
     }
 
     pub(super) fn queue(&self, name: &Arc<str>) -> Queue {

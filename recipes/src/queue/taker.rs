@@ -75,7 +75,7 @@ impl Taker {
     }
 
     /// Lists the names of the shards.
-    async fn names(&self) -> Result<Vec<Arc<str>>, RecipeError> {
+    pub(super) async fn names(&self) -> Result<Vec<Arc<str>>, RecipeError> {
         let (client, path) = (&self.client, &*self.path);
         let listed = client.retry_idempotent(|| client.get_children(path)).await;
         let names = none_without_node(listed).map_err(|error| RecipeError::client(path, error))?;

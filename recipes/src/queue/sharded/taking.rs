@@ -1,15 +1,15 @@
 //! Takes items from the shards of a sharded queue.
 
-use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout_at};
+use znode::{Client, Supervisor};
 
 use super::ShardedQueue;
 use crate::error::RecipeError;
 use crate::queue::Delivery;
-use crate::support::recipe_span::RecipeSpan;
-use crate::support::runtime::now;
+use crate::queue::item_source::{self, ItemSource, Taken};
+use crate::queue::paths::QueuePaths;
 
 /// If another client was faster, a client pauses for a random time before it tries to take the next
 /// item. This is the upper limit of the pause after the first such failure.
@@ -43,20 +43,73 @@ impl ShardedQueue {
     /// # Panics
     /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn take(&self) -> Result<Delivery, RecipeError> {
-        let span = RecipeSpan::begin("take", self.path());
-        let taking = async {
-            loop {
-                if let Some(delivery) = self.take_until(None).await? {
-                    return Ok(delivery);
-                }
-            }
-        };
-        span.run(pin!(taking)).await
+        item_source::take(self).await
     }
 
-    /// Takes an item as [`take`](Self::take) does. Returns `None` if no item can be taken before
-    /// `deadline`.
-    async fn take_until(&self, deadline: Option<Instant>) -> Result<Option<Delivery>, RecipeError> {
+    /// Takes an item from any shard: the first item there that no other worker has taken. Looks
+    /// into one shard after the other. Returns `None` if no shard has such an item. Does not wait
+    /// for new items.
+    ///
+    /// # Errors
+    /// As [`take`](Self::take).
+    ///
+    /// # Cancel safety
+    /// As [`take`](Self::take).
+    ///
+    /// # Panics
+    /// As [`take`](Self::take).
+    pub async fn try_take(&self) -> Result<Option<Delivery>, RecipeError> {
+        item_source::try_take(self).await
+    }
+
+    /// Takes an item as [`take`](Self::take) does, but waits for an item no longer than `limit`,
+    /// and then returns `None`. With a limit of zero, this is the same as
+    /// [`try_take`](Self::try_take). The limit applies only to the search for an item. If an item
+    /// is found in time, this method takes it, and waits for the server's reply without a time
+    /// limit.
+    ///
+    /// # Errors
+    /// As [`take`](Self::take).
+    ///
+    /// # Cancel safety
+    /// As [`take`](Self::take).
+    ///
+    /// # Panics
+    /// As [`take`](Self::take).
+    pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, RecipeError> {
+        item_source::take_timeout(self, limit).await
+    }
+}
+
+impl ItemSource for ShardedQueue {
+    fn paths(&self) -> &QueuePaths {
+        &self.paths
+    }
+
+    fn in_session(&self, client: &Client, supervisor: &Supervisor) -> Self {
+        let paths = self.paths.in_session(client, supervisor);
+        Self { paths, ..self.clone() }.reopened()
+    }
+
+    async fn take_now(&self) -> Taken {
+        self.check_paths()?;
+        // A pending search may have listed the items that this call takes. It would miss them
+        // later, and then leave older items to rivals that do not exist.
+        self.taker.end_idle_searches();
+        let mut names = self.names().await?;
+        if !names.is_empty() {
+            let first = usize::try_from(self.paths.client.random() % names.len() as u64);
+            names.rotate_left(first.unwrap_or(0));
+        }
+        for name in names {
+            if let Some(delivery) = self.queue(&name).try_take().await? {
+                return Ok(Some(delivery));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn take_until(&self, deadline: Option<Instant>) -> Taken {
         self.check_paths()?;
         let waiting = self.taker.wait();
         let mut pause = PAUSE_MIN;
@@ -77,61 +130,5 @@ impl ShardedQueue {
             sleep(pause * random / 1_000).await;
             pause = PAUSE_MAX.min(pause * PAUSE_GROWTH);
         }
-    }
-
-    /// Takes an item from any shard: the first item there that no other worker has taken. Looks
-    /// into one shard after the other. Returns `None` if no shard has such an item. Does not wait
-    /// for new items.
-    ///
-    /// # Errors
-    /// As [`take`](Self::take).
-    ///
-    /// # Cancel safety
-    /// As [`take`](Self::take).
-    ///
-    /// # Panics
-    /// As [`take`](Self::take).
-    pub async fn try_take(&self) -> Result<Option<Delivery>, RecipeError> {
-        RecipeSpan::begin("try_take", self.path()).run(pin!(self.try_take_next())).await
-    }
-
-    async fn try_take_next(&self) -> Result<Option<Delivery>, RecipeError> {
-        self.check_paths()?;
-        // A pending search may have listed the items that this call takes. It would miss them
-        // later, and then leave older items to rivals that do not exist.
-        self.taker.end_idle_searches();
-        let mut names = self.names().await?;
-        if !names.is_empty() {
-            let first = usize::try_from(self.paths.client.random() % names.len() as u64);
-            names.rotate_left(first.unwrap_or(0));
-        }
-        for name in names {
-            if let Some(delivery) = self.queue(&name).try_take().await? {
-                return Ok(Some(delivery));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Takes an item as [`take`](Self::take) does, but waits for an item no longer than `limit`,
-    /// and then returns `None`. With a limit of zero, this is the same as
-    /// [`try_take`](Self::try_take). The limit applies only to the search for an item. If an item
-    /// is found in time, this method takes it, and waits for the server's reply without a time
-    /// limit.
-    ///
-    /// # Errors
-    /// As [`take`](Self::take).
-    ///
-    /// # Cancel safety
-    /// As [`take`](Self::take).
-    ///
-    /// # Panics
-    /// As [`take`](Self::take).
-    pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, RecipeError> {
-        if limit.is_zero() {
-            return self.try_take().await;
-        }
-        let span = RecipeSpan::begin("take", self.path());
-        span.run(pin!(self.take_until(now().checked_add(limit)))).await
     }
 }
