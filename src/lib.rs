@@ -234,7 +234,9 @@ pub use ops::ChildNames;
 pub use ops::{
     AddWatchMode, ClientInfo, Created, DefaultWatch, Op, OpResult, ReadOp, ReadResult, Reconfig,
 };
-pub use proto::{ErrorCode, EventType, Perms, SessionId, Stat, Version, WatcherType, Zxid};
+pub use proto::{
+    ErrorCode, EventType, InvalidZxid, Perms, SessionId, Stat, Version, WatcherType, Zxid,
+};
 #[cfg(feature = "sasl")]
 pub use sasl::DigestMd5;
 pub use supervisor::{

@@ -1,5 +1,6 @@
 //! Errors, and whether a failed operation may have taken effect.
 
+mod io_error;
 mod kind;
 mod message;
 pub mod refusals;
@@ -173,7 +174,17 @@ impl Error {
 
     // ---- how errors are made ------------------------------------------------------------------
 
-    fn new(kind: ErrorKind, op: &'static str, outcome: Outcome) -> Self {
+    /// Creates an error, for example as the result of a test double. `op` is the name of the method
+    /// that has failed. `into` converts the error to those of the recipes.
+    ///
+    /// ```
+    /// use znode::{Error, ErrorKind, Outcome};
+    ///
+    /// let error = Error::new(ErrorKind::NotEmpty, "delete", Outcome::Rejected);
+    /// let error = error.with_path(Some("/jobs"));
+    /// assert_eq!(error.to_string(), r#"delete "/jobs": node has children"#);
+    /// ```
+    pub fn new(kind: ErrorKind, op: &'static str, outcome: Outcome) -> Self {
         let (path, op_index, is_parent_missing, source) = (None, None, false, None);
         Self { kind, op, path, op_index, outcome, is_parent_missing, action: None, source }
     }
@@ -183,7 +194,9 @@ impl Error {
         self
     }
 
-    pub(crate) fn with_path(mut self, path: Option<&str>) -> Self {
+    /// Returns the same error with another [path](Self::path).
+    #[must_use]
+    pub fn with_path(mut self, path: Option<&str>) -> Self {
         self.path = path.map(Box::from);
         self
     }

@@ -169,11 +169,7 @@ impl StdError for TlsError {
 
 impl From<TlsError> for io::Error {
     fn from(error: TlsError) -> Self {
-        let kind = match error.fault {
-            TlsFault::NotConfigured => io::ErrorKind::Unsupported,
-            TlsFault::InvalidOptions | TlsFault::InvalidName => io::ErrorKind::InvalidInput,
-            _ => io::ErrorKind::InvalidData,
-        };
+        let kind = super::ErrorKind::Tls(error.fault).closest_io_kind();
         Self::new(kind, error)
     }
 }

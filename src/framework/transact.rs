@@ -200,7 +200,8 @@ impl Client {
     /// these reads, or if it cannot read the parent.
     ///
     /// # Errors
-    /// - an error that `body` has returned;
+    /// - an error that `body` has returned. For errors of another type, use
+    ///   [`try_transact`](Self::try_transact);
     /// - `Conflict` if in each of 50 attempts other clients have changed what was read. Between the
     ///   attempts there are growing pauses of up to a second. [`path`](Error::path) is the node of
     ///   the final conflict;
@@ -224,7 +225,7 @@ impl Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        self.repeat_transaction(None, body).await
+        self.repeat_transaction(None, false, body).await
     }
 
     /// Does what [`transact`](Self::transact) does, exactly once, even if replies are lost.
@@ -266,16 +267,77 @@ impl Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        self.repeat_transaction(Some(witnesses), body).await
+        self.repeat_transaction(Some(witnesses), false, body).await
     }
 
-    async fn repeat_transaction<T, F>(
+    /// Does what [`transact`](Self::transact) does, with a `body` that can fail with your own type
+    /// of error.
+    ///
+    /// If `body` fails, nothing is written. The client then checks what `body` has read, as for a
+    /// transaction without writes, and calls `body` again if that has changed. So the error is
+    /// never the result of a mixture of old and new data.
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let ticket = client
+    ///     .try_transact(async |tx| -> Result<u32, Box<dyn std::error::Error + Send + Sync>> {
+    ///         let last = tx.get("/tickets").await?.ok_or("no tickets are on sale")?;
+    ///         let next = str::from_utf8(&last)?.parse::<u32>()? + 1;
+    ///         tx.set("/tickets", next.to_string());
+    ///         Ok(next)
+    ///     })
+    ///     .await;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The error that `body` has returned, or another one of [`transact`](Self::transact),
+    /// converted by `From`. If the check after an error of `body` fails, the error of the check.
+    ///
+    /// # Cancel safety
+    /// As [`transact`](Self::transact).
+    pub async fn try_transact<T, E, F>(
+        &self,
+        body: impl FnMut(TransactionContext) -> F,
+    ) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: Future<Output = Result<T, E>>,
+    {
+        self.repeat_transaction(None, true, body).await
+    }
+
+    /// Does what [`transact_proven`](Self::transact_proven) does, with a `body` that can fail with
+    /// your own type of error, as in [`try_transact`](Self::try_transact).
+    ///
+    /// # Errors
+    /// As these two methods.
+    ///
+    /// # Cancel safety
+    /// As [`transact_proven`](Self::transact_proven).
+    pub async fn try_transact_proven<T, E, F>(
+        &self,
+        witnesses: &str,
+        body: impl FnMut(TransactionContext) -> F,
+    ) -> Result<T, E>
+    where
+        E: From<Error>,
+        F: Future<Output = Result<T, E>>,
+    {
+        self.repeat_transaction(Some(witnesses), true, body).await
+    }
+
+    /// `checks_errors` says whether an error of `body` counts only if its reads are still valid.
+    async fn repeat_transaction<T, E, F>(
         &self,
         witnesses: Option<&str>,
+        checks_errors: bool,
         mut body: impl FnMut(TransactionContext) -> F,
-    ) -> Result<T, Error>
+    ) -> Result<T, E>
     where
-        F: Future<Output = Result<T, Error>>,
+        E: From<Error>,
+        F: Future<Output = Result<T, E>>,
     {
         let policy = RetryPolicy::exponential(PAUSE_MIN, PAUSE_MAX);
         let mut conflicts = policy.attempts_max(CONFLICTS_MAX).at_once(1).retries();
@@ -283,10 +345,18 @@ impl Client {
             let attempt = Arc::default();
             let context =
                 TransactionContext { client: self.clone(), attempt: Arc::clone(&attempt) };
-            let value = body(context).await?;
-            let attempt = mem::take(&mut *lock(&attempt));
+            let result = match body(context).await {
+                Err(error) if !checks_errors => return Err(error),
+                result => result,
+            };
+            let mut attempt = mem::take(&mut *lock(&attempt));
+            if result.is_err() {
+                attempt.discard_writes();
+            }
+            // A check can be repeated after a lost reply, so it needs no proof.
+            let witnesses = witnesses.filter(|_| result.is_ok());
             match self.commit(attempt, witnesses).await? {
-                None => return Ok(value),
+                None => return result,
                 Some(conflict) => conflicts.pause(self, conflict).await?,
             }
             // Without the sync, a server that lags behind would show the same data again.

@@ -1,6 +1,7 @@
 //! The numbers that identify transactions, sessions, requests and versions.
 
 use std::fmt;
+use std::str::FromStr;
 
 use super::jute::{Decode, DecodeError, Decoder, Encode, Packed};
 
@@ -52,6 +53,10 @@ id! {
     /// same number on all servers of an ensemble, and each number is higher than all earlier ones.
     /// So the `czxid` of a lock's node can serve as a fencing token.
     ///
+    /// A zxid converts to and from `i64`, in the same order. It is printed in hexadecimal with
+    /// `0x`, and can be parsed from that form or from a decimal number. With the feature `serde`,
+    /// it is written as a number, and read from a number or from these texts.
+    ///
     /// ```
     /// use znode::Zxid;
     ///
@@ -59,6 +64,8 @@ id! {
     /// assert_eq!((zxid.epoch(), zxid.counter()), (5, 23));
     /// assert!(Zxid::ZERO < zxid);
     /// assert_eq!(zxid.to_string(), "0x500000017");
+    /// assert_eq!("0x500000017".parse(), Ok(zxid));
+    /// assert_eq!(Zxid::from(i64::from(zxid)), zxid);
     /// ```
     Zxid(i64)
 }
@@ -79,7 +86,8 @@ id! {
 
 id! {
     /// The version of a node's data or access control list: how often it was written since the node
-    /// was created. A conditional write names the version that it expects.
+    /// was created. A conditional write names the version that it expects. It also accepts an
+    /// `i32`, or an `Option<i32>`, where `None` is [`ANY`](Self::ANY).
     ///
     /// ```
     /// use znode::Version;
@@ -89,6 +97,11 @@ id! {
     /// ```
     Version(i32)
 }
+
+/// The error if a text is not a [`Zxid`].
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0:?} is not a zxid; expected a number of 64 bits, such as 0x100000017 or 4294967319")]
+pub struct InvalidZxid(String);
 
 impl Zxid {
     /// The zxid 0, which is lower than the zxid of every transaction.
@@ -137,6 +150,39 @@ impl Version {
 impl From<i32> for Version {
     fn from(version: i32) -> Self {
         Self(version)
+    }
+}
+
+/// Converts `None` to [`Version::ANY`].
+impl From<Option<i32>> for Version {
+    fn from(version: Option<i32>) -> Self {
+        version.map_or(Self::ANY, Self)
+    }
+}
+
+impl From<i64> for Zxid {
+    fn from(zxid: i64) -> Self {
+        Self(zxid)
+    }
+}
+
+impl From<Zxid> for i64 {
+    fn from(zxid: Zxid) -> Self {
+        zxid.0
+    }
+}
+
+impl FromStr for Zxid {
+    type Err = InvalidZxid;
+
+    fn from_str(text: &str) -> Result<Self, InvalidZxid> {
+        let number = match text.strip_prefix("0x") {
+            Some(digits) if digits.starts_with('+') => None,
+            // A negative zxid is printed as its bits.
+            Some(digits) => u64::from_str_radix(digits, 16).ok().map(u64::cast_signed),
+            None => text.parse().ok(),
+        };
+        number.map(Self).ok_or_else(|| InvalidZxid(text.to_owned()))
     }
 }
 

@@ -33,12 +33,14 @@ pub mod replies;
 pub mod requests;
 pub mod stat;
 pub mod watcher_event;
+#[cfg(feature = "serde")]
+mod zxid_serde;
 
 pub use acl::{AclRecord, IdRecord, Perms};
 pub use connect::{ConnectRequest, ConnectResponse};
 pub use error_code::ErrorCode;
 pub use header::{MultiHeader, ReplyHeader, RequestHeader};
-pub use ids::{SessionId, Version, Xid, Zxid};
+pub use ids::{InvalidZxid, SessionId, Version, Xid, Zxid};
 pub use jute::{Decode, DecodeError, Decoder, Encode, JutePut, Packed};
 pub use op_code::OpCode;
 pub use stat::Stat;

@@ -23,6 +23,7 @@
 //! | `proven` | writes that are proven after a lost reply |
 //! | `transact` | transactions that are repeated after a conflict |
 //! | `features` | compressed data, and values of the user's own types |
+//! | `conversions` | tokens, versions and errors as other types |
 //! | `paused` | long times on a paused clock; only on our server |
 //! | `replaced` | sessions that servers keep longer than their clients; only on our server |
 //! | `slow_link` | replies that are large for their connection |
@@ -39,6 +40,7 @@ mod cancel;
 mod chroot;
 mod close;
 mod connect;
+mod conversions;
 mod create;
 mod deadline;
 mod diagnosis;

@@ -384,3 +384,57 @@ async fn transaction_fails_after_too_many_conflicts() {
     assert_eq!((error.kind(), error.path()), (ErrorKind::Conflict, Some("/a")));
     assert_eq!((error.outcome(), calls.get()), (Outcome::Rejected, 50));
 }
+
+/// The error of a program whose transactions can fail for its own reasons.
+#[derive(Debug, PartialEq)]
+enum BankError {
+    Total(u32),
+    Client(ErrorKind),
+}
+
+impl From<Error> for BankError {
+    fn from(error: Error) -> Self {
+        Self::Client(error.kind())
+    }
+}
+
+#[tokio::test]
+async fn transaction_that_fails_with_its_own_error_writes_nothing() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    for path in ["/a", "/b", "/w"] {
+        create(&client, path, "1").await;
+    }
+    let add = async |tx: TransactionContext| {
+        let total = increment(&tx, "/a").await? + increment(&tx, "/b").await?;
+        if total > 4 { Err(BankError::Total(total)) } else { Ok(total) }
+    };
+    assert_eq!(soon(client.try_transact_proven("/w", add)).await, Ok(4));
+    assert_eq!(soon(client.try_transact(add)).await, Err(BankError::Total(6)));
+    assert_eq!(soon(client.try_transact_proven("/w", add)).await, Err(BankError::Total(6)));
+    assert_eq!((read(&client, "/a").await, read(&client, "/b").await), (2, 2));
+    let refused = client.try_transact(async |tx| {
+        tx.delete("/none");
+        Ok(())
+    });
+    assert_eq!(soon(refused).await, Err(BankError::Client(ErrorKind::NoNode)));
+}
+
+/// Another client moves an amount between the two reads, so the first total is wrong.
+#[tokio::test]
+async fn error_after_a_mixture_of_old_and_new_data_is_not_returned() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    create(&client, "/a", "5").await;
+    create(&client, "/b", "5").await;
+    let calls = Cell::new(0);
+    let audit = client.try_transact(async |tx| {
+        let first = number(tx.get("/a").await?);
+        if count(&calls) == 1 {
+            client.multi([Op::set_data("/a", "0", None), Op::set_data("/b", "10", None)]).await?;
+        }
+        let total = first + number(tx.get("/b").await?);
+        if total == 10 { Ok(()) } else { Err(BankError::Total(total)) }
+    });
+    assert_eq!((soon(audit).await, calls.get()), (Ok(()), 2));
+}

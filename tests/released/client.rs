@@ -98,3 +98,11 @@ async fn calls(client: Client) -> Result<(), Error> {
     expect_type::<(bytes::Bytes, Stat)>(read);
     Ok(())
 }
+
+/// This compiles only as long as no other type converts into `Error`.
+#[tokio::test]
+async fn error_type_of_an_async_block_is_still_inferred() -> Result<(), Error> {
+    let number = async { Ok(7) }.await?;
+    assert_eq!(number, 7);
+    Ok(())
+}

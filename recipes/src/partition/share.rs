@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
@@ -46,7 +46,8 @@ pub struct Share {
     id: Arc<str>,
     path: Arc<str>,
     shared: Arc<SharedState>,
-    parts: BoxStream<'static, Result<Part, RecipeError>>,
+    /// The mutex is never locked. It makes the handle `Sync`.
+    parts: Mutex<BoxStream<'static, Result<Part, RecipeError>>>,
     /// Makes the task delete the member's node and end.
     leave: Option<oneshot::Sender<()>>,
     task: JoinHandle<Result<(), RecipeError>>,
@@ -151,7 +152,7 @@ impl Share {
             Some((Arc::clone(&shared).next().await?, shared))
         });
         let (path, shared, leave) = (Arc::clone(path), Arc::clone(shared), Some(leave));
-        Self { id: id.into(), path, shared, parts: parts.fuse().boxed(), leave, task }
+        Self { id: id.into(), path, shared, parts: Mutex::new(parts.fuse().boxed()), leave, task }
     }
 
     /// Returns the id of this member.
@@ -252,7 +253,7 @@ impl Stream for Share {
     type Item = Result<Part, RecipeError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        self.parts.poll_next_unpin(cx)
+        self.parts.get_mut().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(cx)
     }
 }
 

@@ -30,6 +30,9 @@ pub(super) struct Attempt {
     /// The data of each node as the transaction sees it, after its own writes; `None` if the node
     /// does not exist.
     data: BTreeMap<String, Option<Bytes>>,
+    /// The data that was read from nodes with the version -1, whose [check](Self::checks) is a
+    /// write.
+    overflowed: BTreeMap<String, Option<Bytes>>,
     writes: Vec<(String, Write)>,
     /// Paths at which no node may exist, and for which no write creates one.
     absent: BTreeSet<String>,
@@ -112,6 +115,9 @@ impl Attempt {
     /// written itself, otherwise the result of its first read.
     pub(super) fn take_in(&mut self, path: &str, read: Option<(Bytes, Stat)>) -> Option<Bytes> {
         self.take_in_stat(path, read.as_ref().map(|(_, stat)| stat));
+        if let Some((data, Stat { version: Version::ANY, .. })) = &read {
+            self.overflowed.entry(path.to_owned()).or_insert_with(|| Some(data.clone()));
+        }
         let data = read.map(|(data, _)| data);
         self.data.entry(path.to_owned()).or_insert(data).clone()
     }
@@ -128,6 +134,12 @@ impl Attempt {
             self.data.insert(path.to_owned(), data.cloned());
         }
         self.writes.push((path.to_owned(), write));
+    }
+
+    /// Removes all writes, so that the commit only checks what was read.
+    pub(super) fn discard_writes(&mut self) {
+        self.writes.clear();
+        self.data.clone_from(&self.overflowed);
     }
 
     /// Returns the paths that a [`Write::Set`] changes and that the transaction has not read. The
@@ -306,6 +318,16 @@ mod tests {
     }
 
     /// If a node is read twice, the second read returns the result of the first.
+    #[test]
+    fn discarded_write_does_not_reach_a_node_whose_version_has_overflowed() {
+        let mut attempt = Attempt::default();
+        attempt.take_in("/a", Some(("old".into(), stat(-1))));
+        attempt.write("/a", Write::Set("new".into()));
+        attempt.discard_writes();
+        attempt.close();
+        assert_eq!(attempt.ops(), [Op::set_data("/a", "old", -1), Op::check("/a", 0)]);
+    }
+
     #[test]
     fn transaction_sees_its_own_writes() {
         let mut attempt = Attempt::default();

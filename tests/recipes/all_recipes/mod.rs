@@ -1,5 +1,6 @@
 //! What several or all recipes have in common.
 
+mod auto_traits;
 mod basics;
 mod compressed;
 mod cuts;
