@@ -21,6 +21,7 @@
 //! | to | use |
 //! |---|---|
 //! | connect | [`Client::connect`], or [`ConnectOptions`] for TLS, logins and time limits |
+//! | connect with settings from a file or the environment | [`ConnectConfig`] |
 //! | read and write nodes | the methods of [`Client`] |
 //! | write several nodes at once | [`Client::multi`], [`Client::transact`] |
 //! | follow a node | [`Client::watch_data`], [`Client::watch_children`], [`Client::add_watch`] |
@@ -160,7 +161,8 @@
 //!   `metrics` crate;
 //! - `sasl`: [`DigestMd5`](sasl), the login with a password that ZooKeeper's servers support; other
 //!   mechanisms need no feature, and Kerberos is in the package `znode-gssapi`;
-//! - `serde`: `Client::typed`, values of your own types as JSON;
+//! - `serde`: `Client::typed`, values of your own types as JSON; serde's traits for
+//!   [`ConnectConfig`] and [`Zxid`];
 //! - `tls`: `tls://` servers, by rustls and ring;
 //! - `tls-system-roots`: `tls`, and trust in the authorities that the operating system trusts;
 //! - `tls-installed-provider`: instead of these two, for programs that
@@ -197,6 +199,9 @@ pub use client::session_info::{EventStream, StateStream};
 pub use client::session_ticket::SessionTicket;
 pub use client::watcher::{OneshotWatcher, PersistentWatcher};
 pub use connect::attempt::ConnectAttempt;
+pub use connect::config::ConnectConfig;
+#[doc(hidden)]
+pub use connect::config::values as config_values;
 pub use connect::connect_string::{ConnectString, HostPort, InvalidConnectString, Scheme};
 #[expect(deprecated, reason = "the former name still works")]
 pub use connect::follow::Follower;

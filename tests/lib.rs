@@ -6,6 +6,9 @@ pub mod support;
 /// The pages of the manual with examples. `cargo test` compiles and runs these.
 #[cfg(doctest)]
 pub mod manual {
+    #[doc = include_str!("../docs/configuration.md")]
+    pub struct Configuration;
+
     #[doc = include_str!("../docs/features.md")]
     pub struct Features;
 

@@ -211,7 +211,7 @@ fn execute(
 fn run_shell(line: &CommandLine) -> Result<ExitCode, Failure> {
     let settings = Settings::find(&line.ensemble)?;
     let shell = async {
-        let options = settings.options()?;
+        let options = settings.options();
         let client = settings.connect(options.clone()).await?;
         let shell = Shell::new(client.clone());
         let shell = shell.connected_to(settings.ensemble().to_string(), options);

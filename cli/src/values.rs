@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 use std::time::Duration;
 
+use znode::config_values::parse_duration;
 use znode::{Acl, Perms};
 
 /// The maximum number of bytes in a node. The client accepts no longer answer from a server.
@@ -14,18 +15,8 @@ pub(crate) const DATA_LEN_MAX: usize = 64 << 20;
 /// # Errors
 /// Returns an error if the text is not a duration, or if the duration is too long.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    const UNITS: [(&str, f64); 5] =
-        [("ms", 0.001), ("s", 1.0), ("m", 60.0), ("h", 3600.0), ("d", 86_400.0)];
-
-    let wrong = || "expected a duration such as 30, 1.5s, 500ms, 10m, 2h or 7d".to_owned();
-    let unit_at = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_at);
-    let factor = match unit {
-        "" => 1.0,
-        unit => UNITS.iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?.1,
-    };
-    let number: f64 = number.trim_end().parse().map_err(|_| wrong())?;
-    Duration::try_from_secs_f64(number * factor).map_err(|_| wrong())
+    parse_duration(text)
+        .ok_or_else(|| "expected a duration such as 30, 1.5s, 500ms, 10m, 2h or 7d".to_owned())
 }
 
 /// Parses an entry of an access control list in the format of zkCli: `scheme:id:permissions`. The

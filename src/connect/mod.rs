@@ -2,6 +2,7 @@
 //! server.
 
 pub(crate) mod attempt;
+pub(crate) mod config;
 pub(crate) mod connect_string;
 pub(crate) mod follow;
 pub(crate) mod hosts;

@@ -29,6 +29,7 @@ impl ErrorKind {
             | Self::InvalidAcl
             | Self::InvalidPath
             | Self::InvalidConnectString
+            | Self::InvalidConfig
             | Self::InvalidTtl
             | Self::Tls(TlsFault::InvalidOptions | TlsFault::InvalidName) => {
                 io::ErrorKind::InvalidInput

@@ -49,6 +49,8 @@ pub enum ErrorKind {
     InvalidPath,
     /// The connect string is invalid.
     InvalidConnectString,
+    /// A setting of a [`ConnectConfig`](crate::ConnectConfig) is missing or refused.
+    InvalidConfig,
     /// The time to live of the new node is too short or too long. Nothing was sent.
     InvalidTtl,
     /// The request is larger than
@@ -161,6 +163,7 @@ impl fmt::Display for ErrorKind {
             Self::BadArguments => "invalid arguments",
             Self::InvalidPath => "invalid path",
             Self::InvalidConnectString => "invalid connect string",
+            Self::InvalidConfig => "invalid configuration",
             Self::InvalidTtl => "invalid time to live",
             Self::TooLarge => "request too large",
             Self::Overloaded => {

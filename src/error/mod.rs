@@ -325,6 +325,10 @@ impl Error {
         Self::new(ErrorKind::InvalidConnectString, "connect", Outcome::NotSent).caused_by(invalid)
     }
 
+    pub(crate) fn invalid_config(what: String) -> Self {
+        Self::refused("connect", ErrorKind::InvalidConfig).caused_by(io::Error::other(what))
+    }
+
     pub(crate) fn too_large(op: &'static str, len: usize, max: usize) -> Self {
         let what = format!(
             "the request has {len} bytes; {max} are allowed, see ConnectOptions::request_len_max"

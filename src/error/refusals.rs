@@ -86,6 +86,7 @@ impl ErrorClass {
             | ErrorKind::InvalidAcl
             | ErrorKind::InvalidPath
             | ErrorKind::InvalidConnectString
+            | ErrorKind::InvalidConfig
             | ErrorKind::InvalidTtl
             | ErrorKind::InvalidData
             | ErrorKind::TooLarge

@@ -6,6 +6,7 @@
 //! | `fixture`, `routes` | the server that all tests use, and host names that lead to it |
 //! | `drop_everywhere`, `cancel` | futures that are dropped at each of their awaits |
 //! | `connect`, `close`, `expiry` | how a session starts and ends |
+//! | `config` | options from a configuration or the environment |
 //! | `diagnosis` | errors and logs when the client cannot connect, or its chroot is missing |
 //! | `create`, `nodes`, `multi`, `acl`, `multi_read`, `errors`, `order` | requests, in order |
 //! | `oneshot`, `unwatch`, `persistent`, `restored` | watches, also across a reconnect |
@@ -39,6 +40,7 @@ mod acl;
 mod cancel;
 mod chroot;
 mod close;
+mod config;
 mod connect;
 mod conversions;
 mod create;

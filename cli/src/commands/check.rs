@@ -32,7 +32,7 @@ pub(crate) struct Check {
 
 impl Check {
     pub(crate) async fn run(&self, settings: &Settings, out: &mut Output) -> Result<(), Failure> {
-        let (ensemble, options) = (settings.ensemble(), settings.options()?);
+        let (ensemble, options) = (settings.ensemble(), settings.options());
         let mut all = check(ensemble, &options, self.patience, self.requests).await;
         let mut faults = 0;
         for health in &mut all {

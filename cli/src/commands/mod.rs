@@ -123,7 +123,7 @@ impl Command {
             settings.wait_for_server().await?;
             return check.run(settings, out).await;
         }
-        let mut options = settings.options()?;
+        let mut options = settings.options();
         let file = match self {
             Self::Import(import) => {
                 // The import finds out itself what the servers accept.

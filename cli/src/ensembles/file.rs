@@ -1,8 +1,8 @@
 //! Parses the file `ensembles.toml`, and says what is wrong with it.
 
 use toml::{Table, Value};
+use znode::config_values::{ConfigValues, Kind, SETTINGS};
 
-use super::{AUTH, NAMES, TLS_COMMON_NAME, Values};
 use crate::lines::{NOT_UTF_8, foreign_encoding};
 
 /// Returns the text of the file `ensembles.toml`.
@@ -19,7 +19,7 @@ pub(super) fn decode(bytes: &[u8]) -> Result<&str, String> {
 /// # Errors
 /// Returns what is wrong. The error does not contain values from the file, because they may be
 /// secret.
-pub(super) fn section(text: &str, name: &str) -> Result<Values, String> {
+pub(super) fn section(text: &str, name: &str) -> Result<ConfigValues, String> {
     let file: Table = toml::from_str(text).map_err(|error| describe(text, &error))?;
     let Some(Value::Table(section)) = file.get(name) else {
         let nested = name.split_once('.').and_then(|(first, rest)| {
@@ -40,26 +40,14 @@ pub(super) fn section(text: &str, name: &str) -> Result<Values, String> {
             "{key} is above the first section, where it has no effect; move it below [{name}]"
         ));
     }
-    let mut values = Values::new();
-    for (key, value) in section {
-        if value.is_table() {
-            return Err(dotted(&format!("{name}.{key}")));
-        }
-        let Some(known) = NAMES.into_iter().find(|known| known == key) else {
-            return Err(format!("[{name}] {key}: unknown setting; known: {}", NAMES.join(", ")));
-        };
-        let texts = match value {
-            Value::String(text) => Some(vec![text.clone()]),
-            Value::Boolean(yes) if known == TLS_COMMON_NAME => Some(vec![yes.to_string()]),
-            Value::Array(several) if known == AUTH => {
-                several.iter().map(|value| value.as_str().map(str::to_owned)).collect()
-            }
-            _ => None,
-        };
-        let texts = texts.ok_or_else(|| format!("[{name}] {key}: expected a text in quotes"))?;
-        values.insert(known, texts);
+    if let Some((key, _)) = section.iter().find(|(_, value)| value.is_table()) {
+        return Err(dotted(&format!("{name}.{key}")));
     }
-    Ok(values)
+    // `toml` would pass a date on as a text, in a form that may differ from the written one.
+    if let Some((key, _)) = section.iter().find(|(_, value)| value.is_datetime()) {
+        return Err(format!("[{name}] {key}: expected a text in quotes"));
+    }
+    section.clone().try_into().map_err(|error| format!("[{name}] {}", error.message()))
 }
 
 /// Returns the number of the line that contains a position.
@@ -71,15 +59,18 @@ fn line_at(text: &[u8], position: usize) -> usize {
 fn describe(text: &str, error: &toml::de::Error) -> String {
     let number = line_at(text.as_bytes(), error.span().map_or(0, |span| span.start));
     let setting = text.lines().nth(number - 1).and_then(|line| line.split_once('='));
-    match setting.map(|(key, value)| (key.trim(), value.trim())) {
-        Some((key, value))
-            if NAMES.contains(&key)
-                && key != TLS_COMMON_NAME
+    let known = setting.and_then(|(key, value)| {
+        let (key, kind) = SETTINGS.iter().find(|(known, _)| *known == key.trim())?;
+        Some((key, kind, value.trim()))
+    });
+    match known {
+        Some((key, kind, value))
+            if !matches!(kind, Kind::Flag | Kind::Bytes)
                 && !value.starts_with(['"', '\'', '[']) =>
         {
             format!("line {number}: the value of {key} needs quotes, as in {key} = \"text\"")
         }
-        Some((key, value)) if NAMES.contains(&key) && value.contains('\\') => format!(
+        Some((key, _, value)) if value.contains('\\') => format!(
             "line {number}: {}; a value with backslashes needs single quotes, as in {key} = 'text'",
             error.message()
         ),

@@ -5,14 +5,14 @@
 
 mod file;
 
-use std::collections::BTreeMap;
-use std::env::{self, VarError};
+use std::env;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use znode::{Client, ConnectOptions, ConnectString, DigestMd5, KeyStore, Scheme, TlsOptions};
+use znode::config_values::{CONNECT, CONNECT_TIMEOUT, ConfigValues};
+use znode::{Client, ConnectConfig, ConnectOptions, ConnectString};
 
 use self::file::{decode, section};
 use crate::failure::{Failure, report};
@@ -38,7 +38,12 @@ Credentials are never on the command line. They are settings in the section of t
   tls_key = \"client-key.pem\"
   tls_password = \"password\"
   tls_common_name = true             (accepts certificates that have only a common name)
-With --connect or ZNODE_CONNECT, credentials come from environment variables instead: ZNODE_AUTH for
+  connect_timeout = \"1m\"             (as --connect-timeout)
+  session_timeout = \"30s\"
+  tick_time = \"2s\"                   (the tickTime of the servers)
+  request_len_max = 1048575          (the jute.maxbuffer of the servers)
+  create_chroot = true
+With --connect or ZNODE_CONNECT, settings come from environment variables instead: ZNODE_AUTH for
 auth, ZNODE_TLS_ROOTS for tls_roots, and so on. A setting that would have no effect is refused.";
 
 /// The section that is used if the command line and the environment name no ensemble.
@@ -46,34 +51,6 @@ const DEFAULT: &str = "default";
 
 /// The environment variable that names the file of ensembles.
 const CONFIG: &str = "ZNODE_CONFIG";
-
-const CONNECT: &str = "connect";
-const AUTH: &str = "auth";
-const SASL_USER: &str = "sasl_user";
-const SASL_PASSWORD: &str = "sasl_password";
-const TLS_ROOTS: &str = "tls_roots";
-const TLS_ROOTS_PASSWORD: &str = "tls_roots_password";
-const TLS_CERTIFICATE: &str = "tls_certificate";
-const TLS_KEY: &str = "tls_key";
-const TLS_PASSWORD: &str = "tls_password";
-const TLS_COMMON_NAME: &str = "tls_common_name";
-
-const NAMES: [&str; 10] = [
-    CONNECT,
-    AUTH,
-    SASL_USER,
-    SASL_PASSWORD,
-    TLS_ROOTS,
-    TLS_ROOTS_PASSWORD,
-    TLS_CERTIFICATE,
-    TLS_KEY,
-    TLS_PASSWORD,
-    TLS_COMMON_NAME,
-];
-
-/// Settings that have no effect without another one.
-const NEEDS: [(&str, &str); 3] =
-    [(TLS_KEY, TLS_CERTIFICATE), (TLS_PASSWORD, TLS_CERTIFICATE), (TLS_ROOTS_PASSWORD, TLS_ROOTS)];
 
 /// The maximum number of bytes of `ensembles.toml`, enough for thousands of ensembles.
 const FILE_LEN_MAX: usize = 1 << 20;
@@ -92,19 +69,13 @@ pub(crate) struct EnsembleArgs {
     pub(crate) connect_timeout: Option<Duration>,
 }
 
-/// The servers and the credentials of one ensemble. It has no `Debug`, because some of the values
-/// are secret.
+/// The servers and the credentials of one ensemble.
+#[derive(Debug)]
 pub(crate) struct Settings {
-    ensemble: ConnectString,
-    values: Values,
-    /// The folder to which relative paths in the settings refer.
-    folder: PathBuf,
+    config: ConnectConfig,
     /// How long to wait for a server. `None` if commands fail as soon as no server can be reached.
     connect_timeout: Option<Duration>,
 }
-
-/// The values of each setting by its name. Only `auth` can have several.
-type Values = BTreeMap<&'static str, Vec<String>>;
 
 impl Settings {
     /// Finds the settings of an ensemble in the command line, the environment or the file
@@ -113,36 +84,37 @@ impl Settings {
     /// # Errors
     /// Returns an error if none of these names an ensemble, or if a setting is wrong.
     pub(crate) fn find(args: &EnsembleArgs) -> Result<Self, Failure> {
-        Ok(Self { connect_timeout: args.connect_timeout, ..Self::find_ensemble(args)? })
+        let config = Self::find_config(args)?;
+        let connect_timeout = args.connect_timeout.or(config.values().duration(CONNECT_TIMEOUT));
+        Ok(Self { config, connect_timeout })
     }
 
-    fn find_ensemble(args: &EnsembleArgs) -> Result<Self, Failure> {
+    fn find_config(args: &EnsembleArgs) -> Result<ConnectConfig, Failure> {
         if args.ensemble.is_some() && args.connect.is_some() {
             return Err(Failure::usage("use either --connect or --ensemble, not both"));
         }
-        check_variable_names()?;
-        let mut values = from_environment(env::var)?;
+        let mut values = ConfigValues::from_vars(env::vars_os()).map_err(Failure::usage)?;
         if let Some(connect) = &args.connect {
-            values.insert(CONNECT, vec![connect.clone()]);
+            values.set_connect(connect);
         }
         // Beside ZNODE_CONNECT, credentials belong to that ensemble, even if another one is named.
-        let has_servers = values.contains_key(CONNECT);
+        let has_servers = values.contains(CONNECT);
         if has_servers && args.ensemble.is_none() {
-            return Self::new(values, PathBuf::new());
+            return ConnectConfig::from_values(values).map_err(Failure::usage);
         }
         let name = args.ensemble.as_deref().unwrap_or(DEFAULT);
-        let settings = Self::from_file(name)?;
-        match values.keys().next().filter(|_| !has_servers) {
+        let config = Self::read_file(name)?;
+        match values.settings().next().filter(|_| !has_servers) {
             Some(setting) => Err(Failure::usage(format!(
                 "{} has no effect, because the servers come from the section [{name}] of \
                  ensembles.toml; move it there as {setting}, or set ZNODE_CONNECT",
-                variable_of(setting)
+                values.name(setting)
             ))),
-            None => Ok(settings),
+            None => Ok(config),
         }
     }
 
-    fn from_file(name: &str) -> Result<Self, Failure> {
+    fn read_file(name: &str) -> Result<ConnectConfig, Failure> {
         let path = file_path()?;
         let shown = path.display();
         let bytes = File::open(&path).and_then(|file| read_at_most(file, FILE_LEN_MAX));
@@ -155,33 +127,23 @@ impl Settings {
         })?;
         let wrong = |why: String| Failure::usage(format!("{shown}: {why}"));
         let values = decode(&bytes).and_then(|text| section(text, name)).map_err(wrong)?;
-        let is_secret = |name: &str| name.ends_with("password") || name == AUTH;
-        if values.keys().any(|name| is_secret(name)) && can_others_read(&path) {
+        if values.has_secret() && can_others_read(&path) {
             report(&format!(
                 "{shown} contains passwords, and other users can read it: run chmod 600 {shown}"
             ));
         }
-        if !values.contains_key(CONNECT) {
+        if !values.contains(CONNECT) {
             return Err(wrong(format!(
                 "the section [{name}] names no servers; add the setting `connect`"
             )));
         }
-        let folder = path.parent().unwrap_or(Path::new("")).to_owned();
-        Self::new(values, folder)
-    }
-
-    fn new(values: Values, folder: PathBuf) -> Result<Self, Failure> {
-        let connect = one(&values, CONNECT)
-            .ok_or_else(|| Failure::usage("the setting `connect` is missing"))?;
-        let ensemble = connect.parse::<ConnectString>();
-        let ensemble = ensemble.map_err(|error| Failure::usage(format!("connect: {error}")))?;
-        check_tls(&values, &ensemble).map_err(Failure::usage)?;
-        Ok(Self { ensemble, values, folder, connect_timeout: None })
+        let config = ConnectConfig::from_values(values).map_err(wrong)?;
+        Ok(config.relative_to(path.parent().unwrap_or(Path::new(""))))
     }
 
     /// Returns the servers and the chroot, as they are written in the connect string.
     pub(crate) fn ensemble(&self) -> &ConnectString {
-        &self.ensemble
+        self.config.ensemble()
     }
 
     /// Returns how long to wait for a server, if the user has set this.
@@ -190,56 +152,17 @@ impl Settings {
         self.connect_timeout
     }
 
-    /// Returns the options for a session, with the credentials of the ensemble.
-    ///
-    /// # Errors
-    /// Returns an error if a setting is malformed, or if another setting that it needs is missing.
-    pub(crate) fn options(&self) -> Result<ConnectOptions, Failure> {
-        let mut options = match self.connect_timeout {
-            Some(timeout) => ConnectOptions::new().connect_timeout(timeout),
-            None => ConnectOptions::new().fail_fast(true),
-        };
-        for identity in self.values.get(AUTH).into_iter().flatten() {
-            let Some((scheme, auth)) = identity.split_once(':') else {
-                let what = "auth: expected SCHEME:CREDENTIALS, such as digest:user:password";
-                return Err(Failure::usage(what));
-            };
-            options = options.auth(scheme, auth);
-        }
-        options = match (one(&self.values, SASL_USER), one(&self.values, SASL_PASSWORD)) {
-            (Some(user), Some(password)) => options.sasl(DigestMd5::new(user, password)),
-            (None, None) => options,
-            _ => return Err(Failure::usage("set both sasl_user and sasl_password, or neither")),
-        };
-        if self.ensemble.hosts().iter().any(|host| host.scheme() == Scheme::Tls) {
-            options = options.tls(self.tls()?);
-        }
-        Ok(options)
+    /// Returns the session timeout, if a setting names one.
+    #[cfg(unix)]
+    pub(crate) fn session_timeout(&self) -> Option<Duration> {
+        self.config.values().duration(znode::config_values::SESSION_TIMEOUT)
     }
 
-    fn tls(&self) -> Result<TlsOptions, Failure> {
-        let store = |path: &str, password: &str| {
-            let store = KeyStore::file(self.folder.join(path));
-            match one(&self.values, password) {
-                Some(password) => store.password(password),
-                None => store,
-            }
-        };
-        let mut tls = match one(&self.values, TLS_ROOTS) {
-            Some(path) => TlsOptions::new().trust_store(store(path, TLS_ROOTS_PASSWORD)),
-            None => TlsOptions::new().system_roots(),
-        };
-        if let Some(path) = one(&self.values, TLS_CERTIFICATE) {
-            let mut us = store(path, TLS_PASSWORD);
-            if let Some(key) = one(&self.values, TLS_KEY) {
-                us = us.key_file(self.folder.join(key));
-            }
-            tls = tls.key_store(us);
-        }
-        match one(&self.values, TLS_COMMON_NAME) {
-            None | Some("false") => Ok(tls),
-            Some("true") => Ok(tls.accept_common_name()),
-            Some(_) => Err(Failure::usage("tls_common_name: expected true or false")),
+    /// Returns the options for a session, with the credentials of the ensemble.
+    pub(crate) fn options(&self) -> ConnectOptions {
+        match self.connect_timeout {
+            Some(timeout) => self.config.options().connect_timeout(timeout),
+            None => self.config.options().fail_fast(true),
         }
     }
 
@@ -248,7 +171,7 @@ impl Settings {
     /// # Errors
     /// Returns the errors of [`ConnectOptions::connect`].
     pub(crate) async fn connect(&self, options: ConnectOptions) -> Result<Client, Failure> {
-        Ok(options.connect(&self.ensemble.to_string()).await?)
+        Ok(options.connect(self.config.connect_string()).await?)
     }
 
     /// Waits until a server accepts a client, if the user has set a time for this.
@@ -257,90 +180,12 @@ impl Settings {
     /// As [`connect`](Self::connect).
     pub(crate) async fn wait_for_server(&self) -> Result<(), Failure> {
         if self.connect_timeout.is_some() {
-            let client = self.connect(self.options()?).await?;
+            let client = self.connect(self.options()).await?;
             // If no server confirms this, the session ends at its timeout.
             let _ = client.close().await;
         }
         Ok(())
     }
-}
-
-/// Refuses settings for TLS that would have no effect. Their user relies on a protection that is
-/// not there.
-fn check_tls(values: &Values, ensemble: &ConnectString) -> Result<(), String> {
-    let is_off = |name: &str| name == TLS_COMMON_NAME && one(values, name) == Some("false");
-    let setting = values.keys().find(|name| name.starts_with("tls_") && !is_off(name));
-    let plain = ensemble.hosts().iter().find(|host| host.scheme() != Scheme::Tls);
-    if let Some((setting, plain)) = setting.zip(plain) {
-        return Err(format!(
-            "{setting} is set, but the connection to {plain} would not use TLS; write tls:// \
-             before the servers, or remove the setting"
-        ));
-    }
-    match NEEDS
-        .iter()
-        .find(|(name, other)| values.contains_key(name) && !values.contains_key(other))
-    {
-        Some((name, other)) => Err(format!("{name} is set, but has no effect without {other}")),
-        None => Ok(()),
-    }
-}
-
-/// Returns the name of the environment variable for a setting.
-fn variable_of(setting: &str) -> String {
-    format!("ZNODE_{}", setting.to_uppercase())
-}
-
-/// Refuses mistyped environment variables. Other names with `ZNODE_` may belong to the user.
-fn check_variable_names() -> Result<(), Failure> {
-    let known: Vec<String> = NAMES.into_iter().map(variable_of).chain([CONFIG.into()]).collect();
-    let prefixes = ["ZNODE_AUTH", "ZNODE_SASL", "ZNODE_TLS"];
-    let is_similar = |name: &str| {
-        let is_near = |known: &String| strsim::osa_distance(name, known) <= 1;
-        // AUTO is near AUTH, but a word of its own.
-        prefixes.iter().any(|prefix| name.starts_with(prefix))
-            || (name != "ZNODE_AUTO" && known.iter().any(is_near))
-    };
-    let names = env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    let mut unknown = names.filter(|name| name.starts_with("ZNODE_") && !known.contains(name));
-    match unknown.find(|name| is_similar(&name.to_uppercase())) {
-        Some(name) => Err(Failure::usage(format!(
-            "the environment variable {name} is unknown; known: {}",
-            known.join(", ")
-        ))),
-        None => Ok(()),
-    }
-}
-
-fn one<'a>(values: &'a Values, name: &str) -> Option<&'a str> {
-    values.get(name)?.first().map(String::as_str)
-}
-
-/// Reads the settings from environment variables. Their names consist of `ZNODE_` and the name of
-/// the setting in capitals. An empty variable counts as not set, and a line end at the end of a
-/// variable is ignored: variables are often filled from files.
-fn from_environment(
-    variable: impl Fn(String) -> Result<String, VarError>,
-) -> Result<Values, Failure> {
-    let mut values = Values::new();
-    for name in NAMES {
-        let full = variable_of(name);
-        match variable(full.clone()) {
-            Ok(value) => {
-                let value = value.trim_end_matches(['\r', '\n']);
-                if !value.is_empty() {
-                    values.insert(name, vec![value.to_owned()]);
-                }
-            }
-            Err(VarError::NotPresent) => {}
-            Err(VarError::NotUnicode(_)) => {
-                return Err(Failure::usage(format!(
-                    "the environment variable {full} is not valid UTF-8"
-                )));
-            }
-        }
-    }
-    Ok(values)
 }
 
 /// Returns the path of the file with the settings of all ensembles, `ensembles.toml`.
@@ -381,13 +226,10 @@ mod tests {
     #[test]
     fn config_file_has_a_section_for_each_ensemble() {
         let prod = section(FILE, "prod").unwrap();
-        assert_eq!(one(&prod, CONNECT), Some("zk1,zk2/app"));
-        assert_eq!(prod[AUTH], ["digest:a:b", "ip:"]);
-        let settings = Settings::new(prod, PathBuf::new()).unwrap();
-        assert_eq!(settings.ensemble().chroot().as_str(), "/app");
-        assert!(settings.options().is_ok());
+        assert!(prod.has_secret());
+        assert_eq!(ConnectConfig::from_values(prod).unwrap().ensemble().chroot().as_str(), "/app");
         let secure = section(FILE, "secure").unwrap();
-        assert_eq!(one(&secure, TLS_COMMON_NAME), Some("true"));
+        assert_eq!(secure.settings().collect::<Vec<_>>(), ["connect", "tls_common_name"]);
     }
 
     #[test]
@@ -396,6 +238,8 @@ mod tests {
             ("[a]\npassword = \"hidden\"", "[a] password: unknown setting; known: connect"),
             ("[a]\nsasl_password = 4711", "[a] sasl_password: expected a text in quotes"),
             ("[a]\nauth = [\"hidden\", 4711]", "[a] auth: expected a text in quotes"),
+            ("[a]\ntls_roots = 2026-01-01", "[a] tls_roots: expected a text in quotes"),
+            ("[a]\nsession_timeout = 30s", "line 2: the value of session_timeout needs quotes"),
             ("[b]\nconnect = \"x\"", "no section [a]; existing sections: b"),
             ("connect = \"x\"", "no section [a]; write the line [a] above the settings"),
             ("[a]\n\nauth = hidden", "line 3: "),
@@ -407,23 +251,11 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_read_from_environment_variables_with_the_prefix_znode() {
-        let variable = |name: String| match &name[..] {
-            "ZNODE_CONNECT" => Ok("zk1".to_owned()),
-            "ZNODE_TLS_ROOTS" => Ok("ca.pem\r\n".to_owned()),
-            "ZNODE_TLS_KEY" => Ok("\n".to_owned()),
-            "ZNODE_AUTH" => Ok(String::new()),
-            _ => Err(VarError::NotPresent),
-        };
-        let values = from_environment(variable).unwrap_or_default();
-        assert_eq!(values.keys().copied().collect::<Vec<_>>(), [CONNECT, TLS_ROOTS]);
-        assert_eq!(one(&values, TLS_ROOTS), Some("ca.pem"));
-    }
-
-    #[test]
-    fn sasl_needs_user_and_password() {
-        let values = [(CONNECT, vec!["zk1".to_owned()]), (SASL_USER, vec!["bob".to_owned()])];
-        let settings = Settings::new(values.into(), PathBuf::new()).unwrap();
-        assert!(settings.options().unwrap_err().to_string().contains("set both sasl_user and"));
+    fn help_and_manual_name_every_setting() {
+        let manual = std::fs::read_to_string("../docs/configuration.md").unwrap();
+        for (setting, _) in znode::config_values::SETTINGS {
+            assert!(SETTINGS_HELP.contains(&format!("\n  {setting} = ")), "{setting}");
+            assert!(manual.contains(&format!("`{setting}`")), "{setting}");
+        }
     }
 }

@@ -19,6 +19,9 @@ use crate::failure::{Failure, report};
 /// `--connect-timeout`. It is the default of the client.
 const CONNECT_MAX: Duration = Duration::from_secs(10);
 
+/// The session timeout, unless `--session-timeout` or a setting names another one.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A shorter `--timeout` limits only the wait for other holders. It may be over before a free lock
 /// is acquired.
 const ATTEMPT_MIN: Duration = Duration::from_secs(1);
@@ -45,8 +48,10 @@ impl Job<'_> {
         let is_short = limit.is_some_and(|limit| limit < ATTEMPT_MIN);
         let connect_max = settings.connect_timeout().unwrap_or(CONNECT_MAX);
         let connect_timeout = limit.filter(|_| !is_short).unwrap_or(connect_max).min(connect_max);
-        let options = settings.options()?.fail_fast(false).connect_timeout(connect_timeout);
-        let client = settings.connect(options.session_timeout(self.run.session_timeout)).await?;
+        let options = settings.options().fail_fast(false).connect_timeout(connect_timeout);
+        let timeout = self.run.session_timeout.or(settings.session_timeout());
+        let options = options.session_timeout(timeout.unwrap_or(SESSION_TIMEOUT));
+        let client = settings.connect(options).await?;
         let mut guard = if is_short { self.contend(&client, false).await? } else { None };
         if guard.is_none() && limit != Some(Duration::ZERO) {
             tokio::select! {

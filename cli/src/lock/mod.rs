@@ -107,9 +107,10 @@ struct RunArgs {
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = duration)]
     grace: Duration,
     /// The session timeout: how long others wait for the lock after this machine has crashed. The
-    /// lock survives interruptions of the connection that are several times shorter
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration)]
-    session_timeout: Duration,
+    /// lock survives interruptions of the connection that are several times shorter; default: the
+    /// setting session_timeout, or 30s
+    #[arg(long, value_name = "TIME", value_parser = duration)]
+    session_timeout: Option<Duration>,
     /// A text in the node of the lock that identifies this process; default: its host and process
     /// number
     #[arg(long, value_name = "TEXT")]

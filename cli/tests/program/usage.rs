@@ -243,3 +243,32 @@ async fn settings_that_would_be_ignored_or_misread_are_refused_with_their_cause(
     // These credentials belong to the ensemble of ZNODE_CONNECT.
     list("default").await.text();
 }
+
+#[cfg(unix)]
+#[tokio::test]
+async fn options_of_the_client_are_settings_that_the_command_line_overrides() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    let spec = znode_testing::InstanceSpec::new().four_letter_words("cons");
+    let server = soon(TestingServer::start_with(spec)).await.unwrap();
+    let address = server.connect_string();
+    for (flags, variable, granted) in [
+        (&[][..], "", ",to=30000,"),
+        (&[], "31s", ",to=31000,"),
+        (&["--session-timeout=32s"], "31s", ",to=32000,"),
+    ] {
+        let script = ["/l", "--", "sh", "-c", "echo held; exec cat"];
+        let mut lock = program(&[&["lock"], flags, &script].concat());
+        lock.env("ZNODE_CONNECT", format!("{address}/new")).env("ZNODE_CREATE_CHROOT", "true");
+        lock.env("ZNODE_SESSION_TIMEOUT", variable).stdin(std::process::Stdio::piped());
+        let mut lock = Running::start(lock);
+        assert_eq!(lock.line().await, "held");
+        let mut socket = soon(tokio::net::TcpStream::connect(&address)).await.unwrap();
+        soon(socket.write_all(b"cons")).await.unwrap();
+        let mut connections = String::new();
+        soon(socket.read_to_string(&mut connections)).await.unwrap();
+        assert!(connections.contains(granted), "{connections}");
+        drop(lock.child.stdin.take());
+        assert_eq!(lock.code().await, 0);
+    }
+}

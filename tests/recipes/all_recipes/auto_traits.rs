@@ -15,7 +15,7 @@ macro_rules! assert_all {
 #[test]
 fn handles_and_errors_are_send_and_sync() {
     assert_all!(Sync:
-        Client, ConnectOptions, DefaultWatch, Error, HostListUpdater, OneshotWatcher,
+        Client, ConnectConfig, ConnectOptions, DefaultWatch, Error, HostListUpdater, OneshotWatcher,
         PersistentWatcher, Retries, RetryPolicy, SessionTicket, SupervisedEphemeral,
         SupervisedSession, SupervisedWatcher, Supervisor, TransactionContext, Typed<u8>,
     );

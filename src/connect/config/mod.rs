@@ -1,0 +1,170 @@
+//! The servers and options of a client, from a program's configuration or from its environment.
+//!
+//! | file | content |
+//! |---|---|
+//! | `values` | the table of all settings, and their values as texts |
+//! | `variables`, `deserialize` | the two sources of values: the environment, and serde |
+//! | `security` | the settings for identities and TLS, which work or are refused |
+
+#[cfg(feature = "serde")]
+mod deserialize;
+mod security;
+pub mod values;
+mod variables;
+
+use std::ffi::OsStr;
+use std::path::PathBuf;
+
+use self::security::Features;
+use self::values::{
+    CONNECT, CONNECT_TIMEOUT, CREATE_CHROOT, ConfigValues, REQUEST_LEN_MAX, SESSION_TIMEOUT,
+    TICK_TIME,
+};
+use super::connect_string::ConnectString;
+use super::options::ConnectOptions;
+use crate::client::Client;
+use crate::error::Error;
+
+/// The servers, options and credentials of a client, read from environment variables or, with the
+/// feature `serde`, from any format that describes itself, such as TOML, YAML or JSON. The command
+/// `znode` reads the same settings.
+///
+/// ```no_run
+/// # async fn example() -> Result<(), znode::Error> {
+/// use znode::{ConnectConfig, Supervisor};
+///
+/// // ZNODE_CONNECT=zk1:2181,zk2:2181/billing ZNODE_SESSION_TIMEOUT=30s
+/// let config = ConnectConfig::from_env()?;
+/// let client = config.connect().await?;
+/// let supervisor = Supervisor::connect(config.options(), config.connect_string()).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// | setting | value |
+/// |---|---|
+/// | `connect` | the [connect string](ConnectString). All other settings are optional |
+/// | `session_timeout`, `connect_timeout`, `tick_time` | a duration such as `500ms`, `1.5s`, `2m` |
+/// | `create_chroot` | `true` or `false` |
+/// | `request_len_max` | a number of bytes |
+/// | `auth` | an identity such as `digest:user:password`; with serde also a list of several |
+/// | `sasl_user`, `sasl_password` | a login by DIGEST-MD5 |
+/// | `tls_roots`, `tls_roots_password` | a file of trusted certificates; default: the system's |
+/// | `tls_certificate`, `tls_key`, `tls_password` | the files of the client's own certificate |
+/// | `tls_common_name` | `true` accepts certificates that have only a common name |
+///
+/// A setting is refused if it is unknown, if it would have no effect, or if it needs a feature that
+/// is off. `Debug` and errors show no passwords. But the error of a parser may quote a line of its
+/// input, as `Display` of `toml::de::Error` does.
+#[derive(Debug, Clone)]
+pub struct ConnectConfig {
+    connect_string: String,
+    ensemble: ConnectString,
+    values: ConfigValues,
+    /// The folder to which relative paths refer.
+    folder: PathBuf,
+}
+
+impl ConnectConfig {
+    /// Reads the settings from environment variables. Their names are `ZNODE_` and the name of the
+    /// setting in capitals, such as `ZNODE_CONNECT`. An empty variable counts as not set, and line
+    /// breaks at the end of a variable are ignored.
+    ///
+    /// # Errors
+    /// `InvalidConfig` if `ZNODE_CONNECT` is not set, if a setting is refused, or if the name of a
+    /// variable is mistyped: it starts with `ZNODE_AUTH`, `ZNODE_SASL` or `ZNODE_TLS`, or differs
+    /// from a known name by one letter. Other variables are ignored.
+    pub fn from_env() -> Result<Self, Error> {
+        Self::from_vars(std::env::vars_os())
+    }
+
+    /// Does what [`from_env`](Self::from_env) does, with these names and values of variables.
+    ///
+    /// ```
+    /// let config = znode::ConnectConfig::from_vars([("ZNODE_CONNECT", "zk1/billing")])?;
+    /// assert_eq!(config.connect_string(), "zk1:2181/billing");
+    /// # Ok::<(), znode::Error>(())
+    /// ```
+    ///
+    /// # Errors
+    /// As [`from_env`](Self::from_env).
+    pub fn from_vars(
+        variables: impl IntoIterator<Item = (impl AsRef<OsStr>, impl AsRef<OsStr>)>,
+    ) -> Result<Self, Error> {
+        ConfigValues::from_vars(variables)
+            .and_then(Self::from_values)
+            .map_err(Error::invalid_config)
+    }
+
+    /// Checks the values of all settings together. Only the command `znode` uses this function.
+    ///
+    /// # Errors
+    /// What is wrong.
+    #[doc(hidden)]
+    pub fn from_values(values: ConfigValues) -> Result<Self, String> {
+        let connect = values.text(CONNECT).ok_or_else(|| {
+            format!(
+                "{} is not set; name the servers, as in zk1:2181,zk2:2181",
+                values.name(CONNECT)
+            )
+        })?;
+        let ensemble: ConnectString =
+            connect.parse().map_err(|error| format!("{CONNECT}: {error}"))?;
+        security::check(&values, &ensemble, Features::ENABLED)?;
+        Ok(Self { connect_string: ensemble.to_string(), ensemble, values, folder: PathBuf::new() })
+    }
+
+    /// Sets the folder to which relative paths of the settings refer, such as the folder of the
+    /// configuration file. The default is the working directory.
+    #[must_use]
+    pub fn relative_to(self, folder: impl Into<PathBuf>) -> Self {
+        Self { folder: folder.into(), ..self }
+    }
+
+    /// Returns the connect string, with the port of each server.
+    pub fn connect_string(&self) -> &str {
+        &self.connect_string
+    }
+
+    /// Returns the options that the settings describe. You can change them, and add others.
+    pub fn options(&self) -> ConnectOptions {
+        let values = &self.values;
+        let mut options = ConnectOptions::new().create_chroot(values.is_on(CREATE_CHROOT));
+        if let Some(timeout) = values.duration(SESSION_TIMEOUT) {
+            options = options.session_timeout(timeout);
+        }
+        if let Some(timeout) = values.duration(CONNECT_TIMEOUT) {
+            options = options.connect_timeout(timeout);
+        }
+        if let Some(tick) = values.duration(TICK_TIME) {
+            options = options.tick_time(tick);
+        }
+        if let Some(bytes) = values.bytes(REQUEST_LEN_MAX) {
+            options = options.request_len_max(bytes);
+        }
+        security::apply(options, values, &self.ensemble, &self.folder)
+    }
+
+    /// Connects a client, and returns it once a server has confirmed its session.
+    ///
+    /// # Errors
+    /// As [`ConnectOptions::connect`]. The files for TLS are read only now.
+    ///
+    /// # Cancel safety
+    /// As [`ConnectOptions::connect`].
+    pub async fn connect(&self) -> Result<Client, Error> {
+        self.options().connect(&self.connect_string).await
+    }
+
+    /// Returns the parsed connect string. Only the command `znode` uses this method.
+    #[doc(hidden)]
+    pub fn ensemble(&self) -> &ConnectString {
+        &self.ensemble
+    }
+
+    /// Returns the values of the settings. Only the command `znode` uses this method.
+    #[doc(hidden)]
+    pub fn values(&self) -> &ConfigValues {
+        &self.values
+    }
+}

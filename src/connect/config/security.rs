@@ -1,0 +1,153 @@
+//! The settings for identities and TLS. Users rely on them, so each one works or is refused.
+
+use std::path::Path;
+
+use super::values::{
+    ConfigValues, SASL_PASSWORD, SASL_USER, TLS_CERTIFICATE, TLS_KEY, TLS_PASSWORD, TLS_ROOTS,
+    TLS_ROOTS_PASSWORD,
+};
+use crate::connect::connect_string::{ConnectString, Scheme};
+use crate::connect::options::ConnectOptions;
+
+/// Settings that have no effect without another one.
+const NEEDS: [(&str, &str); 3] =
+    [(TLS_KEY, TLS_CERTIFICATE), (TLS_PASSWORD, TLS_CERTIFICATE), (TLS_ROOTS_PASSWORD, TLS_ROOTS)];
+
+/// What a build of this crate can do.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Features {
+    sasl: bool,
+    tls: bool,
+    system_roots: bool,
+}
+
+impl Features {
+    pub(super) const ENABLED: Self = Self {
+        sasl: cfg!(feature = "sasl"),
+        tls: cfg!(feature = "tls"),
+        system_roots: cfg!(feature = "tls-system-roots"),
+    };
+}
+
+/// Refuses settings that would have no effect, or that this build cannot provide.
+pub(super) fn check(
+    values: &ConfigValues,
+    ensemble: &ConnectString,
+    features: Features,
+) -> Result<(), String> {
+    let name = |setting| values.name(setting);
+    let for_tls = values.settings().find(|it| it.starts_with("tls_") && values.is_on(it));
+    let plain = ensemble.hosts().iter().find(|host| host.scheme() != Scheme::Tls);
+    if let Some((setting, plain)) = for_tls.zip(plain) {
+        return Err(format!(
+            "{} is set, but the connection to {plain} would not use TLS; write tls:// before the \
+             servers, or remove the setting",
+            name(setting)
+        ));
+    }
+    let is_alone = |(one, other): &(&str, &str)| values.contains(one) && !values.contains(other);
+    if let Some((one, other)) = NEEDS.into_iter().find(is_alone) {
+        return Err(format!("{} is set, but has no effect without {}", name(one), name(other)));
+    }
+    if values.contains(SASL_USER) != values.password(SASL_PASSWORD).is_some() {
+        return Err(format!(
+            "set both {} and {}, or neither",
+            name(SASL_USER),
+            name(SASL_PASSWORD)
+        ));
+    }
+    let missing = |what: &str, feature: &str| {
+        Err(format!("{what}, but this program was built without the feature `{feature}` of znode"))
+    };
+    if values.contains(SASL_USER) && !features.sasl {
+        return missing(&format!("{} is set", name(SASL_USER)), "sasl");
+    }
+    if uses_tls(ensemble) && !features.tls {
+        return missing("the connect string has tls:// servers", "tls");
+    }
+    if uses_tls(ensemble) && !values.contains(TLS_ROOTS) && !features.system_roots {
+        let what = format!("without {}, TLS needs the certificates of the system", name(TLS_ROOTS));
+        return missing(&what, "tls-system-roots");
+    }
+    Ok(())
+}
+
+/// Adds the settings to `options`, after they have passed the [`check`].
+#[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only TLS needs all of them"))]
+pub(super) fn apply(
+    mut options: ConnectOptions,
+    values: &ConfigValues,
+    ensemble: &ConnectString,
+    folder: &Path,
+) -> ConnectOptions {
+    for (scheme, credentials) in values.identities() {
+        options = options.auth(scheme, credentials.clone());
+    }
+    #[cfg(feature = "sasl")]
+    if let Some((user, password)) = values.text(SASL_USER).zip(values.password(SASL_PASSWORD)) {
+        options = options.sasl(crate::sasl::DigestMd5::new(user, password.clone()));
+    }
+    #[cfg(feature = "tls")]
+    if uses_tls(ensemble) {
+        options = options.tls(tls_options(values, folder));
+    }
+    options
+}
+
+fn uses_tls(ensemble: &ConnectString) -> bool {
+    ensemble.hosts().iter().any(|host| host.scheme() == Scheme::Tls)
+}
+
+#[cfg(feature = "tls")]
+fn tls_options(values: &ConfigValues, folder: &Path) -> crate::io::tls::TlsOptions {
+    use super::values::TLS_COMMON_NAME;
+    use crate::io::tls::{KeyStore, TlsOptions};
+
+    let path = |setting| values.text(setting).map(|path| folder.join(path));
+    let store = |setting, password| {
+        let password = values.password(password).cloned().unwrap_or_default();
+        Some(KeyStore::file(path(setting)?).password(password))
+    };
+    let mut tls = TlsOptions::new();
+    if let Some(roots) = store(TLS_ROOTS, TLS_ROOTS_PASSWORD) {
+        tls = tls.trust_store(roots);
+    }
+    #[cfg(feature = "tls-system-roots")]
+    if !values.contains(TLS_ROOTS) {
+        tls = tls.system_roots();
+    }
+    if let Some(own) = store(TLS_CERTIFICATE, TLS_PASSWORD) {
+        tls = tls.key_store(path(TLS_KEY).into_iter().fold(own, KeyStore::key_file));
+    }
+    if values.is_on(TLS_COMMON_NAME) {
+        tls = tls.accept_common_name();
+    }
+    tls
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn setting_is_refused_if_its_feature_is_off() {
+        let all = Features { sasl: true, tls: true, system_roots: true };
+        let login = [("ZNODE_SASL_USER", "bob"), ("ZNODE_SASL_PASSWORD", "secret")];
+        let roots = [("ZNODE_TLS_ROOTS", "ca.pem")];
+        let check = |variables: &[(&str, &str)], servers: &str, features| {
+            let values = ConfigValues::from_vars(variables.iter().copied()).unwrap();
+            check(&values, &servers.parse().unwrap(), features)
+        };
+        let only_files = Features { system_roots: false, ..all };
+        for (variables, servers, features, missing) in [
+            (&login[..], "localhost", Features { sasl: false, ..all }, "`sasl`"),
+            (&roots, "tls://localhost", Features { tls: false, ..only_files }, "`tls`"),
+            (&[], "tls://localhost", only_files, "`tls-system-roots`"),
+        ] {
+            assert_eq!(check(variables, servers, all), Ok(()));
+            let error = check(variables, servers, features).unwrap_err();
+            assert!(error.contains(missing), "{error}");
+        }
+        assert_eq!(check(&roots, "tls://localhost", only_files), Ok(()));
+    }
+}

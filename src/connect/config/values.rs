@@ -1,0 +1,216 @@
+//! The table of all settings, and their values. Each value is checked here on its own.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::types::secret::Secret;
+
+/// The name of the setting for the connect string.
+pub const CONNECT: &str = "connect";
+/// The name of the setting for the session timeout.
+pub const SESSION_TIMEOUT: &str = "session_timeout";
+/// The name of the setting for the connect timeout.
+pub const CONNECT_TIMEOUT: &str = "connect_timeout";
+pub(super) const TICK_TIME: &str = "tick_time";
+pub(super) const CREATE_CHROOT: &str = "create_chroot";
+pub(super) const REQUEST_LEN_MAX: &str = "request_len_max";
+pub(super) const AUTH: &str = "auth";
+pub(super) const SASL_USER: &str = "sasl_user";
+pub(super) const SASL_PASSWORD: &str = "sasl_password";
+pub(super) const TLS_ROOTS: &str = "tls_roots";
+pub(super) const TLS_ROOTS_PASSWORD: &str = "tls_roots_password";
+pub(super) const TLS_CERTIFICATE: &str = "tls_certificate";
+pub(super) const TLS_KEY: &str = "tls_key";
+pub(super) const TLS_PASSWORD: &str = "tls_password";
+pub(super) const TLS_COMMON_NAME: &str = "tls_common_name";
+
+/// The name and the kind of each setting.
+pub const SETTINGS: &[(&str, Kind)] = &[
+    (CONNECT, Kind::Text),
+    (SESSION_TIMEOUT, Kind::Duration),
+    (CONNECT_TIMEOUT, Kind::Duration),
+    (TICK_TIME, Kind::Duration),
+    (CREATE_CHROOT, Kind::Flag),
+    (REQUEST_LEN_MAX, Kind::Bytes),
+    (AUTH, Kind::Identities),
+    (SASL_USER, Kind::Text),
+    (SASL_PASSWORD, Kind::Password),
+    (TLS_ROOTS, Kind::Text),
+    (TLS_ROOTS_PASSWORD, Kind::Password),
+    (TLS_CERTIFICATE, Kind::Text),
+    (TLS_KEY, Kind::Text),
+    (TLS_PASSWORD, Kind::Password),
+    (TLS_COMMON_NAME, Kind::Flag),
+];
+
+/// A duration without a unit is in seconds, and must be shorter than this. A larger number was
+/// probably copied from a configuration for Java, where it means milliseconds.
+const WITHOUT_UNIT_MAX: Duration = Duration::from_secs(1000);
+
+/// The longest duration. ZooKeeper counts milliseconds in 31 bits, which is nearly 25 days.
+const DURATION_MAX: Duration = Duration::from_secs(24 * 86_400);
+
+/// What the value of a setting is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// A text that is not secret.
+    Text,
+    /// A text that is secret.
+    Password,
+    /// One or several texts of the form `scheme:credentials`.
+    Identities,
+    /// `true` or `false`.
+    Flag,
+    /// A duration of at least one millisecond.
+    Duration,
+    /// A positive number of bytes.
+    Bytes,
+}
+
+/// The settings that a source has set, with their values.
+#[derive(Debug, Clone, Default)]
+pub struct ConfigValues {
+    values: BTreeMap<&'static str, Value>,
+    /// Whether errors name the settings as environment variables.
+    are_variables: bool,
+}
+
+#[derive(Debug, Clone)]
+enum Value {
+    Text(String),
+    Password(Secret),
+    Identities(Vec<(String, Secret)>),
+    Flag(bool),
+    Duration(Duration),
+    Bytes(usize),
+}
+
+impl Kind {
+    /// Returns what a value of this kind looks like, for an error.
+    pub(super) fn expected(self) -> &'static str {
+        match self {
+            Self::Text | Self::Password => "a text in quotes",
+            Self::Identities => "SCHEME:CREDENTIALS, such as digest:user:password",
+            Self::Flag => "true or false",
+            Self::Duration => {
+                "a duration from 1ms to 24d, such as 30s, 500ms or 1.5m; a number without a unit \
+                 means seconds, and must be below 1000"
+            }
+            Self::Bytes => "a number of bytes above 0",
+        }
+    }
+
+    /// Parses a value. Only identities can consist of several texts.
+    fn parse(self, texts: &[&str]) -> Option<Value> {
+        let identity = |text: &&str| text.split_once(':').map(|(a, b)| (a.to_owned(), b.into()));
+        match (self, texts) {
+            (Self::Identities, _) => {
+                texts.iter().map(identity).collect::<Option<_>>().map(Value::Identities)
+            }
+            (Self::Text, &[text]) => Some(Value::Text(text.to_owned())),
+            (Self::Password, &[text]) => Some(Value::Password(text.into())),
+            (Self::Flag, [text]) => text.parse().ok().map(Value::Flag),
+            (Self::Bytes, [text]) => text.parse().ok().filter(|len| *len > 0).map(Value::Bytes),
+            (Self::Duration, [text]) => {
+                let duration = parse_duration(text)?;
+                let has_unit = text.ends_with(char::is_alphabetic);
+                let is_in_range = (Duration::from_millis(1)..=DURATION_MAX).contains(&duration);
+                (is_in_range && (has_unit || duration < WITHOUT_UNIT_MAX))
+                    .then_some(Value::Duration(duration))
+            }
+            _ => None,
+        }
+    }
+}
+
+impl ConfigValues {
+    pub(super) fn of_variables() -> Self {
+        Self { values: BTreeMap::new(), are_variables: true }
+    }
+
+    /// Replaces the connect string.
+    pub fn set_connect(&mut self, connect_string: &str) {
+        self.values.insert(CONNECT, Value::Text(connect_string.to_owned()));
+    }
+
+    /// Parses and stores the value of a setting. The error does not contain the value, which may be
+    /// secret.
+    pub(super) fn set(
+        &mut self,
+        (setting, kind): (&'static str, Kind),
+        texts: &[&str],
+    ) -> Result<(), String> {
+        let wrong = || format!("{}: expected {}", self.name(setting), kind.expected());
+        let value = kind.parse(texts).ok_or_else(wrong)?;
+        self.values.insert(setting, value);
+        Ok(())
+    }
+
+    /// Returns the names of the settings that are set.
+    pub fn settings(&self) -> impl Iterator<Item = &'static str> {
+        self.values.keys().copied()
+    }
+
+    /// Returns whether a setting is set.
+    pub fn contains(&self, setting: &str) -> bool {
+        self.values.contains_key(setting)
+    }
+
+    /// Returns whether a password or an identity is set.
+    pub fn has_secret(&self) -> bool {
+        self.values.values().any(|value| matches!(value, Value::Password(_) | Value::Identities(_)))
+    }
+
+    /// Returns the name under which the user has written a setting, or would write it.
+    pub fn name(&self, setting: &str) -> String {
+        if self.are_variables { variable_of(setting) } else { setting.to_owned() }
+    }
+
+    /// Returns the value of a setting that is a duration.
+    pub fn duration(&self, setting: &str) -> Option<Duration> {
+        let Value::Duration(duration) = self.values.get(setting)? else { return None };
+        Some(*duration)
+    }
+
+    pub(super) fn text(&self, setting: &str) -> Option<&str> {
+        let Value::Text(text) = self.values.get(setting)? else { return None };
+        Some(text)
+    }
+
+    pub(super) fn password(&self, setting: &str) -> Option<&Secret> {
+        let Value::Password(password) = self.values.get(setting)? else { return None };
+        Some(password)
+    }
+
+    pub(super) fn bytes(&self, setting: &str) -> Option<usize> {
+        let Value::Bytes(bytes) = self.values.get(setting)? else { return None };
+        Some(*bytes)
+    }
+
+    pub(super) fn identities(&self) -> &[(String, Secret)] {
+        let Some(Value::Identities(identities)) = self.values.get(AUTH) else { return &[] };
+        identities
+    }
+
+    /// Returns whether a setting is set, to another value than `false`.
+    pub(super) fn is_on(&self, setting: &str) -> bool {
+        !matches!(self.values.get(setting), None | Some(Value::Flag(false)))
+    }
+}
+
+/// Returns the name of the environment variable for a setting.
+pub(super) fn variable_of(setting: &str) -> String {
+    format!("ZNODE_{}", setting.to_uppercase())
+}
+
+/// Parses a duration such as `90`, `1.5s`, `500ms`, `10m`, `2h` or `7d`. Without a unit, it is in
+/// seconds.
+pub fn parse_duration(text: &str) -> Option<Duration> {
+    const UNITS: [(&str, f64); 6] =
+        [("", 1.0), ("ms", 0.001), ("s", 1.0), ("m", 60.0), ("h", 3600.0), ("d", 86_400.0)];
+
+    let unit_at = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(unit_at);
+    let (_, factor) = UNITS.iter().find(|(name, _)| *name == unit)?;
+    Duration::try_from_secs_f64(number.trim_end().parse::<f64>().ok()? * factor).ok()
+}
