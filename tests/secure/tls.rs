@@ -71,6 +71,19 @@ async fn server_name_is_expected_instead_of_the_host_name() {
     assert!(error.to_string().contains("is for localhost, not for other"), "{error}");
 }
 
+#[tokio::test]
+async fn server_name_can_come_from_a_configuration() {
+    let fixture = Fixture::start().await;
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("ca.pem"), &fixture.authority.pem).unwrap();
+    let config = znode::ConnectConfig::from_vars([
+        ("ZNODE_CONNECT", &*format!("tls://127.0.0.1:{}", fixture.secure_port)),
+        ("ZNODE_TLS_ROOTS", "ca.pem"),
+        ("ZNODE_TLS_SERVER_NAME", "localhost"),
+    ]);
+    soon(config.unwrap().relative_to(folder.path()).connect()).await.unwrap();
+}
+
 #[test]
 fn invalid_server_name_is_refused_before_any_connection() {
     let error = TlsConnector::new(&TlsOptions::new().server_name("zk1:2281")).unwrap_err();

@@ -37,6 +37,7 @@ Credentials are never on the command line. They are settings in the section of t
   tls_certificate = \"client.pem\"     (or a key store)
   tls_key = \"client-key.pem\"
   tls_password = \"password\"
+  tls_server_name = \"zk.internal\"    (in the certificates, instead of the hosts)
   tls_common_name = true             (accepts certificates that have only a common name)
   connect_timeout = \"1m\"             (as --connect-timeout)
   session_timeout = \"30s\"

@@ -51,6 +51,7 @@ use crate::error::Error;
 /// | `sasl_user`, `sasl_password` | a login by DIGEST-MD5 |
 /// | `tls_roots`, `tls_roots_password` | a file of trusted certificates; default: the system's |
 /// | `tls_certificate`, `tls_key`, `tls_password` | the files of the client's own certificate |
+/// | `tls_server_name` | the name in the certificates of all servers; default: their hosts |
 /// | `tls_common_name` | `true` accepts certificates that have only a common name |
 ///
 /// A setting is refused if it is unknown, if it would have no effect, or if it needs a feature that

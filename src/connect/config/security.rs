@@ -24,8 +24,8 @@ pub(super) struct Features {
 impl Features {
     pub(super) const ENABLED: Self = Self {
         sasl: cfg!(feature = "sasl"),
-        tls: cfg!(feature = "tls"),
-        system_roots: cfg!(feature = "tls-system-roots"),
+        tls: cfg!(feature = "__tls"),
+        system_roots: cfg!(any(feature = "tls-system-roots", feature = "tls-installed-provider")),
     };
 }
 
@@ -73,7 +73,7 @@ pub(super) fn check(
 }
 
 /// Adds the settings to `options`, after they have passed the [`check`].
-#[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only TLS needs all of them"))]
+#[cfg_attr(not(feature = "__tls"), expect(unused_variables, reason = "only TLS needs all of them"))]
 pub(super) fn apply(
     mut options: ConnectOptions,
     values: &ConfigValues,
@@ -87,7 +87,7 @@ pub(super) fn apply(
     if let Some((user, password)) = values.text(SASL_USER).zip(values.password(SASL_PASSWORD)) {
         options = options.sasl(crate::sasl::DigestMd5::new(user, password.clone()));
     }
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "__tls")]
     if uses_tls(ensemble) {
         options = options.tls(tls_options(values, folder));
     }
@@ -98,9 +98,9 @@ fn uses_tls(ensemble: &ConnectString) -> bool {
     ensemble.hosts().iter().any(|host| host.scheme() == Scheme::Tls)
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "__tls")]
 fn tls_options(values: &ConfigValues, folder: &Path) -> crate::io::tls::TlsOptions {
-    use super::values::TLS_COMMON_NAME;
+    use super::values::{TLS_COMMON_NAME, TLS_SERVER_NAME};
     use crate::io::tls::{KeyStore, TlsOptions};
 
     let path = |setting| values.text(setting).map(|path| folder.join(path));
@@ -112,12 +112,15 @@ fn tls_options(values: &ConfigValues, folder: &Path) -> crate::io::tls::TlsOptio
     if let Some(roots) = store(TLS_ROOTS, TLS_ROOTS_PASSWORD) {
         tls = tls.trust_store(roots);
     }
-    #[cfg(feature = "tls-system-roots")]
+    #[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
     if !values.contains(TLS_ROOTS) {
         tls = tls.system_roots();
     }
     if let Some(own) = store(TLS_CERTIFICATE, TLS_PASSWORD) {
         tls = tls.key_store(path(TLS_KEY).into_iter().fold(own, KeyStore::key_file));
+    }
+    if let Some(name) = values.text(TLS_SERVER_NAME) {
+        tls = tls.server_name(name);
     }
     if values.is_on(TLS_COMMON_NAME) {
         tls = tls.accept_common_name();

@@ -22,6 +22,7 @@ pub(super) const TLS_ROOTS_PASSWORD: &str = "tls_roots_password";
 pub(super) const TLS_CERTIFICATE: &str = "tls_certificate";
 pub(super) const TLS_KEY: &str = "tls_key";
 pub(super) const TLS_PASSWORD: &str = "tls_password";
+pub(super) const TLS_SERVER_NAME: &str = "tls_server_name";
 pub(super) const TLS_COMMON_NAME: &str = "tls_common_name";
 
 /// The name and the kind of each setting.
@@ -40,6 +41,7 @@ pub const SETTINGS: &[(&str, Kind)] = &[
     (TLS_CERTIFICATE, Kind::Text),
     (TLS_KEY, Kind::Text),
     (TLS_PASSWORD, Kind::Password),
+    (TLS_SERVER_NAME, Kind::Text),
     (TLS_COMMON_NAME, Kind::Flag),
 ];
 
