@@ -114,7 +114,14 @@
 //! executed. The client removes the watch of a read whose future was dropped. Dropping a watcher
 //! removes its watch, on the server too, unless another watcher of the client needs the same watch.
 //! Dropping the last handle of a session sends all queued requests, and then closes the session. No
-//! drop blocks.
+//! drop blocks, except at the [end of a program](#the-end-of-a-program).
+//!
+//! # Threads and executors
+//!
+//! All futures and streams work on any thread and with any executor, for example with
+//! `futures::executor::block_on`. A client that is connected in a tokio runtime runs there, and
+//! needs time and IO enabled. Elsewhere, or with [`ConnectOptions::own_thread`], the client has a
+//! thread of its own, which keeps the session alive during blocking work.
 //!
 //! # The end of a program
 //!
@@ -130,12 +137,16 @@
 //! last of them is dropped. No pings are sent in the meantime, so the session expires after its
 //! timeout.
 //!
+//! A client with its own thread closes its session when its last handle, recipe or guard is
+//! dropped. That drop waits until the session is closed, for at most 200 ms.
+//!
 //! The session and its locks remain until the session timeout has passed:
 //!
 //! - after `std::process::exit`, after a panic with `panic = "abort"`, and when a signal kills the
 //!   process;
-//! - if the runtime or a guard is never dropped, for example because it is in a `static`, or if the
-//!   runtime is left to stop in the background (`shutdown_background`);
+//! - if the runtime, a guard, or a handle of a client with its own thread is never dropped, for
+//!   example because it is in a `static`, or if the runtime is left to stop in the background
+//!   (`shutdown_background`);
 //! - if the client has no connection at that time, or if the server takes too long;
 //! - if a guard outlives the runtime, and the connection does not use a [`TcpConnector`], with or
 //!   without TLS.
@@ -153,7 +164,7 @@
 //! # Features
 //!
 //! The client needs no feature. It links fewer than thirty crates, forbids unsafe code, and
-//! supports Rust 1.88 and later, on tokio. All features are off by default. If the compiler finds
+//! supports Rust 1.88 and later. All features are off by default. If the compiler finds
 //! "no method named `typed`", the method needs its feature: `cargo add znode --features serde`.
 //!
 //! - `gzip`: `Client::with_compression`, compatible with Curator's;

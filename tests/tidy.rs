@@ -53,6 +53,34 @@ const PURE: &[&str] = &[
 const IMPURE: [&str; 6] =
     ["tokio::", "Instant", "SystemTime", "std::fs", "std::net::Tcp", ".await"];
 
+/// Names that need a tokio runtime on the calling thread. The client and the recipes use
+/// `Client::runtime` instead, because their callers may have none.
+const NEEDS_RUNTIME: [&str; 9] = [
+    "tokio::spawn",
+    "tokio::runtime",
+    "tokio::net",
+    "tokio::fs",
+    "tokio::task::spawn",
+    "tokio::task::spawn_blocking",
+    "tokio::task::yield_now",
+    "tokio::task::JoinSet",
+    "tokio::time",
+];
+
+/// Files that implement `Client::runtime`, or whose futures run only in tasks of the client.
+const HAS_RUNTIME: [&str; 10] = [
+    "src/io/abort_on_drop.rs",
+    "src/io/deadline.rs",
+    "src/io/own_thread.rs",
+    "src/io/runtime.rs",
+    "src/io/probe.rs",
+    "src/io/send_task.rs",
+    "src/io/shared.rs",
+    "src/io/staggered.rs",
+    "src/io/tcp.rs",
+    "src/io/tls/loader.rs",
+];
+
 /// Pairs of files or folders in one package. Only one of the two may import the other: otherwise, a
 /// reader could only understand both together.
 const ONE_WAY: &[(&str, &str)] = &[
@@ -205,6 +233,34 @@ fn files_marked_as_pure_use_no_io_or_clock() {
             for (number, line) in (1..).zip(text.lines()) {
                 let found = IMPURE.iter().filter(|impure| has_word(code(line), impure));
                 violations.extend(found.map(|impure| format!("{name}:{number}: {impure}")));
+            }
+        }
+    }
+    assert_none(&violations);
+}
+
+#[test]
+fn client_and_recipes_take_tasks_and_timers_from_the_clients_runtime() {
+    let sources = sources();
+    for file in HAS_RUNTIME {
+        assert!(sources.iter().any(|source| source.name == file), "{file} does not exist");
+    }
+    let mut violations = Vec::new();
+    for source in &sources {
+        let name = &source.name[..];
+        let is_checked = name.starts_with("src/") || name.starts_with("recipes/src/");
+        if !is_checked || HAS_RUNTIME.contains(&name) {
+            continue;
+        }
+        for (number, line) in (1..).zip(source.lines_outside_tests()) {
+            let line = code(line).trim();
+            let paths =
+                line.strip_prefix("use ").map_or_else(|| vec![line.to_owned()], import_paths);
+            for path in paths {
+                // The clock can be read on any thread.
+                let path = path.replace("tokio::time::Instant", "");
+                let found = NEEDS_RUNTIME.iter().filter(|needle| has_word(&path, needle));
+                violations.extend(found.map(|needle| format!("{name}:{number}: {needle}")));
             }
         }
     }

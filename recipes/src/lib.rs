@@ -33,6 +33,7 @@
 //!   lock is lost, and with a report of the loss. Dropping the guard releases the lock.
 //! - If a server refuses a request, the caller gets an error: a [`LockError`] from locks and
 //!   elections, and a [`RecipeError`] with its [`RecipeErrorKind`] from the other recipes.
+//! - Recipes work [on any thread and with any executor](znode#threads-and-executors).
 //! - Each stream has a method `recv`, and implements `futures::Stream`.
 //!
 //! # Locks

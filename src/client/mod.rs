@@ -1,6 +1,7 @@
 //! The handle for all operations of a session.
 
 pub(crate) mod compression;
+pub(crate) mod handle;
 pub(crate) mod operation_span;
 pub(crate) mod reply;
 pub(crate) mod session_info;
@@ -9,16 +10,19 @@ pub(crate) mod watcher;
 
 use std::fmt;
 use std::future::Future;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::compression::Compression;
+use crate::client::handle::Handle;
 use crate::client::session_ticket::SessionTicket;
 use crate::connect::options::ConnectOptions;
 use crate::error::Error;
+use crate::io::own_thread::Owner;
+use crate::io::runtime::Runtime;
 use crate::io::shared::Shared;
-use crate::proto::{OpCode, SessionId};
-use crate::session::{Ending, WatchEffect};
+use crate::proto::SessionId;
+use crate::session::Ending;
 use crate::types::acl::Acl;
 use crate::types::chroot::Chroot;
 use crate::types::path::Path;
@@ -59,31 +63,6 @@ pub struct Client {
     pub(crate) compression: Compression,
 }
 
-/// State shared by all handles of a session. Closes the session when the last handle is dropped.
-#[derive(Debug)]
-pub(crate) struct Handle {
-    pub(crate) shared: Arc<Shared>,
-    /// The runtime of the session's task.
-    runtime: tokio::runtime::Handle,
-    /// Whether the servers support container nodes. Empty until the client knows.
-    pub(crate) has_containers: OnceLock<bool>,
-}
-
-impl Handle {
-    /// Queues the request that closes the session. No caller waits for its answer, because the
-    /// state of the session shows when it has ended.
-    fn close(&self) {
-        let (op, none) = (OpCode::CloseSession, WatchEffect::None);
-        drop(self.shared.submissions.request(op, none, None, 0, None, |_| {}));
-    }
-}
-
-impl Drop for Handle {
-    fn drop(&mut self) {
-        self.close();
-    }
-}
-
 impl Client {
     /// Connects to an ensemble and opens a session, with the defaults of [`ConnectOptions`].
     ///
@@ -108,17 +87,21 @@ impl Client {
     /// If the future is dropped after a session was opened, this session is closed.
     ///
     /// # Panics
-    /// Outside a tokio runtime with time and IO enabled.
+    /// In a tokio runtime without time or IO, unless the client has its own thread.
     pub async fn connect(connect_string: &str) -> Result<Self, Error> {
         ConnectOptions::new().connect(connect_string).await
     }
 
-    /// Creates the first handle of a session, whose task runs in the current runtime.
-    pub(crate) fn new(shared: Arc<Shared>, chroot: Chroot) -> Self {
+    /// Creates the first client of a session, whose task runs in `runtime`.
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        runtime: Runtime,
+        owner: Option<Arc<Owner>>,
+        chroot: Chroot,
+    ) -> Self {
         let default_acl = Arc::from([Acl::open()]);
         let (deadline, compression) = (None, Compression::Unset);
-        let runtime = tokio::runtime::Handle::current();
-        let handle = Arc::new(Handle { shared, runtime, has_containers: OnceLock::new() });
+        let handle = Arc::new(Handle::new(shared, runtime, owner));
         Self { handle, chroot, default_acl, deadline, compression }
     }
 
@@ -332,20 +315,6 @@ impl Client {
     /// Returns a client that uses the same session, and neither compresses nor decompresses data.
     pub(crate) fn plain(&self) -> Self {
         Self { compression: Compression::Plain, ..self.clone() }
-    }
-
-    /// Returns the runtime in which the client was connected, and which keeps its session open.
-    /// Deletions that continue in the background run there, because the runtime of their caller may
-    /// end earlier. Only the recipes use this method.
-    ///
-    /// ```no_run
-    /// # fn example(client: znode::Client) {
-    /// client.runtime().spawn(async { println!("runs as long as the session can exist") });
-    /// # }
-    /// ```
-    #[doc(hidden)]
-    pub fn runtime(&self) -> &tokio::runtime::Handle {
-        &self.handle.runtime
     }
 
     pub(crate) fn shared(&self) -> &Shared {

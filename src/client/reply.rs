@@ -52,7 +52,7 @@ use crate::types::chroot::Chroot;
 #[must_use = "the operation is under way, but its failure would go unnoticed"]
 pub struct Reply<T> {
     state: State<T>,
-    /// The time until which the caller waits for the answer, or `None` if there is no limit.
+    /// The time until which the caller waits for the answer. Usually `None`.
     deadline: Option<Deadline>,
 }
 
@@ -173,10 +173,10 @@ impl<T> Reply<T> {
         answer: oneshot::Receiver<Result<Answer, Failure>>,
         call: Call,
         decode: DecodeFn<T>,
-        timeout: Option<Duration>,
+        deadline: Option<Deadline>,
     ) -> Self {
         let state = State::Waiting(Waiting { answer, call, decode });
-        Self { state, deadline: timeout.and_then(Deadline::after) }
+        Self { state, deadline }
     }
 
     /// Sets the time limit for the answer, counted from now. It replaces the time limit of the
@@ -194,12 +194,9 @@ impl<T> Reply<T> {
     /// # Ok(())
     /// # }
     /// ```
-    ///
-    /// # Panics
-    /// If the returned future is polled outside a tokio runtime.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         if matches!(self.state, State::Waiting(_)) {
-            self.deadline = Deadline::after(timeout);
+            self.deadline.get_or_insert_default().set(timeout);
         }
         self
     }

@@ -249,7 +249,7 @@ impl Client {
     /// Only the recipes use this.
     #[doc(hidden)]
     pub fn hold_session(&self) -> SessionHold {
-        self.shared().hold()
+        self.shared().hold(self.owner())
     }
 
     /// Returns the statistics of this session. They are always collected, and cheap to read.

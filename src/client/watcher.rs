@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use futures::{Stream, StreamExt};
 use tokio::sync::oneshot;
 
-use crate::client::Handle;
+use crate::client::handle::Handle;
 use crate::error::Error;
 use crate::io::event_queue::EventReceiver;
 use crate::proto::ErrorCode;

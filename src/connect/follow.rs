@@ -10,16 +10,15 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use tokio::task::JoinHandle;
 
 use crate::client::Client;
 use crate::connect::connect_string::{ConnectString, HostPort};
 use crate::connect::hosts::client_addresses;
 use crate::error::Error;
 use crate::framework::retry::{Retries, RetryPolicy};
-use crate::io::boxed_task;
 use crate::io::probe;
 use crate::io::staggered::first_success;
+use crate::io::task::{AbortOnDrop, Runtime};
 use crate::io::tcp::TcpConnector;
 use crate::io::transport::Connector;
 use crate::supervisor::Supervisor;
@@ -55,18 +54,12 @@ const BATCH_TIME: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 #[must_use = "dropping it stops the updates"]
 pub struct HostListUpdater {
-    task: JoinHandle<()>,
+    _task: AbortOnDrop<()>,
 }
 
 /// The former name of [`HostListUpdater`].
 #[deprecated(note = "use `HostListUpdater`")]
 pub type Follower = HostListUpdater;
-
-impl Drop for HostListUpdater {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
 
 impl Client {
     /// Replaces the client's list of servers. If the client's present server is not in the new
@@ -123,19 +116,16 @@ impl Client {
     ///
     /// # Errors
     /// `InvalidConnectString`. A chroot in `names` is ignored.
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
     pub fn follow_dns(&self, names: &str, period: Duration) -> Result<HostListUpdater, Error> {
         let names: ConnectString = names.parse().map_err(Error::invalid_connect_string)?;
         let client = self.clone();
-        Ok(follow(async move {
+        Ok(follow(self, async move {
             let resolve = |name| resolve(client.clone(), name);
             // The next session of a supervisor gets the names: nothing would update its addresses.
             let replace = |list| client.shared().update_hosts(list, names.hosts().to_vec());
             tokio::select! {
                 () = client.shared().ended() => {}
-                () = follow_names(names.hosts(), period, resolve, replace) => {}
+                () = follow_names(client.runtime(), names.hosts(), period, resolve, replace) => {}
             }
         }))
     }
@@ -154,16 +144,13 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
     pub fn follow_file(&self, path: impl Into<PathBuf>, period: Duration) -> HostListUpdater {
         let (client, path) = (self.clone(), path.into());
-        follow(async move {
+        follow(self, async move {
             let mut known = Vec::new();
             let mut was_read = true;
             while !client.state().is_terminal() {
-                let read = read(path.clone()).await;
+                let read = read(client.runtime(), path.clone()).await;
                 let is_read = read.is_ok();
                 match read {
                     Ok(hosts) if hosts != known => {
@@ -181,7 +168,7 @@ impl Client {
                     Err(_) => {}
                 }
                 was_read = is_read;
-                tokio::time::sleep(period).await;
+                client.runtime().sleep(period).await;
             }
         })
     }
@@ -205,12 +192,9 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
     pub fn follow_config(&self) -> HostListUpdater {
         let client = self.without_deadline();
-        follow(async move {
+        follow(self, async move {
             tokio::select! {
                 biased;
                 () = client.shared().ended() => {}
@@ -232,16 +216,14 @@ impl Supervisor {
     /// let _updater = supervisor.follow_config(); // until it is dropped
     /// # }
     /// ```
-    ///
-    /// # Panics
-    /// Outside a tokio runtime.
     pub fn follow_config(&self) -> HostListUpdater {
         let supervisor = self.clone();
-        follow(async move {
+        follow(&self.client(), async move {
             let mut session = supervisor.session();
             loop {
                 // It may find the servers for the next session only after this one has ended.
-                let _updater = follow(follow_config(session.client.without_deadline()));
+                let _updater =
+                    follow(&session.client, follow_config(session.client.without_deadline()));
                 let Some(next) = supervisor.next_session(session.generation).await else { return };
                 session = next;
             }
@@ -249,8 +231,8 @@ impl Supervisor {
     }
 }
 
-fn follow(work: impl Future<Output = ()> + Send + 'static) -> HostListUpdater {
-    HostListUpdater { task: tokio::spawn(boxed_task(work)) }
+fn follow(client: &Client, work: impl Future<Output = ()> + Send + 'static) -> HostListUpdater {
+    HostListUpdater { _task: client.runtime().for_caller().spawn_owned(work) }
 }
 
 /// Looks up a host name with the client's connector, or with the system's resolver if the connector
@@ -265,6 +247,7 @@ async fn resolve(client: Client, name: HostPort) -> io::Result<Vec<SocketAddr>> 
 /// Looks up all host names every `period`, at the same time, and calls `replace` with the new list
 /// of servers whenever an address has changed.
 async fn follow_names<F>(
+    runtime: &Runtime,
     names: &[HostPort],
     period: Duration,
     resolve: impl Fn(HostPort) -> F,
@@ -275,7 +258,7 @@ async fn follow_names<F>(
     let look_up = |nth: usize, pause: Duration| {
         let (name, resolve) = (names[nth].clone(), &resolve);
         async move {
-            tokio::time::sleep(pause).await;
+            runtime.sleep(pause).await;
             (nth, resolve(name).await)
         }
     };
@@ -284,7 +267,7 @@ async fn follow_names<F>(
     let mut known = vec![Vec::new(); names.len()];
     let mut are_failing = vec![false; names.len()];
     let mut list = Vec::new();
-    let mut batch_end = pin!(tokio::time::sleep(Duration::ZERO));
+    let mut batch_end = pin!(runtime.sleep(Duration::ZERO));
     let mut is_changed = false;
     loop {
         tokio::select! {
@@ -295,7 +278,7 @@ async fn follow_names<F>(
                 lookups.push(look_up(nth, period));
                 if !is_changed && servers(names, &known) != list {
                     is_changed = true;
-                    batch_end.set(tokio::time::sleep(BATCH_TIME));
+                    batch_end.set(runtime.sleep(BATCH_TIME));
                 }
             }
             () = &mut batch_end, if is_changed => {
@@ -429,8 +412,8 @@ fn servers(names: &[HostPort], known: &[Vec<HostPort>]) -> Vec<HostPort> {
     servers
 }
 
-async fn read(path: PathBuf) -> io::Result<Vec<HostPort>> {
-    let text = tokio::task::spawn_blocking(move || std::fs::read_to_string(path)).await??;
+async fn read(runtime: &Runtime, path: PathBuf) -> io::Result<Vec<HostPort>> {
+    let text = runtime.spawn_blocking(move || std::fs::read_to_string(path)).await??;
     let list: ConnectString = text.trim().parse().map_err(io::Error::other)?;
     Ok(list.hosts().to_vec())
 }
@@ -470,7 +453,8 @@ mod tests {
             let hosts: Vec<_> = list.iter().map(|host| host.host().to_owned()).collect();
             sender.send(hosts).unwrap();
         };
-        let following = follow_names(&names, Duration::from_secs(3600), resolve, replace);
+        let runtime = Runtime::new(false).unwrap();
+        let following = follow_names(&runtime, &names, Duration::from_secs(3600), resolve, replace);
         let seen = async {
             let first = timeout(Duration::from_secs(1), lists.recv()).await.unwrap().unwrap();
             assert_eq!(first, ["127.0.0.2", "slow"]);

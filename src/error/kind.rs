@@ -72,9 +72,9 @@ pub enum ErrorKind {
     Timeout,
     /// No server confirmed the session within the connect timeout.
     ConnectTimeout,
-    /// No server of the connect string can be used. Only clients with the option
+    /// No server of the connect string can be used. Clients with the option
     /// [`fail_fast`](crate::ConnectOptions::fail_fast) get this error. Other clients continue to
-    /// try, until `ConnectTimeout`.
+    /// try, until `ConnectTimeout`, unless their thread cannot be started.
     Unreachable,
     /// The client could not connect because of TLS. Either the newest attempt has failed with an
     /// error of TLS; or the options for TLS are missing or invalid, and nothing was sent.

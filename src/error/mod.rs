@@ -329,6 +329,13 @@ impl Error {
         Self::refused("connect", ErrorKind::InvalidConfig).caused_by(io::Error::other(what))
     }
 
+    /// Creates the error of a client whose own thread cannot be started.
+    pub(crate) fn no_thread(error: &io::Error) -> Self {
+        let cause =
+            io::Error::new(error.kind(), format!("cannot start the client's thread: {error}"));
+        Self::refused("connect", ErrorKind::Unreachable).caused_by(cause)
+    }
+
     pub(crate) fn too_large(op: &'static str, len: usize, max: usize) -> Self {
         let what = format!(
             "the request has {len} bytes; {max} are allowed, see ConnectOptions::request_len_max"

@@ -51,11 +51,11 @@ impl Client {
     /// # Cancel safety
     /// Cancel safe: the request changes nothing.
     pub async fn container_mode(&self) -> Result<CreateMode, Error> {
-        if self.handle.has_containers.get().is_none() {
+        if self.shared().has_containers.get().is_none() {
             let found = !self.ends_with_connection() && self.try_container().await?;
             self.note_containers(found);
         }
-        Ok(container_or_persistent(self.handle.has_containers.get() == Some(&true)))
+        Ok(container_or_persistent(self.shared().has_containers.get() == Some(&true)))
     }
 
     /// Calls `write` with [`CreateMode::Container`]. If that fails because the server does not
@@ -82,7 +82,7 @@ impl Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let is_known = self.handle.has_containers.get().copied();
+        let is_known = self.shared().has_containers.get().copied();
         let mode = container_or_persistent(is_known.unwrap_or(!self.ends_with_connection()));
         match write(mode).await {
             Err(error) if mode == CreateMode::Container && self.lacks_containers(&error).await => {
@@ -106,7 +106,7 @@ impl Client {
     /// Remembers whether the servers of this session support containers. Only the first call has an
     /// effect.
     fn note_containers(&self, are_known: bool) {
-        if self.handle.has_containers.set(are_known).is_ok() && !are_known {
+        if self.shared().has_containers.set(are_known).is_ok() && !are_known {
             tracing::info!(
                 session_id = %self.session_id(),
                 "the server does not support container nodes; the client creates missing parents \

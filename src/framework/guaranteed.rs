@@ -7,7 +7,6 @@ use tokio::task::JoinHandle;
 use super::retry_idempotent::{Pauses, is_unwritten};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Outcome};
-use crate::io::task::boxed_task;
 use crate::proto::Version;
 use crate::session::Ending;
 
@@ -48,10 +47,10 @@ impl Client {
     }
 
     pub(super) fn spawn_delete(&self, path: &str) -> JoinHandle<Result<(), Error>> {
-        let client = self.without_deadline();
+        let client = self.for_background().without_deadline();
         let path = path.to_owned();
         let mut reply = client.delete(&path, Version::ANY);
-        self.runtime().spawn(boxed_task(async move {
+        self.runtime().spawn(async move {
             // Whether a request without an answer may have deleted the node.
             let mut may_be_ours = false;
             let mut pauses = Pauses::new(1);
@@ -76,7 +75,7 @@ impl Client {
                     answered => return answered,
                 }
             }
-        }))
+        })
     }
 }
 

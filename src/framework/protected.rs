@@ -8,7 +8,6 @@ use super::retry_idempotent::{ATTEMPTS_MAX, is_lost};
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind, Outcome};
-use crate::io::task::boxed_task;
 use crate::ops::Created;
 use crate::proto::{Stat, Zxid};
 use crate::types::create_mode::CreateMode;
@@ -46,9 +45,6 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, or returns an error while the session still exists, a background
     /// task finds out whether the node was created, and deletes it.
-    ///
-    /// # Panics
-    /// If an attempt has to be repeated, and there is no tokio runtime with time enabled.
     pub async fn create_protected(
         &self,
         path: &str,
@@ -199,9 +195,9 @@ impl Drop for Protected {
         if matches!(state, State::Absent) || self.node.client.state().is_terminal() {
             return;
         }
-        let client = self.node.client.without_deadline();
+        let client = self.node.client.for_background().without_deadline();
         let node = Node { client, ..self.node.clone() };
-        drop(self.node.client.runtime().spawn(boxed_task(node.remove(state))));
+        drop(self.node.client.runtime().spawn(node.remove(state)));
     }
 }
 

@@ -87,9 +87,6 @@ impl RetryPolicy {
     ///
     /// # Cancel safety
     /// The same as that of `op`. At most one call of `op` is running at a time.
-    ///
-    /// # Panics
-    /// If this method has to pause outside a tokio runtime with time enabled.
     pub async fn run<T, F>(&self, client: &Client, op: impl FnMut() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -120,9 +117,6 @@ impl RetryPolicy {
     ///
     /// # Cancel safety
     /// The same as that of `op`. At most one call of `op` is running at a time.
-    ///
-    /// # Panics
-    /// If this method has to pause outside a tokio runtime with time enabled.
     pub async fn run_if<T, F>(
         &self,
         client: &Client,
@@ -205,9 +199,6 @@ impl Retries {
     ///
     /// # Cancel safety
     /// If the future is dropped, the failed attempt still counts.
-    ///
-    /// # Panics
-    /// If this method has to pause outside a tokio runtime with time enabled.
     pub async fn pause<E>(&mut self, client: &Client, error: E) -> Result<(), E> {
         self.failed = self.failed.saturating_add(1);
         let policy = &self.policy;
@@ -221,7 +212,7 @@ impl Retries {
         let Some(pause) = backoff.next_backoff() else {
             return Err(error);
         };
-        tokio::time::sleep(jittered(pause, client.random())).await;
+        client.runtime().sleep(jittered(pause, client.random())).await;
         Ok(())
     }
 

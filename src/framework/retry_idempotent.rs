@@ -109,9 +109,6 @@ impl Client {
     ///
     /// # Cancel safety
     /// The same as that of `op`. At most one call of `op` is running at a time.
-    ///
-    /// # Panics
-    /// If an attempt has to be repeated, and there is no tokio runtime with time enabled.
     pub async fn retry_idempotent<T, F>(&self, mut op: impl FnMut() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -145,9 +142,6 @@ impl Client {
     ///
     /// # Cancel safety
     /// The same as that of `op`. At most one call of `op` is running at a time.
-    ///
-    /// # Panics
-    /// If an attempt has to be repeated, and there is no tokio runtime with time enabled.
     pub async fn retry_idempotent_write<T, F>(&self, mut op: impl FnMut() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,

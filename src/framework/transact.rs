@@ -215,9 +215,6 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, a commit that is already queued is executed completely or not at
     /// all.
-    ///
-    /// # Panics
-    /// If an attempt has to be repeated, and there is no tokio runtime with time enabled.
     pub async fn transact<T, F>(
         &self,
         body: impl FnMut(TransactionContext) -> F,
@@ -256,9 +253,6 @@ impl Client {
     ///
     /// # Cancel safety
     /// As [`transact`](Self::transact). A background task deletes the ephemeral node.
-    ///
-    /// # Panics
-    /// If an attempt has to be repeated, and there is no tokio runtime with time enabled.
     pub async fn transact_proven<T, F>(
         &self,
         witnesses: &str,

@@ -50,9 +50,6 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, a queued transaction is executed completely or not at all; a
     /// background task deletes the witness.
-    ///
-    /// # Panics
-    /// If an attempt has to be repeated, and there is no tokio runtime with time enabled.
     pub async fn multi_proven(
         &self,
         ops: impl IntoIterator<Item = Op>,

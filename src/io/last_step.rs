@@ -13,12 +13,13 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::link::{Link, LinkEvent};
+use super::own_thread::Owner;
 use super::tcp::without_runtime;
 use crate::proto::SessionId;
 
 /// How long the last step waits at most until the server has closed the session. This is many
 /// round trips, and short for a program that ends.
-const WAIT_MAX: Duration = Duration::from_millis(200);
+pub(super) const WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// How many reads the last step makes at most. A transport that never has to wait must not delay
 /// the end of the program.
@@ -31,6 +32,8 @@ pub struct SessionHold {
     pub(super) _last_step: Option<Arc<LastStep>>,
     /// Receives nothing. The sender can wait until all receivers are dropped.
     pub(super) _counted: watch::Receiver<()>,
+    /// The last field, because its drop waits for the end of the session.
+    pub(super) _owner: Option<Arc<Owner>>,
 }
 
 /// Closes a session when it is dropped, if the task of the session has left its connection here.

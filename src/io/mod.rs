@@ -7,6 +7,7 @@
 //! task, and a second task would add a delay to every reply. The task keeps the order of replies
 //! and events by delivering the output of each step in sequence.
 
+mod abort_on_drop;
 mod attempt;
 mod clock;
 pub(crate) mod deadline;
@@ -21,9 +22,11 @@ mod lookups;
 #[cfg(feature = "metrics")]
 mod meters;
 pub(crate) mod observer;
+pub(crate) mod own_thread;
 pub(crate) mod probe;
 mod recent_need;
 pub(crate) mod reconnect_jitter;
+pub(crate) mod runtime;
 pub(crate) mod send_task;
 pub(crate) mod shared;
 pub(crate) mod staggered;
@@ -39,5 +42,3 @@ mod threads;
 pub(crate) mod tls;
 pub(crate) mod transport;
 pub(crate) mod watchers;
-
-pub(crate) use crate::io::task::boxed_task;

@@ -4,7 +4,7 @@
 use std::future::ready;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::task::Waker;
 use std::time::Duration;
 use std::{io, mem};
@@ -17,6 +17,7 @@ use super::clock::Clock;
 use super::handover::Handover;
 use super::last_step::{LastStep, SessionHold};
 use super::lifetime::Lifetime;
+use super::own_thread::Owner;
 use super::state_log::Purpose;
 use super::stats::Published;
 use super::submissions::Submissions;
@@ -74,6 +75,8 @@ pub(crate) struct Shared {
     pub(crate) handover: Handover,
     /// Whether `transact` has logged its warning about a missing witness.
     pub(crate) has_warned_of_witness: AtomicBool,
+    /// Whether the servers support container nodes. Empty until the client knows.
+    pub(crate) has_containers: OnceLock<bool>,
 }
 
 #[derive(Debug)]
@@ -138,6 +141,7 @@ impl Shared {
             purpose: Purpose::Standalone,
             handover: Handover::default(),
             has_warned_of_witness: AtomicBool::new(false),
+            has_containers: OnceLock::new(),
         }
     }
 
@@ -242,10 +246,11 @@ impl Shared {
         last_step
     }
 
-    pub(crate) fn hold(&self) -> SessionHold {
+    pub(crate) fn hold(&self, owner: Option<Arc<Owner>>) -> SessionHold {
         SessionHold {
             _last_step: self.facts().last_step.upgrade(),
             _counted: self.holds.subscribe(),
+            _owner: owner,
         }
     }
 

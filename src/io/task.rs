@@ -9,6 +9,9 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+pub use super::abort_on_drop::AbortOnDrop;
+pub use super::runtime::Runtime;
+
 /// Wraps the future of a new task. The result must poll that future until it is complete.
 pub type Wrapper = fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
 

@@ -9,6 +9,7 @@ use crate::client::Client;
 use crate::client::reply::{Call, DecodeFn, Reply};
 use crate::client::watcher::{Armed, Claim, OneshotWatcher, PersistentWatcher};
 use crate::error::Error;
+use crate::io::deadline::Deadline;
 use crate::io::event_queue::{Keep, event_queue};
 use crate::io::observer::Note;
 use crate::io::submissions::NotTaken;
@@ -107,7 +108,9 @@ impl Client {
         let len_max = shared.request_len_max.saturating_sub(HEADER_LEN);
         let encode = |out: &mut Vec<u8>| encode(&call, out);
         match shared.submissions.request(op, watch, slot, len_max, note, encode) {
-            Ok(answer) => Reply::waiting(answer, call, decode, self.deadline),
+            Ok(answer) => {
+                Reply::waiting(answer, call, decode, Deadline::new(self.runtime(), self.deadline))
+            }
             Err(not_taken) => {
                 let error = call.name(match not_taken {
                     NotTaken::Ended(ending) => Error::ended(call.op, ending),

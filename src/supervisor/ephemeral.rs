@@ -9,7 +9,7 @@ use super::ancestors::Ancestors;
 use super::keep::Registration;
 use super::task::{Command, Spec, report};
 use super::view::View;
-use super::{Shared, SupervisorEvent};
+use super::{Shared, Supervisor, SupervisorEvent};
 use crate::client::Client;
 use crate::client::watcher::OneshotWatcher;
 use crate::error::{Error, ErrorKind};
@@ -40,7 +40,7 @@ const RACES_MAX: usize = 3;
 #[derive(Debug)]
 #[must_use = "dropping it deletes the node"]
 pub struct SupervisedEphemeral {
-    shared: Arc<Shared>,
+    supervisor: Supervisor,
     id: u64,
     path: Path,
 }
@@ -76,13 +76,14 @@ pub(super) struct Found {
 }
 
 impl SupervisedEphemeral {
-    pub(super) fn register(shared: &Arc<Shared>, view: View, path: Path, data: Vec<u8>) -> Self {
+    pub(super) fn register(supervisor: &Supervisor, path: Path, data: Vec<u8>) -> Self {
+        let (shared, view) = (&supervisor.shared, supervisor.view.clone());
         let id = shared.next_id.fetch_add(1, Ordering::Relaxed);
         let (data, ancestors) = (data.into(), shared.ancestors.clone());
         let spec = EphemeralSpec { path: path.clone(), data, view, ancestors };
         // A supervisor that was closed keeps nothing.
         let _ = shared.commands.send(Command::Add(id, Spec::Ephemeral(spec)));
-        Self { shared: Arc::clone(shared), id, path }
+        Self { supervisor: supervisor.clone(), id, path }
     }
 
     /// Returns the path of the node.
@@ -93,7 +94,7 @@ impl SupervisedEphemeral {
 
 impl Drop for SupervisedEphemeral {
     fn drop(&mut self) {
-        let _ = self.shared.commands.send(Command::Remove(self.id));
+        let _ = self.supervisor.shared.commands.send(Command::Remove(self.id));
     }
 }
 

@@ -4,8 +4,6 @@
 use std::ops::ControlFlow;
 use std::sync::Weak;
 
-use tokio::time::sleep;
-
 use super::task::report;
 use super::{Shared, SupervisorEvent};
 use crate::client::Client;
@@ -80,7 +78,7 @@ pub(super) async fn keep(
             );
             report(shared, |_| registration.refused(error));
         }
-        sleep(consequence.pause).await;
+        client.runtime().sleep(consequence.pause).await;
         if kind == ErrorKind::NotReadOnly {
             client.until_writable().await;
         }

@@ -37,10 +37,11 @@ use futures::{Stream, StreamExt};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::client::Client;
+use crate::connect::connect_string::ConnectString;
 use crate::connect::options::ConnectOptions;
 use crate::error::Error;
-use crate::io::boxed_task;
 use crate::io::event_queue::{EventReceiver, EventSender, Keep, event_queue};
+use crate::io::own_thread::Owner;
 use crate::io::state_log::Purpose;
 use crate::ops::AddWatchMode;
 use crate::proto::{SessionId, Zxid};
@@ -97,6 +98,9 @@ pub use watch::SupervisedWatcher;
 pub struct Supervisor {
     shared: Arc<Shared>,
     view: View,
+    /// Not in `Shared`, which tasks hold for moments. The last field, because its drop waits until
+    /// the task has closed the session.
+    owner: Option<Arc<Owner>>,
 }
 
 /// An event of a [`Supervisor`].
@@ -247,20 +251,23 @@ impl Supervisor {
     /// If the future is dropped, a session that was opened is closed again.
     ///
     /// # Panics
-    /// Outside a tokio runtime with time and IO enabled.
+    /// In a tokio runtime without time or IO, unless the client has its own thread.
     pub async fn connect(mut options: ConnectOptions, connect_string: &str) -> Result<Self, Error> {
         options.purpose = Purpose::Supervised;
         let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
         let client = options.clone().connect_to(&ensemble).await?;
-        let (supervisor, task) = Self::new(&client, NextSession::new(options, ensemble));
-        tokio::spawn(boxed_task(task.run(client)));
+        let (supervisor, task) = Self::new(&client, options, ensemble);
+        client.runtime().spawn(task.run(client.for_background()));
         Ok(supervisor)
     }
 
     /// Returns a supervisor whose first session is that of `client`, and its task.
-    fn new(client: &Client, next: NextSession) -> (Self, Task) {
+    fn new(client: &Client, mut options: ConnectOptions, ensemble: ConnectString) -> (Self, Task) {
+        options.runtime = Some(client.runtime().clone());
+        let next = NextSession::new(options, ensemble);
         let (commands, receiver) = mpsc::unbounded_channel();
-        let (client, view) = (client.clone(), View::of(client));
+        let owner = client.owner();
+        let (client, view) = (client.for_background(), View::of(client));
         let present = Present { client, generation: 0, is_closed: false, listeners: Vec::new() };
         let shared = Arc::new(Shared {
             present: Mutex::new(present),
@@ -271,14 +278,14 @@ impl Supervisor {
             ancestors: Ancestors::default(),
         });
         let task = Task::new(Arc::downgrade(&shared), next, receiver, Arc::clone(&shared.opened));
-        (Self { shared, view }, task)
+        (Self { shared, view, owner }, task)
     }
 
     /// Returns a client for the present session. While the supervisor opens a new session, this
     /// method returns the client of the previous session, and all requests of that client fail.
     /// Before the [first session](Self::start), the requests of the client wait for that session.
     pub fn client(&self) -> Client {
-        self.view.apply(&self.shared.present().client)
+        self.session().client
     }
 
     /// Returns the generation of the present session: the number of sessions before it.
@@ -334,7 +341,7 @@ impl Supervisor {
         data: impl Into<Vec<u8>>,
     ) -> Result<SupervisedEphemeral, Error> {
         let path = parse("ephemeral", path)?;
-        Ok(SupervisedEphemeral::register(&self.shared, self.view.clone(), path, data.into()))
+        Ok(SupervisedEphemeral::register(self, path, data.into()))
     }
 
     /// Registers a persistent watch. The supervisor sets the watch now, and again in each new
@@ -351,7 +358,7 @@ impl Supervisor {
     /// `InvalidPath`. Refusals of a server are reported as events.
     pub fn watch(&self, path: &str, mode: AddWatchMode) -> Result<SupervisedWatcher, Error> {
         let path = parse("watch", path)?;
-        Ok(SupervisedWatcher::register(&self.shared, self.view.clone(), path, mode))
+        Ok(SupervisedWatcher::register(self, path, mode))
     }
 
     /// Replaces all identities of a scheme, in the present session and in all later ones; see

@@ -66,7 +66,8 @@ impl Supervisor {
     pub fn session(&self) -> SupervisedSession {
         let present = self.shared.present();
         let (client, generation) = (self.view.apply(&present.client), present.generation);
-        SupervisedSession { client, generation }
+        drop(present);
+        SupervisedSession { client: client.with_owner(self.owner.as_ref()), generation }
     }
 
     /// Waits until there is a session with a higher generation than `generation`, and returns the

@@ -1,10 +1,8 @@
 //! Starts a supervisor before it has a session.
 
 use super::Supervisor;
-use super::next_session::NextSession;
 use crate::connect::options::ConnectOptions;
 use crate::error::Error;
-use crate::io::boxed_task;
 use crate::io::state_log::Purpose;
 
 impl Supervisor {
@@ -44,16 +42,19 @@ impl Supervisor {
     ///
     /// # Errors
     /// - `InvalidConnectString`;
-    /// - `Tls(NotConfigured)`, or another error of the TLS options. This call reads their files.
+    /// - `Tls(NotConfigured)`, or another error of the TLS options. This call reads their files;
+    /// - `Unreachable` if the supervisor needs its [own thread](ConnectOptions::own_thread), and
+    ///   the operating system refuses to start it.
     ///
     /// # Panics
-    /// Outside a tokio runtime with time and IO enabled.
+    /// In a tokio runtime without time or IO, unless the client has its own thread.
     pub fn start(mut options: ConnectOptions, connect_string: &str) -> Result<Self, Error> {
         options.purpose = Purpose::Supervised;
         let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
-        let starting = options.start_in_background(&ensemble)?;
-        let (supervisor, task) = Self::new(&starting.client, NextSession::new(options, ensemble));
-        tokio::spawn(boxed_task(task.start(starting)));
+        let mut starting = options.start_in_background(&ensemble)?;
+        let (supervisor, task) = Self::new(&starting.client, options, ensemble);
+        starting.client = starting.client.for_background();
+        supervisor.client().runtime().spawn(task.start(starting));
         Ok(supervisor)
     }
 }

@@ -11,7 +11,6 @@ use futures::future::{BoxFuture, Shared as SharedFuture, try_join_all};
 use futures::{FutureExt, StreamExt};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::{timeout, timeout_at};
 
 use super::ephemeral::EphemeralSpec;
 use super::keep::keep;
@@ -22,7 +21,6 @@ use crate::client::Client;
 use crate::connect::options::background::Starting;
 use crate::error::Error;
 use crate::error::refusals::{Consequence, Refusals};
-use crate::io::boxed_task;
 use crate::session::Ending;
 use crate::types::path::Path;
 use crate::types::state::State;
@@ -141,7 +139,8 @@ impl Task {
         });
         let (period, mut reported) = (connect_timeout.max(CHECK_PERIOD_MIN), Vec::new());
         let authenticated = loop {
-            if let Ok(answer) = self.without_session(timeout(period, &mut authenticated)).await? {
+            let waiting = client.runtime().timeout(period, &mut authenticated);
+            if let Ok(answer) = self.without_session(waiting).await? {
                 break answer;
             }
             let error = client.connect_error(Ending::ConnectTimeout);
@@ -216,22 +215,23 @@ impl Task {
     /// whether it also existed in an earlier session.
     fn keep(&mut self, client: &Client, id: u64, spec: Spec, is_again: bool) {
         let shared = Weak::clone(&self.shared);
+        let runtime = client.runtime();
         let keeper = match spec {
             Spec::Ephemeral(spec) => {
                 let client = spec.client(client);
                 let withdrawal = self.withdrawals.get(&spec.path).cloned();
-                tokio::spawn(boxed_task(async move {
+                runtime.spawn(async move {
                     if let Some(withdrawal) = withdrawal {
                         withdrawal.await;
                     }
                     keep(&client, &shared, spec.keeping(Weak::clone(&shared), is_again)).await;
-                }))
+                })
             }
             Spec::Watch(spec) => {
                 let client = spec.client(client);
-                tokio::spawn(boxed_task(async move {
+                runtime.spawn(async move {
                     keep(&client, &shared, spec.watching(is_again)).await;
-                }))
+                })
             }
         };
         self.keepers.insert(id, keeper);
@@ -246,9 +246,10 @@ impl Task {
         }
         let Some(Spec::Ephemeral(spec)) = self.specs.remove(&id) else { return };
         self.withdrawals.retain(|_, withdrawal| withdrawal.peek().is_none());
+        let runtime = client.runtime();
         let (client, shared) = (spec.client(client), Weak::clone(&self.shared));
         let (path, earlier) = (spec.path.clone(), self.withdrawals.remove(&spec.path));
-        let withdrawing = tokio::spawn(boxed_task(async move {
+        let withdrawing = runtime.spawn(async move {
             // Its last request is queued once the task has stopped.
             if let Some(keeper) = keeper {
                 drop(keeper.await);
@@ -257,7 +258,7 @@ impl Task {
                 earlier.await;
             }
             keep(&client, &shared, spec.withdrawal()).await;
-        }));
+        });
         self.withdrawals.insert(path, withdrawing.map(drop).boxed().shared());
     }
 
@@ -274,7 +275,8 @@ impl Task {
         if last.state() != State::Expired && !last.is_closing() {
             // The servers still keep this session, and the next one closes it. That must not free
             // a lock before the deadline of a guard that exists.
-            let released = timeout_at(last.session_valid_until(), last.shared().until_no_holds());
+            let released = last.shared().until_no_holds();
+            let released = last.runtime().timeout_at(last.session_valid_until(), released);
             let _ = self.without_session(released).await?;
         }
         let client = self.open(last).await?;
@@ -305,7 +307,8 @@ impl Task {
                 self.report_unreachable(error, Some(pause));
             }
             let replaced = Arc::clone(&self.shared.upgrade().ok_or(None)?.identity_replaced);
-            let _ = self.without_session(timeout(pause, replaced.notified())).await?;
+            let paused = last.runtime().timeout(pause, replaced.notified());
+            let _ = self.without_session(paused).await?;
             // Its list of servers or an identity may have been replaced since.
             self.next.learn(last);
         }

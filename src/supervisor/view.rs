@@ -133,10 +133,10 @@ impl Supervisor {
         if view.compression == Compression::Unset {
             view.compression = self.view.compression;
         }
-        Self { shared: Arc::clone(&self.shared), view }
+        Self { view, ..self.clone() }
     }
 
     fn viewed(&self, client: &Client) -> Self {
-        Self { shared: Arc::clone(&self.shared), view: View::of(client) }
+        Self { view: View::of(client), ..self.clone() }
     }
 }

@@ -11,12 +11,13 @@ use futures::{Stream, StreamExt};
 use super::keep::Registration;
 use super::task::{Command, Spec};
 use super::view::View;
-use super::{Shared, SupervisorEvent};
+use super::{Supervisor, SupervisorEvent};
+use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::client::watcher::PersistentWatcher;
-use crate::client::{Client, Handle};
 use crate::error::Error;
 use crate::io::event_queue::{EventReceiver, EventSender, Keep, event_queue};
+use crate::io::shared::Shared;
 use crate::ops::AddWatchMode;
 use crate::types::event::WatchUpdate;
 use crate::types::path::Path;
@@ -44,7 +45,7 @@ use crate::types::path::Path;
 #[derive(Debug)]
 #[must_use = "dropping a watcher removes its watch"]
 pub struct SupervisedWatcher {
-    shared: Arc<Shared>,
+    supervisor: Supervisor,
     id: u64,
     updates: EventReceiver<WatchUpdate>,
 }
@@ -64,7 +65,7 @@ pub(super) struct WatchSpec {
 #[derive(Debug)]
 struct FirstRequest {
     /// Identifies the session, which may have no id yet.
-    session: Weak<Handle>,
+    session: Weak<Shared>,
     reply: Reply<PersistentWatcher>,
 }
 
@@ -76,22 +77,18 @@ pub(super) struct Watching {
 }
 
 impl SupervisedWatcher {
-    pub(super) fn register(
-        shared: &Arc<Shared>,
-        view: View,
-        path: Path,
-        mode: AddWatchMode,
-    ) -> Self {
+    pub(super) fn register(supervisor: &Supervisor, path: Path, mode: AddWatchMode) -> Self {
+        let (shared, view) = (&supervisor.shared, supervisor.view.clone());
         let id = shared.next_id.fetch_add(1, Ordering::Relaxed);
         let (sender, updates) = event_queue(Keep::Oldest, WatchUpdate::Lagged);
         let client = view.apply(&shared.present().client).without_deadline();
         let reply = client.add_watch(path.as_str(), mode);
-        let session = Arc::downgrade(&client.handle);
+        let session = Arc::downgrade(&client.handle.shared);
         let first = Arc::new(Mutex::new(Some(FirstRequest { session, reply })));
         let spec = WatchSpec { path, mode, view, updates: Arc::new(sender), first };
         // If the supervisor was closed, this drops the sender, which ends the stream.
         let _ = shared.commands.send(Command::Add(id, Spec::Watch(spec)));
-        Self { shared: Arc::clone(shared), id, updates }
+        Self { supervisor: supervisor.clone(), id, updates }
     }
 
     /// Waits for the next update. Returns `None` once the supervisor is closed.
@@ -105,7 +102,7 @@ impl SupervisedWatcher {
 
 impl Drop for SupervisedWatcher {
     fn drop(&mut self) {
-        let _ = self.shared.commands.send(Command::Remove(self.id));
+        let _ = self.supervisor.shared.commands.send(Command::Remove(self.id));
     }
 }
 
@@ -137,7 +134,7 @@ impl Registration for Watching {
     async fn request(&mut self, client: &Client) -> Result<PersistentWatcher, Error> {
         let first = self.spec.first.lock().unwrap_or_else(PoisonError::into_inner).take();
         let armed = match first {
-            Some(first) if first.session.as_ptr() == Arc::as_ptr(&client.handle) => {
+            Some(first) if first.session.as_ptr() == Arc::as_ptr(&client.handle.shared) => {
                 first.reply.await
             }
             first => {

@@ -2,7 +2,6 @@
 
 use async_stream::stream;
 use bytes::Bytes;
-use tokio::time::sleep;
 
 use super::Supervisor;
 use crate::client::Client;
@@ -121,7 +120,7 @@ impl Supervisor {
                 if is_hopeless {
                     return;
                 }
-                sleep(consequence.pause).await;
+                session.client.runtime().sleep(consequence.pause).await;
             }
         })
     }

@@ -79,9 +79,6 @@ impl CountdownLatch {
     ///
     /// # Cancel safety
     /// As [`Counter::get`].
-    ///
-    /// # Panics
-    /// As [`Counter::add`].
     pub async fn count(&self) -> Result<u32, RecipeError> {
         let left = self.left.get_if_any().await?;
         Ok(as_count(left.unwrap_or(self.count)))
@@ -93,9 +90,6 @@ impl CountdownLatch {
     /// As [`Counter::add`].
     ///
     /// # Cancel safety
-    /// As [`Counter::add`].
-    ///
-    /// # Panics
     /// As [`Counter::add`].
     pub async fn count_down(&self) -> Result<u32, RecipeError> {
         let down = |left: Option<i32>| {
@@ -114,9 +108,6 @@ impl CountdownLatch {
     ///
     /// # Cancel safety
     /// If the future is dropped, its watch is removed.
-    ///
-    /// # Panics
-    /// As [`Counter::add`].
     pub async fn wait(&self) -> Result<(), RecipeError> {
         RecipeSpan::begin("wait", self.left.path()).run(pin!(self.wait_for_zero())).await
     }
@@ -140,14 +131,12 @@ impl CountdownLatch {
     ///
     /// # Cancel safety
     /// As [`wait`](Self::wait).
-    ///
-    /// # Panics
-    /// As [`Counter::add`].
     pub async fn wait_timeout(&self, limit: Duration) -> Result<bool, RecipeError> {
         if limit.is_zero() {
             return self.count().await.map(|count| count == 0);
         }
-        let waited = tokio::time::timeout(limit, self.wait()).await.ok().transpose()?;
+        let runtime = self.left.client().runtime();
+        let waited = runtime.timeout(limit, self.wait()).await.ok().transpose()?;
         Ok(waited.is_some())
     }
 
@@ -165,9 +154,6 @@ impl CountdownLatch {
     /// As [`Counter::add`].
     ///
     /// # Cancel safety
-    /// As [`Counter::add`].
-    ///
-    /// # Panics
     /// As [`Counter::add`].
     pub async fn reset(&self) -> Result<u32, RecipeError> {
         self.left.set(self.count).await.map(as_count)

@@ -149,9 +149,6 @@ impl DoubleBarrier {
     ///
     /// # Cancel safety
     /// If the future is dropped, the member's node is deleted in the background.
-    ///
-    /// # Panics
-    /// If the future is polled outside of a tokio runtime with time enabled.
     pub async fn enter(&self) -> Result<Inside, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
         let mut owned_node = self.absent();
@@ -203,17 +200,14 @@ impl DoubleBarrier {
     ///
     /// # Cancel safety
     /// As [`enter`](Self::enter).
-    ///
-    /// # Panics
-    /// As [`enter`](Self::enter).
     pub async fn enter_timeout(&self, limit: Duration) -> Result<Option<Inside>, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
         let mut owned_node = self.absent();
-        let entered = tokio::time::timeout(limit, self.enter_as(&mut owned_node)).await;
+        let entered = self.client.runtime().timeout(limit, self.enter_as(&mut owned_node)).await;
         if let Ok(entered) = entered {
             return entered.map(|()| Some(Inside::new(self, owned_node)));
         }
-        let left = tokio::time::timeout(limit, owned_node.leave()).await;
+        let left = self.client.runtime().timeout(limit, owned_node.leave()).await;
         left.ok().transpose().map_err(|error| self.failed(error))?;
         Ok(None)
     }

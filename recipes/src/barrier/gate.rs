@@ -79,9 +79,6 @@ impl Barrier {
     ///
     /// # Cancel safety
     /// If the future is dropped, a request that is already queued is still executed.
-    ///
-    /// # Panics
-    /// If the future is polled outside of a tokio runtime.
     pub async fn close(&self) -> Result<(), RecipeError> {
         RecipeSpan::begin("close", &self.path).run(pin!(self.create_node())).await
     }
@@ -214,14 +211,11 @@ impl Barrier {
     ///
     /// # Cancel safety
     /// As [`wait`](Self::wait).
-    ///
-    /// # Panics
-    /// If the future is polled outside of a tokio runtime with time enabled.
     pub async fn wait_timeout(&self, limit: Duration) -> Result<bool, RecipeError> {
         if limit.is_zero() {
             return self.is_closed().await.map(|is_closed| !is_closed);
         }
-        let waited = tokio::time::timeout(limit, self.wait()).await.ok().transpose()?;
+        let waited = self.client.runtime().timeout(limit, self.wait()).await.ok().transpose()?;
         Ok(waited.is_some())
     }
 

@@ -156,11 +156,9 @@ impl Inside {
     ///
     /// # Cancel safety
     /// As [`leave`](Self::leave).
-    ///
-    /// # Panics
-    /// If the future is polled outside of a tokio runtime with time enabled.
     pub async fn leave_timeout(self, limit: Duration) -> Result<bool, RecipeError> {
-        let left = tokio::time::timeout(limit, self.leave()).await.ok().transpose()?;
+        let runtime = self.barrier.client.runtime().clone();
+        let left = runtime.timeout(limit, self.leave()).await.ok().transpose()?;
         Ok(left.is_some())
     }
 }

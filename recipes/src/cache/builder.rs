@@ -9,7 +9,6 @@ use super::session::Session;
 use super::shared::Shared;
 use super::task;
 use crate::error::RecipeError;
-use crate::support::runtime::boxed_task;
 use crate::support::sessions::Sessions;
 
 /// The default for the longest pause between a reconnect and the reads that follow. Without a
@@ -147,9 +146,6 @@ impl CacheBuilder {
     ///
     /// # Cancel safety
     /// Cancel safe: if the future is dropped, the cache ends and its watch is removed.
-    ///
-    /// # Panics
-    /// Panics outside of a tokio runtime with time enabled.
     pub async fn start(self) -> Result<Cache, RecipeError> {
         let Self { sessions, path, reach, nodes_max, jitter } = self;
         znode::path::validate(&path).map_err(RecipeError::invalid_path)?;
@@ -158,8 +154,9 @@ impl CacheBuilder {
         let session = Session::present(&sessions);
         let shared = Shared::new(session, is_supervised, path, reach, nodes_max, jitter);
         let shared = Arc::new(shared);
-        let task = tokio::spawn(boxed_task(task::follow(Arc::clone(&shared), sessions)));
-        let task = Task { shared: Arc::clone(&shared), task: task.abort_handle() };
+        let runtime = sessions.client().runtime().for_caller();
+        let task = runtime.spawn_owned(task::follow(Arc::clone(&shared), sessions));
+        let task = Task { shared: Arc::clone(&shared), _task: task };
         let cache = Cache { shared, _task: Arc::new(task) };
         cache.shared.until(|state| state.mirror.is_filled().then_some(())).await?;
         Ok(cache)

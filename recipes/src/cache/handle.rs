@@ -3,7 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use tokio::task::AbortHandle;
 use znode::{Client, Supervisor, Zxid};
 
 use super::builder::CacheBuilder;
@@ -12,6 +11,7 @@ use super::changes::CacheChanges;
 use super::mirror::Scope;
 use super::shared::{Copied, Shared};
 use crate::error::RecipeError;
+use crate::support::runtime::AbortOnDrop;
 use crate::support::sessions::Sessions;
 
 /// The newest state that a session has seen of one node: the node, or `None` if the node does not
@@ -115,14 +115,13 @@ pub struct Cache {
 #[derive(Debug)]
 pub(super) struct Task {
     pub(super) shared: Arc<Shared>,
-    pub(super) task: AbortHandle,
+    pub(super) _task: AbortOnDrop<()>,
 }
 
 impl Drop for Task {
     fn drop(&mut self) {
         // The streams are closed first: the end of the task would be reported as a failure.
         self.shared.close();
-        self.task.abort();
     }
 }
 

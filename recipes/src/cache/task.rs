@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{FuturesUnordered, StreamExt};
-use tokio::time::sleep;
 use znode::{AddWatchMode, Client, Error, ErrorKind, PersistentWatcher, ReadOp, ReadResult, Stat};
 
 use super::mirror::{
@@ -91,7 +90,7 @@ async fn follow_sessions(shared: &Shared, mut sessions: Sessions) -> RecipeError
                 }
                 shared.change(|copied| copied.session = Session::present(&sessions));
             }
-            AfterError::Retry(pause) => sleep(pause).await,
+            AfterError::Retry(pause) => session.client.runtime().sleep(pause).await,
         }
     }
 }
@@ -103,7 +102,7 @@ async fn follow_session(shared: &Shared, session: &Session) -> Result<Infallible
     let mut requests: FuturesUnordered<BoxFuture<'static, Returned>> = FuturesUnordered::new();
     // During this pause, no reads are started for changes that may have been missed. Everything
     // else goes on.
-    let mut pause: Option<BoxFuture<'static, ()>> = None;
+    let mut pause: Option<BoxFuture<'_, ()>> = None;
     loop {
         let asked = session.asked();
         while let Some(request) = next(shared, &mut scheduler, asked) {
@@ -123,7 +122,7 @@ async fn follow_session(shared: &Shared, session: &Session) -> Result<Infallible
                 if is_to_pause {
                     // If there is another gap in the meantime, the same reads cover it.
                     let time = part_of(shared.jitter, &session.client);
-                    pause.get_or_insert_with(|| sleep(time).boxed());
+                    pause.get_or_insert_with(|| session.client.runtime().sleep(time).boxed());
                 }
             }
             Some(returned) = requests.next() => {
@@ -249,7 +248,7 @@ async fn watch(shared: &Shared, client: &Client) -> Result<PersistentWatcher, Re
 }
 
 /// Waits until the pause is over. Waits forever if there is no pause.
-async fn over(pause: &mut Option<BoxFuture<'static, ()>>) {
+async fn over(pause: &mut Option<BoxFuture<'_, ()>>) {
     match pause {
         Some(pause) => pause.await,
         None => pending().await,

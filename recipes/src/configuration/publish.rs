@@ -138,9 +138,6 @@ impl<T: Settings> Configuration<T> {
     /// # Cancel safety
     /// If the future is dropped, a change that was already submitted takes effect as a whole or not
     /// at all. It can happen that an old version is deleted only after the next change.
-    ///
-    /// # Panics
-    /// Panics if the future is polled outside of a tokio runtime with time enabled.
     pub async fn publish(&self, seen: Option<u64>, settings: &T) -> Result<u64, RecipeError> {
         let tree = self.checked(settings)?;
         self.change(Some(&tree), |index| index.publish(seen, self.kept)).await
@@ -175,9 +172,6 @@ impl<T: Settings> Configuration<T> {
     ///
     /// # Cancel safety
     /// As [`publish`](Self::publish).
-    ///
-    /// # Panics
-    /// As [`publish`](Self::publish).
     pub async fn stage(
         &self,
         seen: Option<u64>,
@@ -199,9 +193,6 @@ impl<T: Settings> Configuration<T> {
     ///
     /// # Cancel safety
     /// As [`publish`](Self::publish).
-    ///
-    /// # Panics
-    /// As [`publish`](Self::publish).
     pub async fn roll_out(&self, version: u64, percent: u8) -> Result<(), RecipeError> {
         self.check_percent(percent)?;
         self.change(None, |index| index.widen(version, percent)).await.map(drop)
@@ -213,9 +204,6 @@ impl<T: Settings> Configuration<T> {
     /// As [`publish`](Self::publish). Also `Conflict` if `version` is not staged.
     ///
     /// # Cancel safety
-    /// As [`publish`](Self::publish).
-    ///
-    /// # Panics
     /// As [`publish`](Self::publish).
     pub async fn promote(&self, version: u64) -> Result<(), RecipeError> {
         self.change(None, |index| index.promote(version)).await.map(drop)
@@ -242,9 +230,6 @@ impl<T: Settings> Configuration<T> {
     /// As [`publish`](Self::publish). Also `Conflict` if `version` is not staged.
     ///
     /// # Cancel safety
-    /// As [`publish`](Self::publish).
-    ///
-    /// # Panics
     /// As [`publish`](Self::publish).
     pub async fn withdraw(&self, version: u64) -> Result<Option<u64>, RecipeError> {
         let newest = self.change(None, |index| index.withdraw(version, self.kept)).await?;
@@ -273,9 +258,6 @@ impl<T: Settings> Configuration<T> {
     /// nothing was changed.
     ///
     /// # Cancel safety
-    /// As [`publish`](Self::publish).
-    ///
-    /// # Panics
     /// As [`publish`](Self::publish).
     pub async fn roll_back(&self, from: u64, to: u64) -> Result<u64, RecipeError> {
         self.check_kept(to).await?;
@@ -349,9 +331,6 @@ impl<T: Settings> Configuration<T> {
     ///
     /// The subscription ends with the session of the client, and then still returns the latest
     /// settings. A program that runs longer should use [`Subscription::supervised`].
-    ///
-    /// # Panics
-    /// Panics outside of a tokio runtime with time enabled.
     pub fn subscribe(&self, member: &str) -> Subscription<T> {
         Subscription::start(Sessions::of_client(&self.store.client), self.path(), member)
     }

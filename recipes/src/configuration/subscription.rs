@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::stream::{Stream, StreamExt};
-use tokio::task::AbortHandle;
 use znode::Supervisor;
 
 use super::follower::Follower;
@@ -15,7 +14,7 @@ use super::store::Store;
 use super::subscription_state::SubscriptionState;
 use super::version_index::{Row, VersionIndex};
 use crate::error::RecipeError;
-use crate::support::runtime::boxed_task;
+use crate::support::runtime::AbortOnDrop;
 use crate::support::sessions::Sessions;
 
 /// Published settings, with their version number.
@@ -105,7 +104,7 @@ pub struct Latest<T>(Arc<Following<T>>);
 struct Following<T> {
     state: Arc<SubscriptionState<T>>,
     path: Arc<str>,
-    task: AbortHandle,
+    _task: AbortOnDrop<()>,
 }
 
 impl<T: Settings> PublishedSettings<T> {
@@ -165,9 +164,6 @@ impl<T: Settings> Subscription<T> {
     /// });
     /// # }
     /// ```
-    ///
-    /// # Panics
-    /// Panics outside of a tokio runtime with time enabled.
     pub fn supervised(supervisor: &Supervisor, path: impl AsRef<str>, member: &str) -> Self {
         Self::start(Sessions::of_supervisor(supervisor), path.as_ref(), member)
     }
@@ -177,8 +173,9 @@ impl<T: Settings> Subscription<T> {
         let store = Store::new(sessions.client(), path.to_owned());
         let path = Arc::clone(&store.path);
         let follower = Follower::new(store, member, Arc::clone(&state));
-        let task = tokio::spawn(boxed_task(follower.follow(sessions)));
-        Self(Arc::new(Following { state, path, task: task.abort_handle() }))
+        let runtime = sessions.client().runtime().for_caller();
+        let _task = runtime.spawn_owned(follower.follow(sessions));
+        Self(Arc::new(Following { state, path, _task }))
     }
 
     /// Returns the newest valid settings. Returns `None` until this client has read any.
@@ -231,12 +228,6 @@ impl<T: Settings> Latest<T> {
     /// ```
     pub fn is_current(&self) -> bool {
         self.0.state.is_current()
-    }
-}
-
-impl<T> Drop for Following<T> {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

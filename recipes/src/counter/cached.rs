@@ -60,9 +60,6 @@ impl<N: Number> CachedCounter<N> {
     /// # Cancel safety
     /// If the future is dropped while it reserves a new block, it can happen that no client gets
     /// the numbers of this block.
-    ///
-    /// # Panics
-    /// As [`Counter::add`].
     pub async fn next(&self) -> Result<N, RecipeError> {
         let mut left = self.left.lock().await;
         let (before, last) = match *left {

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::Mutex;
-use tokio::time::sleep;
 use znode::{
     Client, CreateMode, ErrorKind, Op, OpResult, Parents, Stat, Supervisor, Version, Watched,
 };
@@ -134,6 +133,10 @@ impl Cell {
         self
     }
 
+    pub(super) fn client(&self) -> &Client {
+        &self.client
+    }
+
     pub(super) fn path(&self) -> &str {
         &self.path
     }
@@ -177,9 +180,6 @@ impl Cell {
     ///
     /// # Cancel safety
     /// If the future is dropped, a write that is already queued can still take effect.
-    ///
-    /// # Panics
-    /// Panics outside of a tokio runtime.
     pub(super) async fn change(
         &self,
         change: impl FnMut(Option<&[u8]>) -> Result<Option<Vec<u8>>, RecipeError>,
@@ -196,9 +196,6 @@ impl Cell {
     /// is not known.
     ///
     /// # Cancel safety
-    /// As [`change`](Self::change).
-    ///
-    /// # Panics
     /// As [`change`](Self::change).
     pub(super) async fn replace(
         &self,
@@ -270,7 +267,7 @@ impl Cell {
                     }
                     reads.outdated = seen.version();
                     if let Some(pause) = reads.contention.lost(self.client.random()) {
-                        sleep(pause).await;
+                        self.client.runtime().sleep(pause).await;
                     }
                 }
                 Attempt::Replaced(expected) => {

@@ -109,9 +109,6 @@ impl UniqueIds {
     /// # Cancel safety
     /// If the future is dropped while it reserves a new block, it can happen that no process gets
     /// the ids of this block.
-    ///
-    /// # Panics
-    /// As [`Counter::add`].
     pub async fn next(&self) -> Result<i64, RecipeError> {
         let mut lease = self.lease.lock().await;
         let is_good = |lease: &&mut Lease| {

@@ -154,6 +154,10 @@ impl<N: Number> Counter<N> {
         self.cell.path()
     }
 
+    pub(crate) fn client(&self) -> &Client {
+        self.cell.client()
+    }
+
     /// Returns the number, as known to the server that this client is connected to. To get the
     /// latest number, call `sync` first.
     ///
@@ -185,9 +189,6 @@ impl<N: Number> Counter<N> {
     ///
     /// # Cancel safety
     /// If the future is dropped, a change that is already queued takes effect.
-    ///
-    /// # Panics
-    /// Panics if the future is polled outside of a tokio runtime with time enabled.
     pub async fn add(&self, delta: N) -> Result<N, RecipeError> {
         self.calculate(|number| number.plus(delta)).await
     }
@@ -198,9 +199,6 @@ impl<N: Number> Counter<N> {
     /// As [`add`](Self::add).
     ///
     /// # Cancel safety
-    /// As [`add`](Self::add).
-    ///
-    /// # Panics
     /// As [`add`](Self::add).
     pub async fn subtract(&self, delta: N) -> Result<N, RecipeError> {
         self.calculate(|number| number.minus(delta)).await
@@ -225,9 +223,6 @@ impl<N: Number> Counter<N> {
     /// known, because another write came directly before or the reply was lost.
     ///
     /// # Cancel safety
-    /// As [`add`](Self::add).
-    ///
-    /// # Panics
     /// As [`add`](Self::add).
     pub async fn set(&self, number: N) -> Result<N, RecipeError> {
         let data = number.to_data(self.layout);
@@ -254,9 +249,6 @@ impl<N: Number> Counter<N> {
     ///
     /// # Cancel safety
     /// As [`add`](Self::add).
-    ///
-    /// # Panics
-    /// As [`add`](Self::add).
     pub async fn compare_and_set(&self, expected: N, number: N) -> Result<bool, RecipeError> {
         Ok(self.update(|now| (now == expected).then_some(number)).await?.is_some())
     }
@@ -278,9 +270,6 @@ impl<N: Number> Counter<N> {
     /// As [`add`](Self::add).
     ///
     /// # Cancel safety
-    /// As [`add`](Self::add).
-    ///
-    /// # Panics
     /// As [`add`](Self::add).
     pub async fn initialize(&self, number: N) -> Result<bool, RecipeError> {
         let changed = self.cell.change(|before| match before {
@@ -309,9 +298,6 @@ impl<N: Number> Counter<N> {
     /// As [`add`](Self::add).
     ///
     /// # Cancel safety
-    /// As [`add`](Self::add).
-    ///
-    /// # Panics
     /// As [`add`](Self::add).
     pub async fn update(
         &self,

@@ -78,9 +78,6 @@ impl AtomicValue {
     ///
     /// # Cancel safety
     /// If the future is dropped, a change that is already queued takes effect.
-    ///
-    /// # Panics
-    /// Panics if the future is polled outside of a tokio runtime with time enabled.
     pub async fn set(&self, value: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, RecipeError> {
         self.cell.replace(value.as_ref(), |_| Ok(())).await
     }
@@ -102,9 +99,6 @@ impl AtomicValue {
     /// As [`set`](Self::set).
     ///
     /// # Cancel safety
-    /// As [`set`](Self::set).
-    ///
-    /// # Panics
     /// As [`set`](Self::set).
     pub async fn compare_and_set(
         &self,
@@ -135,9 +129,6 @@ impl AtomicValue {
     ///
     /// # Cancel safety
     /// As [`set`](Self::set).
-    ///
-    /// # Panics
-    /// As [`set`](Self::set).
     pub async fn initialize(&self, value: impl AsRef<[u8]>) -> Result<bool, RecipeError> {
         let changed =
             self.cell.change(|now| Ok(now.is_none().then(|| value.as_ref().to_vec()))).await?;
@@ -153,9 +144,6 @@ impl AtomicValue {
     /// As [`set`](Self::set).
     ///
     /// # Cancel safety
-    /// As [`set`](Self::set).
-    ///
-    /// # Panics
     /// As [`set`](Self::set).
     pub async fn update(
         &self,

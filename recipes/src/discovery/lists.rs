@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt, pending, unfold};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use znode::{Client, State};
 
 use super::instance::{ServiceInstance, ServiceType};
@@ -86,9 +86,10 @@ impl Lists {
             // While the outage continues, the instances cannot register.
             let is_connected = self.client.is_some() && self.disconnected_at.is_none();
             let until = self.expected_until.filter(|_| is_connected);
+            let timer = until.zip(self.client.as_ref().map(|client| client.runtime().clone()));
             let expired = async move {
-                match until {
-                    Some(until) => sleep_until(until).await,
+                match timer {
+                    Some((until, runtime)) => runtime.sleep_until(until).await,
                     None => std::future::pending().await,
                 }
             };

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::StreamExt;
-use tokio::task::JoinHandle;
 use znode::{Client, State};
 
 use super::down_instances::DownInstances;
@@ -14,7 +13,7 @@ use super::lists::{Listed, lists};
 use super::strategy::{Memory, Strategy};
 use crate::error::RecipeError;
 use crate::support::observed::Observed;
-use crate::support::runtime::{boxed_task, now};
+use crate::support::runtime::{AbortOnDrop, now};
 use crate::support::sessions::Sessions;
 
 /// Chooses an instance of a service for each request; see
@@ -56,7 +55,7 @@ struct Following {
     path: Arc<str>,
     seen: Arc<Observed<Seen>>,
     strategy: Strategy,
-    task: JoinHandle<()>,
+    _task: AbortOnDrop<()>,
 }
 
 #[derive(Default)]
@@ -91,8 +90,9 @@ impl Seen {
 impl Provider {
     pub(super) fn new(sessions: Sessions, path: Arc<str>, strategy: Strategy) -> Self {
         let (client, seen) = (sessions.client().clone(), Arc::new(Observed::new(Seen::default())));
-        let task = tokio::spawn(boxed_task(follow(sessions, Arc::clone(&path), Arc::clone(&seen))));
-        Self { following: Arc::new(Following { client, path, seen, strategy, task }) }
+        let following = follow(sessions, Arc::clone(&path), Arc::clone(&seen));
+        let _task = client.runtime().for_caller().spawn_owned(following);
+        Self { following: Arc::new(Following { client, path, seen, strategy, _task }) }
     }
 
     /// Sets after how many errors an instance is skipped, and for how long. The errors are added up
@@ -252,12 +252,6 @@ async fn follow(sessions: Sessions, path: Arc<str>, seen: Arc<Observed<Seen>>) {
         let what = "the list of instances is no longer updated: this program closed the Supervisor";
         let closed = RecipeError::lost(&path, what);
         seen.change(|seen| seen.update(Err(closed), is_supervised));
-    }
-}
-
-impl Drop for Following {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

@@ -116,9 +116,6 @@ impl Discovery {
     /// # Cancel safety
     /// If the future is dropped, an instance of type `Dynamic` is not registered. An instance of
     /// another type can be registered nevertheless.
-    ///
-    /// # Panics
-    /// Panics if the future is polled outside of a tokio runtime with time enabled.
     pub async fn register(&self, instance: ServiceInstance) -> Result<Registration, RecipeError> {
         RecipeSpan::begin("register", self.path()).run(pin!(self.create_instance(instance))).await
     }
@@ -250,9 +247,6 @@ impl Discovery {
     ///
     /// # Errors
     /// As [`changes`](Self::changes).
-    ///
-    /// # Panics
-    /// Panics outside of a tokio runtime.
     pub fn provider(&self, name: &str, strategy: Strategy) -> Result<Provider, RecipeError> {
         let path = self.service(name)?;
         Ok(Provider::new(self.sessions.at_present(), path.into(), strategy))

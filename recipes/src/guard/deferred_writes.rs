@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use futures::future::{Either, select, select_all};
 use futures::stream::StreamExt;
-use tokio::time::sleep;
 use znode::{Client, ErrorKind, Op, OpResult, Outcome, Reply, State};
 
 use super::lost::LostReason;
@@ -33,7 +32,8 @@ impl DeferredWrite {
     /// Sends the write once the client is connected, and again if the connection was lost before
     /// the write was sent. A write that may have taken effect is never sent again.
     pub(crate) async fn write(mut self) -> Result<Vec<OpResult>, LockError> {
-        let mut limit = pin!(sleep(self.grace));
+        let runtime = self.client().runtime().clone();
+        let mut limit = pin!(runtime.sleep(self.grace));
         loop {
             let reply = match self.reply.take() {
                 Some(reply) => reply,

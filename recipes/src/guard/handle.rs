@@ -8,8 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::FutureExt;
-use tokio::runtime::Handle;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use znode::{Client, Op, OpResult, SessionHold, Zxid};
 
 use super::guarded_client::{GuardedClient, GuardedReply};
@@ -26,7 +25,7 @@ use crate::error::LockError;
 use crate::node::Mode;
 use crate::node::queue_node::{QueueNode, Removal};
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::runtime::now;
+use crate::support::runtime::{Runtime, now};
 
 /// The guard of an acquired lock. The client holds the lock until the guard is released or dropped,
 /// or until the lock is lost.
@@ -167,7 +166,7 @@ impl Guard {
         self.grace
     }
 
-    pub(crate) fn runtime(&self) -> Handle {
+    pub(crate) fn runtime(&self) -> Runtime {
         self.queue_node.runtime().clone()
     }
 
@@ -271,7 +270,7 @@ impl Guard {
         self.keep_death_record(true);
         self.run(async {
             match until {
-                Some(until) => sleep_until(until).await,
+                Some(until) => self.queue_node.runtime().sleep_until(until).await,
                 None => pending().await,
             }
         })

@@ -9,15 +9,13 @@ use std::task::{Context, Poll};
 use std::{fmt, mem};
 
 use futures::future::{BoxFuture, FutureExt, Shared};
-use tokio::runtime::Handle;
 use tokio::sync::{Notify, oneshot};
-use tokio::task::AbortHandle;
 use znode::{Client, ErrorKind, EventType, StateListener};
 
 use super::lost::LostReason;
 use super::validity::Validity;
 use crate::node::queue_node::QueueNode;
-use crate::support::runtime::boxed_task;
+use crate::support::runtime::{AbortOnDrop, Runtime};
 
 /// The data that a client writes into the node of a lock's holder to ask for the release of the
 /// lock. Curator uses the same.
@@ -46,7 +44,7 @@ struct SessionWatch {
 /// It is started when it is first needed.
 #[derive(Debug)]
 struct Task {
-    handle: AbortHandle,
+    _handle: AbortOnDrop<()>,
     /// Notified when the holder asks for something that requires a watch on the lock's node.
     is_asked: Arc<Notify>,
     revoked: Revoked,
@@ -97,15 +95,15 @@ impl Monitor {
 
     /// Makes the task watch the lock's node, if it does not do so yet. If there is no task, starts
     /// it on `runtime`.
-    pub(crate) fn ask(&self, runtime: &Handle) {
+    pub(crate) fn ask(&self, runtime: &Runtime) {
         self.task(runtime).is_asked.notify_one();
     }
 
-    pub(crate) fn revoked(&self, runtime: &Handle) -> Revoked {
+    pub(crate) fn revoked(&self, runtime: &Runtime) -> Revoked {
         self.task(runtime).revoked.clone()
     }
 
-    fn task(&self, runtime: &Handle) -> &Task {
+    fn task(&self, runtime: &Runtime) -> &Task {
         let start = || Box::new(Task::start(runtime, Arc::clone(&self.session)));
         self.task.get_or_init(start)
     }
@@ -114,9 +112,6 @@ impl Monitor {
 impl Drop for Monitor {
     fn drop(&mut self) {
         self.session.stop();
-        if let Some(task) = self.task.get() {
-            task.handle.abort();
-        }
     }
 }
 
@@ -151,13 +146,13 @@ impl StateListener for SessionWatch {
 }
 
 impl Task {
-    fn start(runtime: &Handle, session: Arc<SessionWatch>) -> Self {
+    fn start(runtime: &Runtime, session: Arc<SessionWatch>) -> Self {
         let is_asked = Arc::new(Notify::new());
         let asked = Arc::clone(&is_asked);
         let (revoker, receiver) = oneshot::channel();
         // tokio copies the future when the task starts and when it ends. So `deletion` and `keep`
         // are boxed.
-        let task = runtime.spawn(boxed_task(async move {
+        let task = runtime.spawn_owned(async move {
             let validity = &session.validity;
             let watched = async {
                 // The watch costs a request, which is sent only if the holder asks for the state.
@@ -179,7 +174,7 @@ impl Task {
             };
             // The end of the session also deletes the node.
             session.report(validity.session_end().unwrap_or(reason));
-        }));
+        });
         // If the node is deleted without a revocation, this future never resolves.
         let revoked = async move {
             if receiver.await.is_err() {
@@ -187,7 +182,7 @@ impl Task {
             }
         };
         let revoked = Revoked(Revocation::Awaited(revoked.boxed().shared()));
-        Self { handle: task.abort_handle(), is_asked, revoked }
+        Self { _handle: task, is_asked, revoked }
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::StreamExt;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::Instant;
 use znode::{Client, Error, ErrorKind, Op, State, Version};
 
 use super::lost::{Lost, LostReason, Verdict};
@@ -153,7 +153,7 @@ impl Validity {
                 // After a reconnect the deadline may be earlier, since the server can grant a
                 // shorter session timeout.
                 Some(_) = states.next() => {}
-                () = sleep_until(self.overdue_at()) => {}
+                () = self.client.runtime().sleep_until(self.overdue_at()) => {}
             }
         }
     }
@@ -172,19 +172,19 @@ impl Validity {
         // very close. The first two renewals need no read: they can use earlier answers.
         let mut read_at = now();
         for _ in 0..2 {
-            sleep(delay / 2).await;
+            self.client.runtime().sleep(delay / 2).await;
             if self.is_deleted(self.renew().await) {
                 return;
             }
         }
         loop {
-            sleep_until(self.next_renewal(read_at, delay)).await;
+            self.client.runtime().sleep_until(self.next_renewal(read_at, delay)).await;
             read_at = now();
             let read = self.client.retry_idempotent(|| self.client.exists(&self.node)).await;
             if matches!(read, Ok(None)) {
                 return;
             }
-            sleep(delay).await;
+            self.client.runtime().sleep(delay).await;
             if self.is_deleted(self.renew().await) {
                 return;
             }

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::stream::StreamExt;
 use tokio::sync::{Notify, oneshot};
-use tokio::task::JoinHandle;
 use znode::event_queue::{EventSender, Keep, event_queue};
 use znode::{SessionHold, Zxid};
 
@@ -17,7 +16,7 @@ use crate::guard::{Guard, GuardState, GuardedClient, LostReason};
 use crate::lock::acquire::LockQueue;
 use crate::node::candidate_nodes::CandidateNodes;
 use crate::support::interruption::Interruption;
-use crate::support::runtime::boxed_task;
+use crate::support::runtime::AbortOnDrop;
 use crate::support::sessions::Sessions;
 
 /// A candidate that takes part in an election in the background; see
@@ -59,8 +58,9 @@ use crate::support::sessions::Sessions;
 /// ```
 pub struct Candidacy {
     shared: Arc<Shared>,
-    leave: Option<oneshot::Sender<CloseMode>>,
-    task: JoinHandle<Result<(), LockError>>,
+    /// An aborted task drops its node or its guard, which deletes the node in the background.
+    task: AbortOnDrop<Result<(), LockError>>,
+    leave: oneshot::Sender<CloseMode>,
 }
 
 /// Says whether the event streams of a candidacy report that the candidate leaves the election.
@@ -165,8 +165,9 @@ impl Candidacy {
     pub(super) fn new(election: Election) -> Self {
         let shared = Arc::new(Shared { state: Mutex::default(), changed: Notify::new() });
         let (leave, left) = oneshot::channel();
-        let task = tokio::spawn(boxed_task(take_part(election, Arc::clone(&shared), left)));
-        Self { shared, leave: Some(leave), task }
+        let runtime = election.sessions().client().runtime().for_caller();
+        let task = runtime.spawn_owned(take_part(election, Arc::clone(&shared), left));
+        Self { shared, task, leave }
     }
 
     /// Returns whether the candidate leads, as far as this client knows. Returns `false` while the
@@ -246,11 +247,10 @@ impl Candidacy {
     /// # Panics
     /// If the background task of the candidacy has panicked.
     pub async fn leave(mut self, mode: CloseMode) -> Result<(), LockError> {
-        if let Some(leave) = self.leave.take() {
-            // The task may already have ended with an error.
-            let _ = leave.send(mode);
-        }
-        match (&mut self.task).await {
+        // The task may already have ended with an error.
+        let _ = self.leave.send(mode);
+        self.task.detach();
+        match self.task.await {
             Ok(left) => left,
             Err(error) => match error.try_into_panic() {
                 Ok(payload) => std::panic::resume_unwind(payload),
@@ -285,14 +285,14 @@ async fn take_part(
         };
         let acquired = tokio::select! {
             biased;
-            mode = &mut left => break End::waiting(mode.is_ok()),
+            _ = &mut left => break End::Left(None),
             acquired = acquiring => acquired,
         };
         let guard = match acquired {
             Ok(guard) => Arc::new(guard),
             Err(error) => tokio::select! {
                 biased;
-                mode = &mut left => break End::waiting(mode.is_ok()),
+                _ = &mut left => break End::Left(None),
                 ended = wait_out(&mut interruption, error, &shared) => match ended {
                     Ok(()) => continue,
                     Err(error) => break End::Failed(error),
@@ -311,7 +311,6 @@ async fn take_part(
         interruption.note_loss();
     };
     let outcome = match end {
-        End::Dropped => Ok(()),
         End::Left(guard) => withdraw(&election, interruption.sessions(), &nodes, guard).await,
         End::Failed(error) => Err(error),
     };
@@ -326,19 +325,9 @@ async fn take_part(
 
 /// Why a candidate stops taking part in its election.
 enum End {
-    /// The handle was dropped while the candidate was waiting. Its node is deleted in the
-    /// background.
-    Dropped,
     /// The candidate leaves, with its guard if it leads.
     Left(Option<Box<Guard>>),
     Failed(LockError),
-}
-
-impl End {
-    /// Returns the end of a waiting candidate. `is_awaited` says whether `leave` was called.
-    fn waiting(is_awaited: bool) -> Self {
-        if is_awaited { Self::Left(None) } else { Self::Dropped }
-    }
 }
 
 /// Releases the leadership, if there is one, and confirms that no node of the candidate is left.

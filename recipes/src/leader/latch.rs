@@ -134,9 +134,6 @@ impl LeaderLatch {
     /// # Cancel safety
     /// If the future is dropped at any point, the participant leaves the election. Its node is
     /// deleted in the background, even if its creation is still under way.
-    ///
-    /// # Panics
-    /// If the future is polled outside of a tokio runtime with time enabled.
     pub fn lead(&self) -> impl Future<Output = Result<Guard, LockError>> + Send + use<> {
         let election = self.election.clone();
         async move { election.lead().await }
@@ -149,9 +146,6 @@ impl LeaderLatch {
     ///
     /// A [supervised](Self::supervised) candidacy continues after errors. It ends only when the
     /// candidate leaves the election, when the supervisor is closed, or if the path is invalid.
-    ///
-    /// # Panics
-    /// If the method is called outside of a tokio runtime with time enabled.
     pub fn join(&self) -> Candidacy {
         Candidacy::new(self.election.clone())
     }

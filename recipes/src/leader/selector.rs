@@ -232,7 +232,7 @@ impl LeaderSelector {
     /// clones of its `Term` were dropped, or its deadline has passed.
     ///
     /// # Panics
-    /// If the future is polled outside of a tokio runtime with time enabled, or if the work panics.
+    /// If the work panics.
     pub fn run<T, F, W>(&self, work: W) -> impl Future<Output = Result<T, LockError>> + use<T, F, W>
     where
         F: Future<Output = ControlFlow<T>>,

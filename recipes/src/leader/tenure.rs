@@ -3,13 +3,11 @@
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use tokio::time::sleep_until;
 use znode::SessionHold;
 
 use crate::guard::Guard;
 use crate::guard::validity::Validity;
 use crate::node::queue_node::QueueNode;
-use crate::support::runtime::boxed_task;
 
 /// The guard of a leader while its work runs.
 ///
@@ -77,11 +75,11 @@ impl Drop for Tenure {
         let (node, _) = guard.dissolve();
         *self.claim.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((node, hold));
         let claim = Arc::downgrade(&self.claim.0);
-        drop(runtime.spawn(boxed_task(async move {
-            sleep_until(deadline).await;
+        drop(runtime.clone().spawn(async move {
+            runtime.sleep_until(deadline).await;
             if let Some(claim) = claim.upgrade() {
                 drop(claim.lock().unwrap_or_else(PoisonError::into_inner).take());
             }
-        })));
+        }));
     }
 }

@@ -6,7 +6,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
 use znode::{Client, ErrorKind, OneshotWatcher, Path, Version};
 
 use super::ignored;
@@ -22,7 +21,7 @@ use crate::node::owner::belongs_to_session;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{Behind, Contending, Naming, Standing};
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::runtime::now;
+use crate::support::runtime::{Runtime, now};
 
 /// The maximum number of queue nodes that one request for a lock creates if other clients delete
 /// them. One deletion can have a harmless reason: the server removes an empty parent while the
@@ -344,7 +343,7 @@ impl LockQueue {
         };
         let time = async {
             match wait.interval() {
-                Some(interval) => sleep(interval).await,
+                Some(interval) => self.client.runtime().sleep(interval).await,
                 None => pending().await,
             }
         };
@@ -420,6 +419,7 @@ impl LockQueue {
 /// Waits for a lock for at most `limit`. Returns `None` if it was not acquired by then. If the
 /// limit is zero, tries `once` instead of `wait`.
 pub(super) async fn within<T>(
+    runtime: Runtime,
     limit: Duration,
     wait: impl Future<Output = Result<T, LockError>>,
     once: impl Future<Output = Result<Option<T>, LockError>>,
@@ -427,5 +427,5 @@ pub(super) async fn within<T>(
     if limit.is_zero() {
         return once.await;
     }
-    tokio::time::timeout(limit, wait).await.ok().transpose()
+    runtime.timeout(limit, wait).await.ok().transpose()
 }

@@ -134,9 +134,6 @@ impl MultiLock {
     /// # Cancel safety
     /// If the future is dropped, the locks that were already acquired are released in the
     /// background, in reverse order.
-    ///
-    /// # Panics
-    /// If the future is polled outside of a tokio runtime with time enabled.
     pub fn lock(&self) -> impl Future<Output = Result<MultiGuard, LockError>> + Send + use<> {
         let queues = self.queues.clone();
         async move {
@@ -153,9 +150,6 @@ impl MultiLock {
     ///
     /// # Cancel safety
     /// As [`lock`](Self::lock).
-    ///
-    /// # Panics
-    /// As [`lock`](Self::lock).
     pub fn try_lock(
         &self,
     ) -> impl Future<Output = Result<Option<MultiGuard>, LockError>> + Send + use<> {
@@ -170,14 +164,18 @@ impl MultiLock {
     ///
     /// # Cancel safety
     /// As [`lock`](Self::lock).
-    ///
-    /// # Panics
-    /// As [`lock`](Self::lock).
     pub fn lock_timeout(
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<MultiGuard>, LockError>> + Send + use<> {
-        within(limit, self.lock(), self.try_lock())
+        let runtime = self.queues.first().map(|queue| queue.client.runtime().clone());
+        let (wait, once) = (self.lock(), self.try_lock());
+        async move {
+            match runtime {
+                Some(runtime) => within(runtime, limit, wait, once).await,
+                None => once.await,
+            }
+        }
     }
 }
 

@@ -158,9 +158,6 @@ impl Mutex {
     /// If the future is dropped at any point, this client's node in the queue is deleted in the
     /// background, even if the node is still being created (kazoo#732, CURATOR-79). The contenders
     /// behind it keep their places, and only the next contender is notified.
-    ///
-    /// # Panics
-    /// If the future is polled outside of a tokio runtime with time enabled.
     pub fn lock(&self) -> impl Future<Output = Result<Guard, LockError>> + Send + use<> {
         let queue = Arc::clone(&self.queue);
         async move { queue.acquire().await }
@@ -177,9 +174,6 @@ impl Mutex {
     /// As [`lock`](Self::lock).
     ///
     /// # Cancel safety
-    /// As [`lock`](Self::lock).
-    ///
-    /// # Panics
     /// As [`lock`](Self::lock).
     pub fn try_lock(
         &self,
@@ -203,14 +197,11 @@ impl Mutex {
     ///
     /// # Cancel safety
     /// As [`lock`](Self::lock).
-    ///
-    /// # Panics
-    /// As [`lock`](Self::lock).
     pub fn lock_timeout(
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<Guard>, LockError>> + Send + use<> {
-        within(limit, self.lock(), self.try_lock())
+        within(self.queue.client.runtime().clone(), limit, self.lock(), self.try_lock())
     }
 
     /// Returns a stream that waits for the lock, and reports each new position in the queue.
@@ -237,9 +228,6 @@ impl Mutex {
     /// # Ok(())
     /// # }
     /// ```
-    ///
-    /// # Panics
-    /// If the stream is polled outside of a tokio runtime with time enabled.
     pub fn queue(&self, interval: Option<Duration>) -> Waiting {
         let wait = interval.map_or(Wait::UntilAcquired, Wait::Polling);
         Waiting::new(LockQueue::clone(&self.queue), wait)

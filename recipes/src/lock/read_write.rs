@@ -4,7 +4,6 @@ use std::future::Future;
 use std::ops::Deref;
 use std::time::Duration;
 
-use tokio::runtime::Handle;
 use znode::Client;
 
 use super::acquire::{LockQueue, Wait, within};
@@ -15,7 +14,7 @@ use crate::guard::{Guard, LockOptions, LostReason, Terms};
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::Naming;
-use crate::support::runtime::boxed_task;
+use crate::support::runtime::Runtime;
 
 /// A distributed read-write lock at a path of the ensemble. It is fair: requests are granted in the
 /// order in which they were made.
@@ -189,9 +188,6 @@ impl ReadWriteLock {
     ///
     /// # Cancel safety
     /// If the future is dropped, this client's node in the queue is deleted in the background.
-    ///
-    /// # Panics
-    /// If the future is polled outside of a tokio runtime with time enabled.
     pub fn read(&self) -> impl Future<Output = Result<ReadGuard, LockError>> + Send + use<> {
         let queue = self.lock_queue(Mode::Shared);
         async move { queue.acquire().await.map(|guard| ReadGuard { guard, queue }) }
@@ -204,9 +200,6 @@ impl ReadWriteLock {
     ///
     /// # Cancel safety
     /// If the future is dropped, this client's node in the queue is deleted in the background.
-    ///
-    /// # Panics
-    /// If the future is polled outside of a tokio runtime with time enabled.
     pub fn write(&self) -> impl Future<Output = Result<WriteGuard, LockError>> + Send + use<> {
         let queue = self.lock_queue(Mode::Exclusive);
         async move { queue.acquire().await.map(|guard| WriteGuard { guard, queue }) }
@@ -219,9 +212,6 @@ impl ReadWriteLock {
     /// As [`read`](Self::read).
     ///
     /// # Cancel safety
-    /// As [`read`](Self::read).
-    ///
-    /// # Panics
     /// As [`read`](Self::read).
     pub fn try_read(
         &self,
@@ -240,9 +230,6 @@ impl ReadWriteLock {
     /// As [`write`](Self::write).
     ///
     /// # Cancel safety
-    /// As [`write`](Self::write).
-    ///
-    /// # Panics
     /// As [`write`](Self::write).
     pub fn try_write(
         &self,
@@ -263,14 +250,11 @@ impl ReadWriteLock {
     ///
     /// # Cancel safety
     /// As [`read`](Self::read).
-    ///
-    /// # Panics
-    /// As [`read`](Self::read).
     pub fn read_timeout(
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
-        within(limit, self.read(), self.try_read())
+        within(self.queue.client.runtime().clone(), limit, self.read(), self.try_read())
     }
 
     /// Waits for at most `limit` to acquire the lock for writing. Returns `None` if it was not
@@ -282,14 +266,11 @@ impl ReadWriteLock {
     ///
     /// # Cancel safety
     /// As [`write`](Self::write).
-    ///
-    /// # Panics
-    /// As [`write`](Self::write).
     pub fn write_timeout(
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<WriteGuard>, LockError>> + Send + use<> {
-        within(limit, self.write(), self.try_write())
+        within(self.queue.client.runtime().clone(), limit, self.write(), self.try_write())
     }
 
     /// Returns a stream that waits for the lock in the given mode, and reports each new position in
@@ -312,9 +293,6 @@ impl ReadWriteLock {
     /// # Ok(())
     /// # }
     /// ```
-    ///
-    /// # Panics
-    /// If the stream is polled outside of a tokio runtime with time enabled.
     pub fn queue(&self, mode: Mode, interval: Option<Duration>) -> Waiting {
         let wait = interval.map_or(Wait::UntilAcquired, Wait::Polling);
         Waiting::new(self.lock_queue(mode), wait)
@@ -467,7 +445,7 @@ fn heir(
 /// caller's future is dropped. During an exchange there are two nodes, and only this task knows
 /// both.
 async fn complete<T, F>(
-    runtime: &Handle,
+    runtime: &Runtime,
     queue: LockQueue,
     what: impl FnOnce(LockQueue) -> F,
 ) -> Result<T, LockError>
@@ -476,7 +454,7 @@ where
     F: Future<Output = Result<T, LockError>> + Send + 'static,
 {
     let path = queue.path.clone();
-    let task = runtime.spawn(boxed_task(what(queue)));
+    let task = runtime.spawn(what(queue));
     // A runtime that shuts down also ends the session.
     let gone = |_| Err(LockError::lost(&path, LostReason::Closed));
     task.await.unwrap_or_else(gone)

@@ -152,9 +152,6 @@ impl Semaphore {
     /// # Cancel safety
     /// If the future is dropped at any point, the permits that it has acquired or is about to
     /// acquire are released in the background. (CURATOR-315, CURATOR-335, CURATOR-462.)
-    ///
-    /// # Panics
-    /// If the future is polled outside of a tokio runtime with time enabled.
     pub fn acquire(&self) -> impl Future<Output = Result<Guard, LockError>> + Send + use<> {
         let semaphore = self.clone();
         async move {
@@ -169,9 +166,6 @@ impl Semaphore {
     /// As [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
-    /// As [`acquire`](Self::acquire).
-    ///
-    /// # Panics
     /// As [`acquire`](Self::acquire).
     pub fn acquire_many(
         &self,
@@ -198,9 +192,6 @@ impl Semaphore {
     ///
     /// # Cancel safety
     /// As [`acquire`](Self::acquire).
-    ///
-    /// # Panics
-    /// As [`acquire`](Self::acquire).
     pub fn try_acquire(
         &self,
     ) -> impl Future<Output = Result<Option<Guard>, LockError>> + Send + use<> {
@@ -216,9 +207,6 @@ impl Semaphore {
     /// As [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
-    /// As [`acquire`](Self::acquire).
-    ///
-    /// # Panics
     /// As [`acquire`](Self::acquire).
     pub fn try_acquire_many(
         &self,
@@ -237,15 +225,13 @@ impl Semaphore {
     ///
     /// # Cancel safety
     /// As [`acquire`](Self::acquire).
-    ///
-    /// # Panics
-    /// As [`acquire`](Self::acquire).
     pub fn acquire_timeout(
         &self,
         count: u32,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<Permits>, LockError>> + Send + use<> {
-        within(limit, self.acquire_many(count), self.try_acquire_many(count))
+        let runtime = self.client.runtime().clone();
+        within(runtime, limit, self.acquire_many(count), self.try_acquire_many(count))
     }
 
     /// Changes the number of permits for all clients. Returns `false`, and changes nothing, if the

@@ -176,9 +176,6 @@ impl Group {
     ///
     /// # Cancel safety
     /// If the future is dropped, the member leaves the group in the background.
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn join(
         &self,
         id: &str,

@@ -4,13 +4,12 @@ use std::fmt;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use znode::{Client, Path, Supervisor, Zxid};
 
 use super::node_status::{NodeState, NodeStates, NodeStatus};
 use super::upkeep::{NodeSpec, Upkeep};
 use crate::error::RecipeError;
-use crate::support::runtime::{boxed_task, task_result};
+use crate::support::runtime::{AbortOnDrop, task_result};
 use crate::support::sessions::Sessions;
 
 /// A node that is created again whenever another client deletes it. A background task does this
@@ -54,7 +53,7 @@ pub struct PersistentNode {
     status: Arc<NodeStatus>,
     /// Makes the task delete the node and end.
     remove: Option<oneshot::Sender<()>>,
-    task: JoinHandle<Result<(), RecipeError>>,
+    task: AbortOnDrop<Result<(), RecipeError>>,
 }
 
 impl PersistentNode {
@@ -64,9 +63,6 @@ impl PersistentNode {
     ///
     /// # Errors
     /// `InvalidPath`, or `InvalidArgument` if the path is the root.
-    ///
-    /// # Panics
-    /// Panics outside of a tokio runtime.
     pub fn ephemeral(
         client: &Client,
         path: impl Into<String>,
@@ -93,9 +89,6 @@ impl PersistentNode {
     ///
     /// # Errors
     /// As [`ephemeral`](Self::ephemeral).
-    ///
-    /// # Panics
-    /// Panics outside of a tokio runtime.
     pub fn persistent(
         client: &Client,
         path: impl Into<String>,
@@ -135,9 +128,6 @@ impl PersistentNode {
     ///
     /// # Errors
     /// As [`ephemeral`](Self::ephemeral).
-    ///
-    /// # Panics
-    /// Panics outside of a tokio runtime.
     pub fn supervised(
         supervisor: &Supervisor,
         path: impl Into<String>,
@@ -170,9 +160,6 @@ impl PersistentNode {
     ///
     /// # Errors
     /// As [`ephemeral`](Self::ephemeral).
-    ///
-    /// # Panics
-    /// Panics outside of a tokio runtime.
     pub fn supervised_persistent(
         supervisor: &Supervisor,
         path: impl Into<String>,
@@ -197,8 +184,8 @@ impl PersistentNode {
         let path: Arc<str> = path.into();
         let status = Arc::new(NodeStatus::new(data));
         let (remove, removal) = oneshot::channel();
-        let task =
-            tokio::spawn(boxed_task(Upkeep::new(sessions, &path, spec, &status).run(removal)));
+        let runtime = sessions.client().runtime().for_caller();
+        let task = runtime.spawn_owned(Upkeep::new(sessions, &path, spec, &status).run(removal));
         Ok(Self { path, status, remove: Some(remove), task })
     }
 
@@ -309,12 +296,6 @@ impl PersistentNode {
         let what = "the node may still exist: the tokio runtime of its task has ended";
         task_result((&mut self.task).await)
             .unwrap_or_else(|| Err(RecipeError::lost(&self.path, what)))
-    }
-}
-
-impl Drop for PersistentNode {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use znode::{Client, CreateMode, Error, ErrorKind, Version};
 
 use crate::error::RecipeError;
@@ -47,7 +47,7 @@ impl Touch {
             let touched = match *due {
                 None => self.make().await,
                 Some(at) => {
-                    sleep_until(at).await;
+                    self.client.runtime().sleep_until(at).await;
                     self.write().await
                 }
             };

@@ -61,9 +61,6 @@ impl TtlNode {
     /// # Errors
     /// `InvalidPath`, or `InvalidArgument` if the path is the root, or if the TTL is less than a
     /// millisecond or more than [`TTL_MAX`].
-    ///
-    /// # Panics
-    /// Panics outside of a tokio runtime.
     pub fn new(
         client: &Client,
         path: impl Into<String>,
@@ -98,9 +95,6 @@ impl TtlNode {
     ///
     /// # Errors
     /// As [`new`](Self::new).
-    ///
-    /// # Panics
-    /// Panics outside of a tokio runtime.
     pub fn supervised(
         supervisor: &Supervisor,
         path: impl Into<String>,

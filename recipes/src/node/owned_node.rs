@@ -8,7 +8,7 @@ use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Parents
 
 use super::read_after_sync::{find_own, read_after_sync};
 use crate::support::retry::{ATTEMPTS_MAX, Pauses, is_unreadable};
-use crate::support::runtime::{boxed_task, task_result};
+use crate::support::runtime::task_result;
 
 /// How often other clients can delete the parent while a call creates the node, before that call
 /// fails.
@@ -231,7 +231,7 @@ impl OwnedNode {
     /// As [`leave`](Self::leave).
     pub(crate) async fn leave_with(&mut self, others: Vec<Op>) -> Result<bool, Error> {
         let Some(leaving) = self.departure(others) else { return Ok(false) };
-        match task_result(self.client.runtime().spawn(boxed_task(leaving)).await) {
+        match task_result(self.client.runtime().spawn(leaving).await) {
             Some(left) => left,
             // The client's runtime has stopped, and so has the session. So this request fails.
             None => self.client.sync("/").await.map(|()| false),
@@ -256,7 +256,7 @@ impl OwnedNode {
         }
         if let Some(leaving) = self.departure(others) {
             let (path, session_id) = (mem::take(&mut self.path), self.client.session_id());
-            drop(self.client.runtime().spawn(boxed_task(async move {
+            drop(self.client.runtime().spawn(async move {
                 match leaving.await {
                     // The end of the session deletes the node, too.
                     Err(error) if !error.is_session_over() => {
@@ -266,7 +266,7 @@ impl OwnedNode {
                     }
                     left => then(left.unwrap_or(false)),
                 }
-            })));
+            }));
         }
     }
 
@@ -286,7 +286,7 @@ impl OwnedNode {
         };
         let is_certain =
             matches!((&self.whose, state), (Whose::Ours, State::Standing(_))) && others.is_empty();
-        let (client, path) = (self.client.clone(), self.path.clone());
+        let (client, path) = (self.client.for_background(), self.path.clone());
         // `delete_guaranteed` queues its first request when it is called.
         let deleting = is_certain.then(|| client.delete_guaranteed(&path));
         Some(async move {
@@ -318,6 +318,12 @@ impl OwnedNode {
     pub(crate) fn take(&mut self) -> Self {
         let empty = Self::new(&self.client, String::new());
         mem::replace(self, empty)
+    }
+
+    /// Prepares the handle for a task that no value of the program owns.
+    pub(crate) fn into_background(mut self) -> Self {
+        self.client = self.client.for_background();
+        self
     }
 
     /// Makes the handle own a node that this session has created before.

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use futures::TryFutureExt;
-use tokio::runtime::Handle;
 use znode::{
     Client, Created, Error, ErrorKind, Op, OpResult, Outcome, Parents, Path, Reply, Version, Zxid,
 };
@@ -22,7 +21,7 @@ use super::sequence::Naming;
 use crate::guard::LockOptions;
 use crate::guard::tombstone::Tombstone;
 use crate::support::retry::is_retryable;
-use crate::support::runtime::boxed_task;
+use crate::support::runtime::Runtime;
 
 /// A handle to the ephemeral sequential node by which a client waits for a lock or holds it. The
 /// handle exists from before the creation of the node until the node is certainly deleted.
@@ -150,7 +149,7 @@ impl QueueNode {
     }
 
     /// Returns the runtime for background tasks, which runs as long as the session can exist.
-    pub(crate) fn runtime(&self) -> &Handle {
+    pub(crate) fn runtime(&self) -> &Runtime {
         self.node.client.runtime()
     }
 
@@ -222,7 +221,7 @@ impl Drop for QueueNode {
             self.node.tombstone = None;
         }
         if let Some(mut rest) = self.node.take_rest() {
-            drop(self.runtime().spawn(boxed_task(async move {
+            drop(self.runtime().spawn(async move {
                 let (path, session_id) = (rest.prefix.clone(), rest.client.session_id());
                 match rest.removed().await {
                     Err(error) if !error.is_session_over() => tracing::warn!(
@@ -238,7 +237,7 @@ impl Drop for QueueNode {
                         tracing::debug!(%session_id, path, ?removal, "{what}");
                     }
                 }
-            })));
+            }));
         }
     }
 }
@@ -387,7 +386,7 @@ impl Node {
             return None;
         }
         let (prefix, tombstone) = (mem::take(&mut self.prefix), self.tombstone.take());
-        let (client, parents) = (self.client.clone(), self.parents);
+        let (client, parents) = (self.client.for_background(), self.parents);
         Some(Self { client, prefix, parents, state, tombstone, second_list: None })
     }
 

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use tokio::task::{AbortHandle, JoinError, JoinSet};
-use tokio::time::{Instant, sleep_until};
+use futures::stream::FuturesUnordered;
+use tokio::task::{AbortHandle, JoinError};
+use tokio::time::Instant;
 use znode::{Client, Parents, Stat, Watched};
 
 use super::assignment::{Division, Members};
@@ -18,7 +19,7 @@ use crate::guard::Guard;
 use crate::lock::acquire::LockQueue;
 use crate::member::{NodeState, NodeStates, PersistentNode};
 use crate::support::interruption::Refusals;
-use crate::support::runtime::{boxed_task, now, task_result};
+use crate::support::runtime::{AbortOnDrop, now, task_result};
 use crate::support::sessions::SessionError;
 
 /// After this many times the settling time, the parts are divided even if the list of members still
@@ -66,7 +67,7 @@ pub(super) struct Allocator {
     undivided: Option<Undivided>,
     /// Tasks that each wait for the lock of one part. No task takes more than one lock, so they
     /// cannot block each other.
-    seeking: JoinSet<Sought>,
+    seeking: FuturesUnordered<AbortOnDrop<Sought>>,
     seekers: BTreeMap<Arc<str>, AbortHandle>,
     shared: Arc<SharedState>,
 }
@@ -112,7 +113,7 @@ impl Allocator {
             states,
             names,
             undivided: None,
-            seeking: JoinSet::new(),
+            seeking: FuturesUnordered::new(),
             seekers: BTreeMap::new(),
             shared: Arc::clone(shared),
         };
@@ -124,7 +125,8 @@ impl Allocator {
     /// Stops waiting for the locks of parts, then deletes the member's node in this session.
     pub(super) async fn leave(self) -> Result<(), RecipeError> {
         let Self { membership, mut seeking, .. } = self;
-        seeking.shutdown().await;
+        seeking.iter().for_each(AbortOnDrop::abort);
+        while seeking.next().await.is_some() {}
         membership.remove().await
     }
 
@@ -134,9 +136,10 @@ impl Allocator {
         loop {
             self.pursue();
             let settles = self.undivided.as_ref().and_then(|undivided| undivided.settles);
+            let runtime = self.locks.client.runtime().clone();
             let settled = async {
                 match settles {
-                    Some(settles) => sleep_until(settles).await,
+                    Some(settles) => runtime.sleep_until(settles).await,
                     None => pending().await,
                 }
             };
@@ -152,7 +155,7 @@ impl Allocator {
                     }
                 },
                 names = self.names.next() => self.see(names),
-                Some(sought) = self.seeking.join_next(), if !self.seeking.is_empty() => {
+                Some(sought) = self.seeking.next(), if !self.seeking.is_empty() => {
                     self.take(sought)
                 }
                 () = self.shared.lacks() => Ok(()),
@@ -180,7 +183,9 @@ impl Allocator {
             let path = znode::path::join(&self.locks.path, &part);
             let queue = LockQueue { path: path.into(), ..self.locks.clone() };
             let seek = seek(queue, Arc::clone(&part), self.retries());
-            self.seekers.insert(part, self.seeking.spawn(boxed_task(seek)));
+            let seeker = self.locks.client.runtime().for_caller().spawn_owned(seek);
+            self.seekers.insert(part, seeker.abort_handle());
+            self.seeking.push(seeker);
         }
     }
 

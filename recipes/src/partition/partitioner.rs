@@ -20,7 +20,6 @@ use crate::member::child;
 use crate::node::sequence::Naming;
 use crate::node::{Layout, Mode};
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::runtime::boxed_task;
 use crate::support::sessions::Sessions;
 
 /// The default of [`Partitioner::with_settling`]. If many members start together, this is usually
@@ -239,9 +238,6 @@ impl Partitioner {
     ///
     /// # Cancel safety
     /// Cancel safe: if the future is dropped, the member leaves in the background.
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn join(&self, id: &str) -> Result<Share, RecipeError> {
         RecipeSpan::begin("join", &self.path).run(pin!(self.begin_participation(id))).await
     }
@@ -262,9 +258,10 @@ impl Partitioner {
             is_supervised: sessions.is_supervised(),
         };
         let shared = Arc::new(SharedState::new(self.parts.clone()));
+        let runtime = client.runtime().clone();
         let participation = Participation::begin(member, sessions, &shared).await?;
         let (leave, left) = oneshot::channel();
-        let task = tokio::spawn(boxed_task(participation.run(left)));
+        let task = runtime.for_caller().spawn_owned(participation.run(left));
         Ok(Share::new(id, &self.path, &shared, leave, task))
     }
 

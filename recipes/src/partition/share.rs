@@ -9,13 +9,12 @@ use std::task::{Context, Poll};
 
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 
 use super::events::ShareEvents;
 use super::part::Part;
 use super::state::SharedState;
 use crate::error::RecipeError;
-use crate::support::runtime::task_result;
+use crate::support::runtime::{AbortOnDrop, task_result};
 
 /// The handle of a member of a [`Partitioner`](crate::Partitioner). The handle is a stream that
 /// yields each part as soon as this member has acquired it. The stream ends after an error, such as
@@ -50,7 +49,7 @@ pub struct Share {
     parts: Mutex<BoxStream<'static, Result<Part, RecipeError>>>,
     /// Makes the task delete the member's node and end.
     leave: Option<oneshot::Sender<()>>,
-    task: JoinHandle<Result<(), RecipeError>>,
+    task: AbortOnDrop<Result<(), RecipeError>>,
 }
 
 /// The state of a member of a partitioner: the ids of all members, the parts that are assigned to
@@ -146,7 +145,7 @@ impl Share {
         path: &Arc<str>,
         shared: &Arc<SharedState>,
         leave: oneshot::Sender<()>,
-        task: JoinHandle<Result<(), RecipeError>>,
+        task: AbortOnDrop<Result<(), RecipeError>>,
     ) -> Self {
         let parts = unfold(Arc::clone(shared), |shared| async move {
             Some((Arc::clone(&shared).next().await?, shared))

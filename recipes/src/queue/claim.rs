@@ -13,7 +13,6 @@ use super::payload;
 use crate::error::{RecipeError, RecipeErrorKind};
 use crate::node::owned_node::OwnedNode;
 use crate::support::retry::{is_retryable, is_unreadable};
-use crate::support::runtime::boxed_task;
 
 /// How often a client tries to claim an item if the parent node of the claims is missing each time.
 /// After that, the call fails.
@@ -224,10 +223,11 @@ impl Drop for Unseen {
         if self.node.is_absent() || self.paths.client.state().is_terminal() {
             return self.consumer.put_back(place, delay);
         }
-        let (mut node, counts, consumer) = (self.node.take(), self.counts, self.consumer.clone());
-        let (client, path) =
-            (self.paths.client.without_compression(), self.paths.item(&place.name));
-        drop(self.paths.client.runtime().spawn(boxed_task(async move {
+        let mut node = self.node.take().into_background();
+        let (counts, consumer) = (self.counts, self.consumer.clone());
+        let client = self.paths.client.for_background().without_compression();
+        let path = self.paths.item(&place.name);
+        drop(self.paths.client.runtime().spawn(async move {
             if counts
                 && let Err(error) = take_back_count(&client, &node, &path).await
                 && !error.is_session_over()
@@ -237,7 +237,7 @@ impl Drop for Unseen {
                 tracing::warn!(session_id = %client.session_id(), path, %error, "{what}");
             }
             node.abandon_then(Vec::new(), move |_| consumer.put_back(place, delay));
-        })));
+        }));
     }
 }
 

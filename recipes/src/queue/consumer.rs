@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::Instant;
 use znode::Error;
 
 use super::backlog::{Backlog, Candidate, Delay, Input, Now, Role, Search, Step};
@@ -74,7 +74,7 @@ impl Consumer {
         }
         let searching = self.search_in_turn(paths, call, deadline);
         match deadline {
-            Some(at) => timeout_at(at, searching).await.unwrap_or(Ok(None)),
+            Some(at) => paths.client.runtime().timeout_at(at, searching).await.unwrap_or(Ok(None)),
             None => searching.await,
         }
     }
@@ -122,7 +122,7 @@ impl Consumer {
         let patience = task_patience(Arc::strong_count(&task) - 1, deadline);
         let mut locking = pin!(self.0.searching.lock());
         let _searching = loop {
-            if let Ok(searching) = timeout(patience, &mut locking).await {
+            if let Ok(searching) = paths.client.runtime().timeout(patience, &mut locking).await {
                 break searching;
             }
             // It is possible that nothing polls the future of the task that searches.
@@ -162,9 +162,9 @@ impl Consumer {
                     });
                     Input::DelaysRead(try_join_all(reads).await?)
                 }
-                Step::Wait(limit) => call.watches.wait(limit).await?,
+                Step::Wait(limit) => call.watches.wait(paths, limit).await?,
                 Step::Sleep(time) => {
-                    sleep(time).await;
+                    paths.client.runtime().sleep(time).await;
                     Input::Slept
                 }
                 Step::WaitInLine => Input::Turn(Box::pin(call.wait_in_line(paths)).await?),

@@ -29,7 +29,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use znode::{ChildNames, Error, ErrorKind, EventType, OneshotWatcher, Path};
 
 use super::paths::QueuePaths;
@@ -142,7 +142,7 @@ impl Turn {
         let event = tokio::select! {
             biased;
             event = watcher => event?,
-            () = sleep(patience(*position)) => return Ok(()),
+            () = paths.client.runtime().sleep(patience(*position)) => return Ok(()),
         };
         // If this client is still not the first, the one that has left may have taken an item
         // because the first one did nothing for too long. There may be more items.

@@ -5,7 +5,6 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::future::{OptionFuture, try_join};
-use tokio::time::sleep;
 use znode::{Client, Error, ErrorKind, OneshotWatcher, Stat};
 
 use super::backlog::{Input, Listing, Puts};
@@ -37,12 +36,17 @@ impl Watches {
     ///
     /// # Errors
     /// Returns the client's error if the session ends.
-    pub(super) async fn wait(&mut self, limit: Option<Duration>) -> Result<Input, Error> {
+    pub(super) async fn wait(
+        &mut self,
+        paths: &QueuePaths,
+        limit: Option<Duration>,
+    ) -> Result<Input, Error> {
+        let limit = limit.map(|limit| paths.client.runtime().sleep(limit));
         tokio::select! {
             biased;
             Some(event) = OptionFuture::from(self.items.as_mut()) => event.map(|_| Input::Notified),
             Some(event) = OptionFuture::from(self.claims.as_mut()) => event.map(|_| Input::Notified),
-            Some(()) = OptionFuture::from(limit.map(sleep)) => Ok(Input::TimedOut),
+            Some(()) = OptionFuture::from(limit) => Ok(Input::TimedOut),
             else => Ok(Input::Notified),
         }
     }

@@ -232,9 +232,6 @@ impl Queue {
     /// # Cancel safety
     /// If the future is dropped, an item that was already taken returns to the queue in the
     /// background. That does not count as an [attempt](Delivery::attempts).
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn take(&self) -> Result<Delivery, RecipeError> {
         item_source::take(self).await
     }
@@ -268,9 +265,6 @@ impl Queue {
     ///
     /// # Cancel safety
     /// As [`take`](Self::take).
-    ///
-    /// # Panics
-    /// As [`take`](Self::take).
     pub async fn try_take(&self) -> Result<Option<Delivery>, RecipeError> {
         item_source::try_take(self).await
     }
@@ -286,9 +280,6 @@ impl Queue {
     ///
     /// # Cancel safety
     /// As [`take`](Self::take).
-    ///
-    /// # Panics
-    /// As [`take`](Self::take).
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, RecipeError> {
         item_source::take_timeout(self, limit).await
     }
@@ -300,9 +291,6 @@ impl Queue {
     ///
     /// # Cancel safety
     /// If the future is dropped, some of the items may already be removed.
-    ///
-    /// # Panics
-    /// As [`take`](Self::take).
     pub async fn remove(&self, id: &str) -> Result<usize, RecipeError> {
         self.check_paths()?;
         self.paths.check_has_ids("Queue")?;

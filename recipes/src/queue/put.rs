@@ -50,9 +50,6 @@ impl Queue {
     ///
     /// # Cancel safety
     /// If the future is dropped, a request that was already submitted is still executed.
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn put(&self, item: impl Into<Item>) -> Result<(), RecipeError> {
         let items = [item.into()];
         RecipeSpan::begin("put", self.path()).run(pin!(self.put_items(&items))).await
@@ -82,9 +79,6 @@ impl Queue {
     /// transaction, which is about one megabyte. Nothing was sent.
     ///
     /// # Cancel safety
-    /// As [`put`](Self::put).
-    ///
-    /// # Panics
     /// As [`put`](Self::put).
     pub async fn put_all<T: Into<Item>>(
         &self,

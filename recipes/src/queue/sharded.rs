@@ -271,9 +271,6 @@ impl ShardedQueue {
     /// # Cancel safety
     /// If the future is dropped, a request that was already submitted is still executed. If the
     /// call has already added a shard, this shard remains.
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn put(&self, item: impl Into<Item>) -> Result<(), RecipeError> {
         let item = item.into();
         RecipeSpan::begin("put", self.path()).run(pin!(self.put_items(vec![item]))).await
@@ -294,9 +291,6 @@ impl ShardedQueue {
     /// As [`put`](Self::put) and [`Queue::put_all`].
     ///
     /// # Cancel safety
-    /// As [`put`](Self::put).
-    ///
-    /// # Panics
     /// As [`put`](Self::put).
     pub async fn put_all<T: Into<Item>>(
         &self,
@@ -331,9 +325,6 @@ impl ShardedQueue {
     ///
     /// # Cancel safety
     /// If the future is dropped, some of the items may already be removed.
-    ///
-    /// # Panics
-    /// As [`take`](Self::take).
     pub async fn remove(&self, id: &str) -> Result<usize, RecipeError> {
         self.check_paths()?;
         self.paths.check_has_ids("ShardedQueue")?;

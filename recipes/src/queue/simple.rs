@@ -113,9 +113,6 @@ impl SimpleQueue {
     ///
     /// # Cancel safety
     /// If the future is dropped, a request that was already submitted is still executed.
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn put(&self, data: impl AsRef<[u8]>) -> Result<(), RecipeError> {
         RecipeSpan::begin("put", self.path()).run(pin!(self.put_items([data]))).await
     }
@@ -136,9 +133,6 @@ impl SimpleQueue {
     /// transaction, which is about one megabyte. Nothing was sent.
     ///
     /// # Cancel safety
-    /// As [`put`](Self::put).
-    ///
-    /// # Panics
     /// As [`put`](Self::put).
     pub async fn put_all<T: AsRef<[u8]>>(
         &self,
@@ -188,9 +182,6 @@ impl SimpleQueue {
     /// # Cancel safety
     /// If the future is dropped during the removal, the item may be lost. If that is not
     /// acceptable, use a [`Queue`](crate::Queue), where the item returns to the queue.
-    ///
-    /// # Panics
-    /// As [`put`](Self::put).
     pub async fn take(&self) -> Result<Vec<u8>, RecipeError> {
         let span = RecipeSpan::begin("take", self.path());
         let taking = async {
@@ -233,9 +224,6 @@ impl SimpleQueue {
     ///
     /// # Cancel safety
     /// As [`take`](Self::take).
-    ///
-    /// # Panics
-    /// As [`put`](Self::put).
     pub async fn try_take(&self) -> Result<Option<Vec<u8>>, RecipeError> {
         RecipeSpan::begin("try_take", self.path()).run(pin!(self.take_as(Role::Once, None))).await
     }
@@ -251,9 +239,6 @@ impl SimpleQueue {
     ///
     /// # Cancel safety
     /// As [`take`](Self::take).
-    ///
-    /// # Panics
-    /// As [`put`](Self::put).
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Vec<u8>>, RecipeError> {
         if limit.is_zero() {
             return self.try_take().await;

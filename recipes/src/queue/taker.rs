@@ -10,7 +10,7 @@ use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::Mutex;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use znode::{Client, Stat, Watched};
 
 use super::backlog::{Candidate, Role};
@@ -110,7 +110,7 @@ impl Waiting<'_> {
         let patience = task_patience(self.taker.waiting.load(Ordering::Acquire), deadline);
         let mut locking = pin!(self.taker.round.lock());
         let mut round = loop {
-            if let Ok(round) = timeout(patience, &mut locking).await {
+            if let Ok(round) = self.taker.client.runtime().timeout(patience, &mut locking).await {
                 break round;
             }
             let names = self.taker.names().await?;

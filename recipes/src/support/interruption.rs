@@ -3,7 +3,6 @@
 
 use std::fmt;
 
-use tokio::time::sleep;
 use znode::refusals::{self, ErrorClass};
 use znode::{Client, Error, ErrorKind};
 
@@ -40,7 +39,7 @@ impl<E: SessionError> Refusals<E> {
     /// # Cancel safety
     /// If the future is dropped, the failed attempt still counts.
     pub(crate) async fn pause(&mut self, client: &Client) {
-        sleep(self.policy.next_pause(client.random())).await;
+        client.runtime().sleep(self.policy.next_pause(client.random())).await;
         if self.is_read_only {
             client.until_writable().await;
         }

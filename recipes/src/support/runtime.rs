@@ -1,4 +1,5 @@
-//! The clocks that all recipes use, and their tasks.
+//! The clocks that all recipes use, and their tasks. Tasks and timers come from the [`Runtime`] of
+//! the client, so that a recipe works on any thread.
 //!
 //! No other file of the recipes reads a clock. The two clocks are that of tokio, which tests can
 //! pause, and the wall clock, which a simulation replaces.
@@ -8,7 +9,7 @@ use std::time::UNIX_EPOCH;
 
 use tokio::task::JoinError;
 use tokio::time::Instant;
-pub(crate) use znode::task::{boxed_task, wall_clock};
+pub(crate) use znode::task::{AbortOnDrop, Runtime, wall_clock};
 
 #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
 pub(crate) fn now() -> Instant {

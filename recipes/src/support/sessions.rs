@@ -2,7 +2,6 @@
 //! supervisor, one after the other.
 
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
-use tokio::time::timeout;
 use znode::{Client, Error, SessionId, Supervisor};
 
 use super::interruption::Refusals;
@@ -140,7 +139,7 @@ impl Sessions {
             }
             deleted
         };
-        let deleted = timeout(self.client.session_timeout(), deleting).await;
+        let deleted = self.client.runtime().timeout(self.client.session_timeout(), deleting).await;
         deleted.unwrap_or_else(|_| Err(ended.unwrap_or_else(|| Error::timeout("delete"))))
     }
 }

@@ -4,9 +4,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use tokio::runtime::Handle;
+use crate::support::runtime::Runtime;
 
-use crate::support::runtime::boxed_task;
 /// A future that is completed even if it is dropped: the rest of it then runs in the background.
 ///
 /// This costs less than a task, but makes no progress while the caller neither polls nor drops the
@@ -16,14 +15,14 @@ pub(crate) struct Uninterrupted<F>
 where
     F: Future<Output: Send> + Send + 'static,
 {
-    runtime: Handle,
+    runtime: Runtime,
     /// `None` once the future has returned its result or panicked.
     rest: Option<Pin<Box<F>>>,
 }
 
 impl<F: Future<Output: Send> + Send + 'static> Uninterrupted<F> {
     /// `runtime` is where the future continues if it is dropped.
-    pub(crate) fn new(runtime: &Handle, future: F) -> Self {
+    pub(crate) fn new(runtime: &Runtime, future: F) -> Self {
         Self { runtime: runtime.clone(), rest: Some(Box::pin(future)) }
     }
 }
@@ -46,7 +45,7 @@ impl<F: Future<Output: Send> + Send + 'static> Future for Uninterrupted<F> {
 impl<F: Future<Output: Send> + Send + 'static> Drop for Uninterrupted<F> {
     fn drop(&mut self) {
         if let Some(rest) = self.rest.take() {
-            drop(self.runtime.spawn(boxed_task(rest)));
+            drop(self.runtime.spawn(rest));
         }
     }
 }
@@ -70,7 +69,7 @@ mod tests {
     async fn dropped_future_is_completed_in_the_background() {
         for polls in 0..2 {
             let (first, relay, end) = relay();
-            let mut relay = Uninterrupted::new(&Handle::current(), relay);
+            let mut relay = Uninterrupted::new(&Runtime::new(false).unwrap(), relay);
             for _ in 0..polls {
                 assert!((&mut relay).now_or_never().is_none());
             }
@@ -82,6 +81,6 @@ mod tests {
 
     #[tokio::test]
     async fn awaited_future_returns_its_result() {
-        assert_eq!(Uninterrupted::new(&Handle::current(), async { 7 }).await, 7);
+        assert_eq!(Uninterrupted::new(&Runtime::new(false).unwrap(), async { 7 }).await, 7);
     }
 }

@@ -119,9 +119,6 @@ impl Ballot {
     ///
     /// # Cancel safety
     /// If the future is dropped, a vote that was already submitted is still cast.
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn vote(&self, vote: Vote) -> Result<Voted, RecipeError> {
         let vote = pin!(self.io.settle(Intent::Vote(vote)));
         let settled = RecipeSpan::begin("vote", self.io.path()).run(vote).await?;
@@ -152,9 +149,6 @@ impl Voted {
     /// # Cancel safety
     /// If the future is dropped, a decision that was already submitted is still written. The method
     /// can be called again.
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn decision(&self) -> Result<Decided, RecipeError> {
         self.decision_within(self.io.header().patience).await
     }
@@ -166,9 +160,6 @@ impl Voted {
     /// As [`decision`](Self::decision).
     ///
     /// # Cancel safety
-    /// As [`decision`](Self::decision).
-    ///
-    /// # Panics
     /// As [`decision`](Self::decision).
     pub async fn decision_within(&self, patience: Duration) -> Result<Decided, RecipeError> {
         let decision = match &self.decision {
@@ -209,9 +200,6 @@ impl Decided {
     ///
     /// # Cancel safety
     /// If the future is dropped, a request that was already submitted is still executed.
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn applied(&self) -> Result<(), RecipeError> {
         let left = coordinator_node::leave(self.io.client(), self.io.own()).await;
         left.map_err(|error| RecipeError::client(self.io.own(), error))

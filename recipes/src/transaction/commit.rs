@@ -178,9 +178,6 @@ impl TwoPhaseCommit {
     /// If the future is dropped, the transaction is created either completely or not at all. If it
     /// is created, the participants vote on it without a coordinator. Use
     /// [`recover`](Self::recover) to get the decision.
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn propose<N: Into<String>>(
         &self,
         id: &str,
@@ -265,9 +262,6 @@ impl TwoPhaseCommit {
     /// # Cancel safety
     /// This method creates an ephemeral node for the new coordinator. If the future is dropped,
     /// this node is deleted in the background.
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn recover(&self, id: &str) -> Result<Option<Proposal>, RecipeError> {
         let path = child(&self.path, id)?;
         let client = &self.client;

@@ -7,7 +7,6 @@ use znode::{Client, Error, ErrorKind, Op, Version};
 
 use crate::node::read_after_sync::find_own;
 use crate::support::retry::Pauses;
-use crate::support::runtime::boxed_task;
 
 /// The prefix of a coordinator's node name. A GUID follows.
 pub(super) const COORDINATOR: &str = "coordinator";
@@ -82,9 +81,9 @@ impl Drop for CoordinatorNode {
         if *self.is_empty.get_mut() || self.client.state().is_terminal() {
             return;
         }
-        let (client, path) = (self.client.clone(), std::mem::take(&mut self.path));
+        let (client, path) = (self.client.for_background(), std::mem::take(&mut self.path));
         let is_proven = self.is_proven;
-        drop(self.client.runtime().spawn(boxed_task(async move {
+        drop(self.client.runtime().spawn(async move {
             let left = match client.retry_idempotent_write(|| find_own(&client, &path)).await {
                 Ok(Some(_)) if is_proven => leave(&client, &path).await,
                 Ok(Some(_)) => client
@@ -98,7 +97,7 @@ impl Drop for CoordinatorNode {
                 let what = "cannot delete the node of a transaction's coordinator";
                 tracing::debug!(%session_id, path, %error, "{what}");
             }
-        })));
+        }));
     }
 }
 

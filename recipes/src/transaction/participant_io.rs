@@ -92,7 +92,7 @@ impl ParticipantIo {
         let mut changes = self.client.watch_data(&self.path);
         loop {
             let change = match until {
-                Some(until) => tokio::time::timeout_at(until, changes.recv()).await.ok(),
+                Some(until) => self.client.runtime().timeout_at(until, changes.recv()).await.ok(),
                 None => Some(changes.recv().await),
             };
             let Some(change) = change else { break };

@@ -66,9 +66,6 @@ impl Proposal {
     /// # Cancel safety
     /// If the future is dropped, a decision that was already submitted is still written. The method
     /// can be called again.
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn outcome(&self) -> Result<Decision, RecipeError> {
         self.outcome_within(self.io.header().patience).await
     }
@@ -90,9 +87,6 @@ impl Proposal {
     /// As [`outcome`](Self::outcome).
     ///
     /// # Cancel safety
-    /// As [`outcome`](Self::outcome).
-    ///
-    /// # Panics
     /// As [`outcome`](Self::outcome).
     pub async fn outcome_within(&self, patience: Duration) -> Result<Decision, RecipeError> {
         if let Some(decision) = self.decision.get() {
@@ -119,9 +113,6 @@ impl Proposal {
     /// As [`outcome`](Self::outcome).
     ///
     /// # Cancel safety
-    /// As [`outcome`](Self::outcome).
-    ///
-    /// # Panics
     /// As [`outcome`](Self::outcome).
     pub async fn abort(&self) -> Result<Decision, RecipeError> {
         if let Some(decision) = self.decision.get() {

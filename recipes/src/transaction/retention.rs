@@ -14,7 +14,6 @@ use super::coordinator_node::leave;
 use super::participant_io::found;
 use super::record::Record;
 use crate::support::retry::is_retryable;
-use crate::support::runtime::boxed_task;
 
 /// The age in milliseconds at which a participant checks the retention of a transaction. Nearly all
 /// transactions are deleted before, and cost no request.
@@ -42,8 +41,8 @@ pub(super) fn release(client: &Client, transaction: &str, guid: &str) {
     let nodes = [(marker(transaction, guid), Version::ANY), (transaction.to_owned(), DECIDED)];
     let [first, second] = nodes.each_ref().map(|(path, version)| client.delete(path, *version));
     let runtime = client.runtime().clone();
-    let client = client.clone();
-    drop(runtime.spawn(boxed_task(async move {
+    let client = client.for_background();
+    drop(runtime.spawn(async move {
         let (first, second) = join(first, second).await;
         if first.err().iter().chain(&second.err()).any(is_retryable) {
             for (path, version) in &nodes {
@@ -51,7 +50,7 @@ pub(super) fn release(client: &Client, transaction: &str, guid: &str) {
                 let _ = client.retry_idempotent_write(|| client.delete(path, *version)).await;
             }
         }
-    })));
+    }));
 }
 
 /// Deletes the marker of a transaction if its retention has passed at `now`. Returns when the

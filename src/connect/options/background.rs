@@ -52,7 +52,8 @@ impl ConnectOptions {
     /// sessions: they resume none, and do not fail early.
     ///
     /// # Errors
-    /// `Tls` if the options of TLS are missing or cannot be used.
+    /// `Tls` if the options of TLS are missing or cannot be used, `Unreachable` if a thread is
+    /// needed and cannot be started.
     pub(crate) fn start_in_background(
         &mut self,
         ensemble: &ConnectString,
@@ -69,7 +70,7 @@ impl ConnectOptions {
             connector = Arc::new(Gated { below: connector, gate: receiver });
             gate = Some(Gate { _closed: closed });
         }
-        let client = unlimited.start(ensemble, connector);
+        let client = unlimited.start(ensemble, connector, &self.choose_runtime()?);
         let identities = self.add_identities(&client);
         Ok(Starting { client, identities, gate, connect_timeout: self.connect_timeout })
     }

@@ -16,9 +16,9 @@ use crate::error::Error;
 use crate::error::tls::TlsError;
 use crate::framework::Parents;
 use crate::io::reconnect_jitter::ReconnectJitter;
+use crate::io::runtime::Runtime;
 use crate::io::send_task::SendTask;
 use crate::io::shared::Shared;
-use crate::io::task::boxed_task;
 #[cfg(feature = "__tls")]
 use crate::io::tls::TlsConnector;
 use crate::io::transport::Connector;
@@ -54,13 +54,15 @@ impl ConnectOptions {
     ///   [`Client::ensure_path`] if the chroot cannot be created;
     /// - with the option [`resume`](Self::resume): `SessionExpired` if the session does not exist
     ///   any more;
-    /// - `AuthFailed` if a server refuses an identity.
+    /// - `AuthFailed` if a server refuses an identity;
+    /// - `Unreachable` if the client needs its [own thread](Self::own_thread), and the operating
+    ///   system refuses to start it.
     ///
     /// # Cancel safety
     /// If the future is dropped after a session was opened, this session is closed.
     ///
     /// # Panics
-    /// Outside a tokio runtime with time and IO enabled.
+    /// In a tokio runtime without time or IO, unless the client has its own thread.
     pub async fn connect(self, connect_string: &str) -> Result<Client, Error> {
         let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
         self.connect_to(&ensemble).await
@@ -75,9 +77,10 @@ impl ConnectOptions {
 
     /// Takes the first step of [`connect`](Self::connect): returns a client that begins to connect.
     pub(crate) async fn begin(&self, ensemble: &ConnectString) -> Result<Client, Error> {
-        let connector = self.secured_connector().await.map_err(Error::tls)?;
+        let runtime = self.choose_runtime()?;
+        let connector = self.secured_connector(&runtime).await.map_err(Error::tls)?;
         check_schemes(ensemble, &*connector)?;
-        Ok(self.start(ensemble, connector))
+        Ok(self.start(ensemble, connector, &runtime))
     }
 
     /// Takes all other steps of [`connect`](Self::connect), with the client of
@@ -136,7 +139,7 @@ impl ConnectOptions {
         if tracing::enabled!(tracing::Level::WARN) {
             let found = client.without_deadline().exists("/");
             let session_id = client.session_id();
-            tokio::spawn(boxed_task(async move {
+            client.runtime().spawn(async move {
                 if matches!(found.await, Ok(None)) {
                     tracing::warn!(
                         %session_id,
@@ -145,22 +148,39 @@ impl ConnectOptions {
                          created; create the chroot, or set ConnectOptions::create_chroot"
                     );
                 }
-            }));
+            });
         }
         Ok(())
     }
 
+    /// Returns the runtime for a session with these options, and starts its thread if it needs one.
+    pub(super) fn choose_runtime(&self) -> Result<Runtime, Error> {
+        match &self.runtime {
+            Some(shared) => Ok(shared.clone()),
+            None => Runtime::new(self.own_thread).map_err(|error| Error::no_thread(&error)),
+        }
+    }
+
     /// Returns the connector of the options, with TLS if that is configured.
-    async fn secured_connector(&self) -> Result<Arc<dyn Connector>, TlsError> {
+    #[cfg_attr(not(feature = "__tls"), expect(unused_variables, reason = "only TLS reads files"))]
+    async fn secured_connector(&self, runtime: &Runtime) -> Result<Arc<dyn Connector>, TlsError> {
         let connector = Arc::clone(&self.connector);
         #[cfg(feature = "__tls")]
         if let Some(options) = &self.tls {
-            return Ok(Arc::new(TlsConnector::load(options.clone()).await?.over(connector)));
+            let secured = TlsConnector::load(options.clone(), runtime).await?;
+            return Ok(Arc::new(secured.over(connector)));
         }
         Ok(connector)
     }
 
-    pub(super) fn start(&self, ensemble: &ConnectString, connector: Arc<dyn Connector>) -> Client {
+    pub(super) fn start(
+        &self,
+        ensemble: &ConnectString,
+        connector: Arc<dyn Connector>,
+        runtime: &Runtime,
+    ) -> Client {
+        // The session takes its clock and its timer from its own runtime.
+        let _entered = runtime.enter();
         let seed = self.seed.unwrap_or_else(|| RandomState::new().hash_one(()));
         let resumed = self.resume.as_ref().map_or(SessionId::NONE, SessionTicket::session_id);
         let is_secure = ensemble.hosts().iter().any(|host| host.scheme() == Scheme::Tls);
@@ -185,8 +205,10 @@ impl ConnectOptions {
         let tap = self.tap.as_ref().map(|tap| Following::new(Arc::clone(&tap.0)));
         let jitter = ReconnectJitter::new(self.reconnect_jitter, seed.rotate_left(16));
         let task = SendTask::new(config, Arc::clone(&shared), tap, jitter);
-        tokio::spawn(boxed_task(task.run()));
-        Client::new(shared, Chroot::new(ensemble.chroot().clone()))
+        runtime.spawn_session(task.run());
+        // A session that shares its runtime runs in the background of another handle.
+        let owner = if self.runtime.is_some() { None } else { runtime.new_owner() };
+        Client::new(shared, runtime.clone(), owner, Chroot::new(ensemble.chroot().clone()))
     }
 }
 

@@ -11,6 +11,7 @@ use crate::client::Client;
 use crate::client::session_ticket::SessionTicket;
 use crate::connect::connect_string::HostPort;
 use crate::connect::hosts::HostProvider;
+use crate::io::runtime::Runtime;
 use crate::io::state_log::Purpose;
 use crate::io::tcp::TcpConnector;
 #[cfg(feature = "__tls")]
@@ -105,6 +106,9 @@ pub struct ConnectOptions {
     fail_fast: bool,
     create_chroot: bool,
     reconnect_jitter: Duration,
+    own_thread: bool,
+    /// The runtime of another session of the same client or supervisor, which this one shares.
+    pub(crate) runtime: Option<Runtime>,
     pub(crate) purpose: Purpose,
 }
 
@@ -152,6 +156,8 @@ impl ConnectOptions {
             fail_fast: false,
             create_chroot: false,
             reconnect_jitter: RECONNECT_JITTER,
+            own_thread: false,
+            runtime: None,
             purpose: Purpose::Standalone,
         }
     }
@@ -207,6 +213,27 @@ impl ConnectOptions {
     /// ```
     pub fn create_chroot(mut self, enabled: bool) -> Self {
         self.create_chroot = enabled;
+        self
+    }
+
+    /// Sets whether the client runs on a thread of its own, so that blocking work in the caller's
+    /// tokio runtime cannot delay its pings. All sessions of a [`Supervisor`](crate::Supervisor),
+    /// and the tasks and timers of recipes, use this thread, too. By default, the client runs in
+    /// the caller's runtime, which is faster and allows a paused clock. A caller without a tokio
+    /// runtime always gets a thread.
+    ///
+    /// The thread keeps the session alive even if the rest of the program hangs, and so the program
+    /// keeps its locks. Dropping the last handle closes the session, waits for that for at most
+    /// 200 ms, and ends the thread; see [The end of a program](crate#the-end-of-a-program).
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), znode::Error> {
+    /// let client = znode::ConnectOptions::new().own_thread(true).connect("zk1:2181").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn own_thread(mut self, enabled: bool) -> Self {
+        self.own_thread = enabled;
         self
     }
 

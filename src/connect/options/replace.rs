@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::StreamExt;
-use tokio::time::timeout;
 
 use super::{ConnectOptions, Hosts};
 use crate::client::Client;
@@ -11,7 +10,6 @@ use crate::client::session_ticket::SessionTicket;
 use crate::connect::connect_string::ConnectString;
 use crate::error::{Error, ErrorKind};
 use crate::io::state_log::Purpose;
-use crate::io::task::boxed_task;
 use crate::proto::Zxid;
 use crate::types::state::State;
 
@@ -42,9 +40,11 @@ impl ConnectOptions {
         if let Some(server) = successor.shared().connected_server() {
             options.hosts = Hosts::NearestFirst(vec![server]);
         }
+        let runtime = successor.runtime().clone();
+        options.runtime = Some(runtime.clone());
         let ensemble = ensemble.clone();
         let closing = async move {
-            let closed = timeout(CLOSE_TIMEOUT, close(options, ensemble)).await;
+            let closed = runtime.timeout(CLOSE_TIMEOUT, close(options, ensemble)).await;
             let error = match closed {
                 Ok(Ok(())) => {
                     let what = "closed this program's previous session";
@@ -65,13 +65,13 @@ impl ConnectOptions {
         }
         // Servers without a quorum can close no session.
         let mut states = successor.states();
-        tokio::spawn(boxed_task(async move {
+        successor.runtime().spawn(async move {
             while let Some(change) = states.next().await {
                 if change.state == State::Connected {
                     return closing.await;
                 }
             }
-        }));
+        });
     }
 }
 

@@ -12,6 +12,7 @@ use super::options::TlsOptions;
 use super::stream::TlsStream;
 use crate::connect::connect_string::{HostPort, Scheme};
 use crate::error::tls::{TlsError, TlsFault};
+use crate::io::runtime::Runtime;
 use crate::io::tcp::TcpConnector;
 use crate::io::transport::{Connecting, Connector, Resolving, Transport};
 
@@ -53,11 +54,11 @@ impl TlsConnector {
 
     /// Creates a connector like [`new`](Self::new), but reads files on another thread, so that the
     /// task is not blocked.
-    pub(crate) async fn load(options: TlsOptions) -> Result<Self, TlsError> {
+    pub(crate) async fn load(options: TlsOptions, runtime: &Runtime) -> Result<Self, TlsError> {
         if !options.can_change() {
             return Self::new(&options);
         }
-        let loading = tokio::task::spawn_blocking(move || Self::new(&options)).await;
+        let loading = runtime.spawn_blocking(move || Self::new(&options)).await;
         loading.unwrap_or_else(|stopped| {
             let explanation = match stopped.is_cancelled() {
                 true => "the tokio runtime is shutting down",

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::Instant;
 use znode::{Client, Supervisor};
 
 use super::ShardedQueue;
@@ -39,9 +39,6 @@ impl ShardedQueue {
     /// If the future is dropped, an item that was already taken returns to its shard in the
     /// background. The watches are removed, too, unless another task waits for an item with this
     /// handle or a clone of it.
-    ///
-    /// # Panics
-    /// Panics if it is polled outside of a tokio runtime with time enabled.
     pub async fn take(&self) -> Result<Delivery, RecipeError> {
         item_source::take(self).await
     }
@@ -54,9 +51,6 @@ impl ShardedQueue {
     /// As [`take`](Self::take).
     ///
     /// # Cancel safety
-    /// As [`take`](Self::take).
-    ///
-    /// # Panics
     /// As [`take`](Self::take).
     pub async fn try_take(&self) -> Result<Option<Delivery>, RecipeError> {
         item_source::try_take(self).await
@@ -72,9 +66,6 @@ impl ShardedQueue {
     /// As [`take`](Self::take).
     ///
     /// # Cancel safety
-    /// As [`take`](Self::take).
-    ///
-    /// # Panics
     /// As [`take`](Self::take).
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, RecipeError> {
         item_source::take_timeout(self, limit).await
@@ -112,11 +103,12 @@ impl ItemSource for ShardedQueue {
     async fn take_until(&self, deadline: Option<Instant>) -> Taken {
         self.check_paths()?;
         let waiting = self.taker.wait();
+        let runtime = self.paths.client.runtime();
         let mut pause = PAUSE_MIN;
         loop {
             let next = waiting.next(deadline, |name| self.queue(name));
             let found = match deadline {
-                Some(deadline) => timeout_at(deadline, next).await.ok().transpose()?,
+                Some(deadline) => runtime.timeout_at(deadline, next).await.ok().transpose()?,
                 None => Some(next.await?),
             };
             let Some((queue, item)) = found else { return Ok(None) };
@@ -127,7 +119,7 @@ impl ItemSource for ShardedQueue {
             }
             // All clients that wait are woken by each new item. Random pauses spread them.
             let random = u32::try_from(self.paths.client.random() % 1_000).unwrap_or(0);
-            sleep(pause * random / 1_000).await;
+            runtime.sleep(pause * random / 1_000).await;
             pause = PAUSE_MAX.min(pause * PAUSE_GROWTH);
         }
     }

@@ -1,0 +1,91 @@
+//! What keeps a session open: the handle that its clients and watchers share.
+
+use std::sync::Arc;
+
+use super::Client;
+use crate::io::own_thread::Owner;
+use crate::io::runtime::Runtime;
+use crate::io::shared::Shared;
+use crate::proto::OpCode;
+use crate::session::WatchEffect;
+
+/// State shared by the clients and watchers of a session. The session is closed when its last
+/// handle is dropped. A session has only one handle, unless it runs on a thread of its own.
+#[derive(Debug)]
+pub(crate) struct Handle {
+    pub(crate) shared: Arc<Shared>,
+    /// The runtime of the session's task.
+    pub(super) runtime: Runtime,
+    closer: Arc<Closer>,
+    /// The last field, because its drop waits for the end of the session.
+    owner: Option<Arc<Owner>>,
+}
+
+/// Closes a session when it is dropped.
+#[derive(Debug)]
+struct Closer(Arc<Shared>);
+
+impl Handle {
+    pub(super) fn new(shared: Arc<Shared>, runtime: Runtime, owner: Option<Arc<Owner>>) -> Self {
+        Self { closer: Arc::new(Closer(Arc::clone(&shared))), shared, runtime, owner }
+    }
+
+    pub(super) fn close(&self) {
+        self.closer.close();
+    }
+}
+
+impl Closer {
+    /// Queues the request that closes the session. No caller waits for its answer, because the
+    /// state of the session shows when it has ended.
+    fn close(&self) {
+        let (op, none) = (OpCode::CloseSession, WatchEffect::None);
+        drop(self.0.submissions.request(op, none, None, 0, None, |_| {}));
+    }
+}
+
+impl Drop for Closer {
+    fn drop(&mut self) {
+        self.close();
+    }
+}
+
+impl Client {
+    /// Returns the runtime of the client, which provides all tasks and timers. Deletions that
+    /// continue in the background run there, because the runtime of their caller may end earlier.
+    /// Only the recipes use this method.
+    #[doc(hidden)]
+    pub fn runtime(&self) -> &Runtime {
+        &self.handle.runtime
+    }
+
+    /// Returns a clone for a task that no value of the program owns, such as a deletion after a
+    /// drop. It keeps the session open, but does not count as a handle of the program: if the
+    /// client has its own thread, the drop of the program's last handle waits for such tasks. Only
+    /// the recipes use this method.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_background(&self) -> Self {
+        self.with_owner(None)
+    }
+
+    /// Returns what the program's handles share, if this is one of them and it has its own thread.
+    pub(crate) fn owner(&self) -> Option<Arc<Owner>> {
+        self.handle.owner.clone()
+    }
+
+    /// Returns a clone that has the owner `new`.
+    pub(crate) fn with_owner(&self, new: Option<&Arc<Owner>>) -> Self {
+        let Handle { shared, runtime, closer, owner } = &*self.handle;
+        if owner.is_none() && new.is_none() {
+            return self.clone();
+        }
+        let handle = Handle {
+            shared: Arc::clone(shared),
+            runtime: runtime.clone(),
+            closer: Arc::clone(closer),
+            owner: new.cloned(),
+        };
+        Self { handle: Arc::new(handle), ..self.clone() }
+    }
+}

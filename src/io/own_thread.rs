@@ -1,0 +1,95 @@
+//! The thread of a client that does not run on the caller's runtime.
+//!
+//! A process does not wait for its threads when `main` returns. So the drop of the program's last
+//! handle waits until the thread has closed the session. That handle is often not the last one of
+//! the session, because tasks still delete nodes. Therefore the program's handles share an
+//! [`Owner`], and the handles of such tasks have none.
+
+use std::io;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
+use std::thread::{self, ThreadId};
+
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+
+use super::last_step::WAIT_MAX;
+
+/// A thread with a tokio runtime. It ends when this value is dropped.
+#[derive(Debug)]
+pub(crate) struct OwnThread {
+    pub(super) handle: Handle,
+    id: ThreadId,
+    /// The number of sessions that run on the thread.
+    sessions: Mutex<usize>,
+    session_ended: Condvar,
+    _stop: oneshot::Sender<()>,
+}
+
+/// Counts a session as running, and keeps its thread alive.
+pub(super) struct RunningSession(Arc<OwnThread>);
+
+/// Shared by all handles that the program can reach. Its drop waits until the sessions of the
+/// thread have ended, for at most [`WAIT_MAX`]. It closes nothing itself.
+#[derive(Debug)]
+pub(crate) struct Owner(pub(super) Arc<OwnThread>);
+
+impl OwnThread {
+    /// Starts a thread with this name.
+    ///
+    /// # Errors
+    /// The operating system refuses the thread, or the file descriptors of its runtime.
+    pub(super) fn start(name: &str) -> io::Result<Arc<Self>> {
+        let (stop, stopped) = oneshot::channel();
+        let (report, started) = mpsc::channel();
+        // The thread creates the runtime, because tokio panics if an async caller drops one.
+        let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
+            match Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => {
+                    drop(report.send(Ok(runtime.handle().clone())));
+                    let _ = runtime.block_on(stopped);
+                }
+                Err(error) => drop(report.send(Err(error))),
+            }
+        })?;
+        Ok(Arc::new(Self {
+            handle: started.recv().map_err(io::Error::other)??,
+            id: thread.thread().id(),
+            sessions: Mutex::new(0),
+            session_ended: Condvar::new(),
+            _stop: stop,
+        }))
+    }
+
+    /// Returns whether the caller runs on this thread.
+    pub(super) fn is_current(&self) -> bool {
+        thread::current().id() == self.id
+    }
+
+    fn sessions(&self) -> MutexGuard<'_, usize> {
+        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl RunningSession {
+    pub(super) fn on(thread: &Arc<OwnThread>) -> Self {
+        *thread.sessions() += 1;
+        Self(Arc::clone(thread))
+    }
+}
+
+impl Drop for RunningSession {
+    fn drop(&mut self) {
+        *self.0.sessions() -= 1;
+        self.0.session_ended.notify_all();
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        let Self(thread) = self;
+        if !thread.is_current() {
+            let are_running = |sessions: &mut usize| *sessions > 0;
+            drop(thread.session_ended.wait_timeout_while(thread.sessions(), WAIT_MAX, are_running));
+        }
+    }
+}
