@@ -241,7 +241,10 @@ impl InstanceSpec {
 
     /// Runs the server on its own thread instead of the caller's runtime, so that it continues when
     /// that runtime ends. Several tests can then share the server in a `static`, although each test
-    /// has a runtime of its own. A test cannot pause the clock of such a server.
+    /// has a runtime of its own. The server also answers while a blocking client keeps that runtime
+    /// from running. A test cannot pause the clock of such a server.
+    ///
+    /// A server that is started without a tokio runtime always has its own thread.
     pub fn own_thread(mut self) -> Self {
         self.own_thread = true;
         self

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use futures::FutureExt;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -28,7 +29,6 @@ use super::socket_options::{ListeningSocket, SocketOptions};
 use super::tls::accept::TlsAcceptor;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::refusal::Refusal;
-use crate::io::boxed_task;
 
 /// How long to wait after an error of `accept`. The usual cause is a lack of file descriptors.
 /// Without this pause, the task would use the whole processor for retries.
@@ -166,15 +166,11 @@ impl OpenListener {
             Protocol::Plain => spawn(connections, shared, peer, stream),
             #[cfg(feature = "__tls")]
             Protocol::Tls(acceptor) => {
-                connections.spawn(boxed_task(acceptor.clone().serve(
-                    Arc::clone(shared),
-                    peer,
-                    stream,
-                )));
+                connections.spawn(acceptor.clone().serve(Arc::clone(shared), peer, stream).boxed());
             }
             #[cfg(feature = "admin")]
             Protocol::Http(http) => {
-                connections.spawn(boxed_task(http.clone().serve(Arc::clone(shared), peer, stream)));
+                connections.spawn(http.clone().serve(Arc::clone(shared), peer, stream).boxed());
             }
         }
     }
@@ -273,7 +269,7 @@ fn spawn(
     transport: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
 ) {
     let conn = shared.accept(peer);
-    connections.spawn(boxed_task(Connection::new(Arc::clone(shared), conn, peer, transport)));
+    connections.spawn(Connection::new(Arc::clone(shared), conn, peer, transport).boxed());
 }
 
 /// Disables Nagle's algorithm. Replies are written in one piece, so waiting for more data would

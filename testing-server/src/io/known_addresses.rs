@@ -13,11 +13,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, mem};
 
+use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use znode::HostPort;
 
-use crate::io::boxed_task;
 use crate::io::listen_attempts::{self, Resolver};
 
 /// How long an attempt to connect waits for a lookup if earlier addresses of the host are known.
@@ -99,10 +99,13 @@ impl KnownAddresses {
         if state.send_if_modified(State::begin) {
             let lookup = listen_attempts::look_up(HostPort::new(host, 0), resolver);
             let state = Arc::clone(&state);
-            tokio::spawn(boxed_task(async move {
-                let found = lookup.await;
-                state.send_modify(|state| state.end(found));
-            }));
+            tokio::spawn(
+                async move {
+                    let found = lookup.await;
+                    state.send_modify(|state| state.end(found));
+                }
+                .boxed(),
+            );
         }
         state
     }

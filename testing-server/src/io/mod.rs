@@ -70,13 +70,3 @@ pub(crate) mod wall_clock;
 mod connection_tests;
 #[cfg(test)]
 mod tests;
-
-use std::pin::Pin;
-
-/// Boxes the future of a task. The compiler generates the runtime's code for tasks once for each
-/// type of future, which adds to the time of every build of a program that uses this crate.
-pub(crate) fn boxed_task<T>(
-    task: impl Future<Output = T> + Send + 'static,
-) -> Pin<Box<dyn Future<Output = T> + Send>> {
-    Box::pin(task)
-}

@@ -3,11 +3,13 @@
 //! A task that tokio aborts keeps its sockets until its runtime runs again. A test that drops a
 //! server and starts another one on the same port would find the port in use.
 
-use std::fmt;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::{fmt, io, thread};
+
+use tokio::runtime::{Builder, Handle};
 
 /// Owns the future of a task. Dropping this value drops the future. If another thread is polling
 /// the future, that poll completes first.
@@ -21,6 +23,30 @@ struct Work {
 }
 
 impl OwnedTask {
+    /// Runs the future that `make` returns, in the caller's runtime. Starts a thread for it instead
+    /// if `own_thread` is set, or if the caller has no runtime. `make` can register sockets.
+    ///
+    /// # Errors
+    /// The error of `make`, or the operating system refuses to start the thread.
+    pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(
+        own_thread: bool,
+        make: impl FnOnce() -> io::Result<F>,
+    ) -> io::Result<Self> {
+        if !own_thread && Handle::try_current().is_ok() {
+            let (owner, task) = Self::new(make()?);
+            tokio::spawn(task);
+            return Ok(owner);
+        }
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let entered = runtime.enter();
+        let (owner, task) = Self::new(make()?);
+        drop(entered);
+        thread::Builder::new()
+            .name("znode-testing".to_owned())
+            .spawn(move || runtime.block_on(task))?;
+        Ok(owner)
+    }
+
     /// Returns the owner of a future, and the task to spawn. The task completes when the future has
     /// completed or was dropped. Dropping the task also drops the future.
     pub(crate) fn new(

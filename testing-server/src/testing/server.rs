@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use znode::proto::SessionId;
 use znode::{Client, ConnectOptions};
@@ -52,11 +53,11 @@ use crate::io::wall_clock::WallClock;
 /// server is stopped. With [`data_dir`](InstanceSpec::data_dir), it keeps its data in files and
 /// reads them again at each restart.
 ///
-/// The server runs on the runtime that started it, or on a [thread of its
-/// own](InstanceSpec::own_thread). A test can pause the clock of this runtime. If the clients of
-/// the test then connect through [`connector`](Self::connector), waiting takes no real time: a
-/// session expires as soon as the runtime has no other work. Such a test runs in exactly the same
-/// way each time.
+/// The server runs on the tokio runtime that started it. Without a runtime, or with
+/// [`own_thread`](InstanceSpec::own_thread), it has a thread of its own, as blocking clients need.
+/// A test can pause the clock of its runtime. If the clients of the test then connect through
+/// [`connector`](Self::connector), waiting takes no real time: a session expires as soon as the
+/// runtime has no other work. Such a test runs in exactly the same way each time.
 ///
 /// Dropping this value stops the server and frees its ports at once. The connections are closed and
 /// the last writes are completed a moment later. A server that this process starts on the same data
@@ -147,7 +148,7 @@ impl TestingServer {
             connector: MemoryConnector::new(),
             addresses,
             reserved: ReservedPorts::default(),
-            own_thread: spec.own_thread,
+            own_thread: spec.own_thread || Handle::try_current().is_err(),
             disk,
             membership,
             running: Mutex::new(None),
@@ -434,15 +435,7 @@ impl TestingServer {
             stopped: report_stopped,
         };
         self.shared.lock().is_starting = true;
-        let (owner, task) = OwnedTask::new(acceptor.run());
-        if self.own_thread {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            std::thread::Builder::new()
-                .name("znode-testing".to_owned())
-                .spawn(move || runtime.block_on(task))?;
-        } else {
-            tokio::spawn(task);
-        }
+        let owner = OwnedTask::spawn(self.own_thread, || Ok(acceptor.run()))?;
         self.connector.open(Some(open_pipe));
         *self.running.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(Running { _task: owner, stop, stopped });

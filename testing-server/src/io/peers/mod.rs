@@ -22,6 +22,7 @@ mod tests;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::task::JoinSet;
@@ -34,7 +35,6 @@ use crate::core::input::{ConnId, Input, LinkKind};
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::ensemble::quorum::Sid;
 use crate::ensemble::quorum::member::MemberAddress;
-use crate::io::boxed_task;
 use arrivals::{ARRIVALS_MAX, Arrivals};
 use switchboard::{Incoming, Plug};
 use tcp::TcpPeers;
@@ -192,13 +192,8 @@ impl Task {
         self.shared.until_resumed().await;
         let link = self.shared.open_link();
         let greets = kind == LinkKind::Election;
-        self.links.spawn(boxed_task(Connection::link(
-            Arc::clone(&self.shared),
-            link,
-            kind,
-            greets,
-            wire,
-        )));
+        self.links
+            .spawn(Connection::link(Arc::clone(&self.shared), link, kind, greets, wire).boxed());
         self.shared.run([Input::LinkAccepted { link, kind }]);
     }
 
@@ -211,13 +206,8 @@ impl Task {
         self.shared.until_resumed().await;
         let link = wire.map(|wire| {
             let link = self.shared.open_link();
-            self.links.spawn(boxed_task(Connection::link(
-                Arc::clone(&self.shared),
-                link,
-                kind,
-                false,
-                wire,
-            )));
+            self.links
+                .spawn(Connection::link(Arc::clone(&self.shared), link, kind, false, wire).boxed());
             link
         });
         self.shared.run([Input::LinkDialed { kind, to, link }]);

@@ -4,9 +4,8 @@ use std::io;
 use std::pin::pin;
 use std::task::Poll;
 
-use tokio::runtime::Handle;
-use tokio::time::timeout;
 use znode::proto::{SessionId, Zxid};
+use znode::task::Runtime;
 
 use super::{TestingCluster, number};
 use crate::ensemble::quorum::Sid;
@@ -119,14 +118,12 @@ impl TestingCluster {
         awaited: &str,
         wait: impl Future<Output = T>,
     ) -> io::Result<T> {
-        let limit = self.spec.effective_wait_limit();
-        // Servers on their own threads can be used with any executor, which may have no timers.
-        let Some(limit) = limit.filter(|_| Handle::try_current().is_ok()) else {
-            return Ok(wait.await);
-        };
+        let Some(limit) = self.spec.effective_wait_limit() else { return Ok(wait.await) };
+        // The caller may use another executor than tokio.
+        let runtime = Runtime::new(false)?;
         let mut wait = pin!(wait);
         for _ in 0..LIMIT_PARTS {
-            if let Ok(done) = timeout(limit / LIMIT_PARTS, wait.as_mut()).await {
+            if let Ok(done) = runtime.timeout(limit / LIMIT_PARTS, wait.as_mut()).await {
                 return Ok(done);
             }
         }

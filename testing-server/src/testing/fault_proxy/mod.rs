@@ -13,9 +13,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::io::boxed_task;
 use crate::io::owned_task::OwnedTask;
 use crate::io::socket_options::{ListeningSocket, SocketOptions};
+use futures::FutureExt;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -77,12 +77,12 @@ impl FaultProxy {
     pub async fn start(target: impl Into<String>) -> io::Result<Self> {
         let target = parse_target(&target.into())?;
         let listener = SocketOptions::default().listen((Ipv4Addr::LOCALHOST, 0).into())?;
-        let listener = ListeningSocket::new(listener)?;
         let address = listener.local_addr()?;
         let (rules, seen) = watch::channel(Rules::default());
         let triggers = Arc::new(Triggers::default());
-        let (owner, task) = OwnedTask::new(serve(listener, target, seen, Arc::clone(&triggers)));
-        tokio::spawn(task);
+        let owner = OwnedTask::spawn(false, || {
+            Ok(serve(ListeningSocket::new(listener)?, target, seen, Arc::clone(&triggers)))
+        })?;
         Ok(Self { address, rules, triggers, _task: owner })
     }
 
@@ -197,7 +197,7 @@ async fn serve(
                     continue;
                 }
                 let (target, rules, triggers) = (target.clone(), rules.clone(), triggers.clone());
-                connections.spawn(boxed_task(async move {
+                connections.spawn(async move {
                     match TcpStream::connect((target.host(), target.port())).await {
                         Ok(server) => {
                             pump::connection(client, server, &before, rules, &triggers).await;
@@ -207,7 +207,7 @@ async fn serve(
                             tracing::debug!(server = %target, %error, "{what}");
                         }
                     }
-                }));
+                }.boxed());
             }
         }
     }

@@ -32,7 +32,6 @@ use programs::Tracking;
 use timeline::{Recording, Run};
 pub use world::{Holding, World};
 
-use crate::io::boxed_task;
 use crate::io::peers::switchboard::Switchboard;
 use crate::testing::cluster::{ClusterSpec, TestingCluster};
 
@@ -380,7 +379,7 @@ impl Simulation {
     /// Runs the test until it ends, the time limit is reached, or one of its spawned tasks panics.
     async fn judge(&self, world: &World, test: &Test<'_>) -> Result<(), String> {
         let (plan, faults) = (self.plan(), world.clone());
-        tokio::spawn(boxed_task(async move { faults.carry_out(plan).await }));
+        tokio::spawn(async move { faults.carry_out(plan).await }.boxed());
         tokio::select! {
             biased;
             said = world.fallen() => Err(said),

@@ -17,7 +17,6 @@ use znode::{Connecting, Connector, HostPort, SessionId, Transport};
 use super::journal::Journal;
 use super::programs::Program;
 use super::timeline::RecordedLink;
-use crate::io::boxed_task;
 use crate::testing::cluster::ClusterConnector;
 
 /// The buffer size at either end, in bytes. When the buffer is full, the writer waits.
@@ -408,7 +407,7 @@ impl Connector for LineConnector {
             let recording = link.journal.recording();
             let recorded =
                 recording.and_then(|recording| recording.client_connected(link.client, &host));
-            tokio::spawn(boxed_task(link.connect(since, server, theirs, recorded)));
+            tokio::spawn(link.connect(since, server, theirs, recorded).boxed());
             Ok(Box::new(ours) as Box<dyn Transport>)
         })
     }

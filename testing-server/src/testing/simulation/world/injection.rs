@@ -3,11 +3,11 @@
 use std::io;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use super::World;
-use crate::io::boxed_task;
 use crate::testing::simulation::faults::{Fault, Plan};
 use crate::testing::simulation::operator;
 use crate::testing::simulation::simulated_link::{Direction, SimulatedLink};
@@ -135,18 +135,21 @@ impl World {
     /// Runs in its own task, for the same reason as [`expire`](Self::expire).
     fn change_members(&self, change: Change) {
         let world = self.clone();
-        let task = tokio::spawn(boxed_task(async move {
-            let (cluster, operator) = (world.cluster(), &world.inner.operator);
-            let _turn = operator.members.lock().await;
-            match change {
-                Change::Leave(id) => operator.leave(cluster, id).await,
-                Change::Join(ids) => {
-                    for id in ids {
-                        world.fail_if("a server cannot join", operator.join(cluster, id).await);
+        let task = tokio::spawn(
+            async move {
+                let (cluster, operator) = (world.cluster(), &world.inner.operator);
+                let _turn = operator.members.lock().await;
+                match change {
+                    Change::Leave(id) => operator.leave(cluster, id).await,
+                    Change::Join(ids) => {
+                        for id in ids {
+                            world.fail_if("a server cannot join", operator.join(cluster, id).await);
+                        }
                     }
                 }
             }
-        }));
+            .boxed(),
+        );
         self.lock().member_changes.push(task);
     }
 
@@ -160,11 +163,14 @@ impl World {
         let session = self.lock().links.get(client).and_then(|link| link.session());
         if let Some(session) = session {
             let world = self.clone();
-            let expiring = tokio::spawn(boxed_task(async move {
-                // An expiry that is lost with its leader is a fault that should be tested, too.
-                let cluster = world.cluster();
-                cluster.server(cluster.leader().await).expire(session).await
-            }));
+            let expiring = tokio::spawn(
+                async move {
+                    // An expiry that is lost with its leader is a fault that should be tested, too.
+                    let cluster = world.cluster();
+                    cluster.server(cluster.leader().await).expire(session).await
+                }
+                .boxed(),
+            );
             self.change(|state| state.expiring.push(expiring));
         }
     }
