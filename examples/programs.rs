@@ -49,6 +49,11 @@ fn lock_example_succeeds() {
 }
 
 #[test]
+fn synchronous_example_succeeds() {
+    says("synchronous", &[], &["holds the lock", "still holds the lock", "the lock is lost"]);
+}
+
+#[test]
 fn failover_example_succeeds() {
     says("failover", &["--rounds", "2"], &["first write", "leader", "median"]);
 }

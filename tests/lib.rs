@@ -36,6 +36,9 @@ pub mod manual {
     #[doc = include_str!("../docs/simulation.md")]
     pub struct Simulations;
 
+    #[doc = include_str!("../docs/synchronous.md")]
+    pub struct Synchronous;
+
     #[doc = include_str!("../docs/tls.md")]
     pub struct Tls;
 

@@ -8,6 +8,7 @@
 mod fixture;
 
 mod all_recipes;
+mod any_thread;
 mod barrier;
 mod cache;
 mod configuration;

@@ -44,12 +44,14 @@ fn count() -> usize {
     env::var("ZNODE_TEST_PROGRAMS").map_or(0, |count| count.parse().expect("a number"))
 }
 
-/// Runs one program for each way to end and each flavor of runtime, and then `ZNODE_TEST_PROGRAMS`
-/// programs that end with requests under way. Each program takes the lock that the previous one
-/// held, and must get it at once.
+/// Runs one program for each way to end and each flavor of runtime, also without a runtime, and
+/// then `ZNODE_TEST_PROGRAMS` programs that end with requests under way. Each program takes the
+/// lock that the previous one held, and must get it at once.
 pub async fn take_turns(program: &str, connect: &str, roots: Option<&Path>) {
     let ways =
         FLAVORS.iter().flat_map(|flavor| ENDS.map(|(end, succeeds)| (flavor, end, succeeds)));
+    let needs_no_tasks = ENDS.into_iter().filter(|(end, _)| !["task", "busy"].contains(end));
+    let ways = needs_no_tasks.map(|(end, succeeds)| (&"none", end, succeeds)).chain(ways);
     let busy = FLAVORS.iter().cycle().take(count()).map(|flavor| (flavor, "busy", true));
     for (nth, (flavor, end, succeeds)) in ways.chain(busy).enumerate() {
         let mut command = Command::new(program);

@@ -1,8 +1,8 @@
 //! A program that takes a lock and ends, for tests of what the next program finds:
 //! `short-program-under-test CONNECT FLAVOR END [ROOTS]`.
 //!
-//! `FLAVOR` is the flavor of tokio's runtime. `END` is how the program ends; it never closes its
-//! client. `ROOTS` is a file with the certificates to trust, for a `tls://` server.
+//! `FLAVOR` is the flavor of tokio's runtime, or `none`. `END` is how the program ends; it never
+//! closes its client. `ROOTS` is a file with the certificates to trust, for a `tls://` server.
 
 use std::env;
 use std::error::Error;
@@ -29,12 +29,15 @@ fn main() -> Result<()> {
     let [connect, flavor, end, roots @ ..] = &args[..] else {
         return Err("usage: short-program-under-test CONNECT FLAVOR END [ROOTS]".into());
     };
+    let options = trusting(ConnectOptions::new().session_timeout(SESSION_TIMEOUT), roots)?;
     let mut builder = match &flavor[..] {
+        "none" => return futures::executor::block_on(run(options, connect, end, &mut None)),
         "current_thread" => Builder::new_current_thread(),
         "multi_thread" => Builder::new_multi_thread(),
-        other => return Err(format!("{other}: must be current_thread or multi_thread").into()),
+        other => {
+            return Err(format!("{other}: must be none, current_thread or multi_thread").into());
+        }
     };
-    let options = trusting(ConnectOptions::new().session_timeout(SESSION_TIMEOUT), roots)?;
     let mut thread = None;
     let ran = builder.enable_all().build()?.block_on(run(options, connect, end, &mut thread));
     if let Some(thread) = thread {
