@@ -1,11 +1,12 @@
 //! The figures of a benchmark. `bench` prints them, and `compare` reads them.
 
-/// A kind of figure. It determines the name in JSON, the heading, and whether a higher value is
-/// better.
+/// A kind of figure. It determines the name in JSON and the heading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Figure {
     /// Operations in a second.
     PerSecond,
+    /// The mean time of an operation.
+    Mean,
     /// The median time of an operation.
     Median,
     /// The time that 90 % of the operations do not exceed.
@@ -29,8 +30,6 @@ pub enum Figure {
     PeakMemory,
     /// The number of the program's threads.
     Threads,
-    /// The resident memory of the servers after the measurement.
-    ServerMemory,
     /// By how much the servers' memory has grown for each node, session or watch that was created.
     ServerBytes,
     /// The memory that the load generator has allocated for each node, session or watch that was
@@ -40,16 +39,13 @@ pub enum Figure {
     Requests,
     /// The number of allocations for each operation.
     Allocations,
-    /// The number of system calls for each operation, of the client or of the server.
-    SystemCalls,
-    /// A number that is counted and not measured, such as the number of crates.
-    Count,
 }
 
 impl Figure {
     /// All figures, in the order in which they are printed.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 17] = [
         Self::PerSecond,
+        Self::Mean,
         Self::Median,
         Self::Percentile90,
         Self::Percentile99,
@@ -61,13 +57,10 @@ impl Figure {
         Self::LiveMemory,
         Self::PeakMemory,
         Self::Threads,
-        Self::ServerMemory,
         Self::ServerBytes,
         Self::OwnBytes,
         Self::Requests,
         Self::Allocations,
-        Self::SystemCalls,
-        Self::Count,
     ];
 
     /// Returns the name in JSON.
@@ -88,6 +81,7 @@ impl Figure {
     fn about(self) -> (&'static str, &'static str, usize) {
         match self {
             Self::PerSecond => ("operations_per_second", "/s", 0),
+            Self::Mean => ("mean_us", "mean µs", 1),
             Self::Median => ("p50_us", "p50 µs", 1),
             Self::Percentile90 => ("p90_us", "p90 µs", 1),
             Self::Percentile99 => ("p99_us", "p99 µs", 1),
@@ -99,19 +93,11 @@ impl Figure {
             Self::LiveMemory => ("live_mib", "MiB in use", 1),
             Self::PeakMemory => ("peak_mib", "peak MiB", 1),
             Self::Threads => ("threads", "threads", 0),
-            Self::ServerMemory => ("server_resident_mib", "server's MiB", 1),
             Self::ServerBytes => ("server_bytes_each", "server's bytes each", 0),
             Self::OwnBytes => ("own_bytes_each", "client's bytes each", 0),
             Self::Requests => ("requests_per_operation", "requests each", 2),
             Self::Allocations => ("allocations_per_operation", "allocations each", 2),
-            Self::SystemCalls => ("system_calls_per_operation", "system calls each", 3),
-            Self::Count => ("count", "count", 0),
         }
-    }
-
-    /// Returns whether a higher value is better.
-    pub fn more_is_better(self) -> bool {
-        self == Self::PerSecond
     }
 }
 

@@ -1,5 +1,5 @@
 //! Measures znode: a load generator (`bench`), a comparison with other clients and servers
-//! (`compare`), and instruction counts (`instructions`).
+//! (`compare` with its `driver`), and instruction counts (`instructions`).
 
 mod figure;
 

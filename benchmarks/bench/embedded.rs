@@ -18,8 +18,8 @@ use crate::options::{Mode, Options};
 const VOTERS: u64 = 3;
 /// The maximum number of starts. Each start leaves a connection that the system remembers for a
 /// minute. After some thousands of them, finding a free port takes ten times as long as everything
-/// else.
-const STARTS_MAX: u64 = 400;
+/// else. The starts are spread over the measured time.
+const STARTS_MAX: u32 = 400;
 /// After this time without an acknowledged write, the benchmark fails.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
@@ -64,7 +64,8 @@ pub(crate) async fn start(options: &Options) -> Result<Figures, Error> {
     let mut counted = Counted::empty()?;
     let mut resident = f64::NAN;
     let (before, all_began) = (Used::by_now(options), Instant::now());
-    while all_began.elapsed() < options.measured() && counted.done < STARTS_MAX {
+    let mut spent = Duration::ZERO;
+    for number in 1..=STARTS_MAX {
         let (resident_before, began) = (resident_mib("self"), Instant::now());
         let servers = Servers::start(options.mode).await?;
         let _client = first_write(&servers.connect_string()).await?;
@@ -73,10 +74,16 @@ pub(crate) async fn start(options: &Options) -> Result<Figures, Error> {
         resident = resident.max(resident_mib("self") - resident_before);
         let began = Instant::now();
         servers.stop().await;
-        counted.note(if times_stop { began.elapsed() } else { started }, 1)?;
+        let took = if times_stop { began.elapsed() } else { started };
+        spent += took;
+        counted.note(took, 1)?;
+        tokio::time::sleep_until(all_began + options.measured() * number / STARTS_MAX).await;
+        if all_began.elapsed() >= options.measured() {
+            break;
+        }
     }
     let cost = before.until_now(options);
-    Ok(Figures::new(all_began.elapsed(), cost, &counted).with(Figure::Memory, resident))
+    Ok(Figures::new(spent, cost, &counted).with(Figure::Memory, resident))
 }
 
 /// Repeatedly starts a server with existing files. Measures the time until the server has answered

@@ -27,6 +27,7 @@ impl Figures {
         let us = |quantile: f64| latencies.value_at_quantile(quantile) as f64 / 1e3;
         Self::default()
             .with(Figure::PerSecond, operations / measured.as_secs_f64())
+            .with(Figure::Mean, latencies.mean() / 1e3)
             .with(Figure::Median, us(0.5))
             .with(Figure::Percentile90, us(0.9))
             .with(Figure::Percentile99, us(0.99))

@@ -1,9 +1,7 @@
 //! The frames of ZooKeeper's protocol: a length, followed by that many bytes.
 
-use znode::proto::{Encode, JutePut as _, OpCode, RequestHeader, Xid};
-
 /// The number of bytes of the length in front of each frame.
-pub(crate) const LENGTH_LEN: usize = 4;
+const LENGTH_LEN: usize = 4;
 
 /// Takes a complete frame off `rest`, and returns it without its length.
 pub(crate) fn next_frame<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
@@ -21,14 +19,6 @@ pub(crate) fn put_frame(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     write(out);
     let len = u32::try_from(out.len() - start - LENGTH_LEN).unwrap_or(u32::MAX);
     out[start..start + LENGTH_LEN].copy_from_slice(&len.to_be_bytes());
-}
-
-/// Appends the frame of a request to `out`.
-pub(crate) fn put_request(out: &mut Vec<u8>, xid: Xid, op: OpCode, body: &impl Encode) {
-    put_frame(out, |out| {
-        out.put(&RequestHeader { xid, op: op.code() });
-        out.put(body);
-    });
 }
 
 #[cfg(test)]

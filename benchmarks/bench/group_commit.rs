@@ -1,12 +1,14 @@
 //! Appends the requests of all connections to a file, and syncs them together.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::mem;
 use std::path::{Path, PathBuf};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
-use crate::fsync::{PADDING, create_log};
+/// The length of the file before the first write. A transaction log is extended in advance, too, so
+/// that writes do not change its length.
+const PADDING: u64 = 64 * 1024 * 1024;
 
 /// A log that several threads write to. While one thread syncs, the bytes of the others are
 /// collected for the next sync. No thread is woken for a connection that is alone.
@@ -98,6 +100,17 @@ impl Log {
         self.batch.clear();
         Ok(())
     }
+}
+
+/// Creates a file of [`PADDING`] bytes. It has no name, so the system deletes it when the program
+/// ends.
+fn create_log(directory: &Path) -> io::Result<File> {
+    let path = directory.join(format!("bench-{}", std::process::id()));
+    let file = File::create(&path)?;
+    fs::remove_file(&path)?;
+    file.set_len(PADDING)?;
+    file.sync_all()?;
+    Ok(file)
 }
 
 #[cfg(test)]

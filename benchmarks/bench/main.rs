@@ -7,9 +7,7 @@ mod constant;
 mod embedded;
 mod figures;
 mod fill;
-mod floor;
 mod frames;
-mod fsync;
 mod group_commit;
 mod growth;
 mod hold;
@@ -17,7 +15,6 @@ mod live;
 mod measure;
 mod options;
 mod outage;
-mod ping_pong;
 mod recipes;
 mod report;
 mod requests;
@@ -82,8 +79,6 @@ async fn run(options: &Options) -> Result<(), Error> {
 /// Runs one round of a mode that needs no running server.
 async fn alone(options: &Options) -> Result<Figures, Error> {
     match options.mode {
-        Mode::PingPong => ping_pong::run(options),
-        Mode::Fsync => fsync::run(options),
         Mode::Failover => embedded::fail_over(options).await,
         Mode::Inside => {
             let server = Target::Embedded(TestingServer::start().await?.into(), options.over);
@@ -106,14 +101,10 @@ async fn measure(options: &Options, target: &Target) -> Result<Figures, Error> {
     let paths: Vec<String> = paths.collect();
     for (number, path) in paths.iter().enumerate() {
         if number == 0 || paths.first() != Some(path) {
-            options.mode.create_nodes(&owner, path, options.payload).await?;
+            options.mode.create_node(&owner, path, options.payload).await?;
         }
     }
-    let figures = if options.floor {
-        floor::run(options, target, &paths).await?
-    } else {
-        load(options, target, &owner, &home, paths).await?
-    };
+    let figures = load(options, target, &owner, &home, paths).await?;
     // A server with constant replies has created nothing. In the mode `GrowNodes`, the server's
     // memory is examined afterwards.
     if home.starts_with(HOME) && options.mode != Mode::GrowNodes {
@@ -167,8 +158,6 @@ impl Mode {
     /// Returns what is measured in modes that need no running server.
     fn without_servers(self) -> Option<&'static str> {
         match self {
-            Self::PingPong => Some("raw loopback"),
-            Self::Fsync => Some("raw file"),
             Self::Start | Self::Stop | Self::Inside | Self::Restart => Some("embedded server"),
             Self::StartCluster | Self::StopCluster | Self::Failover => Some("embedded cluster"),
             _ => None,
@@ -199,10 +188,8 @@ impl Mode {
         }
     }
 
-    /// Creates the node of a session, unless the recipe creates it itself. For semaphores and
-    /// queues, also creates the other parents of the recipe's nodes, because a bare client does
-    /// not.
-    async fn create_nodes(self, owner: &Client, path: &str, payload: usize) -> Result<(), Error> {
+    /// Creates the node of a session, unless the recipe creates it itself.
+    async fn create_node(self, owner: &Client, path: &str, payload: usize) -> Result<(), Error> {
         let data = match self {
             Self::Counter => return Ok(()),
             Self::Lock | Self::Contend | Self::ContendOnce | Self::Semaphore | Self::Queue => {
@@ -211,14 +198,6 @@ impl Mode {
             _ => vec![b'x'; payload],
         };
         owner.create(path, data, CreateMode::Persistent).await?;
-        let suffixes = match self {
-            Self::Semaphore => &[floor::LOCKS, floor::LEASES][..],
-            Self::Queue => &[floor::WITNESSES, floor::LINE],
-            _ => &[],
-        };
-        for suffix in suffixes {
-            owner.create(&format!("{path}{suffix}"), "", CreateMode::Persistent).await?;
-        }
         Ok(())
     }
 }

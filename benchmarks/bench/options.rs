@@ -58,10 +58,6 @@ pub(crate) struct Options {
     /// Release locks by dropping their guards, without waiting for the release
     #[arg(long)]
     pub(crate) dropped: bool,
-    /// Send the requests of the mode with a bare client, which does nothing else. This shows what
-    /// is possible on this machine. For get, set, lock, contend, contend-once, semaphore and queue
-    #[arg(long, conflicts_with_all = ["rate", "dropped", "allocations"])]
-    pub(crate) floor: bool,
     /// Another server, as host:port, in addition to the embedded one. Can be given several times.
     /// Each ratio compares a server with the last server that is given
     #[arg(long)]
@@ -92,7 +88,7 @@ pub(crate) struct Options {
     /// Print JSON, one object for each server
     #[arg(long)]
     pub(crate) json: bool,
-    /// The directory of the file that is synced
+    /// The directory for the files of --synced and of the mode restart
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     pub(crate) directory: PathBuf,
     /// Run a server with constant replies until standard input ends, and print its address
@@ -167,8 +163,6 @@ pub(crate) enum Mode {
     /// Kill the leader of three embedded servers. The time ends when the next write of the same
     /// session is acknowledged
     Failover,
-    /// Send a byte back and forth over a raw socket. No request can be faster
-    PingPong,
     /// Read a node from an embedded server that runs on the same thread as the client
     Inside,
     /// Stop an embedded server that has a session
@@ -181,8 +175,6 @@ pub(crate) enum Mode {
     /// Kill the leader of an ensemble while sessions write, and measure how long no write succeeds.
     /// `--server-pid` must name the processes in the order of the servers in `--against`
     Outage,
-    /// Append records to a file, and sync it. No durable write can be faster
-    Fsync,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -206,25 +198,6 @@ impl Mode {
                 | Self::GrowMembers
         )
     }
-
-    /// Returns whether `--floor` has a bare client for this mode.
-    fn has_floor(self) -> bool {
-        matches!(
-            self,
-            Self::Get
-                | Self::Set
-                | Self::Lock
-                | Self::Contend
-                | Self::ContendOnce
-                | Self::Semaphore
-                | Self::Queue
-        )
-    }
-
-    /// Returns the name of the mode on the command line.
-    fn name(self) -> String {
-        self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
-    }
 }
 
 impl Options {
@@ -235,17 +208,7 @@ impl Options {
 
     /// Checks whether the options can be combined.
     fn checked(self) -> Result<Self, clap::Error> {
-        let what = if self.floor && !self.mode.has_floor() {
-            let allowed = Mode::value_variants().iter().filter(|mode| mode.has_floor());
-            let allowed: Vec<String> = allowed.map(|mode| mode.name()).collect();
-            format!(
-                "--floor has no bare client for the mode {}; allowed are {}",
-                self.mode.name(),
-                allowed.join(", ")
-            )
-        } else if self.floor && self.over == Over::Memory {
-            "--floor connects over TCP; use it without --over memory".to_owned()
-        } else if self.synced && !self.constant && !self.serve_constant {
+        let what = if self.synced && !self.constant && !self.serve_constant {
             "--synced is an option of the server with constant replies; add --constant or \
              --serve-constant"
                 .to_owned()
@@ -273,9 +236,8 @@ impl Options {
             Some(rate) => format!("{rate} requests a second"),
             None => format!("depth {}", self.depth),
         };
-        let client = if self.floor { ", bare client" } else { "" };
         format!(
-            "{:?}{client}, {} session(s), {load}, {} bytes, {} round(s) of {} s, {threads}",
+            "{:?}, {} session(s), {load}, {} bytes, {} round(s) of {} s, {threads}",
             self.mode, self.sessions, self.payload, self.rounds, self.seconds
         )
     }
@@ -287,29 +249,6 @@ mod tests {
 
     fn parse(arguments: &[&str]) -> Result<Options, clap::Error> {
         Options::try_parse_from(["bench"].iter().chain(arguments).copied())?.checked()
-    }
-
-    #[test]
-    fn floor_of_an_unsupported_mode_is_a_usage_error_that_names_the_supported_modes() {
-        let error = parse(&["--floor", "--mode", "fan-out"]).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::ArgumentConflict);
-        let text = error.to_string();
-        let allowed = "the mode fan-out; allowed are get, set, lock, contend, contend-once, \
-                       semaphore, queue";
-        assert!(text.contains(allowed), "{text}");
-        for mode in ["get", "set", "lock", "contend", "contend-once", "semaphore", "queue"] {
-            assert!(parse(&["--floor", "--mode", mode]).unwrap().floor);
-        }
-    }
-
-    #[test]
-    fn options_that_a_floor_ignores_are_usage_errors() {
-        for other in
-            [&["--rate", "9"][..], &["--dropped"], &["--allocations"], &["--over", "memory"]]
-        {
-            let error = parse(&[&["--floor"][..], other].concat()).unwrap_err();
-            assert_eq!(error.kind(), ErrorKind::ArgumentConflict, "{other:?}");
-        }
     }
 
     #[test]

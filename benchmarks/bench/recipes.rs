@@ -8,14 +8,13 @@ use znode_benchmarks::Error;
 use znode_recipes::{Counter, Guard, Mutex, Semaphore, SimpleQueue};
 
 use crate::options::{Mode, Options};
-use crate::turns::Turn;
 
 /// The maximum number of items in a queue. Producers wait for space, because otherwise the result
 /// would depend on the length of the queue.
-pub(crate) const ITEMS_MAX: usize = 64;
+const ITEMS_MAX: usize = 64;
 
 /// The number of permits of a semaphore.
-pub(crate) const PERMITS: u32 = 2;
+const PERMITS: u32 = 2;
 
 /// One use of a recipe.
 pub(crate) enum Recipe {
@@ -61,12 +60,15 @@ async fn release(guard: Guard, dropped: bool) -> Result<(), Error> {
     Ok(())
 }
 
-impl Turn for Recipe {
-    fn is_counted(&self) -> bool {
+impl Recipe {
+    /// Returns whether the turns of this session are counted. The other sessions only keep these
+    /// busy, and continue as long as they do.
+    pub(crate) fn is_counted(&self) -> bool {
         !matches!(self, Self::Put(..))
     }
 
-    async fn take(&mut self) -> Result<(), Error> {
+    /// Uses the recipe once.
+    pub(crate) async fn take(&self) -> Result<(), Error> {
         match self {
             Self::Lock { mutex, dropped } => release(mutex.lock().await?, *dropped).await?,
             Self::Permit { semaphore, dropped } => {
@@ -82,11 +84,6 @@ impl Turn for Recipe {
             }
             Self::Count(counter) => _ = counter.add(1).await?,
         }
-        Ok(())
-    }
-
-    /// The session belongs to the caller, who closes it.
-    async fn end(self) -> Result<(), Error> {
         Ok(())
     }
 }

@@ -104,7 +104,7 @@ fn schedule_requests(span: Span, each: Duration, schedules: &[mpsc::UnboundedSen
 /// Closed loop, like [`Load::run_in_order`], but each future is polled by itself. Other clients
 /// must be used like this, because they only queue a request when its future is polled. `send_next`
 /// sends a request, and returns the future of its reply.
-pub(crate) async fn send_repeatedly<F, E>(
+async fn send_repeatedly<F, E>(
     options: Options,
     span: Span,
     send_next: impl FnMut() -> F + Clone + Send + 'static,
@@ -266,7 +266,7 @@ impl Load {
 }
 
 /// Scrambles a number, so that subsequent numbers give distant nodes.
-pub(crate) fn scrambled(number: u64) -> u64 {
+fn scrambled(number: u64) -> u64 {
     let mixed = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb) >> 31
 }

@@ -10,24 +10,12 @@ use znode_benchmarks::{Error, Figure};
 use crate::figures::Figures;
 use crate::measure::{Counted, Span, Times, Used};
 use crate::options::Options;
-
-/// What a session does repeatedly: it uses a recipe.
-pub(crate) trait Turn: Send + Sized + 'static {
-    /// Returns whether the turns of this session are counted. The other sessions only keep these
-    /// busy, and continue as long as they do.
-    fn is_counted(&self) -> bool;
-
-    /// Uses the recipe once.
-    fn take(&mut self) -> impl Future<Output = Result<(), Error>> + Send;
-
-    /// Ends the session.
-    fn end(self) -> impl Future<Output = Result<(), Error>> + Send;
-}
+use crate::recipes::Recipe;
 
 /// Lets all sessions take turns at once. `answered` returns how many requests have got a reply.
-pub(crate) async fn run<T: Turn>(
+pub(crate) async fn run(
     options: &Options,
-    turns: Vec<T>,
+    turns: Vec<Recipe>,
     answered: impl Fn() -> u64,
 ) -> Result<Figures, Error> {
     let span = Span::after_warmup(options);
@@ -61,9 +49,9 @@ pub(crate) async fn run<T: Turn>(
 /// Repeatedly lets each session take one turn. All sessions begin at the same time, and the time
 /// ends when the last one has completed its turn. Each session counts as an operation.
 #[expect(clippy::disallowed_methods, reason = "programs may read the clock")]
-pub(crate) async fn bursts<T: Turn>(
+pub(crate) async fn bursts(
     options: &Options,
-    mut turns: Vec<T>,
+    mut turns: Vec<Recipe>,
     answered: impl Fn() -> u64,
 ) -> Result<Figures, Error> {
     let span = Span::after_warmup(options);
@@ -75,7 +63,7 @@ pub(crate) async fn bursts<T: Turn>(
         }
         let began = Instant::now();
         let mut running = JoinSet::new();
-        for mut turn in turns.drain(..) {
+        for turn in turns.drain(..) {
             running.spawn(async move {
                 turn.take().await?;
                 Ok::<_, Error>(turn)
@@ -93,15 +81,12 @@ pub(crate) async fn bursts<T: Turn>(
     #[expect(clippy::cast_precision_loss, reason = "figures for people")]
     let requests = (answered() - answered_before) as f64 / counted.done as f64;
     let figures = Figures::new(took, before.until_now(options), &counted);
-    for turn in turns {
-        turn.end().await?;
-    }
     Ok(figures.with(Figure::Requests, requests))
 }
 
 /// Repeats the turns of a session until the end of the span.
 #[expect(clippy::disallowed_methods, reason = "programs may read the clock")]
-async fn repeat<T: Turn>(mut turn: T, span: Span) -> Result<Times, Error> {
+async fn repeat(turn: Recipe, span: Span) -> Result<Times, Error> {
     let mut times = Times::of(span)?;
     loop {
         let sent = Instant::now();
@@ -110,16 +95,15 @@ async fn repeat<T: Turn>(mut turn: T, span: Span) -> Result<Times, Error> {
             break;
         }
     }
-    turn.end().await?;
     Ok(times)
 }
 
 /// Repeats the turns of a session until the sender of `stopped` is dropped.
-async fn repeat_until<T: Turn>(mut turn: T, mut stopped: watch::Receiver<()>) -> Result<(), Error> {
+async fn repeat_until(turn: Recipe, mut stopped: watch::Receiver<()>) -> Result<(), Error> {
     loop {
         tokio::select! {
             taken = turn.take() => taken?,
-            _ = stopped.changed() => return turn.end().await,
+            _ = stopped.changed() => return Ok(()),
         }
     }
 }

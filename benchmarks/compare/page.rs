@@ -1,140 +1,210 @@
-//! The place of the results in `BENCHMARKS.md`: its sections, and the summary of their goals.
+//! Writes the page and the figures of the README, and compares two pages.
 
-use std::fs;
+use std::collections::BTreeMap;
 
 use znode_benchmarks::Error;
 
-use crate::report::{RANGE, wrapped};
+use crate::Options;
+use crate::plan::{DELAYS, Program, Row, Section, Workload};
+use crate::range::{Range, short};
+use crate::run::{Results, WARM_UP_ROUNDS};
 
-/// The results are written between these lines of the file.
-const BEGIN: &str = "<!-- written by `compare`: begin -->";
-const END: &str = "<!-- written by `compare`: end -->";
+/// The heading of the README's section that has figures.
+const FIGURES: &str = "\n## Figures\n";
 
-/// The beginning of a section's heading.
-const HEADING: &str = "\n### ";
+/// The figures of a page, by the title of their row and of their column.
+pub(crate) type Figures = BTreeMap<(String, String), Range>;
 
-/// The title of the summary.
-const GOALS: &str = "Goals";
-
-/// The results of all sections, in Markdown.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Page {
-    /// The description of the machine, the programs and the options.
-    pub(crate) circumstances: String,
-    parts: Vec<Part>,
-}
-
-/// The results of one section.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Part {
-    pub(crate) title: String,
-    /// The text below the heading. Only results that have reached their targets are in bold.
-    pub(crate) text: String,
-    /// The missed goals, as rows of the summary's table.
-    pub(crate) missed: Vec<String>,
-}
-
-impl Page {
-    /// Reads the results that a file contains.
-    pub(crate) fn read(path: &str) -> Result<Self, Error> {
-        let file = fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
-        let [_, results, _] = split(path, &file)?;
-        Ok(Self::parse(results))
-    }
-
-    fn parse(results: &str) -> Self {
-        let mut sections = results.split(HEADING);
-        let circumstances = sections.next().unwrap_or_default().trim().to_owned();
-        let sections: Vec<_> = sections.filter_map(|section| section.split_once('\n')).collect();
-        let summary = sections.iter().find(|(title, _)| *title == GOALS).map_or("", |it| it.1);
-        let part = |&(title, text): &(&str, &str)| {
-            let start = format!("| {title} |");
-            let missed = summary.lines().filter(|row| row.starts_with(&start)).map(str::to_owned);
-            Part { title: title.to_owned(), text: text.trim().to_owned(), missed: missed.collect() }
-        };
-        let parts = sections.iter().filter(|(title, _)| *title != GOALS).map(part).collect();
-        Self { circumstances, parts }
-    }
-
-    /// Replaces the section with the same title. If there is none, adds the section at the end.
-    pub(crate) fn set(&mut self, part: Part) {
-        match self.parts.iter_mut().find(|old| old.title == part.title) {
-            Some(old) => *old = part,
-            None => self.parts.push(part),
-        }
-    }
-
-    /// Returns all sections, and a summary of their goals.
-    pub(crate) fn text(&self) -> String {
-        let mut text = format!("{}\n", self.circumstances);
-        for part in &self.parts {
-            text += &format!("{HEADING}{}\n\n{}\n", part.title, part.text);
-        }
-        let reached: usize =
-            self.parts.iter().map(|part| part.text.matches("**").count() / 2).sum();
-        let missed: Vec<&str> =
-            self.parts.iter().flat_map(|part| &part.missed).map(String::as_str).collect();
-        let all = reached + missed.len();
-        let sum =
-            wrapped(&format!("The results have reached the targets of {reached} of {all} goals."));
-        text += &format!("{HEADING}{GOALS}\n\n{sum}\n");
-        if !missed.is_empty() {
-            let head = format!("| section | workload | figure | missed goal {RANGE} |");
-            text += &format!("\n{head}\n|---|---|---|---|\n{}\n", missed.join("\n"));
-        }
-        text
-    }
-
-    /// Writes the results to their place in a file, and replaces the old ones.
-    pub(crate) fn write(&self, path: &str) -> Result<(), Error> {
-        let old = fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
-        let [before, _, after] = split(path, &old)?;
-        fs::write(path, format!("{before}{BEGIN}\n\n{}\n{END}{after}", self.text()))?;
-        Ok(())
-    }
-}
-
-impl Part {
-    /// Adds a paragraph, unless it is empty.
-    pub(crate) fn paragraph(&mut self, text: &str) {
-        if !text.is_empty() && !self.text.is_empty() {
-            self.text.push_str("\n\n");
-        }
-        self.text.push_str(text.trim_end());
-    }
-}
-
-/// Returns the text of a file before the results, the results, and the text after them.
-fn split<'a>(path: &str, file: &'a str) -> Result<[&'a str; 3], Error> {
-    let parts = file.split_once(BEGIN).and_then(|(before, rest)| {
-        let (results, after) = rest.split_once(END)?;
-        Some([before, results, after])
+/// Returns the whole page.
+pub(crate) fn page(results: &Results, options: &Options, circumstances: &str) -> String {
+    let round_trips = DELAYS.map(|delay| {
+        let rows = results.round_trips.iter().filter(|(row, _)| row.delay == Some(delay));
+        let rounds: Vec<f64> = rows.flat_map(|(_, rounds)| rounds).copied().collect();
+        Range::of(&rounds).map_or("–".to_owned(), |range| range.text("ms"))
     });
-    let no_place = || format!("{path} has no place for the results between {BEGIN} and {END}");
-    Ok(parts.ok_or_else(no_place)?)
+    let mut page = include_str!("page.md")
+        .replace("{rounds}", &options.rounds.to_string())
+        .replace("{seconds}", &options.seconds.to_string())
+        .replace("{warm-up}", &(WARM_UP_ROUNDS * options.seconds).to_string())
+        .replace("{round trips}", &round_trips.join(" and "))
+        .replace("{circumstances}", circumstances);
+    for section in Section::ALL {
+        page = page.replace(&format!("{{{section:?}}}"), &table(results, section));
+    }
+    page
+}
+
+/// Returns the table of a section.
+pub(crate) fn table(results: &Results, section: Section) -> String {
+    let names: Vec<&str> = section.columns().iter().map(|program| program.name()).collect();
+    let mut lines = vec![
+        format!("| workload | {} | znode is |", names.join(" | ")),
+        format!("|{}", "---|".repeat(names.len() + 2)),
+    ];
+    for row in section.rows() {
+        let cells = section.columns().iter().map(|program| cell(results, row, *program));
+        let verdict = contest(results, row)
+            .map(|(ours, _, best)| ours.verdict(best, row.workload.is_rate()))
+            .unwrap_or_default();
+        let cells = cells.collect::<Vec<_>>().join(" | ");
+        lines.push(format!("| {} | {cells} | {verdict} |", row.title()));
+    }
+    lines.join("\n")
+}
+
+/// Returns the README with some figures of the page in place of those that it had.
+pub(crate) fn readme(old: &str, results: &Results) -> Result<String, Error> {
+    let (before, rest) = old.split_once(FIGURES).ok_or("README.md has no section Figures")?;
+    let after = rest.find("\n## ").map_or("", |next| &rest[next..]);
+    let mut text = format!(
+        "{before}{FIGURES}\n[BENCHMARKS.md](BENCHMARKS.md) has all figures, their ranges and the \
+         machine.\n\n| workload | znode | the best other |\n|---|---|---|\n"
+    );
+    for row in [
+        Row { workload: Workload::HandOver, delay: Some(DELAYS[1]) },
+        Row::direct(Workload::Reads { tasks: 64 }),
+        Row::direct(Workload::Start),
+        Row::direct(Workload::ServerWrites),
+    ] {
+        if let Some((ours, other, best)) = contest(results, row) {
+            let (title, unit, name) = (row.title(), row.workload.unit().0, other.name());
+            let equal = if ours.overlaps(best) { ", equal within the ranges" } else { "" };
+            let (ours, best) = (short(ours.median), short(best.median));
+            text += &format!("| {title} | {ours} {unit} | {name}: {best} {unit}{equal} |\n");
+        }
+    }
+    Ok(text + after)
+}
+
+/// Reads the figures in the tables of a page.
+pub(crate) fn figures(page: &str) -> Figures {
+    let mut figures = Figures::new();
+    let mut columns = Vec::new();
+    for line in page.lines().filter_map(|line| line.strip_prefix("| ")) {
+        let cells: Vec<&str> = line.split(" | ").collect();
+        if cells[0] == "workload" {
+            columns = cells;
+            continue;
+        }
+        for (column, cell) in columns.iter().zip(&cells) {
+            if let Some(range) = Range::parse(cell) {
+                figures.insert((cells[0].to_owned(), (*column).to_owned()), range);
+            }
+        }
+    }
+    figures
+}
+
+/// Compares the figures of a run with those of a page, and returns a summary.
+///
+/// # Errors
+/// The page lacks a figure, or the two ranges of one do not overlap. The error lists all of these.
+pub(crate) fn check(page: &Figures, run: &Figures) -> Result<String, Error> {
+    let mut different = String::new();
+    let mut within = 0;
+    for (key @ (row, column), new) in run {
+        match page.get(key) {
+            Some(old) if old.overlaps(*new) => within += usize::from(old.contains(new.median)),
+            Some(old) => {
+                let (old, new) = (old.text("on the page"), new.text("now"));
+                different += &format!("\n- {row}, {column}: {old}, {new}");
+            }
+            None => different += &format!("\n- {row}, {column}: not on the page"),
+        }
+    }
+    let summary = format!("{within} of {} medians are within the page's ranges", run.len());
+    if different.is_empty() {
+        Ok(format!("{summary}, and all ranges overlap"))
+    } else {
+        Err(format!("{summary}; these ranges do not overlap:{different}").into())
+    }
+}
+
+fn range(results: &Results, row: Row, program: Program) -> Option<Range> {
+    Range::of(results.cells.get(&(row, program))?)
+}
+
+fn cell(results: &Results, row: Row, program: Program) -> String {
+    let Some(range) = range(results, row, program) else { return "–".to_owned() };
+    let text = range.text(row.workload.unit().0);
+    match results.round_trips.get(&row).and_then(|rounds| Range::of(rounds)) {
+        Some(round_trip) if row.workload == Workload::HandOver => {
+            format!("{text}<br>{:.1} round trips", range.median / round_trip.median)
+        }
+        _ => text,
+    }
+}
+
+/// Returns our figure of a row, the other program with the best median, and its figure.
+fn contest(results: &Results, row: Row) -> Option<(Range, Program, Range)> {
+    let (ours, others) = row.workload.section().columns().split_first()?;
+    let others = others.iter().filter_map(|other| Some((*other, range(results, row, *other)?)));
+    let cost = |range: &Range| if row.workload.is_rate() { -range.median } else { range.median };
+    let (other, best) = others.min_by(|(_, a), (_, b)| cost(a).total_cmp(&cost(b)))?;
+    Some((range(results, row, *ours)?, other, best))
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
 
-    fn part(title: &str, text: &str, missed: &[&str]) -> Part {
-        let missed = missed.iter().map(|goal| format!("| {title} | {goal} |")).collect();
-        Part { title: title.to_owned(), text: text.to_owned(), missed }
+    /// Returns results in which the first column has about 20, the second one 40, and so on.
+    fn results() -> Results {
+        let mut results = Results::default();
+        for row in Section::ALL.into_iter().flat_map(Section::rows) {
+            for (program, place) in row.workload.programs().into_iter().zip(1..) {
+                let rounds = [19.0, 20.0, 21.0].map(|value| value * f64::from(place));
+                results.cells.insert((row, program), rounds.into());
+            }
+            if row.delay.is_some() {
+                results.round_trips.insert(row, vec![20.0]);
+            }
+        }
+        results
+    }
+
+    fn page_of(results: &Results) -> String {
+        page(results, &Options::parse_from(["compare"]), "- a machine")
     }
 
     #[test]
-    fn new_results_of_a_section_keep_the_other_sections_and_their_goals() {
-        let mut page = Page { circumstances: "- a machine".to_owned(), parts: Vec::new() };
-        page.set(part("Locks", "| 0.8× |", &["slow lock"]));
-        page.set(part("Locks and queues", "| **2×** | 0.5× |", &["slow queue"]));
-        let mut read = Page::parse(&page.text());
-        assert_eq!(read, page);
+    fn page_has_each_figure_once_and_compares_with_the_best_other() {
+        let page = page_of(&results());
+        assert!(!page.contains('{'), "{page}");
+        assert_eq!(figures(&page).len(), results().cells.len());
+        for part in [
+            "| hand-over of a lock, 20 ms delay | 20 ms (19–21)<br>1.0 round trips | 40 ms (38–42)",
+            "| queue, no delay | 20 ms (19–21) | 40 ms (38–42) | 60 ms (57–63) | – | 2.0× better |",
+            "| reads of 64 tasks | 20 k/s (19–21) | 40 k/s (38–42) | 60 k/s (57–63) | 3.0× worse |",
+        ] {
+            assert!(page.contains(part), "{part} is not in {page}");
+        }
+    }
 
-        read.set(part("Locks", "| **0.9×** |", &[]));
-        let text = read.text();
-        assert!(text.contains("the targets of 2 of 3 goals"), "{text}");
-        assert!(text.contains("slow queue") && !text.contains("slow lock"), "{text}");
-        assert!(text.starts_with("- a machine\n\n### Locks\n\n| **0.9×** |\n\n### Locks and"));
+    #[test]
+    fn readme_gets_the_figures_of_the_page_and_keeps_its_other_sections() {
+        let new = readme("# znode\n\n## Figures\n\nstale\n\n## Manual\n", &results()).unwrap();
+        assert!(new.starts_with("# znode\n\n## Figures\n\n[") && new.ends_with("|\n\n## Manual\n"));
+        assert!(new.contains("| start of a test server | 20 ms | Curator: 40 ms |"), "{new}");
+        assert!(!new.contains("stale"));
+        assert_eq!(readme(&new, &results()).unwrap(), new);
+        assert!(readme("# znode\n", &results()).is_err());
+    }
+
+    #[test]
+    fn check_lists_the_figures_whose_ranges_do_not_overlap() {
+        let old = figures(&page_of(&results()));
+        let mut results = results();
+        let key = (Row::direct(Workload::Queue), Program::Kazoo);
+        results.cells.insert(key, vec![63.0, 70.0, 71.0]);
+        let summary = check(&old, &figures(&page_of(&results))).unwrap();
+        assert!(summary.starts_with(&format!("{} of {}", old.len() - 1, old.len())), "{summary}");
+        results.cells.insert(key, vec![64.0, 70.0, 71.0]);
+        let error = check(&old, &figures(&page_of(&results))).unwrap_err().to_string();
+        let listed: Vec<&str> = error.lines().skip(1).collect();
+        assert_eq!(listed, ["- queue, no delay, kazoo: 60 on the page (57–63), 70 now (64–71)"]);
+        assert!(check(&Figures::new(), &old).is_err());
     }
 }

@@ -1,163 +1,185 @@
-//! The parts of a comparison: sections, columns, rows, figures and goals.
+//! What is compared: the tables of the page, their rows, and the programs of their columns.
 
-use znode_benchmarks::Figure;
+use std::time::Duration;
 
-use crate::run::Program;
-use crate::servers::Kind;
+use clap::ValueEnum;
 
-/// Workloads that are compared in the same columns.
-pub(crate) struct Section {
-    /// The name on the command line.
-    pub(crate) key: &'static str,
-    pub(crate) title: &'static str,
-    pub(crate) about: &'static str,
-    /// Whether each workload gets new servers, and runs in one round. This is for workloads that
-    /// let the memory of the servers grow.
-    pub(crate) fresh: bool,
-    /// Whether one round is enough, because the results are counted and not measured.
-    pub(crate) once: bool,
-    pub(crate) columns: Vec<Column>,
-    pub(crate) rows: Vec<Row>,
-}
+/// The round trips that the proxy adds for the recipes.
+pub(crate) const DELAYS: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(20)];
 
-/// A program, with a server if it needs one.
-pub(crate) struct Column {
-    pub(crate) name: &'static str,
-    pub(crate) program: Program,
-    pub(crate) server: Option<Kind>,
-    /// The number of nodes in the tree, if it differs between the columns.
-    pub(crate) nodes: Option<u32>,
-    /// The side whose system calls are counted, which takes time.
-    pub(crate) calls: Option<Side>,
-}
-
-/// One side of a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Side {
+/// A table of the page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub(crate) enum Section {
+    Recipes,
     Client,
+    TestServers,
     Server,
 }
 
-impl Column {
-    pub(crate) fn on(name: &'static str, program: Program, server: Kind) -> Self {
-        Self { server: Some(server), ..Self::alone(name, program) }
+/// A client or a server that is measured.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Program {
+    Znode,
+    Curator,
+    Kazoo,
+    ZookeeperClient,
+    TokioZookeeper,
+    ZnodeServer,
+    Apache,
+}
+
+/// What the programs do in a row. `page.md` describes each workload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Workload {
+    HandOver,
+    FreeLock,
+    Election,
+    Queue,
+    Counter,
+    Reads { tasks: u32 },
+    Start,
+    Failover,
+    Memory,
+    ServerReads,
+    ServerWrites,
+}
+
+/// A workload, and the round trip that the proxy adds, if the clients connect through one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Row {
+    pub(crate) workload: Workload,
+    pub(crate) delay: Option<Duration>,
+}
+
+impl Section {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::Recipes, Self::Client, Self::TestServers, Self::Server];
+
+    /// Returns the programs of the columns. The first one is ours.
+    pub(crate) fn columns(self) -> &'static [Program] {
+        use Program::*;
+        match self {
+            Self::Recipes => &[Znode, Curator, Kazoo, ZookeeperClient],
+            Self::Client => &[Znode, ZookeeperClient, TokioZookeeper],
+            Self::TestServers => &[Znode, Curator],
+            Self::Server => &[ZnodeServer, Apache],
+        }
     }
 
-    /// Returns a column for a program that needs no server, or starts its own.
-    pub(crate) fn alone(name: &'static str, program: Program) -> Self {
-        Self { name, program, server: None, nodes: None, calls: None }
+    pub(crate) fn uses_apache(self) -> bool {
+        matches!(self, Self::Recipes | Self::Server)
     }
 
-    /// Returns whether the program of this column can run a workload. For example, a server with
-    /// constant replies never notifies a watcher.
-    pub(crate) fn does(&self, row: &Row) -> bool {
-        // The other clients send several requests in one session only.
-        let has_sessions = row.mode != "get" || row.sessions == 1;
-        self.program.does(row.mode)
-            && (self.server != Some(Kind::Constant) || row.mode != "fan-out")
-            && (has_sessions || !matches!(self.program, Program::Peer(_)))
+    pub(crate) fn rows(self) -> Vec<Row> {
+        use Workload::*;
+        let workloads = match self {
+            Self::Recipes => vec![HandOver, FreeLock, Election, Queue, Counter],
+            Self::Client => [1, 64, 1000].map(|tasks| Reads { tasks }).into(),
+            Self::TestServers => vec![Start, Failover, Memory],
+            Self::Server => vec![ServerReads, ServerWrites],
+        };
+        let mut delays = vec![None];
+        if self == Self::Recipes {
+            delays.extend(DELAYS.map(Some));
+        }
+        let rows_of = |workload| delays.iter().map(move |&delay| Row { workload, delay });
+        workloads.into_iter().flat_map(rows_of).collect()
     }
 }
 
-/// A workload.
-pub(crate) struct Row {
-    pub(crate) name: &'static str,
-    pub(crate) mode: &'static str,
-    pub(crate) sessions: u32,
-    pub(crate) depth: u32,
-    /// The number of nodes, unless the command line decides.
-    pub(crate) nodes: Option<u32>,
-    /// The number of seconds, unless the command line decides.
-    pub(crate) seconds: Option<f64>,
-    /// Additional options for our load generator.
-    pub(crate) options: &'static [&'static str],
-    /// By which factor this workload has more rounds than others. It is higher if the results of
-    /// the programs are close to each other.
-    pub(crate) times: usize,
-    /// A higher factor for only the floor and the program that is compared with it.
-    pub(crate) times_beside_floor: usize,
-    pub(crate) lines: Vec<Line>,
+impl Program {
+    /// Returns the heading of its column, which is also its name for `peers.sh`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Znode => "znode",
+            Self::Curator => "Curator",
+            Self::Kazoo => "kazoo",
+            Self::ZookeeperClient => "zookeeper-client",
+            Self::TokioZookeeper => "tokio-zookeeper",
+            Self::ZnodeServer => "znode-server",
+            Self::Apache => "Apache ZooKeeper",
+        }
+    }
+}
+
+impl Workload {
+    pub(crate) fn section(self) -> Section {
+        match self {
+            Self::HandOver | Self::FreeLock | Self::Election | Self::Queue | Self::Counter => {
+                Section::Recipes
+            }
+            Self::Reads { .. } => Section::Client,
+            Self::Start | Self::Failover | Self::Memory => Section::TestServers,
+            Self::ServerReads | Self::ServerWrites => Section::Server,
+        }
+    }
+
+    /// Returns the programs that have this workload. The only recipe of zookeeper-client is a lock.
+    pub(crate) fn programs(self) -> Vec<Program> {
+        let has_lock_only = |program: &Program| *program == Program::ZookeeperClient;
+        let needs_more = matches!(self, Self::Election | Self::Queue | Self::Counter);
+        let columns = self.section().columns().iter().copied();
+        columns.filter(|program| !(needs_more && has_lock_only(program))).collect()
+    }
+
+    /// Returns its name for the drivers or for `bench`, and its number of contenders, candidates,
+    /// waiting items, tasks or sessions.
+    pub(crate) fn request(self) -> (&'static str, u32) {
+        match self {
+            Self::HandOver => ("hand-over", 8),
+            Self::FreeLock => ("free-lock", 1),
+            Self::Election => ("election", 3),
+            Self::Queue => ("queue", 10),
+            Self::Counter => ("counter", 1),
+            Self::Reads { tasks } => ("reads", tasks),
+            Self::Start => ("start", 1),
+            Self::Failover => ("failover", 1),
+            Self::Memory => ("memory", 1),
+            Self::ServerReads => ("get", 8),
+            Self::ServerWrites => ("set", 8),
+        }
+    }
+
+    /// Returns whether its figures are operations a second, so that more is better.
+    pub(crate) fn is_rate(self) -> bool {
+        matches!(self.section(), Section::Client | Section::Server)
+    }
+
+    /// Returns the unit on the page, and by what a result is divided to get it.
+    pub(crate) fn unit(self) -> (&'static str, f64) {
+        match self {
+            Self::Memory => ("MiB", 1.0),
+            _ if self.is_rate() => ("k/s", 1e3),
+            _ => ("ms", 1.0),
+        }
+    }
 }
 
 impl Row {
-    /// Returns by which factor a column has more rounds than usual in this workload.
-    pub(crate) fn times_of(&self, column: &str) -> usize {
-        let mut goals = self.lines.iter().flat_map(|line| &line.goals);
-        let is_compared =
-            |goal: &Goal| goal.theirs == Some(FLOOR) && [goal.ours, FLOOR].contains(&column);
-        if goals.any(is_compared) { self.times.max(self.times_beside_floor) } else { self.times }
+    pub(crate) fn direct(workload: Workload) -> Self {
+        Self { workload, delay: None }
     }
-}
 
-/// A figure of a workload, with its goals.
-pub(crate) struct Line {
-    pub(crate) figure: Figure,
-    pub(crate) goals: Vec<Goal>,
-}
-
-/// A goal for a column: a target, and a stretch goal.
-pub(crate) struct Goal {
-    pub(crate) ours: &'static str,
-    /// The column with which ours is compared: `target` and `stretch` are ratios. `None` if they
-    /// are values of the figure itself.
-    pub(crate) theirs: Option<&'static str>,
-    pub(crate) target: f64,
-    pub(crate) stretch: f64,
-}
-
-/// The best column of another client or server. This is neither znode's nor a floor.
-pub(crate) const BEST: &str = "the best other";
-
-/// The column of a bare program that does the same and nothing else. It shows what is possible on
-/// the machine. A figure that is compared with it is not also compared with a multiple of another
-/// program's figure that may be impossible.
-pub(crate) const FLOOR: &str = "floor";
-pub(crate) const FLOOR_ONE: &str = "floor, one thread";
-
-/// The option of our load generator that awaits each reply in a task of its own. Other clients in
-/// Rust do the same in a workload with this option.
-pub(crate) const IN_TASKS: &str = "--tasks";
-
-pub(crate) fn row(
-    (name, mode, sessions, depth): (&'static str, &'static str, u32, u32),
-    lines: impl Into<Vec<Line>>,
-) -> Row {
-    let lines = lines.into();
-    Row {
-        name,
-        mode,
-        sessions,
-        depth,
-        nodes: None,
-        seconds: None,
-        options: &[],
-        times: 1,
-        times_beside_floor: 1,
-        lines,
+    /// Returns the first cell of the row, which no other row has.
+    pub(crate) fn title(self) -> String {
+        let workload = match self.workload {
+            Workload::HandOver => "hand-over of a lock",
+            Workload::FreeLock => "free lock",
+            Workload::Election => "failover of a leader",
+            Workload::Queue => "queue",
+            Workload::Counter => "counter",
+            Workload::Reads { tasks: 1 } => "reads of 1 task",
+            Workload::Reads { tasks } => &format!("reads of {tasks} tasks"),
+            Workload::Start => "start of a test server",
+            Workload::Failover => "failover of a test cluster",
+            Workload::Memory => "memory of a test server",
+            Workload::ServerReads => "reads of the server",
+            Workload::ServerWrites => "writes of the server",
+        };
+        match (self.workload.section(), self.delay) {
+            (_, Some(delay)) => format!("{workload}, {} ms delay", delay.as_millis()),
+            (Section::Recipes, None) => format!("{workload}, no delay"),
+            (_, None) => workload.to_owned(),
+        }
     }
-}
-
-/// Returns the workload with twice as many rounds. This is for programs that wait for each other
-/// all the time: the scheduler can change their medians by more than the programs differ.
-pub(crate) fn close(row: Row) -> Row {
-    Row { times: 2, ..row }
-}
-
-/// Returns the workload with ten times as many rounds for the floor and the program that is
-/// compared with it. These two differ by a few percent, and single rounds by a third.
-pub(crate) fn beside_floor(row: Row) -> Row {
-    Row { times_beside_floor: 10, ..row }
-}
-
-pub(crate) fn line(figure: Figure, goals: impl Into<Vec<Goal>>) -> Line {
-    Line { figure, goals: goals.into() }
-}
-
-pub(crate) fn goal(ours: &'static str, theirs: &'static str, target: f64, stretch: f64) -> Goal {
-    Goal { ours, theirs: Some(theirs), target, stretch }
-}
-
-/// Returns a figure with a goal for its own value.
-pub(crate) fn alone(figure: Figure, ours: &'static str, target: f64, stretch: f64) -> Line {
-    line(figure, [Goal { ours, theirs: None, target, stretch }])
 }

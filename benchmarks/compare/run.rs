@@ -1,230 +1,242 @@
-//! Runs a workload once, with our client or with another program.
+//! Runs the rounds of all rows, and collects their results.
 
 use std::collections::BTreeMap;
-use std::path::Path;
-use std::process::{Command, Stdio};
+use std::time::Duration;
 
-use serde_json::Value;
+use futures::future::try_join_all;
+use tokio::time::{Instant, sleep, timeout};
+use znode::Client;
 use znode_benchmarks::{Error, Figure};
 
-use crate::Options;
-use crate::calls;
-use crate::counted;
-use crate::plan::{Column, IN_TASKS, Row};
-use crate::servers::Server;
+use crate::plan::{DELAYS, Program, Row, Section, Workload};
+use crate::programs::{Driver, bench};
+use crate::servers::{Directory, Server};
+use crate::{Options, proxy};
 
-/// After this many seconds, a run counts as hanging.
-const TIME_MAX: &str = "300";
+/// For how many times the length of a round a virtual machine runs a workload before it is measured.
+pub(crate) const WARM_UP_ROUNDS: f64 = 2.0;
+/// If a row takes this much longer than planned, a program hangs.
+const OVERTIME_MAX: Duration = Duration::from_secs(90);
+/// How many failed rounds are repeated in a whole run. Curator's test servers, for example, look
+/// for free ports, which may be taken before they listen.
+const FAILURES_MAX: u32 = 3;
+/// The pause between two requests that measure the round trip, so that they add little load.
+const PROBE_PAUSE: Duration = Duration::from_millis(10);
+/// The data of the node that clients read.
+const DATA: &[u8] = &[b'x'; 100];
 
-/// The results of a run.
+/// The results of all rounds.
 #[derive(Debug, Default)]
 pub(crate) struct Results {
-    pub(crate) figures: BTreeMap<Figure, f64>,
-    /// How many operations were done in each 10 ms, if the mode measures this.
-    pub(crate) timeline: Vec<f64>,
+    /// The result of each round, in the unit of the page.
+    pub(crate) cells: BTreeMap<(Row, Program), Vec<f64>>,
+    /// The milliseconds that a request through the proxy took during each round.
+    pub(crate) round_trips: BTreeMap<Row, Vec<f64>>,
+    /// The number of rounds that failed and were repeated.
+    pub(crate) failures: u32,
 }
 
-/// The program that runs a workload.
-#[derive(Debug, Clone, Copy)]
-pub(crate) enum Program {
-    /// Our client.
-    Bench(Driver),
-    /// No client: all workloads run this mode of the load generator.
-    Raw(&'static str),
-    /// A program of `peers.sh`.
-    Peer(&'static str),
-    /// No program: the result is the number of crates that this crate links.
-    Crates(&'static str),
-    /// The simulator of ensembles.
-    World,
+/// The processes of a run. They end in the order of the fields.
+struct Run<'a> {
+    seconds: f64,
+    directory: &'a Directory,
+    drivers: BTreeMap<(Section, Program), Driver>,
+    /// For each delay, the address of a proxy before Apache's server, and a session through it.
+    proxies: BTreeMap<Duration, (String, Client)>,
+    apache: &'a Server,
+    ours: Option<Server>,
+    results: Results,
 }
 
-/// How our client is used.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) enum Driver {
-    /// Replies are awaited one after the other.
-    #[default]
-    InOrder,
-    /// Everything runs on one thread.
-    OneThread,
-    /// Replies are awaited in any order, as other clients require.
-    Unordered,
-    /// Replies are awaited in any order, and everything runs on one thread.
-    UnorderedOnOneThread,
-    /// Locks are released by dropping their guards.
-    Dropped,
-    /// A bare client sends the same requests.
-    Floor,
-    /// A bare client sends the same requests, and everything runs on one thread.
-    FloorOnOneThread,
-}
-
-impl Driver {
-    fn arguments(self, depth: u32) -> Vec<&'static str> {
-        // A single request is awaited directly by all programs.
-        let unordered = (depth > 1).then_some("--unordered");
-        match self {
-            Self::InOrder => vec![],
-            Self::OneThread => vec!["--current-thread"],
-            Self::Unordered => unordered.into_iter().collect(),
-            Self::UnorderedOnOneThread => {
-                unordered.into_iter().chain(["--current-thread"]).collect()
-            }
-            Self::Dropped => vec!["--dropped"],
-            Self::Floor => vec!["--floor"],
-            Self::FloorOnOneThread => vec!["--floor", "--current-thread"],
+/// Measures all rows once, and then again. So the rounds of a row are spread over the whole run,
+/// and its range includes slow changes of the machine's speed.
+pub(crate) async fn measure(options: &Options) -> Result<Results, Error> {
+    let directory = options.disk.join(format!("znode-compare-{}", std::process::id()));
+    let directory = Directory::create(directory)?;
+    let apache = Server::apache(&directory.0).await?;
+    let mut run = Run {
+        seconds: options.seconds,
+        directory: &directory,
+        drivers: BTreeMap::new(),
+        proxies: BTreeMap::new(),
+        apache: &apache,
+        ours: None,
+        results: Results::default(),
+    };
+    for delay in DELAYS {
+        let address = proxy::start(apache.address, delay)?.to_string();
+        let probe = Client::connect(&address).await?;
+        run.proxies.insert(delay, (address, probe));
+    }
+    if options.only.iter().any(|section| section.uses_apache()) {
+        eprintln!("warming up Apache's server");
+        for mode in ["get", "set", "create-delete"] {
+            load(&apache, mode, 8, WARM_UP_ROUNDS * options.seconds).await?;
         }
     }
+    for round in 0..options.rounds {
+        // New processes have another memory layout, whose effect belongs into the range.
+        run.drivers.retain(|(_, program), _| *program == Program::Curator);
+        run.ours = None;
+        run.ours = Some(Server::ours(&directory.0).await?);
+        for row in options.only.iter().flat_map(|section| section.rows()) {
+            eprintln!("round {} of {}: {}", round + 1, options.rounds, row.title());
+            run.row_until_done(row, round).await?;
+        }
+    }
+    Ok(run.results)
 }
 
-impl Program {
-    /// Returns whether the program can run this workload.
-    pub(crate) fn does(self, mode: &str) -> bool {
-        const CURATOR: [&str; 8] = [
-            "start",
-            "start-cluster",
-            "lock",
-            "contend",
-            "contend-once",
-            "queue",
-            "counter",
-            "cache",
-        ];
-        const FLOOR: [&str; 7] =
-            ["get", "set", "lock", "contend", "contend-once", "semaphore", "queue"];
-        match self {
-            Self::Bench(Driver::Floor | Driver::FloorOnOneThread) => FLOOR.contains(&mode),
-            Self::Bench(Driver::Dropped) => ["lock", "contend", "contend-once"].contains(&mode),
-            Self::Bench(_) | Self::Raw(_) => !["crates", "world"].contains(&mode),
-            Self::Peer("curator") => CURATOR.contains(&mode),
-            Self::Peer("kazoo") => !["cache", "semaphore"].contains(&mode),
-            Self::Peer("zookeeper-client" | "zookeeper-client-one-thread") => {
-                ["get", "set", "lock", "contend", "contend-once"].contains(&mode)
-            }
-            Self::Peer(_) => ["get", "set"].contains(&mode),
-            Self::Crates(_) => mode == "crates",
-            Self::World => mode == "world",
-        }
-    }
-
-    /// Returns the seconds before the measurement. Java's virtual machine needs time to warm up.
-    fn warmup(self) -> f64 {
-        match self {
-            Self::Peer("java" | "curator") => 3.0,
-            _ => 0.5,
-        }
-    }
-}
-
-impl Column {
-    /// Runs a workload once.
-    pub(crate) fn run(
-        &self,
-        row: &Row,
-        server: Option<&Server>,
-        options: &Options,
-    ) -> Result<Results, Error> {
-        match self.program {
-            Program::Crates(package) => return counted::crates(package),
-            Program::World => return counted::seeds(),
-            _ => {}
-        }
-        let nodes = self.nodes.or(row.nodes).map_or(options.nodes, |nodes| nodes as usize);
-        if row.mode == "cache" || self.nodes.is_some() {
-            plant(server, options, &nodes.to_string())?;
-        }
-        let mut command = calls::counted(self.calls, server);
-        // A program that hangs is an error, and must not stop the comparison.
-        command.args(["timeout", "--kill-after=5", TIME_MAX]);
-        self.add_arguments(&mut command, row, server, nodes, options);
-        let output = command.stdin(Stdio::null()).stderr(Stdio::piped()).output()?;
-        let errors = String::from_utf8_lossy(&output.stderr);
-        let printed = String::from_utf8_lossy(&output.stdout);
-        let line = printed.lines().find(|line| line.starts_with('{'));
-        let Some(line) = line.filter(|_| output.status.success()) else {
-            let (name, mode) = (self.name, row.mode);
-            return Err(format!("{name}, {mode}: {}\n{printed}{errors}", output.status).into());
-        };
-        let mut results = Results::read(line)?;
-        if self.calls.is_some() {
-            let seconds = self.program.warmup() + options.seconds;
-            calls::note(&mut results, &errors, seconds);
-        }
-        Ok(results)
-    }
-
-    /// Adds the workload to the program's command line.
-    fn add_arguments(
-        &self,
-        command: &mut Command,
-        row: &Row,
-        server: Option<&Server>,
-        nodes: usize,
-        options: &Options,
-    ) {
-        let (sessions, depth) = (row.sessions.to_string(), row.depth.to_string());
-        let seconds = row.seconds.unwrap_or(options.seconds).to_string();
-        let warmup = self.program.warmup().to_string();
-        let (payload, nodes) = (options.payload.to_string(), nodes.to_string());
-        let Program::Peer(peer) = self.program else {
-            let (mode, driver) = match self.program {
-                Program::Raw(mode) => (mode, vec![]),
-                Program::Bench(driver) => (row.mode, driver.arguments(row.depth)),
-                _ => (row.mode, vec![]),
+impl Run<'_> {
+    /// Runs a round of a row, and repeats it with new drivers if it fails.
+    async fn row_until_done(&mut self, row: Row, round: u32) -> Result<(), Error> {
+        let mut programs = row.workload.programs();
+        let first = usize::try_from(round)? % programs.len();
+        programs.rotate_left(first);
+        let planned = self.seconds * (WARM_UP_ROUNDS + programs.len() as f64);
+        let limit = Duration::try_from_secs_f64(planned)? + OVERTIME_MAX;
+        loop {
+            let error = match timeout(limit, self.row(row, &programs)).await {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(error)) => format!("{}: {error}", row.title()),
+                Err(_) => format!("{}: no result after {limit:?}", row.title()),
             };
-            command.arg(options.program("bench"));
-            command.args(["--json", "--no-embedded", "--mode", mode]);
-            command.args(["--sessions", &sessions, "--depth", &depth]);
-            command.args(["--payload", &payload, "--nodes", &nodes]);
-            command.args(["--warmup", &warmup, "--seconds", &seconds]);
-            command.args(["--directory", &options.disk()]).args(driver).args(row.options);
-            if let Some(server) = server {
-                command.args(["--against", &server.address]);
-                for pid in &server.pids {
-                    command.args(["--server-pid", &pid.to_string()]);
-                }
+            if self.results.failures == FAILURES_MAX {
+                return Err(error.into());
             }
-            return;
-        };
-        if row.options.contains(&IN_TASKS) {
-            command.env("PEER_IN_TASKS", "1");
+            eprintln!("{error}; repeating this round");
+            self.results.failures += 1;
         }
-        let address = server.map_or("none", |server| &server.address);
-        command.arg(Path::new("benchmarks/peers.sh"));
-        command.args(["run", peer, row.mode, address, &sessions, &depth, &payload]);
-        command.args([&warmup, &seconds, &nodes]);
-    }
-}
-
-impl Results {
-    /// Returns results with a single figure.
-    pub(crate) fn only(figure: Figure, value: f64) -> Self {
-        Self { figures: [(figure, value)].into(), timeline: Vec::new() }
     }
 
-    /// Reads the results from a line of JSON.
-    fn read(line: &str) -> Result<Self, Error> {
-        let results: BTreeMap<String, Value> = serde_json::from_str(line)?;
-        let figure = |figure: Figure| Some((figure, results.get(figure.key())?.as_f64()?));
-        let timeline = results.get("timeline").and_then(Value::as_array).into_iter().flatten();
-        Ok(Self {
-            figures: Figure::ALL.into_iter().filter_map(figure).collect(),
-            timeline: timeline.filter_map(Value::as_f64).collect(),
-        })
-    }
-}
-
-/// Creates the tree that caches are filled with, in another process. Memory that is left over from
-/// this must not count.
-fn plant(server: Option<&Server>, options: &Options, nodes: &str) -> Result<(), Error> {
-    let address = server.map_or("none", |server| &server.address);
-    let mut command = Command::new(options.program("bench"));
-    command.args(["--json", "--no-embedded", "--mode", "plant", "--against", address]);
-    command.args(["--payload", &options.payload.to_string(), "--nodes", nodes]);
-    let status = command.stdout(Stdio::null()).status()?;
-    if status.success() {
+    /// Runs a round of a row with each program. Records nothing if one of them fails.
+    async fn row(&mut self, row: Row, programs: &[Program]) -> Result<(), Error> {
+        let workload = row.workload;
+        let (values, round_trip) = if let Some(delay) = row.delay {
+            let (values, round_trip) = self.side_by_side(workload, programs, delay).await?;
+            (values, Some(round_trip))
+        } else {
+            if programs.contains(&Program::Curator) && workload != Workload::Memory {
+                // This also warms the code of Apache's server, so it precedes all turns.
+                let driver = self.take_driver(workload, Program::Curator).await?;
+                self.drivers.insert((workload.section(), Program::Curator), driver);
+            }
+            let mut values = Vec::new();
+            for program in programs {
+                values.push(self.alone(workload, *program).await?);
+            }
+            (values, None)
+        };
+        if !values.iter().all(|value| value.is_finite() && *value > 0.0) {
+            return Err(format!("{programs:?} have reported {values:?}").into());
+        }
+        for (program, value) in programs.iter().zip(values) {
+            self.results.cells.entry((row, *program)).or_default().push(value / workload.unit().1);
+        }
+        if let Some(round_trip) = round_trip {
+            self.results.round_trips.entry(row).or_default().push(round_trip);
+        }
         Ok(())
-    } else {
-        Err(format!("cannot create the tree for the caches: {status}").into())
     }
+
+    /// Runs a round of one program, while all others are idle.
+    async fn alone(&mut self, workload: Workload, program: Program) -> Result<f64, Error> {
+        let (name, count) = workload.request();
+        match (program, workload) {
+            (Program::ZnodeServer, _) => load(self.ours()?, name, count, self.seconds).await,
+            (Program::Apache, _) => load(self.apache, name, count, self.seconds).await,
+            (Program::Znode, Workload::Start | Workload::Failover) => {
+                Ok(bench(name, self.seconds, &[], Figure::Mean).await? / 1e3)
+            }
+            // Only the first start in a process shows the memory. Later ones use it again.
+            (Program::Znode, Workload::Memory) => bench("start", 0.0, &[], Figure::Memory).await,
+            (_, Workload::Memory) => {
+                self.drive(&mut Driver::start(program, &self.directory.0)?, workload, 0.0).await
+            }
+            _ => {
+                let mut driver = self.take_driver(workload, program).await?;
+                let value = self.drive(&mut driver, workload, self.seconds).await?;
+                self.drivers.insert((workload.section(), program), driver);
+                Ok(value)
+            }
+        }
+    }
+
+    /// Runs a round of all programs at the same time through a proxy. Returns their results, and
+    /// the mean milliseconds of a single request in the meantime.
+    async fn side_by_side(
+        &mut self,
+        workload: Workload,
+        programs: &[Program],
+        delay: Duration,
+    ) -> Result<(Vec<f64>, f64), Error> {
+        let mut turns = Vec::new();
+        for program in programs {
+            let driver = self.take_driver(workload, *program).await?;
+            turns.push((driver, self.apache.new_node(&[]).await?));
+        }
+        let (address, probe) = &self.proxies[&delay];
+        let seconds = self.seconds;
+        let rounds =
+            turns.iter_mut().map(|(driver, path)| driver.run(workload, address, path, seconds));
+        let measured = tokio::try_join!(try_join_all(rounds), round_trip_ms(probe, seconds))?;
+        for (program, (driver, _)) in programs.iter().zip(turns) {
+            self.drivers.insert((workload.section(), *program), driver);
+        }
+        Ok(measured)
+    }
+
+    /// Returns a driver that is warm for a workload. The caller puts it back unless it fails.
+    async fn take_driver(&mut self, workload: Workload, program: Program) -> Result<Driver, Error> {
+        let mut driver = match self.drivers.remove(&(workload.section(), program)) {
+            Some(driver) => driver,
+            None => Driver::start(program, &self.directory.0)?,
+        };
+        if program == Program::Curator && driver.warm.insert(workload) {
+            self.drive(&mut driver, workload, WARM_UP_ROUNDS * self.seconds).await?;
+        }
+        Ok(driver)
+    }
+
+    /// Lets a driver run a round on a new node, without a proxy.
+    async fn drive(
+        &self,
+        driver: &mut Driver,
+        workload: Workload,
+        seconds: f64,
+    ) -> Result<f64, Error> {
+        let (server, data) = match workload.section() {
+            Section::Client => (self.ours()?, DATA),
+            _ => (self.apache, &[][..]),
+        };
+        let path = server.new_node(data).await?;
+        driver.run(workload, &server.address.to_string(), &path, seconds).await
+    }
+
+    fn ours(&self) -> Result<&Server, Error> {
+        Ok(self.ours.as_ref().ok_or("znode-server is not running")?)
+    }
+}
+
+/// Returns how many requests a second a server answers to sessions with 64 pending requests each.
+async fn load(server: &Server, mode: &str, sessions: u32, seconds: f64) -> Result<f64, Error> {
+    let (address, sessions) = (server.address.to_string(), sessions.to_string());
+    let arguments =
+        ["--no-embedded", "--against", &address, "--sessions", &sessions, "--depth", "64"];
+    bench(mode, seconds, &arguments, Figure::PerSecond).await
+}
+
+/// Sends single requests for some seconds, and returns their mean time in milliseconds.
+#[expect(clippy::disallowed_methods, reason = "programs may read the clock")]
+async fn round_trip_ms(client: &Client, seconds: f64) -> Result<f64, Error> {
+    let end = Instant::now() + Duration::try_from_secs_f64(seconds)?;
+    let (mut total, mut count) = (Duration::ZERO, 0_u32);
+    while count == 0 || Instant::now() < end {
+        sleep(PROBE_PAUSE).await;
+        let sent = Instant::now();
+        client.exists("/").await?;
+        total += sent.elapsed();
+        count += 1;
+    }
+    Ok(total.as_secs_f64() * 1e3 / f64::from(count))
 }

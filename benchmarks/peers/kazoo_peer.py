@@ -1,197 +1,187 @@
-"""Runs the benchmark's load with kazoo; see peers.sh."""
+"""Runs the workloads of `compare` with kazoo. ../driver explains each of them."""
 
-import json
 import os
 import sys
 import threading
 import time
+from collections import deque
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 from kazoo.client import KazooClient
-from kazoo.exceptions import NodeExistsError
-from kazoo.recipe.queue import Queue
+from kazoo.exceptions import ConnectionClosedError
 
-MODE, CONNECT, SESSIONS, DEPTH, PAYLOAD, WARMUP, SECONDS, _NODES = sys.argv[1:]
-# The maximum number of items in a queue. Producers wait for space.
-ROOM = threading.Semaphore(64)
-MARK = "/peer-%d" % os.getpid()
-DATA = b"x" * int(PAYLOAD)
+DATA = b"x" * 100
+SETTLE_SECONDS = 0.01
 
 
-class Span:
-    """The span of time that is measured, which begins when all sessions are open."""
+class Round:
+    """One round of a workload, with its sessions and the times of its operations."""
 
-    begin = end = 0.0
+    def __init__(self, address: str, path: str, count: str, seconds: str) -> None:
+        self.address = address
+        self.path = path
+        self.count = int(count)
+        self.seconds = float(seconds)
+        self.sessions: list[KazooClient] = []
+        # The time begins after this many operations, which fill queues or create parents.
+        self.ignored = 1
+        self.end = 0.0
+        self.times: list[float] = []
 
-    @classmethod
-    def starts(cls):
-        cls.begin = time.monotonic() + float(WARMUP)
-        cls.end = cls.begin + float(SECONDS)
-
-
-class Times:
-    """The number of operations, and the time of each that began and ended in the span."""
-
-    def __init__(self):
-        self.done, self.each = 0, []
-
-    def note(self, asked):
-        """Records an operation, and returns whether the span continues."""
-        now = time.monotonic()
-        if Span.begin <= now <= Span.end:
-            self.done += 1
-            if asked >= Span.begin:
-                self.each.append(now - asked)
-        return now < Span.end
-
-
-def again(turn, times):
-    while True:
-        asked = time.monotonic()
-        turn()
-        if not times.note(asked):
-            return
-
-
-def for_ever(turn, _times):
-    while True:
-        turn()
-
-
-def requests(client, path, times):
-    """Keeps several requests pending."""
-    try:
-        client.create(path, DATA)
-    except NodeExistsError:
-        pass
-    room = threading.Semaphore(int(DEPTH))
-
-    def ask():
-        if MODE == "set":
-            return client.set_async(path, DATA)
-        return client.get_async(path)
-
-    while time.monotonic() < Span.end:
-        room.acquire()
-        asked = time.monotonic()
-
-        def answered(result, asked=asked):
-            result.get()
-            times.note(asked)
-            room.release()
-
-        ask().rawlink(answered)
-    for _ in range(int(DEPTH)):
-        room.acquire()
-
-
-def take_and_release(lock):
-    with lock:
-        pass
-
-
-def put(queue):
-    ROOM.acquire()
-    queue.put(DATA)
-
-
-def take(queue):
-    while queue.get() is None:
-        pass
-    ROOM.release()
-
-
-def count(counter):
-    counter += 1
-
-
-def report(done, each, seconds, cpu):
-    each.sort()
-    figures = {
-        "operations_per_second": done / seconds,
-        "p50_us": each[len(each) // 2] * 1e6,
-        "p99_us": each[int((len(each) - 1) * 0.99)] * 1e6,
-        "cpu_us_per_operation": cpu * 1e6 / done,
-    }
-    print(json.dumps(figures), flush=True)
-    os._exit(0)
-
-
-def bursts():
-    """All sessions take the same lock once, and begin again when the last one has released it."""
-    clients = [KazooClient(CONNECT, timeout=30) for _ in range(int(SESSIONS))]
-    gate = threading.Barrier(len(clients) + 1)
-
-    def contend(lock):
-        while True:
-            gate.wait()
-            take_and_release(lock)
-            gate.wait()
-
-    for client in clients:
+    def open(self) -> KazooClient:
+        client = KazooClient(self.address, timeout=30)
         client.start()
-        threading.Thread(target=contend, args=(client.Lock(MARK),), daemon=True).start()
-    Span.starts()
-    done, took, before = 0, 0.0, None
-    while time.monotonic() < Span.end:
-        if before is None and time.monotonic() >= Span.begin:
-            before = time.process_time()
-        began = time.monotonic()
-        gate.wait()
-        gate.wait()
-        if before is not None:
-            done += len(clients)
-            took += time.monotonic() - began
-    report(done, [took / done], took, time.process_time() - before)
+        self.sessions.append(client)
+        return client
+
+    def close(self, client: KazooClient) -> None:
+        client.stop()
+        client.close()
+        self.sessions.remove(client)
+
+    def record(self, took: float) -> None:
+        if self.ignored > 0:
+            self.ignored -= 1
+            self.end = time.monotonic() + self.seconds
+        else:
+            self.times.append(took)
+
+    def is_over(self) -> bool:
+        return bool(self.times) and time.monotonic() >= self.end
+
+    def repeat(self, operation: Callable[[], object]) -> None:
+        while not self.is_over():
+            began = time.monotonic()
+            operation()
+            self.record(time.monotonic() - began)
+
+    def await_children(self, client: KazooClient, count: int) -> None:
+        while len(client.get_children(self.path)) != count:
+            pass
 
 
-def fail(told):
-    """An error in a thread ends the process, and must not look like a slow client."""
-    threading.__excepthook__(told)
+class Candidate:
+    """A session that takes part in an election, on a thread of its own."""
+
+    def __init__(self, client: KazooClient, path: str) -> None:
+        self.client = client
+        self.elected_at = 0.0
+        self.elected = threading.Event()
+        self.closed = threading.Event()
+        threading.Thread(target=self.run, args=(path,), daemon=True).start()
+
+    def run(self, path: str) -> None:
+        try:
+            self.client.Election(path).run(self.lead)
+        except ConnectionClosedError:
+            # The session was closed, as intended, so kazoo cannot delete its node.
+            pass
+
+    def lead(self) -> None:
+        self.elected_at = time.monotonic()
+        self.elected.set()
+        self.closed.wait()
+
+
+def hand_over(this: Round) -> None:
+    this.ignored = this.count
+    released: float | None = None
+
+    def contend(client: KazooClient) -> None:
+        nonlocal released
+        lock = client.Lock(this.path)
+        is_over = False
+        while not is_over:
+            with lock:
+                is_over = this.is_over()
+                if released is not None and not is_over:
+                    this.record(time.monotonic() - released)
+                released = time.monotonic()
+
+    with ThreadPoolExecutor(this.count) as threads:
+        clients = list(threads.map(lambda _: this.open(), range(this.count)))
+        list(threads.map(contend, clients))
+
+
+def free_lock(this: Round) -> None:
+    client = this.open()
+    lock = client.Lock(this.path)
+    while not this.is_over():
+        requested = time.monotonic()
+        with lock:
+            this.record(time.monotonic() - requested)
+        this.await_children(client, 0)
+
+
+def election(this: Round) -> None:
+    candidates: deque[Candidate] = deque()
+
+    def close_leader() -> None:
+        leader = candidates.popleft()
+        this.close(leader.client)
+        leader.closed.set()
+        if candidates:
+            candidates[0].elected.wait()
+
+    while not this.is_over():
+        while len(candidates) < this.count:
+            candidates.append(Candidate(this.open(), this.path))
+            this.await_children(candidates[-1].client, len(candidates))
+        time.sleep(SETTLE_SECONDS)
+        closed = time.monotonic()
+        close_leader()
+        this.record(candidates[0].elected_at - closed)
+    while candidates:
+        close_leader()
+
+
+def queue(this: Round) -> None:
+    producer = this.open().Queue(this.path + "/queue")
+    consumer = this.open().Queue(this.path + "/queue")
+    for _ in range(this.count):
+        producer.put(DATA)
+
+    def put_and_take() -> None:
+        producer.put(DATA)
+        if consumer.get() is None:
+            raise RuntimeError("the queue is empty")
+
+    this.repeat(put_and_take)
+
+
+def counter(this: Round) -> None:
+    shared = this.open().Counter(this.path + "/counter")
+
+    def add_one() -> None:
+        nonlocal shared
+        shared += 1
+
+    this.repeat(add_one)
+
+
+def fail(failure: threading.ExceptHookArgs) -> None:
+    """Ends the process after an error in a thread, which must not look like a slow client."""
+    threading.__excepthook__(failure)
     os._exit(1)
 
 
-def main():
+def main() -> None:
     threading.excepthook = fail
-    if MODE == "contend-once":
-        bursts()
-    counted, others, samples = [], [], []
-
-    def add(group, target, *arguments):
-        times = Times()
-        group.append(threading.Thread(target=target, args=(*arguments, times), daemon=True))
-        return times
-
-    for number in range(int(SESSIONS)):
-        client = KazooClient(CONNECT, timeout=30)
-        client.start()
-        own = "%s-%d" % (MARK, number)
-        if MODE in ("get", "set"):
-            samples.append(add(counted, requests, client, own))
-        elif MODE in ("lock", "contend"):
-            lock = client.Lock(own if MODE == "lock" else MARK)
-            samples.append(add(counted, again, lambda lock=lock: take_and_release(lock)))
-        elif MODE == "counter":
-            counter = client.Counter(MARK)
-            samples.append(add(counted, again, lambda counter=counter: count(counter)))
-        elif MODE == "queue":
-            queue = Queue(client, MARK)
-            samples.append(add(counted, again, lambda queue=queue: take(queue)))
-            producer = KazooClient(CONNECT, timeout=30)
-            producer.start()
-            queue = Queue(producer, MARK)
-            add(others, for_ever, lambda queue=queue: put(queue))
-        else:
-            sys.exit("kazoo does not support the mode %s" % MODE)
-    Span.starts()
-    for thread in counted + others:
-        thread.start()
-    time.sleep(max(0.0, Span.begin - time.monotonic()))
-    before = time.process_time()
-    for thread in counted:
-        thread.join()
-    cpu = time.process_time() - before
-    done = sum(times.done for times in samples)
-    report(done, sum((times.each for times in samples), []), float(SECONDS), cpu)
+    workloads = {
+        "hand-over": hand_over,
+        "free-lock": free_lock,
+        "election": election,
+        "queue": queue,
+        "counter": counter,
+    }
+    for line in sys.stdin:
+        workload, *arguments = line.split()
+        this = Round(*arguments)
+        workloads[workload](this)
+        with ThreadPoolExecutor(this.count) as threads:
+            list(threads.map(this.close, list(this.sessions)))
+        print(sum(this.times) / len(this.times) * 1e3, flush=True)
 
 
 main()

@@ -8,12 +8,13 @@ use std::process::Command;
 use znode_testing::Config;
 
 /// The pages outside of `docs/`.
-const GUIDES: [&str; 8] = [
+const GUIDES: [&str; 9] = [
     "ARCHITECTURE.md",
     "BENCHMARKS.md",
     "CONTRIBUTING.md",
     "README.md",
     "cli/README.md",
+    "benchmarks/README.md",
     "recipes/README.md",
     "testing-server/README.md",
     "testing-server/macros/README.md",

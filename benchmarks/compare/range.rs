@@ -1,0 +1,107 @@
+//! The figure of a cell: the median and the range of its rounds.
+
+/// The median of some rounds, and a range that contains all of them.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Range {
+    pub(crate) median: f64,
+    low: f64,
+    high: f64,
+}
+
+impl Range {
+    /// Returns the figure for positive results, or `None` if there are none. The limits are rounded
+    /// outwards to the digits that are printed, so a reader draws the same conclusions as this code.
+    pub(crate) fn of(rounds: &[f64]) -> Option<Self> {
+        let mut sorted = rounds.to_vec();
+        sorted.sort_by(f64::total_cmp);
+        let low = rounded(*sorted.first()?, f64::floor);
+        let high = rounded(*sorted.last()?, f64::ceil);
+        let median = f64::midpoint(sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2]);
+        Some(Self { median, low, high })
+    }
+
+    /// Reads a cell that begins with the result of [`Self::text`].
+    pub(crate) fn parse(cell: &str) -> Option<Self> {
+        let (median, rest) = cell.split_once(' ')?;
+        let (low, high) = rest.split_once('(')?.1.split_once(')')?.0.split_once('–')?;
+        Some(Self {
+            median: median.parse().ok()?,
+            low: low.parse().ok()?,
+            high: high.parse().ok()?,
+        })
+    }
+
+    pub(crate) fn text(self, unit: &str) -> String {
+        format!("{} {unit} ({}–{})", short(self.median), short(self.low), short(self.high))
+    }
+
+    pub(crate) fn overlaps(self, other: Self) -> bool {
+        self.low <= other.high && other.low <= self.high
+    }
+
+    pub(crate) fn contains(self, value: f64) -> bool {
+        (self.low..=self.high).contains(&value)
+    }
+
+    /// Says how many times better or worse this figure is than another one.
+    pub(crate) fn verdict(self, other: Self, more_is_better: bool) -> String {
+        if self.overlaps(other) {
+            return "equal".to_owned();
+        }
+        let ratio = (self.median / other.median).max(other.median / self.median);
+        let ratio = if ratio < 1.1 { format!("{ratio:.2}") } else { short(ratio) };
+        let is_better = (self.median > other.median) == more_is_better;
+        format!("{ratio}× {}", if is_better { "better" } else { "worse" })
+    }
+}
+
+/// Prints a positive number with two significant digits.
+pub(crate) fn short(value: f64) -> String {
+    let value = rounded(value, f64::round);
+    let decimals = (0..9).zip(0..).find(|(_, power)| value * 10_f64.powi(*power) > 9.999);
+    format!("{value:.*}", decimals.map_or(9, |(decimals, _)| decimals))
+}
+
+/// Rounds a positive number to two significant digits.
+fn rounded(value: f64, round: fn(f64) -> f64) -> f64 {
+    let power = value.log10().floor() - 1.0;
+    // Only powers of ten above one are exact, and equal limits must stay equal.
+    let scale = 10_f64.powf(power.abs());
+    if power < 0.0 { round(value * scale) / scale } else { round(value / scale) * scale }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn range(rounds: &[f64]) -> Range {
+        Range::of(rounds).unwrap()
+    }
+
+    #[test]
+    fn printed_range_contains_all_rounds_and_is_read_back() {
+        for (rounds, text) in [
+            (&[41.2, 40.9, 41.4][..], "41 ms (40–42)"),
+            (&[0.0791, 0.0912, 0.084, 0.088], "0.086 ms (0.079–0.092)"),
+            (&[1234.0, 987.0, 1301.0], "1200 ms (980–1400)"),
+            (&[9.96], "10 ms (9.9–10)"),
+            (&[0.996, 1.02], "1.0 ms (0.99–1.1)"),
+        ] {
+            let range = range(rounds);
+            assert_eq!(range.text("ms"), text);
+            let read = Range::parse(text).unwrap();
+            assert_eq!((read.low, read.high), (range.low, range.high));
+        }
+        assert_eq!(Range::of(&[]), None);
+        assert_eq!(Range::parse("–"), None);
+    }
+
+    #[test]
+    fn figures_are_equal_if_their_ranges_overlap() {
+        let ours = range(&[10.0, 20.0, 30.0]);
+        assert_eq!(ours.verdict(range(&[30.0, 60.0, 70.0]), false), "equal");
+        assert_eq!(ours.verdict(range(&[31.0, 60.0, 70.0]), false), "3.0× better");
+        assert_eq!(ours.verdict(range(&[31.0, 60.0, 70.0]), true), "3.0× worse");
+        assert_eq!(range(&[98.0]).verdict(range(&[95.0]), true), "1.03× better");
+    }
+}

@@ -1,0 +1,115 @@
+//! Runs the workloads of `compare` with znode's client and recipes. The programs in `peers/` do the
+//! same with other clients.
+
+mod workloads;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use znode::Client;
+use znode_recipes::{Counter, LeaderLatch, Mutex, SimpleQueue};
+
+use crate::workloads::{Locker, Meter, Outcome, Round, Session, await_children, now};
+
+/// The data of an item.
+const DATA: &[u8] = &[b'x'; 100];
+
+/// The pause before a leader leaves, so that the work of the newest candidate is not measured.
+const SETTLE: Duration = Duration::from_millis(10);
+
+fn main() -> Outcome<()> {
+    workloads::serve(async |round| match round.workload.as_str() {
+        "reads" => workloads::reads::<Client>(round).await,
+        "hand-over" => workloads::hand_over::<Client>(round).await,
+        "free-lock" => workloads::free_lock::<Client>(round).await,
+        "election" => election(round).await,
+        "queue" => queue(round).await,
+        "counter" => counter(round).await,
+        other => Err(format!("znode has no workload {other}").into()),
+    })
+}
+
+/// Returns the milliseconds from the call that closes the leader's session until the next candidate
+/// leads.
+async fn election(round: &Round) -> Outcome<f64> {
+    let mut candidates = VecDeque::new();
+    let mut meter = Meter::new(round, 1);
+    while !meter.is_over() {
+        while candidates.len() < round.count {
+            let client = Client::open(&round.address).await?;
+            let candidacy = LeaderLatch::new(&client, &round.path).join();
+            await_children(&client, &round.path, candidates.len() + 1).await?;
+            candidates.push_back((client, candidacy));
+        }
+        tokio::time::sleep(SETTLE).await;
+        let (leader, _candidacy) = candidates.pop_front().ok_or("there is no candidate")?;
+        let (_, next) = candidates.front().ok_or("an election needs two candidates")?;
+        let closed = now();
+        let closing = leader.close();
+        next.until_leader().await?;
+        meter.record(closed.elapsed());
+        closing.await?;
+    }
+    Ok(meter.mean_ms())
+}
+
+/// Returns the milliseconds in which one session puts an item, and then another one takes the oldest.
+async fn queue(round: &Round) -> Outcome<f64> {
+    let path = format!("{}/queue", round.path);
+    let producer = SimpleQueue::new(&Client::open(&round.address).await?, &path);
+    let consumer = SimpleQueue::new(&Client::open(&round.address).await?, &path);
+    for _ in 0..round.count {
+        producer.put(DATA).await?;
+    }
+    repeat(round, async || {
+        producer.put(DATA).await?;
+        consumer.take().await?;
+        Ok(())
+    })
+    .await
+}
+
+/// Returns the milliseconds for adding one to a counter.
+async fn counter(round: &Round) -> Outcome<f64> {
+    let client = Client::open(&round.address).await?;
+    let counter = Counter::<i64>::new(&client, format!("{}/counter", round.path));
+    repeat(round, async || {
+        counter.add(1).await?;
+        Ok(())
+    })
+    .await
+}
+
+/// Repeats an operation, and returns its mean time in milliseconds.
+async fn repeat(round: &Round, operation: impl AsyncFn() -> Outcome<()>) -> Outcome<f64> {
+    let mut meter = Meter::new(round, 1);
+    while !meter.is_over() {
+        let began = now();
+        operation().await?;
+        meter.record(began.elapsed());
+    }
+    Ok(meter.mean_ms())
+}
+
+impl Session for Client {
+    async fn open(address: &str) -> Outcome<Self> {
+        Ok(Self::connect(address).await?)
+    }
+
+    async fn read(&self, path: &str) -> Outcome<()> {
+        self.get_data(path).await?;
+        Ok(())
+    }
+}
+
+impl Locker for Client {
+    async fn with_lock(&self, path: &str, granted: impl FnOnce() + Send) -> Outcome<()> {
+        let guard = Mutex::new(self, path).lock().await?;
+        granted();
+        Ok(guard.release().await?)
+    }
+
+    async fn children(&self, path: &str) -> Outcome<usize> {
+        Ok(self.get_children(path).await?.len())
+    }
+}
