@@ -9,6 +9,7 @@
 
 mod abort_on_drop;
 mod attempt;
+mod batching;
 mod clock;
 pub(crate) mod deadline;
 pub mod event_queue;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Sleep;
 
 use super::attempt::{explained, is_lasting};
+use super::batching::yield_to_callers;
 use super::clock::Clock;
 use super::last_step::{LastStep, Leaving};
 use super::link::{Link, LinkEvent};
@@ -121,10 +122,11 @@ impl SendTask {
     /// Runs until the session has ended. Every request gets an answer or an error.
     pub(crate) async fn run(mut self) {
         loop {
-            self.turn();
+            let replies = self.turn();
             if self.session.ending().is_some() {
                 return;
             }
+            yield_to_callers(replies).await;
             // The order of the arms is fixed, so that a simulated run replays. No arm can starve
             // the others, because each turn takes submissions and checks the time, whatever has
             // woken the task.
@@ -171,8 +173,8 @@ impl SendTask {
     }
 
     /// Passes new submissions and the present time to the session, and executes the session's
-    /// output.
-    fn turn(&mut self) {
+    /// output. Returns the number of replies that callers have got.
+    fn turn(&mut self) -> usize {
         let now = self.clock.now();
         if now > self.armed {
             self.note_delay(now);
@@ -186,8 +188,9 @@ impl SendTask {
             self.need.end_period();
             deadline = self.session.next_deadline();
         }
-        self.perform(now);
+        let replies = self.perform(now);
         self.arm(deadline);
+        replies
     }
 
     /// Tells the handles until when the session lives. Ends the session if one of them has already
@@ -319,11 +322,12 @@ impl SendTask {
         self.session.step(now, Input::Broken, &mut self.out);
     }
 
-    /// Executes the output of the session, in order.
-    fn perform(&mut self, now: Moment) {
+    /// Executes the output of the session, in order. Returns the number of replies in it.
+    fn perform(&mut self, now: Moment) -> usize {
         if self.out.is_empty() {
-            return;
+            return 0;
         }
+        let mut replies = 0;
         self.shared.set_last_zxid(self.session.last_zxid());
         self.shared.set_valid_until(self.session.valid_until());
         let ending = self.session.ending();
@@ -382,6 +386,7 @@ impl SendTask {
                     self.observer.answered(now, asked.note.as_deref(), &outcome);
                     // The caller may have stopped waiting.
                     drop(asked.reply.send(outcome));
+                    replies += 1;
                 }
                 Output::Notify(watcher, notice) => {
                     self.observer.notified(&notice);
@@ -391,6 +396,7 @@ impl SendTask {
         }
         self.release_memory();
         self.observer.publish(self.session.figures());
+        replies
     }
 
     /// Releases memory that the last batches of requests have not needed.

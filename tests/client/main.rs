@@ -27,6 +27,7 @@
 //! | `conversions` | tokens, versions and errors as other types |
 //! | `paused` | long times on a paused clock; only on our server |
 //! | `replaced` | sessions that servers keep longer than their clients; only on our server |
+//! | `batches` | requests of many tasks in one write; only on our server |
 //! | `slow_link` | replies that are large for their connection |
 //! | `slow_names` | host names whose lookup takes long; only on our server |
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
@@ -37,6 +38,7 @@ mod routes;
 mod script;
 
 mod acl;
+mod batches;
 mod cancel;
 mod chroot;
 mod close;
