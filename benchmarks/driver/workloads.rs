@@ -59,7 +59,7 @@ pub(crate) struct Meter {
 
 /// Runs a round for each line of the standard input, and prints its result. The runtime has a
 /// thread for each core.
-pub(crate) fn serve(run: impl AsyncFn(&Round) -> Outcome<f64>) -> Outcome<()> {
+pub(crate) fn serve(mut run: impl AsyncFnMut(&Round) -> Outcome<f64>) -> Outcome<()> {
     let runtime = tokio::runtime::Runtime::new()?;
     for line in std::io::stdin().lines() {
         println!("{}", runtime.block_on(run(&Round::parse(&line?)?))?);
