@@ -189,14 +189,19 @@ pub mod sasl;
 #[doc(hidden)]
 pub mod session;
 
+// The reference of `Client` lists its methods in the order of these modules.
+mod ops;
+
 mod client;
+
 mod connect;
-mod error;
+
 mod framework;
+
+mod error;
 mod io;
 #[cfg(test)]
 mod manual_links;
-mod ops;
 mod supervisor;
 mod tap;
 mod types;

@@ -30,7 +30,7 @@ impl Handle {
         Self { closer: Arc::new(Closer(Arc::clone(&shared))), shared, runtime, owner }
     }
 
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.closer.close();
     }
 }

@@ -18,6 +18,7 @@ use crate::session::report_delay;
 use crate::types::event::ClientEvent;
 use crate::types::state::{State, StateChange, StateListener};
 
+/// # The state of the session
 impl Client {
     /// Returns the id of the session. It is [`SessionId::NONE`] while a
     /// [started](crate::Supervisor::start) supervisor waits for its first session.

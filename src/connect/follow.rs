@@ -61,6 +61,7 @@ pub struct HostListUpdater {
 #[deprecated(note = "use `HostListUpdater`")]
 pub type Follower = HostListUpdater;
 
+/// # The list of servers
 impl Client {
     /// Replaces the client's list of servers. If the client's present server is not in the new
     /// list, the client moves to another server. Otherwise, the client decides at random whether it

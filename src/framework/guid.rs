@@ -16,6 +16,21 @@ impl Client {
     pub fn guid(&self) -> String {
         uuid(self.random(), self.random())
     }
+
+    /// Returns a random number, for unique names. Do not use this number as a secret, because it
+    /// can be computed from the seed of the client; see
+    /// [`ConnectOptions::seed`](crate::ConnectOptions::seed).
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// let worker = format!("/workers/{:016x}", client.random());
+    /// client.create(&worker, "", znode::CreateMode::Ephemeral).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn random(&self) -> u64 {
+        self.shared().random()
+    }
 }
 
 /// Returns a new prefix for the name of a protected node: `_c_<uuid>-`. The name that the caller

@@ -20,26 +20,44 @@
 //! | `retry_idempotent` | requests that are repeated until a server has answered |
 //! | `guid` | unique names |
 
-mod containers;
-mod create_or_set;
-mod delete_all;
-mod guaranteed;
-mod guid;
-mod parents;
-mod protected;
-mod proven;
-mod quota;
-pub(crate) mod retry;
-mod retry_idempotent;
-mod sequence_counter;
+// The reference of `Client` lists its methods in the order of these modules.
+mod watch_data;
+
+mod update;
+
 mod transact;
-mod tree;
+
 #[cfg(feature = "serde")]
 mod typed;
-mod update;
+
+mod parents;
+
+mod create_or_set;
+
+mod delete_all;
+
 mod walk;
-mod watch_data;
+
+mod tree;
+
+mod quota;
+
+mod retry_idempotent;
+
+mod proven;
+
 mod witness;
+
+mod guaranteed;
+
+mod protected;
+
+mod containers;
+
+mod guid;
+
+pub(crate) mod retry;
+mod sequence_counter;
 
 pub use create_or_set::Stored;
 pub use parents::Parents;

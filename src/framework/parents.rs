@@ -39,6 +39,7 @@ pub enum Parents {
     Container,
 }
 
+/// # Whole paths and trees
 impl Client {
     /// Creates a node, as [`create`](Self::create) does, and also its missing ancestors. The new
     /// ancestors have no data, and have the default access control list of this client.

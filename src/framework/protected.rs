@@ -13,6 +13,7 @@ use crate::proto::{Stat, Zxid};
 use crate::types::create_mode::CreateMode;
 use crate::types::path;
 
+/// # Helpers for recipes
 impl Client {
     /// Creates a node with a GUID in front of its name, `<parent>/_c_<uuid>-<name>`, so that
     /// exactly one node is created even if replies are lost. (Curator: `withProtection()`, with the

@@ -62,6 +62,7 @@ pub struct Usage {
     pub bytes: u64,
 }
 
+/// # Quotas
 impl Client {
     /// Sets the quota of a node. If the node already has a quota, replaces it.
     ///

@@ -84,6 +84,7 @@ pub(super) fn races(attempts_max: u32) -> RetryPolicy {
 /// close the connection at every attempt.
 pub(super) const ATTEMPTS_MAX: usize = 10;
 
+/// # Operations that survive a lost reply
 impl Client {
     /// Returns the maximum number of bytes that the paths and data in one transaction may have:
     /// `most`, or less if the client limits its requests further.

@@ -38,6 +38,7 @@ pub struct Typed<T> {
     of: PhantomData<fn(T) -> T>,
 }
 
+/// # Typed values
 impl Client {
     /// Returns a client that uses the same session, and reads and writes the data of nodes as a `T`
     /// in JSON. (Feature `serde`.)

@@ -12,6 +12,7 @@ use crate::proto::{Stat, Version};
 /// written, so the clients together always make progress.
 const ATTEMPTS_MAX: usize = 100;
 
+/// # Changing data that was read
 impl Client {
     /// Reads the data of a node, and writes what `change` returns for it. If another client has
     /// written the node in the meantime, reads it again and calls `change` again.

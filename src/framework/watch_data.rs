@@ -97,6 +97,7 @@ impl<T> From<Option<(T, Stat)>> for NodeValue<T> {
 #[must_use = "streams do nothing unless polled"]
 pub struct Watched<T>(Pin<Box<dyn Stream<Item = Result<Option<T>, Error>> + Send>>);
 
+/// # Following nodes
 impl Client {
     /// Returns a stream of the data of a node. It yields the present data, and then the new data
     /// after each change. If the node does not exist or is deleted,

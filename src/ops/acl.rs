@@ -10,6 +10,7 @@ use crate::types::acl::{Acl, InvalidAcl};
 
 use super::create::records;
 
+/// # Access control
 impl Client {
     /// Returns the access control list and the metadata of a node. If the client does not have the
     /// permission ADMIN on the node, each hash in a `digest` id is replaced by `x`.

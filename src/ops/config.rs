@@ -77,6 +77,7 @@ impl Reconfig {
     }
 }
 
+/// # The configuration of the ensemble
 impl Client {
     /// Returns the configuration of the ensemble: a line `server.N=…` for each member, and the
     /// version. A standalone server returns empty data. The chroot of the client has no effect on

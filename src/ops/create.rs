@@ -33,6 +33,7 @@ pub struct Created {
     pub stat: Stat,
 }
 
+/// # Creating, reading, writing and deleting nodes
 impl Client {
     /// Creates a node with the default access control list of this client.
     ///

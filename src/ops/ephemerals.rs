@@ -6,6 +6,7 @@ use crate::proto::replies::NamesReply;
 use crate::proto::requests::PathRequest;
 use crate::proto::{JutePut, OpCode};
 
+/// # Ephemeral nodes of a session
 impl Client {
     /// Returns the paths of this session's ephemeral nodes, but only those paths that begin with
     /// `prefix`. The prefix `/` finds all ephemeral nodes below the client's chroot. The prefix is

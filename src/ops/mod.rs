@@ -1,21 +1,38 @@
 //! The basic operations of a client, which send one request each. Each file has one family of them.
 
-mod acl;
-mod auth;
-mod child_names;
-mod children;
-mod config;
+// The reference of `Client` lists its methods in the order of these modules.
+mod session;
+
 mod create;
+
 mod data;
-mod default_watch;
-mod delete;
-mod ephemerals;
+
 mod exists;
-mod multi;
-mod multi_read;
-mod submit;
+
+mod children;
+
+mod delete;
+
 mod sync;
+
+mod multi;
+
+mod multi_read;
+
 mod watch;
+
+mod default_watch;
+
+mod acl;
+
+mod auth;
+
+mod ephemerals;
+
+mod config;
+
+mod child_names;
+mod submit;
 
 pub use auth::ClientInfo;
 pub use child_names::ChildNames;

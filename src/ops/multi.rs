@@ -163,6 +163,7 @@ impl Verb {
     }
 }
 
+/// # Several operations in one request
 impl Client {
     /// Executes several writes as one transaction: either all of them, in the given order, or none.
     /// Each operation sees the effects of the operations before it.

@@ -47,6 +47,7 @@ impl AddWatchMode {
     }
 }
 
+/// # Persistent and default watches
 impl Client {
     /// Sets a persistent watch on a node, and returns its watcher, a stream of changes. The node
     /// need not exist. The watch remains until the watcher is dropped. After a reconnect, the

@@ -1,0 +1,105 @@
+//! Views: handles of the same session with another chroot, access control list, time limit or
+//! compression.
+
+use std::time::Duration;
+
+use super::Client;
+//DEL
+use crate::error::Error;
+use crate::types::acl::Acl;
+use crate::types::path::Path;
+
+/// # Views with other settings
+impl Client {
+    /// Returns the chroot of this client.
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// let billing = client.with_chroot("/billing")?;
+    /// assert_eq!(billing.chroot().as_str(), "/billing");
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn chroot(&self) -> &Path {
+        self.chroot.path()
+    }
+
+    /// Returns a client that uses the same session, but has another chroot. `below` is the path of
+    /// the new chroot, relative to the chroot of this client. The node at this path need not exist,
+    /// and is not created.
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// let billing = client.with_chroot("/billing")?;
+    /// billing.get_data("/rate").await?; // reads "/billing/rate"
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// `InvalidPath`.
+    pub fn with_chroot(&self, below: &str) -> Result<Self, Error> {
+        let chroot = self.chroot.join(below);
+        let chroot = chroot.map_err(|invalid| Error::invalid_path("with_chroot", invalid))?;
+        Ok(Self { chroot, ..self.clone() })
+    }
+
+    /// Returns a client that uses the same session, and creates nodes with the access control list
+    /// `acl` by default.
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// use znode::{Acl, CreateMode};
+    ///
+    /// let ours = client.with_default_acl(vec![Acl::creator_all()]);
+    /// ours.create("/secret", "", CreateMode::Persistent).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_default_acl(&self, acl: Vec<Acl>) -> Self {
+        Self { default_acl: acl.into(), ..self.clone() }
+    }
+
+    /// Returns a client that uses the same session, and waits at most `timeout` for the answer to
+    /// each request. The time begins when the request is queued.
+    /// [`Reply::timeout`](crate::Reply::timeout) describes what happens to a request after the
+    /// timeout. If an operation consists of several requests, the limit applies to each of them.
+    /// Deletions that continue in the background have no time limit, so that no nodes are left
+    /// behind.
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// let hasty = client.with_deadline(std::time::Duration::from_millis(200));
+    /// let (rate, _) = hasty.get_data("/rate").await?;
+    /// hasty.without_deadline().delete_all("/jobs/done").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_deadline(&self, timeout: Duration) -> Self {
+        Self { deadline: Some(timeout), ..self.clone() }
+    }
+
+    /// Returns a client that uses the same session, and has no time limit for requests.
+    #[must_use]
+    pub fn without_deadline(&self) -> Self {
+        Self { deadline: None, ..self.clone() }
+    }
+
+    /// Returns a client that uses the same session, and neither compresses the data that it writes
+    /// nor decompresses the data that it reads. The original client keeps its own setting for
+    /// compression (feature `gzip`).
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// let (stored, _) = client.without_compression().get_data("/rate").await?;
+    /// println!("{} bytes are stored", stored.len());
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn without_compression(&self) -> Self {
+        self.plain()
+    }
+}

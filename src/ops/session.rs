@@ -1,0 +1,138 @@
+//! Opens and closes a session.
+
+use std::future::Future;
+use std::sync::Arc;
+
+use crate::client::Client;
+use crate::client::session_ticket::SessionTicket;
+use crate::connect::options::ConnectOptions;
+use crate::error::Error;
+use crate::proto::SessionId;
+use crate::session::Ending;
+
+/// # Opening and closing a session
+impl Client {
+    /// Connects to an ensemble and opens a session, with the defaults of [`ConnectOptions`].
+    ///
+    /// `connect_string` contains the servers, and optionally a chroot, the node below which the
+    /// client works; see [`ConnectString`](crate::ConnectString).
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), znode::Error> {
+    /// let client = znode::Client::connect("zk1:2181,zk2:2181/billing").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// - `InvalidConnectString`, before anything is sent;
+    /// - `Tls(NotConfigured)` if a server has the scheme `tls://`, which needs
+    ///   `ConnectOptions::tls` (feature `tls`);
+    /// - `ConnectTimeout` if no server has confirmed the session within 10 seconds. The message
+    ///   says for each server why it could not be used.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped after a session was opened, this session is closed.
+    ///
+    /// # Panics
+    /// In a tokio runtime without time or IO, unless the client has its own thread.
+    pub async fn connect(connect_string: &str) -> Result<Self, Error> {
+        ConnectOptions::new().connect(connect_string).await
+    }
+
+    /// Closes the session: the servers delete its ephemeral nodes and remove its watches.
+    /// Operations that were called before `close` are still executed. Every operation that is
+    /// called after `close` fails with `Closed`, even through another handle to this session.
+    ///
+    /// If the session has already ended for this client, there is nothing to close, and this method
+    /// returns `Ok`; [`ConnectOptions::replace`] closes such a session if the servers still keep
+    /// it. If the connected server does not answer, this method returns an error after up to two
+    /// thirds of the session timeout.
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// client.close().await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// `ConnectionLoss` if no server has confirmed that the session is closed, for example because
+    /// the client has no connection at this time. The session then ends when its timeout has
+    /// passed, at the latest. All handles to the session are closed nevertheless.
+    ///
+    /// # Cancel safety
+    /// The request is queued when this method is called; dropping the future does not cancel it.
+    pub fn close(&self) -> impl Future<Output = Result<(), Error>> + Send + use<> {
+        self.shared().announce_close();
+        let was_open = !self.state().is_terminal();
+        self.handle.close();
+        let shared = Arc::clone(&self.handle.shared);
+        async move {
+            shared.ended().await;
+            match shared.ending() {
+                // No server has confirmed a session, so no request was sent.
+                _ if shared.established().session_id == SessionId::NONE => Ok(()),
+                Some(Ending::LeftToExpire) => Err(Error::close_not_told()),
+                Some(Ending::Expired | Ending::AuthFailed)
+                    if was_open && !shared.handover.is_end_confirmed() =>
+                {
+                    Err(Error::close_not_told())
+                }
+                _ => Ok(()),
+            }
+        }
+    }
+
+    /// Stops this client and all other handles to its session, but does not close the session: the
+    /// servers keep it until its timeout has passed. Another client can resume it with
+    /// [`ConnectOptions::resume`]. Operations that were called before `detach` are completed first.
+    ///
+    /// The ephemeral nodes of the session remain, including the nodes of locks that this client
+    /// holds or waits for. This client cannot delete them any more after it was detached. So
+    /// release a lock before you call `detach`, unless the client that resumes the session should
+    /// continue to hold this lock.
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// use znode::ConnectOptions;
+    ///
+    /// let ticket = client.detach().await?;
+    /// let again = ConnectOptions::new().resume(ticket).connect("zk1:2181").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The reason why the session has ended, if it ended before the client was detached.
+    ///
+    /// # Cancel safety
+    /// The request is queued when this method is called; dropping the future does not cancel it.
+    pub fn detach(&self) -> impl Future<Output = Result<SessionTicket, Error>> + Send + use<> {
+        self.shared().submissions.detach();
+        let shared = Arc::clone(&self.handle.shared);
+        async move {
+            shared.ended().await;
+            match shared.ending() {
+                Some(Ending::Detached) | None => {
+                    Ok(SessionTicket::new(shared.established(), shared.last_zxid()))
+                }
+                Some(ending) => Err(Error::ended("detach", ending)),
+            }
+        }
+    }
+
+    /// Returns whether the client was [detached](Self::detach). A detached client cannot be used
+    /// any more, but its session was not closed.
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// let ticket = client.detach().await?;
+    /// assert!(client.is_detached() && ticket.session_id() == client.session_id());
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn is_detached(&self) -> bool {
+        self.shared().ending() == Some(Ending::Detached)
+    }
+}
