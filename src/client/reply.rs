@@ -13,7 +13,7 @@ use tokio::task::coop::has_budget_remaining;
 use crate::client::Client;
 use crate::client::compression::Compression;
 use crate::client::operation_span::OperationSpan;
-use crate::client::watcher::Armed;
+use crate::client::watcher::PendingWatcher;
 use crate::error::{Action, Error};
 use crate::io::deadline::Deadline;
 use crate::proto::{Decode, Decoder, ErrorCode};
@@ -82,7 +82,7 @@ pub(crate) struct Call {
     /// The chroot to remove from the paths of the answer.
     pub(crate) chroot: Chroot,
     /// The watcher of the request, if it sets a watch.
-    pub(crate) armed: Option<Armed>,
+    pub(crate) armed: Option<PendingWatcher>,
     /// The path and the action of each operation of a transaction.
     pub(crate) op_paths: Box<[(String, Action)]>,
     /// The span of the operation, if a subscriber of `tracing` records it.
@@ -149,7 +149,7 @@ impl Call {
     }
 
     /// Removes and returns the watcher that the operation sets. Panics if the operation sets none.
-    pub(crate) fn watcher(&mut self) -> Armed {
+    pub(crate) fn watcher(&mut self) -> PendingWatcher {
         self.armed.take().expect("the operation was made with a watcher, and is answered once")
     }
 

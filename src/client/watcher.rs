@@ -59,12 +59,12 @@ impl Drop for Claim {
 /// The watcher that a request will set. The client keeps it until the answer arrives, and then
 /// returns it to the caller.
 #[derive(Debug)]
-pub(crate) enum Armed {
+pub(crate) enum PendingWatcher {
     Oneshot(OneshotWatcher),
     Persistent(PersistentWatcher),
 }
 
-impl Armed {
+impl PendingWatcher {
     pub(crate) fn oneshot(self) -> OneshotWatcher {
         match self {
             Self::Oneshot(watcher) => watcher,

@@ -356,7 +356,7 @@ impl Error {
         Self::new(ErrorKind::from(ending), op, Outcome::NotSent)
     }
 
-    pub(crate) fn close_not_told() -> Self {
+    pub(crate) fn close_unconfirmed() -> Self {
         Self::new(ErrorKind::ConnectionLoss, "close", Outcome::Unknown)
     }
 

@@ -191,8 +191,8 @@ impl Client {
                 _ => Ok(()),
             };
         }
-        let lineage = lineage(path);
-        let looks: Vec<_> = lineage.iter().map(|path| self.exists(path)).collect();
+        let path_and_ancestors = path_and_ancestors(path);
+        let looks: Vec<_> = path_and_ancestors.iter().map(|path| self.exists(path)).collect();
         let mut deepest = None;
         for (index, look) in join_all(looks).await.into_iter().enumerate() {
             match look {
@@ -203,7 +203,7 @@ impl Client {
                 Err(error) => return Err(error),
             }
         }
-        let missing = &lineage[deepest.map_or(0, |index| index + 1)..];
+        let missing = &path_and_ancestors[deepest.map_or(0, |index| index + 1)..];
         // The new nodes have no data, so they need no compression.
         let plain = self.plain();
         let made: Vec<_> = missing
@@ -225,7 +225,7 @@ impl Client {
 }
 
 /// Returns a path and its ancestors without the root, from top to bottom.
-fn lineage(path: &str) -> Vec<&str> {
+fn path_and_ancestors(path: &str) -> Vec<&str> {
     let ends = path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]);
     ends.map(|end| &path[..end]).filter(|path| *path != "/").collect()
 }
@@ -236,8 +236,8 @@ mod tests {
 
     #[test]
     fn ancestors_are_listed_from_top_to_bottom() {
-        assert_eq!(lineage("/a/bc/d"), ["/a", "/a/bc", "/a/bc/d"]);
-        assert_eq!(lineage("/a"), ["/a"]);
-        assert!(lineage("/").is_empty());
+        assert_eq!(path_and_ancestors("/a/bc/d"), ["/a", "/a/bc", "/a/bc/d"]);
+        assert_eq!(path_and_ancestors("/a"), ["/a"]);
+        assert!(path_and_ancestors("/").is_empty());
     }
 }

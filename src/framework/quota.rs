@@ -224,7 +224,7 @@ impl Client {
             let what = "the root cannot have a quota, because servers ignore it there".to_owned();
             return Err(Error::bad_arguments(op, what).with_path(Some(path)));
         }
-        Ok((self.unrooted(), format!("{QUOTAS}{full}")))
+        Ok((self.without_view(), format!("{QUOTAS}{full}")))
     }
 
     /// Finds another quota that would be nested with the one stored at `place`. Returns the path of

@@ -79,7 +79,7 @@ impl TransactionContext {
     /// Cancel safe: it only reads. If the future is dropped, the transaction has no witness.
     pub async fn witness(&self, path: &str) -> Result<(), Error> {
         let read = self.client.retry_idempotent(|| self.client.get_data(path)).await?;
-        if self.attempt().take_in_witness(path, read) {
+        if self.attempt().record_witness(path, read) {
             return Ok(());
         }
         let what = "the witness must be read before all other nodes; await `witness` before `get`";
@@ -108,7 +108,7 @@ impl TransactionContext {
             Err(error) if error.kind() == ErrorKind::NoNode => None,
             read => Some(read?),
         };
-        Ok(self.attempt().take_in(path, read))
+        Ok(self.attempt().record_read(path, read))
     }
 
     /// Writes the data of a node when the transaction is committed. If the node does not exist,
@@ -369,7 +369,7 @@ impl Client {
         let look = unread.iter().map(|path| self.retry_idempotent(move || self.exists(path)));
         let found = join_all(look).await;
         for (path, stat) in unread.iter().zip(found) {
-            attempt.take_in_stat(path, stat?.as_ref());
+            attempt.record_stat(path, stat?.as_ref());
         }
         if attempt.is_settled() {
             return Ok(None);

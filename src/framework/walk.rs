@@ -108,21 +108,21 @@ impl Client {
 struct Visit {
     path: String,
     /// The requests for this node, once they are queued.
-    asked: Option<Asked>,
+    requests: Option<NodeRequests>,
 }
 
-struct Asked {
+struct NodeRequests {
     data: Option<Reply<(Bytes, Stat)>>,
     children: Reply<(Vec<String>, Stat)>,
 }
 
 impl Visit {
     fn new(path: String) -> Self {
-        Self { path, asked: None }
+        Self { path, requests: None }
     }
 }
 
-impl Asked {
+impl NodeRequests {
     fn new(client: &Client, path: &str, with_data: bool) -> Self {
         let data = with_data.then(|| client.get_data(path));
         Self { data, children: client.get_children_with_stat(path) }
@@ -151,13 +151,13 @@ impl Walk {
         let mut is_first = true;
         Self(Box::pin(stream! {
             loop {
-                in_flight += ask_ahead(&client, &mut stack, AHEAD_MAX - in_flight, with_data);
-                let Some(Visit { path, asked }) = stack.pop() else { break };
-                let asked = asked.expect("the next node was requested");
+                in_flight += prefetch(&client, &mut stack, AHEAD_MAX - in_flight, with_data);
+                let Some(Visit { path, requests }) = stack.pop() else { break };
+                let requests = requests.expect("the next node was requested");
                 in_flight -= 1;
-                let mut found = asked.node(&path).await;
+                let mut found = requests.node(&path).await;
                 if found.as_ref().is_err_and(is_unanswered) {
-                    let again = || Asked::new(&client, &path, with_data).node(&path);
+                    let again = || NodeRequests::new(&client, &path, with_data).node(&path);
                     found = client.retry_idempotent(again).await;
                 }
                 match found {
@@ -184,16 +184,16 @@ impl Walk {
 /// Queues the requests for the next nodes of the walk, as long as there is `room` for more. One
 /// place is always reserved for the node that is yielded next. Returns the number of nodes that
 /// were requested.
-fn ask_ahead(client: &Client, stack: &mut [Visit], room: usize, with_data: bool) -> usize {
-    let mut asked = 0;
+fn prefetch(client: &Client, stack: &mut [Visit], room: usize, with_data: bool) -> usize {
+    let mut requests = 0;
     for (place, visit) in stack.iter_mut().rev().take(AHEAD_MAX).enumerate() {
-        let has_room = asked + 1 < room || (place == 0 && room > 0);
-        if visit.asked.is_none() && has_room {
-            visit.asked = Some(Asked::new(client, &visit.path, with_data));
-            asked += 1;
+        let has_room = requests + 1 < room || (place == 0 && room > 0);
+        if visit.requests.is_none() && has_room {
+            visit.requests = Some(NodeRequests::new(client, &visit.path, with_data));
+            requests += 1;
         }
     }
-    asked
+    requests
 }
 
 impl Walk {

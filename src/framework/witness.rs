@@ -58,17 +58,17 @@ impl Client {
         let mut ops: Vec<Op> = ops.into_iter().collect();
         let path = path::join(witnesses, &self.protected_name("witness"));
         ops.push(Op::create(&path, "", CreateMode::Ephemeral));
-        let mut witness = Witness { client: self.clone(), path, may_stand: false };
+        let mut witness = Witness { client: self.clone(), path, may_exist: false };
         let mut lost_count = 0;
         let mut retries = unanswered().at_once(1).retries();
         loop {
             let reply = self.multi(ops.iter().cloned());
-            witness.may_stand = true;
+            witness.may_exist = true;
             let lost = match reply.await {
                 Ok(results) => return zxid(&results),
                 Err(error) if is_lost(&error) => error,
                 Err(error) => {
-                    witness.may_stand = error.outcome() == Outcome::Unknown;
+                    witness.may_exist = error.outcome() == Outcome::Unknown;
                     return Err(error);
                 }
             };
@@ -80,7 +80,7 @@ impl Client {
                     return Ok(stat.czxid);
                 }
             }
-            witness.may_stand = false;
+            witness.may_exist = false;
             if lost_count == ATTEMPTS_MAX {
                 return Err(lost);
             }
@@ -106,12 +106,12 @@ fn zxid(results: &[OpResult]) -> Result<Zxid, Error> {
 struct Witness {
     client: Client,
     path: String,
-    may_stand: bool,
+    may_exist: bool,
 }
 
 impl Drop for Witness {
     fn drop(&mut self) {
-        if self.may_stand && !self.client.state().is_terminal() {
+        if self.may_exist && !self.client.state().is_terminal() {
             drop(self.client.spawn_delete(&self.path));
         }
     }

@@ -31,7 +31,7 @@ pub(super) fn explained<R>(
 /// requested a new session.
 fn unconfirmed(error: io::Error, scheme: Scheme, is_new: bool) -> io::Error {
     if let Some(bad) = error.get_ref().and_then(|source| source.downcast_ref::<BadLength>()) {
-        return io::Error::new(io::ErrorKind::InvalidData, bad.speaks());
+        return io::Error::new(io::ErrorKind::InvalidData, bad.describe_peer());
     }
     if !is_closed(&error) {
         return error;
@@ -59,7 +59,7 @@ fn is_closed(error: &io::Error) -> bool {
 
 /// Returns whether another attempt to connect would fail in the same way, until the configuration
 /// of the server or of the client changes.
-pub(super) fn is_lasting(error: &io::Error) -> bool {
+pub(super) fn is_permanent(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::InvalidData)
         || TlsError::of(error).is_some()
 }
@@ -120,7 +120,7 @@ mod tests {
         let bad = frames.next().unwrap_err();
         let error = io::Error::new(io::ErrorKind::InvalidData, bad);
         let error = unconfirmed(error, Scheme::Tcp, true);
-        assert!(is_lasting(&error));
+        assert!(is_permanent(&error));
         error.to_string()
     }
 

@@ -29,7 +29,7 @@ pub(super) struct BadLength {
 impl BadLength {
     /// Returns an explanation for a server that has never sent a valid frame: which protocol it
     /// seems to use.
-    pub(super) fn speaks(&self) -> &'static str {
+    pub(super) fn describe_peer(&self) -> &'static str {
         match self.len.to_be_bytes() {
             [b'H', b'T', b'T', b'P'] => "the server speaks HTTP, not ZooKeeper's protocol",
             // An alert or a handshake message, of any version.

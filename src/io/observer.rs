@@ -17,14 +17,14 @@ pub(crate) const REQUESTS: &str = "znode::request";
 /// What the task of a session remembers of a request until its answer arrives: the channel to the
 /// caller, and the data that traces and metrics need, if there are any.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct PendingRequest {
     pub(super) reply: Responder,
-    pub(super) note: Option<Box<Note>>,
+    pub(super) note: Option<Box<RequestSummary>>,
 }
 
 /// What traces, warnings of slow requests, and metrics say about a request.
 #[derive(Debug)]
-pub(crate) struct Note {
+pub(crate) struct RequestSummary {
     /// The operation, with the name of its method.
     pub(crate) op: &'static str,
     /// The path, as the caller gave it.
@@ -33,7 +33,7 @@ pub(crate) struct Note {
     pub(crate) taken: Moment,
 }
 
-impl Note {
+impl RequestSummary {
     /// Stores what traces, warnings of slow requests and metrics say about a request. Returns
     /// `None` if none of them is enabled.
     pub(crate) fn of(shared: &Shared, op: &'static str, path: Option<&str>) -> Option<Box<Self>> {
@@ -108,7 +108,7 @@ impl Observer {
     pub(super) fn answered(
         &self,
         now: Moment,
-        note: Option<&Note>,
+        note: Option<&RequestSummary>,
         outcome: &Result<Answer, Failure>,
     ) {
         let stats = &self.shared.stats;
@@ -125,7 +125,7 @@ impl Observer {
     }
 
     #[cold]
-    fn report(&self, latency: Duration, note: &Note, outcome: &Result<Answer, Failure>) {
+    fn report(&self, latency: Duration, note: &RequestSummary, outcome: &Result<Answer, Failure>) {
         #[cfg(feature = "metrics")]
         super::meters::request(note.op, outcome, latency);
         let is_slow = self.shared.slow_request.is_some_and(|limit| latency >= limit);

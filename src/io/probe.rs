@@ -38,7 +38,7 @@ pub(crate) async fn probe(shared: Arc<Shared>, host: HostPort) -> ProbeResult {
     };
     let connecting = shared.connect(&host, addresses.clone());
     let found = match tokio::time::timeout(PROBE_TIMEOUT, ask(connecting)).await {
-        Ok(Ok(answer)) => understood(&answer),
+        Ok(Ok(answer)) => parse_mode(&answer),
         _ => Probed::Unreachable,
     };
     ProbeResult { host, addresses, found }
@@ -53,7 +53,7 @@ async fn ask(connecting: Connecting) -> std::io::Result<Vec<u8>> {
     Ok(answer)
 }
 
-fn understood(answer: &[u8]) -> Probed {
+fn parse_mode(answer: &[u8]) -> Probed {
     let answer = String::from_utf8_lossy(answer);
     match answer.lines().find_map(|line| line.strip_prefix("Mode: ")) {
         Some("read-only") => Probed::ReadOnly,
@@ -76,13 +76,13 @@ mod tests {
                 "Zookeeper version: 3.9.3\nLatency min/avg/max: 0/0.0/0\nZxid: 0x0\nMode: {mode}\n\
                  Node count: 5\n"
             );
-            understood(answer.as_bytes())
+            parse_mode(answer.as_bytes())
         };
         assert_eq!(parsed("follower"), Probed::Writable);
         assert_eq!(parsed("read-only"), Probed::ReadOnly);
         let idle = b"This ZooKeeper instance is not currently serving requests\n";
-        assert_eq!(understood(idle), Probed::Unreachable);
-        assert_eq!(understood(b""), Probed::Unreachable, "a balancer that has nobody behind it");
-        assert_eq!(understood(b"srvr is not known here"), Probed::Reachable);
+        assert_eq!(parse_mode(idle), Probed::Unreachable);
+        assert_eq!(parse_mode(b""), Probed::Unreachable, "a balancer that has nobody behind it");
+        assert_eq!(parse_mode(b"srvr is not known here"), Probed::Reachable);
     }
 }

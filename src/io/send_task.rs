@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use tokio::time::Sleep;
 
-use super::attempt::{explained, is_lasting};
+use super::attempt::{explained, is_permanent};
 use super::batching::yield_to_callers;
 use super::clock::Clock;
 use super::last_step::{LastStep, Leaving};
 use super::link::{Link, LinkEvent};
 use super::logins::Logins;
 use super::lookups::Lookups;
-use super::observer::{Asked, Observer};
+use super::observer::{Observer, PendingRequest};
 use super::probe::{ProbeResult, probe};
 use super::recent_need::RecentNeed;
 use super::reconnect_jitter::ReconnectJitter;
@@ -30,7 +30,7 @@ use crate::session::{
     Cause, Config, Ending, Established, Failure, Figures, Input, Outbox, Output, Request,
     SaslResult, Session,
 };
-use crate::tap::Following;
+use crate::tap::FrameDecoder;
 use crate::types::moment::Moment;
 use crate::types::state::State;
 
@@ -61,10 +61,10 @@ enum Event {
 
 /// The task of a session. It owns the state machine, the connection and the watchers.
 pub(crate) struct SendTask {
-    session: Session<Asked>,
-    out: Outbox<Asked>,
+    session: Session<PendingRequest>,
+    out: Outbox<PendingRequest>,
     observer: Observer,
-    tap: Option<Following>,
+    tap: Option<FrameDecoder>,
     link: Link,
     reconnect_jitter: ReconnectJitter,
     lookups: Lookups,
@@ -90,7 +90,7 @@ impl SendTask {
     pub(crate) fn new(
         config: Config,
         shared: Arc<Shared>,
-        tap: Option<Following>,
+        tap: Option<FrameDecoder>,
         reconnect_jitter: ReconnectJitter,
     ) -> Self {
         let clock = shared.clock;
@@ -251,11 +251,16 @@ impl SendTask {
                     }
                     let (body, rest) = bytes.split_at(len);
                     bytes = rest;
-                    Input::Submit(Request { op, body, watch, reply: Asked { reply, note } })
+                    Input::Submit(Request {
+                        op,
+                        body,
+                        watch,
+                        reply: PendingRequest { reply, note },
+                    })
                 }
                 Submission::Unwatch(watcher, reply) => {
                     self.watchers.remove(watcher);
-                    Input::Unwatch(watcher, reply.map(|reply| Asked { reply, note: None }))
+                    Input::Unwatch(watcher, reply.map(|reply| PendingRequest { reply, note: None }))
                 }
                 Submission::Detach => Input::Detach,
                 Submission::UpdateHosts(hosts) => Input::UpdateHosts(hosts),
@@ -306,7 +311,7 @@ impl SendTask {
         let what = if was_connected { "connection lost" } else { "cannot connect" };
         tracing::debug!(%session_id, server = %host, %error, "{what}");
         let error = explained(error, &self.session, session_id);
-        if is_lasting(&error) {
+        if is_permanent(&error) {
             self.session.step(now, Input::RuledOut(host.clone()), &mut self.out);
         }
         self.shared.attempt_failed(&host, error);
@@ -477,7 +482,7 @@ fn enter(
     state: State,
     ending: Option<Ending>,
     shared: &Shared,
-    session: &Session<Asked>,
+    session: &Session<PendingRequest>,
     lookups: &Lookups,
 ) {
     let ending = if state.is_terminal() { ending } else { None };

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use futures::task::AtomicWaker;
 use tokio::sync::oneshot;
 
-use super::observer::Note;
+use super::observer::RequestSummary;
 use super::watchers::WatcherSlot;
 use crate::connect::connect_string::HostPort;
 use crate::proto::OpCode;
@@ -60,7 +60,7 @@ pub(super) enum Submission {
         /// The watcher that the request sets, if any.
         slot: Option<(WatcherId, WatcherSlot)>,
         reply: Responder,
-        note: Option<Box<Note>>,
+        note: Option<Box<RequestSummary>>,
     },
     Unwatch(WatcherId, Option<Responder>),
     Detach,
@@ -70,7 +70,7 @@ pub(super) enum Submission {
 
 /// The reason why a request was not queued.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum NotTaken {
+pub(crate) enum NotQueued {
     /// The session has ended.
     Ended(Ending),
     /// The encoded request has more bytes than are allowed.
@@ -81,20 +81,20 @@ impl Submissions {
     /// Appends a request to the queue. `encode` writes its record.
     ///
     /// # Errors
-    /// [`NotTaken`]; the request was not queued.
+    /// [`NotQueued`]; the request was not queued.
     pub(crate) fn request(
         &self,
         op: OpCode,
         watch: WatchEffect,
         slot: Option<(WatcherId, WatcherSlot)>,
         len_max: usize,
-        note: Option<Box<Note>>,
+        note: Option<Box<RequestSummary>>,
         encode: impl FnOnce(&mut Vec<u8>),
-    ) -> Result<oneshot::Receiver<Result<Answer, Failure>>, NotTaken> {
+    ) -> Result<oneshot::Receiver<Result<Answer, Failure>>, NotQueued> {
         let (reply, answer) = oneshot::channel();
         let mut queue = self.lock();
         if let Some(ending) = queue.ended {
-            return Err(NotTaken::Ended(ending));
+            return Err(NotQueued::Ended(ending));
         }
         let start = queue.batch.bytes.len();
         encode(&mut queue.batch.bytes);
@@ -102,7 +102,7 @@ impl Submissions {
         if len > len_max {
             queue.batch.bytes.truncate(start);
             queue.batch.bytes.shrink_to(start);
-            return Err(NotTaken::TooLarge(len));
+            return Err(NotQueued::TooLarge(len));
         }
         self.append(queue, Submission::Request { op, len, watch, slot, reply, note });
         Ok(answer)

@@ -94,7 +94,7 @@ impl Client {
     /// # Errors
     /// `NoNode` from servers before ZooKeeper 3.5.
     pub fn get_config(&self) -> Reply<(Bytes, Stat)> {
-        self.unrooted().get_data(CONFIG_PATH)
+        self.without_view().get_data(CONFIG_PATH)
     }
 
     /// Returns the same as [`get_config`](Self::get_config), and sets a watch for the next change
@@ -111,7 +111,7 @@ impl Client {
     /// # Errors
     /// As [`get_config`](Self::get_config). After an error, no watch is set.
     pub fn get_config_watched(&self) -> Reply<(Bytes, Stat, OneshotWatcher)> {
-        self.unrooted().get_data_watched(CONFIG_PATH)
+        self.without_view().get_data_watched(CONFIG_PATH)
     }
 
     /// Changes the members of the ensemble. Returns the new configuration once a quorum of its
@@ -161,7 +161,7 @@ impl Client {
     }
 
     /// Returns a client that uses the same session, has no chroot, and does not compress data.
-    pub(crate) fn unrooted(&self) -> Self {
+    pub(crate) fn without_view(&self) -> Self {
         Self { chroot: Chroot::new(Path::root()), ..self.plain() }
     }
 }

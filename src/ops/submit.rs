@@ -7,12 +7,12 @@ use tokio::sync::oneshot;
 
 use crate::client::Client;
 use crate::client::reply::{Call, DecodeFn, Reply};
-use crate::client::watcher::{Armed, Claim, OneshotWatcher, PersistentWatcher};
+use crate::client::watcher::{Claim, OneshotWatcher, PendingWatcher, PersistentWatcher};
 use crate::error::Error;
 use crate::io::deadline::Deadline;
 use crate::io::event_queue::{Keep, event_queue};
-use crate::io::observer::Note;
-use crate::io::submissions::NotTaken;
+use crate::io::observer::RequestSummary;
+use crate::io::submissions::NotQueued;
 use crate::io::watchers::{SlotKind, WatcherSlot};
 use crate::proto::{Decode, OpCode, RequestHeader};
 use crate::session::{Registration, Want, WatchEffect, WatcherId};
@@ -73,12 +73,15 @@ impl Client {
         let (kind, armed) = match want {
             Want::Data | Want::Existence | Want::Children => {
                 let (sender, receiver) = oneshot::channel();
-                (SlotKind::Oneshot(sender), Armed::Oneshot(OneshotWatcher::new(claim, receiver)))
+                (
+                    SlotKind::Oneshot(sender),
+                    PendingWatcher::Oneshot(OneshotWatcher::new(claim, receiver)),
+                )
             }
             Want::Persistent | Want::PersistentRecursive => {
                 let (sender, updates) = event_queue(Keep::Oldest, WatchUpdate::Lagged);
                 let watcher = PersistentWatcher::new(claim, updates);
-                (SlotKind::Persistent(sender), Armed::Persistent(watcher))
+                (SlotKind::Persistent(sender), PendingWatcher::Persistent(watcher))
             }
         };
         let full = self.chroot.full(path);
@@ -104,7 +107,7 @@ impl Client {
         decode: DecodeFn<T>,
     ) -> Reply<T> {
         let shared = self.shared();
-        let note = Note::of(shared, call.op, call.path.as_deref());
+        let note = RequestSummary::of(shared, call.op, call.path.as_deref());
         let len_max = shared.request_len_max.saturating_sub(HEADER_LEN);
         let encode = |out: &mut Vec<u8>| encode(&call, out);
         match shared.submissions.request(op, watch, slot, len_max, note, encode) {
@@ -113,8 +116,8 @@ impl Client {
             }
             Err(not_taken) => {
                 let error = call.name(match not_taken {
-                    NotTaken::Ended(ending) => Error::ended(call.op, ending),
-                    NotTaken::TooLarge(len) => Error::too_large(call.op, len, len_max),
+                    NotQueued::Ended(ending) => Error::ended(call.op, ending),
+                    NotQueued::TooLarge(len) => Error::too_large(call.op, len, len_max),
                 });
                 call.fail(&error);
                 Reply::refused(error)

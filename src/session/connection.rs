@@ -34,7 +34,7 @@ impl<R> Session<R> {
         };
         self.phase = Phase::Handshaking(Handshaking { deadline, sent_at: now });
         self.ruled_out.remove(&self.host);
-        let seen = self.last_zxid.max(self.told_zxid);
+        let seen = self.last_zxid.max(self.reported_zxid);
         let request = self.identity.request(self.timers.requested(), seen, self.read_only_allowed);
         out.frame(|bytes| bytes.put(&request));
     }
@@ -58,7 +58,7 @@ impl<R> Session<R> {
         let cause = self.cause_of_first_failure();
         self.futile_connections = self.futile_connections.saturating_add(1);
         self.cut_off(now);
-        self.doubt = self.doubt.outlived();
+        self.persistent_support = self.persistent_support.outlived();
         self.auth.connection_lost();
         self.try_next(now, out);
         if self.ending().is_none() {
@@ -86,14 +86,14 @@ impl<R> Session<R> {
     /// data until now. This method must be called before the connection is given up. The server may
     /// have kept the session alive, although no recent answer proves this.
     pub(super) fn cut_off(&mut self, now: Moment) {
-        if self.is_heard(now) {
+        if self.has_recent_traffic(now) {
             self.timers.cut_off(now);
         }
     }
 
     /// Returns whether the client is connected and has received something within the last session
     /// timeout.
-    fn is_heard(&self, now: Moment) -> bool {
+    fn has_recent_traffic(&self, now: Moment) -> bool {
         match &self.phase {
             Phase::Connected(connected) => now < connected.last_received + self.timers.timeout(),
             _ => false,
@@ -253,7 +253,7 @@ impl<R> Session<R> {
     /// server may have had no reason to send anything. The connection counts as dead only if the
     /// server does not answer a ping now. The server gets half of the time that the session has
     /// left. The other half remains for connecting to another server.
-    pub(super) fn ran_late(&mut self, now: Moment, out: &mut Outbox<R>) {
+    pub(super) fn process_paused(&mut self, now: Moment, out: &mut Outbox<R>) {
         if self.is_lost(now) {
             return;
         }

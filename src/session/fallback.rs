@@ -26,7 +26,7 @@ const UNANSWERED_CLOSES_MAX: u32 = 2;
 /// not support them closes the connection. Since connections also break for other reasons, a single
 /// broken connection must not end any watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Doubt {
+pub(super) enum PersistentSupport {
     /// The number of connections in a row that the server has closed without answering
     /// `setWatches2`.
     Closes(u32),
@@ -39,7 +39,7 @@ pub(super) enum Doubt {
     Requested,
 }
 
-impl Doubt {
+impl PersistentSupport {
     pub(super) const NONE: Self = Self::Closes(0);
 
     /// Returns whether a new connection restores persistent watches before any other request.
@@ -115,7 +115,7 @@ impl<R> Session<R> {
                 self.create2 = Create2::Known;
                 Some(sent)
             }
-            (OpCode::Multi, ErrorCode::MarshallingError) => self.multi_unread(now, sent, out),
+            (OpCode::Multi, ErrorCode::MarshallingError) => self.multi_undecodable(now, sent, out),
             (OpCode::Multi, ErrorCode::Ok) if self.is_trial(&sent) => {
                 self.avoid_newer_operations();
                 Some(sent)
@@ -128,7 +128,7 @@ impl<R> Session<R> {
             (OpCode::SetWatches | OpCode::SetWatches2, ErrorCode::Ok) => {
                 self.futile_connections = 0;
                 if sent.op == OpCode::SetWatches2 {
-                    self.doubt = Doubt::NONE;
+                    self.persistent_support = PersistentSupport::NONE;
                 }
                 Some(sent)
             }
@@ -187,7 +187,12 @@ impl<R> Session<R> {
     /// decode the older form of the transaction, which is therefore sent before all other requests.
     /// The server may have executed requests that were sent after the transaction, so these must
     /// not be reported as not executed.
-    fn multi_unread(&mut self, now: Moment, sent: Sent<R>, out: &mut Outbox<R>) -> Option<Sent<R>> {
+    fn multi_undecodable(
+        &mut self,
+        now: Moment,
+        sent: Sent<R>,
+        out: &mut Outbox<R>,
+    ) -> Option<Sent<R>> {
         if self.is_trial(&sent) {
             self.create2 = Create2::Untried;
         }
@@ -226,25 +231,25 @@ impl<R> Session<R> {
     /// connects without them.
     pub(super) fn closed_by_server(&mut self, out: &mut Outbox<R>) {
         let upon_them = self.pending.front_op() == Some(OpCode::SetWatches2);
-        self.doubt = match self.doubt {
-            Doubt::Closes(closes) if upon_them => Doubt::Closes(closes + 1),
-            Doubt::Closes(closes) => Doubt::Closes(closes),
-            Doubt::Without => Doubt::Closes(1),
-            Doubt::Requested if upon_them => {
+        self.persistent_support = match self.persistent_support {
+            PersistentSupport::Closes(closes) if upon_them => PersistentSupport::Closes(closes + 1),
+            PersistentSupport::Closes(closes) => PersistentSupport::Closes(closes),
+            PersistentSupport::Without => PersistentSupport::Closes(1),
+            PersistentSupport::Requested if upon_them => {
                 self.give_up_persistent_watches(out);
-                Doubt::NONE
+                PersistentSupport::NONE
             }
-            Doubt::Requested => Doubt::Closes(UNANSWERED_CLOSES_MAX),
+            PersistentSupport::Requested => PersistentSupport::Closes(UNANSWERED_CLOSES_MAX),
         };
     }
 
     /// Returns whether the client connects without restoring its persistent watches, to see whether
     /// they are the reason for closed connections.
     pub(super) fn try_without_persistent(&mut self) -> bool {
-        let without =
-            !self.doubt.restores_persistent() && self.watches.persistent().next().is_some();
+        let without = !self.persistent_support.restores_persistent()
+            && self.watches.persistent().next().is_some();
         if without {
-            self.doubt = Doubt::Without;
+            self.persistent_support = PersistentSupport::Without;
         }
         without
     }
@@ -253,8 +258,8 @@ impl<R> Session<R> {
     /// connection works without them, and the client now requests them to see whether it works with
     /// them, too.
     pub(super) fn first_answer_received(&mut self, now: Moment, out: &mut Outbox<R>) {
-        if self.doubt == Doubt::Without {
-            self.doubt = Doubt::Requested;
+        if self.persistent_support == PersistentSupport::Without {
+            self.persistent_support = PersistentSupport::Requested;
             self.restore_watches(now, replay::PERSISTENT, out);
             self.report_gap(out);
         }

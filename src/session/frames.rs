@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Buf, Bytes};
 
 use super::fallback::with_stat;
-use super::handshake::{Identity, Verdict};
+use super::handshake::{HandshakeResult, Identity};
 use super::input::WatchEffect;
 use super::machine::{Session, put_request};
 use super::older_multi::with_stats;
@@ -29,7 +29,7 @@ impl<R> Session<R> {
         match &mut self.phase {
             Phase::Handshaking(Handshaking { sent_at, deadline }) => {
                 let (sent_at, deadline) = (*sent_at, *deadline);
-                self.handshaken(now, sent_at, deadline, &frame, out);
+                self.handshake_done(now, sent_at, deadline, &frame, out);
             }
             Phase::Authenticating(_) => self.sasl_answered(now, &frame, out),
             Phase::Connected(connected) => {
@@ -91,7 +91,7 @@ impl<R> Session<R> {
         self.lose_connection(now, out);
     }
 
-    pub(super) fn handshaken(
+    pub(super) fn handshake_done(
         &mut self,
         now: Moment,
         sent_at: Moment,
@@ -99,28 +99,28 @@ impl<R> Session<R> {
         frame: &[u8],
         out: &mut Outbox<R>,
     ) {
-        match self.identity.judge(frame) {
-            Verdict::Malformed => {
+        match self.identity.check_response(frame) {
+            HandshakeResult::Malformed => {
                 self.ruled_out.add(self.host.clone());
                 out.push(Output::Unconfirmed(Unconfirmed::NotZooKeeper));
                 out.push(Output::Disconnect);
                 self.try_next(now, out);
             }
-            Verdict::NoLocalSessions => {
+            HandshakeResult::NoLocalSessions => {
                 out.push(Output::Unconfirmed(Unconfirmed::NoLocalSessions));
                 out.push(Output::Disconnect);
                 self.try_next(now, out);
             }
-            Verdict::NotServing => {
+            HandshakeResult::NotServing => {
                 out.push(Output::Unconfirmed(Unconfirmed::NotServing));
                 out.push(Output::Disconnect);
                 self.try_next(now, out);
             }
-            Verdict::Expired => {
+            HandshakeResult::Expired => {
                 self.is_expiry_confirmed = true;
                 self.end(Ending::Expired, out);
             }
-            Verdict::Confirmed { session_id, password, timeout, read_only } => {
+            HandshakeResult::Confirmed { session_id, password, timeout, read_only } => {
                 let is_new = !self.identity.is_known;
                 let is_known = self.identity.is_known || !read_only;
                 self.identity = Identity { session_id, password: password.clone(), is_known };
@@ -208,7 +208,7 @@ impl<R> Session<R> {
         let Ok(kind) = EventType::try_from(event.kind) else {
             return;
         };
-        self.told_zxid = self.told_zxid.max(zxid);
+        self.reported_zxid = self.reported_zxid.max(zxid);
         let zxid = (zxid > Zxid::ZERO).then_some(zxid);
         self.notify(kind, &event.path, zxid, out);
         if zxid.is_none()

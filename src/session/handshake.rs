@@ -25,7 +25,7 @@ pub(super) struct Identity {
 
 /// What a server's answer to the connect request means.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum HandshakeResult {
     /// The session is confirmed.
     Confirmed { session_id: SessionId, password: Secret, timeout: Duration, read_only: bool },
     /// The session has expired.
@@ -67,27 +67,29 @@ impl Identity {
     /// Checks the answer to a connect request. If the server answers with another session, the
     /// requested one counts as expired. Accepting the other one would lose ephemeral nodes and
     /// watches without notice.
-    pub(super) fn judge(&self, frame: &[u8]) -> Verdict {
+    pub(super) fn check_response(&self, frame: &[u8]) -> HandshakeResult {
         let Ok(response) = Decoder::new(frame).read::<ConnectResponse<'_>>() else {
             // Apache's read-only server without local sessions answers as to any other request.
             return match Decoder::new(frame).read::<ReplyHeader>() {
-                Ok(header) if header.error == ErrorCode::NotReadOnly => Verdict::NoLocalSessions,
-                _ => Verdict::Malformed,
+                Ok(header) if header.error == ErrorCode::NotReadOnly => {
+                    HandshakeResult::NoLocalSessions
+                }
+                _ => HandshakeResult::Malformed,
             };
         };
         if response.protocol_version == REFUSED_BY_KEEPER {
-            return Verdict::NotServing;
+            return HandshakeResult::NotServing;
         }
         let timeout_ms = match u64::try_from(response.timeout_ms) {
             Ok(timeout_ms) if timeout_ms > 0 && response.session_id != SessionId::NONE => {
                 timeout_ms
             }
-            _ => return Verdict::Expired,
+            _ => return HandshakeResult::Expired,
         };
         if self.is_known && response.session_id != self.session_id {
-            return Verdict::Expired;
+            return HandshakeResult::Expired;
         }
-        Verdict::Confirmed {
+        HandshakeResult::Confirmed {
             session_id: response.session_id,
             password: Secret::new(response.password.unwrap_or_default()),
             timeout: Duration::from_millis(timeout_ms),

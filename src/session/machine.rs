@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::auth::Auth;
 use super::cut_answers::CutAnswers;
-use super::fallback::{Create2, Doubt};
+use super::fallback::{Create2, PersistentSupport};
 use super::handshake::Identity;
 use super::input::{Config, Input, Limits, Request, WatchEffect};
 use super::outgoing::{Outgoing, Waiting as Queued};
@@ -61,7 +61,7 @@ pub struct Session<R> {
     /// The newest transaction in an event. The next server must have applied it, or it could show
     /// an older state than the event. Events of servers before 3.9 do not contain their
     /// transaction.
-    pub(super) told_zxid: Zxid,
+    pub(super) reported_zxid: Zxid,
     pub(super) outgoing: Outgoing<R>,
     pub(super) pending: Pending<R>,
     pub(super) cut_answers: CutAnswers,
@@ -71,7 +71,7 @@ pub struct Session<R> {
     pub(super) watches: Watches,
     pub(super) create2: Create2,
     /// What the client knows about whether the servers support persistent watches.
-    pub(super) doubt: Doubt,
+    pub(super) persistent_support: PersistentSupport,
     /// How the session will end, if a caller has requested its end.
     pub(super) leaving: Option<Leaving>,
     /// Whether a server has said that the session has expired, and not only the clock.
@@ -121,7 +121,7 @@ impl<R> Session<R> {
             identity: Identity { session_id, password, is_known: session_id != SessionId::NONE },
             read_only_allowed: config.read_only,
             last_zxid,
-            told_zxid: Zxid::ZERO,
+            reported_zxid: Zxid::ZERO,
             outgoing: Outgoing::new(),
             pending: Pending::new(),
             cut_answers: CutAnswers::default(),
@@ -130,7 +130,7 @@ impl<R> Session<R> {
             sasl: config.sasl,
             watches: Watches::default(),
             create2: Create2::Untried,
-            doubt: Doubt::NONE,
+            persistent_support: PersistentSupport::NONE,
             leaving: None,
             is_expiry_confirmed: false,
             notified: Vec::new(),
@@ -176,7 +176,7 @@ impl<R> Session<R> {
             Input::KeepNewestIdentity(scheme) => self.auth.keep_newest(&scheme),
             Input::Probed(host, found) => self.probed(now, host, found),
             Input::SaslReturned(result) => self.sasl_returned(now, result, out),
-            Input::RanLate => self.ran_late(now, out),
+            Input::RanLate => self.process_paused(now, out),
             Input::Expired if self.ending().is_none() => self.end(Ending::Expired, out),
             Input::Shutdown => self.shut_down(now, out),
             Input::Expired | Input::Tick => {}

@@ -64,12 +64,12 @@ pub(super) struct Authenticating {
     /// Whether the server was cut off from its quorum.
     pub(super) read_only: bool,
     /// The message that the server has to answer. `None` while the mechanism creates the next one.
-    pub(super) asked: Option<Asked>,
+    pub(super) asked: Option<PendingSasl>,
 }
 
 /// A SASL message that was sent and has no answer yet.
 #[derive(Debug)]
-pub(super) struct Asked {
+pub(super) struct PendingSasl {
     /// The login, which decides what follows after the answer.
     pub(super) conversation: Box<dyn SaslConversation>,
     /// The number of the request that contained the message.

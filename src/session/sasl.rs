@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::machine::{Session, put_request};
 use super::output::{Ending, Outbox, Output};
-use super::phase::{Asked, Authenticating, Phase};
+use super::phase::{Authenticating, PendingSasl, Phase};
 use crate::connect::connect_string::HostPort;
 use crate::proto::requests::SaslRequest;
 use crate::proto::{Decoder, ErrorCode, JutePut, OpCode, ReplyHeader, Xid};
@@ -212,7 +212,7 @@ impl<R> Session<R> {
             SaslStep::Send(token) => {
                 let xid = self.send_token(&token, out);
                 if let Phase::Authenticating(phase) = &mut self.phase {
-                    phase.asked = Some(Asked { conversation, xid, sent_at: now });
+                    phase.asked = Some(PendingSasl { conversation, xid, sent_at: now });
                 }
             }
             SaslStep::Done => {

@@ -29,7 +29,7 @@ impl<R> Session<R> {
         let mut body = Cow::Borrowed(request.body);
         if let WatchEffect::Register(registration) = &request.watch
             // Otherwise the next server would get this request before the persistent watches.
-            && self.doubt.restores_persistent()
+            && self.persistent_support.restores_persistent()
             && self.watches.shadows(registration)
             && let Some(watch) = body.to_mut().last_mut()
         {
@@ -51,7 +51,7 @@ impl<R> Session<R> {
         for removal in self.watches.take_postponed(path) {
             self.remove_at_server(Some(removal), None);
         }
-        let kinds = self.watches.bare(path);
+        let kinds = self.watches.unshadowed_kinds(path);
         if !kinds.is_empty() && matches!(self.phase, Phase::Connected(_)) {
             self.arm(path, &kinds);
         }

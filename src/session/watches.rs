@@ -52,7 +52,7 @@ pub(super) struct Watches {
 impl Want {
     /// Returns which watch exists at the server after it has answered a request for this watch with
     /// `code`, if any.
-    fn left_by(self, code: ErrorCode) -> Option<WatchKind> {
+    fn watch_after_reply(self, code: ErrorCode) -> Option<WatchKind> {
         match (self, code) {
             (Self::Data | Self::Existence, ErrorCode::Ok) => Some(WatchKind::Data),
             (Self::Existence, ErrorCode::NoNode) => Some(WatchKind::Exist),
@@ -95,7 +95,7 @@ impl Watches {
         code: Option<ErrorCode>,
     ) -> Option<Removal> {
         let Registration { path, want, watcher } = registration;
-        let left = code.and_then(|code| want.left_by(code));
+        let left = code.and_then(|code| want.watch_after_reply(code));
         let has_left = !self.answered(*watcher, left);
         let at = self.paths.get_mut(path)?;
         let has_remains = at.settle(want.slot());
@@ -157,7 +157,7 @@ impl Watches {
     /// Returns the kinds of one-shot watches at a path that no persistent watch replaces. Watches
     /// of requests in flight are not among them; they are requested after the answers, see
     /// [`Self::is_unshadowed`].
-    pub(super) fn bare(&mut self, path: &str) -> Vec<WatchKind> {
+    pub(super) fn unshadowed_kinds(&mut self, path: &str) -> Vec<WatchKind> {
         let Some(at) = self.paths.get_mut(path) else { return Vec::new() };
         at.unshadow();
         let is_bare = |kind: &WatchKind| at.has(*kind) && !at.shadows(kind.slot());

@@ -19,11 +19,11 @@ const KNOWN_MAX: usize = 10_000;
 /// What is known about the ancestors of registered nodes, by their paths without a chroot. All
 /// registrations of a supervisor share it, and it is kept from one session to the next.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Ancestors(Arc<Mutex<BTreeMap<String, Seen>>>);
+pub(super) struct Ancestors(Arc<Mutex<BTreeMap<String, KnownAcl>>>);
 
 /// What is known about the access control list of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Seen {
+enum KnownAcl {
     Whole(Vec<Acl>),
     /// This client cannot read the list, or can read it only without the hashes of its digest ids.
     Hidden,
@@ -32,7 +32,7 @@ enum Seen {
 impl Ancestors {
     /// Returns whether the parent of a node was read, in this session or an earlier one. This is
     /// always so for the root.
-    pub(super) fn know_parent(&self, client: &Client, path: &str) -> bool {
+    pub(super) fn knows_parent(&self, client: &Client, path: &str) -> bool {
         let is_known = |parent| self.lock().contains_key(&*client.chroot.full(parent));
         above(path).next().is_none_or(is_known)
     }
@@ -47,8 +47,8 @@ impl Ancestors {
         let reads = reads.map(|(ancestor, read)| async move { (ancestor, read.await) });
         for (ancestor, read) in join_all(reads.collect::<Vec<_>>()).await {
             let seen = match read {
-                Ok((acl, _)) => Seen::of(acl),
-                Err(error) if error.kind() == ErrorKind::NoAuth => Seen::Hidden,
+                Ok((acl, _)) => KnownAcl::of(acl),
+                Err(error) if error.kind() == ErrorKind::NoAuth => KnownAcl::Hidden,
                 Err(error) if error.kind() == ErrorKind::NoNode => continue,
                 Err(error) => return Err(error),
             };
@@ -81,19 +81,19 @@ impl Ancestors {
             return Err(refused);
         };
         let acl = |path: &str| match find(path) {
-            Some(Seen::Whole(acl)) => Ok(acl.clone()),
+            Some(KnownAcl::Whole(acl)) => Ok(acl.clone()),
             _ if !is_open(default_acl) => Ok(default_acl.to_vec()),
             _ => Err(Error::rejected("get_acl", ErrorCode::NoAuth).with_path(Some(path))),
         };
         client.ensure_path_with(parent, Parents::Container, acl).await
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Seen>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, KnownAcl>> {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 }
 
-impl Seen {
+impl KnownAcl {
     fn of(acl: Vec<Acl>) -> Self {
         // Without ADMIN a server shows `x` in place of the hash.
         let is_masked = |entry: &Acl| entry.scheme() == "digest" && entry.id().ends_with(":x");
@@ -127,8 +127,8 @@ mod tests {
     fn access_control_list_with_masked_hashes_counts_as_unreadable() {
         let digest = |id| Acl::new(Perms::ALL, "digest", id).unwrap();
         let hash = "bob:kpXhvbkSRl7R6wVXYt6oGqUwQO8=";
-        assert_eq!(Seen::of(vec![Acl::read_only(), digest("bob:x")]), Seen::Hidden);
-        assert!(matches!(Seen::of(vec![Acl::read_only(), digest(hash)]), Seen::Whole(_)));
-        assert!(matches!(Seen::of(vec![Acl::open()]), Seen::Whole(_)));
+        assert_eq!(KnownAcl::of(vec![Acl::read_only(), digest("bob:x")]), KnownAcl::Hidden);
+        assert!(matches!(KnownAcl::of(vec![Acl::read_only(), digest(hash)]), KnownAcl::Whole(_)));
+        assert!(matches!(KnownAcl::of(vec![Acl::open()]), KnownAcl::Whole(_)));
     }
 }

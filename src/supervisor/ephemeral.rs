@@ -115,7 +115,7 @@ impl EphemeralSpec {
 }
 
 impl Registration for Keeping {
-    type Held = Found;
+    type Registered = Found;
 
     /// Creates the node unless one exists, and sets a watch on the existing one.
     async fn request(&mut self, client: &Client) -> Result<Found, Error> {
@@ -123,7 +123,7 @@ impl Registration for Keeping {
         let path = path.as_str();
         // Before the node exists: a container that has had a child can be deleted at any time, and
         // the session may end before another request is answered.
-        if !ancestors.know_parent(client, path) {
+        if !ancestors.knows_parent(client, path) {
             ancestors.remember(client, path).await?;
         }
         for _ in 0..RACES_MAX {
@@ -195,7 +195,7 @@ impl Registration for Keeping {
 }
 
 impl Registration for Withdrawal {
-    type Held = ();
+    type Registered = ();
 
     /// Deletes the node if it belongs to this session.
     async fn request(&mut self, client: &Client) -> Result<(), Error> {

@@ -13,21 +13,21 @@ use crate::error::{Error, ErrorKind};
 /// Something that a supervisor registers in every session: a node or a watch.
 pub(super) trait Registration: Send {
     /// What exists after a server has accepted the registration.
-    type Held: Send;
+    type Registered: Send;
 
     /// Makes one attempt to register. It must also succeed if an earlier attempt has taken effect
     /// although its reply was lost.
     fn request(
         &mut self,
         client: &Client,
-    ) -> impl Future<Output = Result<Self::Held, Error>> + Send;
+    ) -> impl Future<Output = Result<Self::Registered, Error>> + Send;
 
     /// Waits until the registration has to be requested again. Returns `Break` if nothing is left
     /// to do in this session.
     fn hold(
         &mut self,
         client: &Client,
-        held: Self::Held,
+        held: Self::Registered,
     ) -> impl Future<Output = ControlFlow<()>> + Send;
 
     fn path(&self) -> &str;

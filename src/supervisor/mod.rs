@@ -214,7 +214,7 @@ pub struct SupervisorEvents(EventReceiver<SupervisorEvent>);
 
 #[derive(Debug)]
 struct Shared {
-    present: Mutex<Present>,
+    present: Mutex<CurrentSession>,
     /// Notified after each new session, and when the supervisor has ended. Waiting tasks continue
     /// in the order in which they began to wait, so that a simulation can be repeated.
     opened: Arc<Notify>,
@@ -231,7 +231,7 @@ struct Shared {
 
 /// The present session, and the streams of events.
 #[derive(Debug)]
-struct Present {
+struct CurrentSession {
     client: Client,
     generation: u64,
     /// Whether the supervisor opens no further session.
@@ -268,7 +268,8 @@ impl Supervisor {
         let (commands, receiver) = mpsc::unbounded_channel();
         let owner = client.owner();
         let (client, view) = (client.for_background(), View::of(client));
-        let present = Present { client, generation: 0, is_closed: false, listeners: Vec::new() };
+        let present =
+            CurrentSession { client, generation: 0, is_closed: false, listeners: Vec::new() };
         let shared = Arc::new(Shared {
             present: Mutex::new(present),
             opened: Arc::default(),
@@ -409,7 +410,7 @@ fn parse(op: &'static str, path: &str) -> Result<Path, Error> {
 }
 
 impl Shared {
-    fn present(&self) -> MutexGuard<'_, Present> {
+    fn present(&self) -> MutexGuard<'_, CurrentSession> {
         self.present.lock().expect("nothing panics while it holds this lock")
     }
 

@@ -47,7 +47,7 @@ pub(super) enum Spec {
 }
 
 /// Why the task stops maintaining a session.
-enum LifeEnd {
+enum SessionEnd {
     /// The session has ended, but the supervisor has not.
     Lost,
     /// All handles of the supervisor were dropped, or it was closed.
@@ -102,7 +102,7 @@ impl Task {
             self.keepers.clear();
             // The server deletes the nodes with their session.
             self.withdrawals.clear();
-            if let LifeEnd::Done(closed) = end {
+            if let SessionEnd::Done(closed) = end {
                 return self.close(&client, closed).await;
             }
             self.report(|generation| SupervisorEvent::SessionLost {
@@ -185,7 +185,7 @@ impl Task {
 
     /// Maintains all registrations in one session, until the session or the supervisor ends.
     /// `is_again` says whether there was an earlier session.
-    async fn live(&mut self, client: &Client, is_again: bool) -> LifeEnd {
+    async fn live(&mut self, client: &Client, is_again: bool) -> SessionEnd {
         for (id, spec) in self.specs.clone() {
             self.keep(client, id, spec, is_again);
         }
@@ -195,7 +195,7 @@ impl Task {
                 biased;
                 change = states.next() => {
                     if change.is_none_or(|change| change.state.is_terminal()) {
-                        return LifeEnd::Lost;
+                        return SessionEnd::Lost;
                     }
                 }
                 command = self.commands.recv() => match command {
@@ -204,8 +204,8 @@ impl Task {
                         self.keep(client, id, spec, false);
                     }
                     Some(Command::Remove(id)) => self.remove(client, id),
-                    Some(Command::Close(closed)) => return LifeEnd::Done(Some(closed)),
-                    None => return LifeEnd::Done(None),
+                    Some(Command::Close(closed)) => return SessionEnd::Done(Some(closed)),
+                    None => return SessionEnd::Done(None),
                 },
             }
         }
@@ -399,7 +399,7 @@ impl Drop for Task {
 /// session that was detached belongs to the holder of its ticket.
 pub(super) fn confirm_end(client: &Client) -> Result<(), Error> {
     let is_confirmed = client.shared().handover.is_end_confirmed() || client.is_detached();
-    if is_confirmed || !client.has_had_session() { Ok(()) } else { Err(Error::close_not_told()) }
+    if is_confirmed || !client.has_had_session() { Ok(()) } else { Err(Error::close_unconfirmed()) }
 }
 
 /// Reports an event to the user, unless the supervisor has ended. `event` creates it from the

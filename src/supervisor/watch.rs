@@ -129,7 +129,7 @@ impl WatchSpec {
 }
 
 impl Registration for Watching {
-    type Held = PersistentWatcher;
+    type Registered = PersistentWatcher;
 
     async fn request(&mut self, client: &Client) -> Result<PersistentWatcher, Error> {
         let first = self.spec.first.lock().unwrap_or_else(PoisonError::into_inner).take();

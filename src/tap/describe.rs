@@ -18,7 +18,7 @@ use crate::proto::{Decode, DecodeError, Decoder, ErrorCode, OpCode};
 const DATA_SHOWN: usize = 64;
 
 /// Returns the text that is shown in place of a record that cannot be decoded.
-pub(super) fn garbled(error: &DecodeError) -> String {
+pub(super) fn undecodable(error: &DecodeError) -> String {
     format!("garbled: {error}")
 }
 
@@ -51,7 +51,7 @@ pub(super) fn request(op: Option<OpCode>, from: &mut Decoder<'_>) -> String {
         // These have no record.
         _ => Ok(String::new()),
     };
-    described.unwrap_or_else(|error| garbled(&error))
+    described.unwrap_or_else(|error| undecodable(&error))
 }
 
 pub(super) fn reply(op: Option<OpCode>, error: ErrorCode, from: &mut Decoder<'_>) -> String {
@@ -81,7 +81,7 @@ pub(super) fn reply(op: Option<OpCode>, error: ErrorCode, from: &mut Decoder<'_>
         // These have no record.
         _ => Ok(String::new()),
     };
-    described.unwrap_or_else(|error| garbled(&error))
+    described.unwrap_or_else(|error| undecodable(&error))
 }
 
 fn record<'a, T: Decode<'a> + Debug>(from: &mut Decoder<'a>) -> Result<String, DecodeError> {

@@ -14,7 +14,7 @@ use crate::proto::{
 
 /// Decodes all frames of a session, one connection after the other, and passes them to the user's
 /// [`WireTap`].
-pub(crate) struct Following {
+pub(crate) struct FrameDecoder {
     tap: Arc<dyn WireTap>,
     server: HostPort,
     /// Whether the first frame of each side, the handshake, is still to come.
@@ -24,7 +24,7 @@ pub(crate) struct Following {
     asked: VecDeque<(Xid, Option<OpCode>)>,
 }
 
-impl Following {
+impl FrameDecoder {
     pub(crate) fn new(tap: Arc<dyn WireTap>) -> Self {
         let server = HostPort::new("", 0);
         Self { tap, server, client_greets: true, server_greets: true, asked: VecDeque::new() }
@@ -95,7 +95,7 @@ impl Following {
                 let event = from.read::<WatcherEvent<'_>>();
                 let record = match event {
                     Ok(event) => format!("{event:?}"),
-                    Err(error) => describe::garbled(&error),
+                    Err(error) => describe::undecodable(&error),
                 };
                 return (TappedKind::Notification { zxid }, record);
             }
@@ -108,7 +108,7 @@ impl Following {
     }
 }
 
-impl std::fmt::Debug for Following {
+impl std::fmt::Debug for FrameDecoder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Following").field("server", &self.server).finish_non_exhaustive()
     }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::connect::connect_string::HostPort;
 use crate::proto::{ErrorCode, OpCode, Xid, Zxid};
 
-pub(crate) use following::Following;
+pub(crate) use following::FrameDecoder;
 pub use text::TextTap;
 
 /// Receives every frame of a session: each request, reply and event that the client and a server

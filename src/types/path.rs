@@ -272,7 +272,7 @@ pub fn validate_sequential(path: &str) -> Result<(), InvalidPath> {
 }
 
 fn check(path: &str) -> Result<(), Reason> {
-    if is_plain(path.as_bytes()) { Ok(()) } else { check_closely(path) }
+    if is_plain(path.as_bytes()) { Ok(()) } else { check_each_character(path) }
 }
 
 /// Checks quickly whether a path is valid, because every operation checks its path and nearly all
@@ -291,7 +291,7 @@ fn is_plain(path: &[u8]) -> bool {
     printable & named & (below.is_empty() | (below.last() != Some(&b'/')))
 }
 
-fn check_closely(path: &str) -> Result<(), Reason> {
+fn check_each_character(path: &str) -> Result<(), Reason> {
     let Some(below) = path.strip_prefix('/') else {
         return Err(if path.is_empty() { Reason::Empty } else { Reason::NotAbsolute });
     };
@@ -333,7 +333,7 @@ mod tests {
         }
         let plain = paths.iter().filter(|path| is_plain(path.as_bytes()));
         assert!(plain.clone().count() > 100);
-        plain.for_each(|path| assert_eq!(check_closely(path), Ok(()), "{path:?}"));
+        plain.for_each(|path| assert_eq!(check_each_character(path), Ok(()), "{path:?}"));
     }
 
     #[test]

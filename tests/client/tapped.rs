@@ -13,10 +13,10 @@ use crate::fixture::{Fixture, reconnect, settle, soon};
 use znode_tests::support::Wire;
 
 /// A frame as the tap has seen it: its direction, its kind, and its text.
-type Seen = (Direction, TappedKind, String);
+type Frame = (Direction, TappedKind, String);
 
 #[derive(Clone, Default)]
-struct Tap(Arc<Mutex<Vec<Seen>>>);
+struct Tap(Arc<Mutex<Vec<Frame>>>);
 
 impl WireTap for Tap {
     fn frame(&self, frame: &TappedFrame<'_>) {
@@ -26,7 +26,7 @@ impl WireTap for Tap {
 }
 
 impl Tap {
-    fn seen(&self) -> Vec<Seen> {
+    fn seen(&self) -> Vec<Frame> {
         self.0.lock().unwrap().clone()
     }
 
@@ -83,14 +83,14 @@ async fn a_wire_tap_gets_every_frame_as_readable_text_without_secrets() {
     }
     let greeted = seen.iter().filter(|(_, kind, _)| *kind == TappedKind::Handshake).count();
     assert_eq!(greeted, 4);
-    let asked = |(direction, kind, _): &Seen| match kind {
+    let asked = |(direction, kind, _): &Frame| match kind {
         TappedKind::Request { xid, op } => {
             assert_eq!(*direction, Direction::Sent);
             Some((*xid, op.unwrap()))
         }
         _ => None,
     };
-    let answered = |(direction, kind, _): &Seen| match kind {
+    let answered = |(direction, kind, _): &Frame| match kind {
         TappedKind::Reply { xid, op, .. } => {
             assert_eq!(*direction, Direction::Received);
             Some((*xid, op.unwrap()))

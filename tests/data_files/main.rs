@@ -23,7 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
 
 /// The data, stat and access control list of a node.
-type Seen = (Vec<u8>, String, String);
+type NodeContent = (Vec<u8>, String, String);
 
 /// A server that uses the files of a directory.
 enum Server {
@@ -67,7 +67,7 @@ impl Server {
     }
 
     /// Returns all nodes, as the superuser sees them.
-    async fn tree(&self) -> BTreeMap<String, Seen> {
+    async fn tree(&self) -> BTreeMap<String, NodeContent> {
         let client = self.connect(ConnectOptions::new().auth("digest", "super:secret")).await;
         let mut waiting = vec!["/".to_owned()];
         let mut tree = BTreeMap::new();
@@ -164,10 +164,10 @@ async fn fill(client: &Client, top: &str) {
 
 /// Stops a server, and starts the next one with its files, which must have the same tree.
 async fn replace_server(
-    (from, tree, ticket): (Server, BTreeMap<String, Seen>, SessionTicket),
+    (from, tree, ticket): (Server, BTreeMap<String, NodeContent>, SessionTicket),
     to: impl AsyncFnOnce() -> Server,
     top: &str,
-) -> (Server, BTreeMap<String, Seen>, SessionTicket) {
+) -> (Server, BTreeMap<String, NodeContent>, SessionTicket) {
     // Apache's server logs the digest of the tree that it has loaded. It does not log the digest
     // after later writes.
     let digest = match &from {

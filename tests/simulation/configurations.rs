@@ -18,7 +18,7 @@ const PATH: &str = "/settings";
 /// The content of each version that a client has seen, and how often versions were published and
 /// received.
 #[derive(Clone, Default)]
-struct Seen(Arc<Std<Versions>>);
+struct SeenVersions(Arc<Std<Versions>>);
 
 #[derive(Default)]
 struct Versions {
@@ -27,7 +27,7 @@ struct Versions {
     received: usize,
 }
 
-impl Seen {
+impl SeenVersions {
     /// Records the content of a version, which must be the same for all clients.
     fn record(&self, version: u64, text: &str) {
         let mut seen = self.0.lock().unwrap();
@@ -45,7 +45,7 @@ async fn connect(world: &World) -> Option<Client> {
 }
 
 /// Publishes, stages, promotes and withdraws versions, as the current state allows.
-async fn publish(world: World, seen: Seen, who: usize) {
+async fn publish(world: World, seen: SeenVersions, who: usize) {
     let mut count = 0;
     while world.elapsed() < 20 * SECOND {
         let Some(client) = connect(&world).await else { continue };
@@ -67,7 +67,7 @@ async fn publish(world: World, seen: Seen, who: usize) {
 async fn change(
     world: &World,
     client: &Client,
-    seen: &Seen,
+    seen: &SeenVersions,
     text: String,
 ) -> Result<(), RecipeError> {
     let settings = settings(client);
@@ -90,7 +90,7 @@ async fn change(
 
 /// Follows the settings in one session after the other. Each version must be higher than the
 /// previous one.
-async fn follow(world: World, seen: Seen, member: String) {
+async fn follow(world: World, seen: SeenVersions, member: String) {
     let mut last = 0;
     while world.elapsed() < 25 * SECOND {
         let Some(client) = connect(&world).await else { continue };
@@ -117,7 +117,7 @@ async fn follow(world: World, seen: Seen, member: String) {
 }
 
 async fn run(world: World) -> (usize, usize) {
-    let seen = Seen::default();
+    let seen = SeenVersions::default();
     let tasks: Vec<_> = (0..2)
         .map(|who| world.spawn(publish(world.clone(), seen.clone(), who)))
         .chain((0..3).map(|number| {

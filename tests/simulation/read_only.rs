@@ -17,9 +17,9 @@ use znode_testing::{ClusterSpec, Fault, World};
 use crate::{SECOND, simulation};
 
 /// The result of a successful registration.
-type Held = Box<dyn Any + Send>;
+type KeptHandle = Box<dyn Any + Send>;
 type Failure = Box<dyn std::error::Error + Send + Sync>;
-type Registration = fn(Supervisor) -> BoxFuture<'static, Result<Held, Failure>>;
+type Registration = fn(Supervisor) -> BoxFuture<'static, Result<KeptHandle, Failure>>;
 
 /// Registrations that continue in later sessions, with the names of their recipes.
 const SUPERVISED: [(&str, Registration); 6] = [
@@ -27,34 +27,34 @@ const SUPERVISED: [(&str, Registration); 6] = [
         Box::pin(async move {
             let node = PersistentNode::supervised(&supervisor, "/app/node", "x")?;
             node.until_created().await?;
-            Ok(Box::new(node) as Held)
+            Ok(Box::new(node) as KeptHandle)
         })
     }),
     ("persistent node", |supervisor| {
         Box::pin(async move {
             let node = PersistentNode::supervised_persistent(&supervisor, "/app/persistent", "x")?;
             node.until_created().await?;
-            Ok(Box::new(node) as Held)
+            Ok(Box::new(node) as KeptHandle)
         })
     }),
     ("node with a time to live", |supervisor| {
         Box::pin(async move {
             let node = TtlNode::supervised(&supervisor, "/app/ttl", 60 * SECOND, "x")?;
             node.until_created().await?;
-            Ok(Box::new(node) as Held)
+            Ok(Box::new(node) as KeptHandle)
         })
     }),
     ("member", |supervisor| {
         Box::pin(async move {
             Ok(Box::new(Group::supervised(&supervisor, "/app/group").join("me", "x").await?)
-                as Held)
+                as KeptHandle)
         })
     }),
     ("candidate", |supervisor| {
         Box::pin(async move {
             let candidacy = LeaderLatch::supervised(&supervisor, "/app/latch").join();
             candidacy.until_leader().await?;
-            Ok(Box::new(candidacy) as Held)
+            Ok(Box::new(candidacy) as KeptHandle)
         })
     }),
     ("worker", |supervisor| {
@@ -62,7 +62,7 @@ const SUPERVISED: [(&str, Registration); 6] = [
             let queue = Queue::new(&supervisor.client(), "/queue");
             let deliveries = queue.supervised_deliveries(&supervisor);
             let taken = deliveries.filter_map(async |delivery| delivery.ok()).boxed().next().await;
-            Ok(Box::new(taken.expect("the supervisor is open")) as Held)
+            Ok(Box::new(taken.expect("the supervisor is open")) as KeptHandle)
         })
     }),
 ];
@@ -73,48 +73,48 @@ const IN_ONE_SESSION: [(&str, Registration); 8] = [
         Box::pin(async move {
             let node = PersistentNode::ephemeral(&supervisor.client(), "/one/node", "x")?;
             node.until_created().await?;
-            Ok(Box::new(node) as Held)
+            Ok(Box::new(node) as KeptHandle)
         })
     }),
     ("member", |supervisor| {
         Box::pin(async move {
             Ok(Box::new(Group::new(&supervisor.client(), "/one/group").join("me", "x").await?)
-                as Held)
+                as KeptHandle)
         })
     }),
     ("candidate", |supervisor| {
         Box::pin(async move {
             let candidacy = LeaderLatch::new(&supervisor.client(), "/one/latch").join();
             candidacy.until_leader().await?;
-            Ok(Box::new(candidacy) as Held)
+            Ok(Box::new(candidacy) as KeptHandle)
         })
     }),
     ("lock", |supervisor| {
         Box::pin(async move {
-            Ok(Box::new(Mutex::new(&supervisor.client(), "/one/lock").lock().await?) as Held)
+            Ok(Box::new(Mutex::new(&supervisor.client(), "/one/lock").lock().await?) as KeptHandle)
         })
     }),
     ("semaphore", |supervisor| {
         Box::pin(async move {
             let semaphore = Semaphore::new(&supervisor.client(), "/one/semaphore", 2);
-            Ok(Box::new(semaphore.acquire().await?) as Held)
+            Ok(Box::new(semaphore.acquire().await?) as KeptHandle)
         })
     }),
     ("double barrier", |supervisor| {
         Box::pin(async move {
             let barrier = DoubleBarrier::new(&supervisor.client(), "/one/barrier", 1)?;
-            Ok(Box::new(barrier.enter().await?) as Held)
+            Ok(Box::new(barrier.enter().await?) as KeptHandle)
         })
     }),
     ("partitioner", |supervisor| {
         Box::pin(async move {
             let partitioner = Partitioner::new(&supervisor.client(), "/one/parts", ["a"])?;
-            Ok(Box::new(partitioner.join("me").await?) as Held)
+            Ok(Box::new(partitioner.join("me").await?) as KeptHandle)
         })
     }),
     ("queue", |supervisor| {
         Box::pin(async move {
-            Ok(Box::new(Queue::new(&supervisor.client(), "/one-queue").take().await?) as Held)
+            Ok(Box::new(Queue::new(&supervisor.client(), "/one-queue").take().await?) as KeptHandle)
         })
     }),
 ];
@@ -147,7 +147,7 @@ async fn lose_quorum(world: &World, count: usize) -> Vec<Supervisor> {
 async fn register<const N: usize>(
     world: World,
     registrations: [(&'static str, Registration); N],
-) -> Vec<(&'static str, Result<Held, Failure>)> {
+) -> Vec<(&'static str, Result<KeptHandle, Failure>)> {
     let supervisors = lose_quorum(&world, N).await;
     let mut registering = Vec::new();
     for ((name, register), supervisor) in registrations.into_iter().zip(&supervisors) {
@@ -172,7 +172,7 @@ async fn register<const N: usize>(
 
 fn simulate<const N: usize>(
     registrations: [(&'static str, Registration); N],
-    check: fn(&str, Result<Held, Failure>),
+    check: fn(&str, Result<KeptHandle, Failure>),
 ) {
     let spec = ClusterSpec::new(3).read_only_after(SECOND / 2);
     let simulation = simulation(1).cluster(spec).time_limit(Duration::from_secs(600));

@@ -41,7 +41,7 @@ pub(crate) struct Diff {
 }
 
 /// Where the nodes of the second subtree come from.
-enum Second<'a> {
+enum SecondSource<'a> {
     Servers(Reader<'a>),
     File(Records<'a>),
 }
@@ -65,8 +65,8 @@ impl Diff {
         let mut first = Reader::new(client, &self.path, !self.no_acl);
         let other = self.other.as_deref().unwrap_or_default();
         let mut second = match spool {
-            Some(spool) => Second::File(spool.records()?),
-            None => Second::Servers(Reader::new(client, other, !self.no_acl)),
+            Some(spool) => SecondSource::File(spool.records()?),
+            None => SecondSource::Servers(Reader::new(client, other, !self.no_acl)),
         };
         let knows_null = spool.is_none_or(|spool| spool.contents.knows_null);
         let (mut one, mut two) = (first.next().await?, second.next().await?);
@@ -110,7 +110,7 @@ impl Diff {
     }
 }
 
-impl Second<'_> {
+impl SecondSource<'_> {
     async fn next(&mut self) -> Result<Option<NodeRecord>, Failure> {
         match self {
             Self::Servers(reader) => reader.next().await,

@@ -37,7 +37,7 @@ pub(crate) struct Watch {
 
 /// What is known about the watched node: its state at the start, changed by the events since then.
 #[derive(Debug, Clone, Copy)]
-enum Known {
+enum NodeState {
     Missing,
     /// `czxid` is `None` if only an event has reported the node.
     Exists {
@@ -58,7 +58,7 @@ impl Watch {
         let mut watcher = client.add_watch(&self.path, mode).await.map_err(|error| {
             Failure::with_advice(&error, &[(ErrorKind::Unimplemented, NEEDS_VERSION)])
         })?;
-        let mut known = before.await.ok().map(Known::new);
+        let mut known = before.await.ok().map(NodeState::new);
         report(&format!("watching {}", self.path));
         let mut reader_ended = pin!(reader_ended());
         // The state of the node after a gap. It is compared once the events before it are handled.
@@ -116,12 +116,12 @@ impl Watch {
 
     /// Reads the state of the node. Returns `None` if this client may not read it, or if the
     /// session has ended, which the watcher reports.
-    async fn read(&self, client: &Client) -> Option<Known> {
-        client.retry_idempotent(|| client.exists(&self.path)).await.ok().map(Known::new)
+    async fn read(&self, client: &Client) -> Option<NodeState> {
+        client.retry_idempotent(|| client.exists(&self.path)).await.ok().map(NodeState::new)
     }
 }
 
-impl Known {
+impl NodeState {
     fn new(stat: Option<Stat>) -> Self {
         stat.map_or(Self::Missing, |stat| Self::Exists {
             czxid: Some(stat.czxid),

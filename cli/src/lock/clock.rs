@@ -46,7 +46,7 @@ impl Deadlines {
     }
 
     /// Notices whether the machine was suspended since the last call.
-    pub(super) fn look(&mut self) -> io::Result<()> {
+    pub(super) fn detect_suspend(&mut self) -> io::Result<()> {
         let shared = now()?;
         self.compare(shared, Instant::now() - self.start);
         Ok(())

@@ -24,9 +24,9 @@ use znode_recipes::Guard;
 use super::clock::{Deadlines, now};
 use super::family::Orphans;
 use super::interruption::{code_of_signal, interruption, release_interrupted};
-use super::messages::{Order, Report};
+use super::messages::{Instruction, Report};
 use super::process::{PASSED_ON, Target};
-use super::supervision::{Action, Input, Supervision, last_moment};
+use super::supervision::{Action, Input, Supervision, fallback_kill_time};
 use super::{FAILED, Job, NOT_ACQUIRED};
 use crate::ensembles::Settings;
 use crate::failure::{Failure, report};
@@ -54,7 +54,7 @@ struct Pipes {
 }
 
 /// A lock that this process holds for the process that runs the command.
-struct Held {
+struct HeldLock {
     client: Client,
     guard: Guard,
     grace: Duration,
@@ -90,7 +90,7 @@ pub(super) async fn run(job: &Job<'_>, settings: &Settings) -> Result<u8, Failur
         .await;
         return Ok(NOT_ACQUIRED);
     };
-    let mut held = Held { client, guard, grace: job.run.grace, deadlines, supervisor };
+    let mut held = HeldLock { client, guard, grace: job.run.grace, deadlines, supervisor };
     let was_held = held.keep(&mut pipes, &mut signals).await?;
     Ok(tokio::select! {
         biased;
@@ -144,7 +144,7 @@ impl Pipes {
     }
 }
 
-impl Held {
+impl HeldLock {
     /// Releases the lock, and closes the session. Returns the exit code of this process. If no
     /// server answers, this takes until the session is over.
     async fn release(self, was_held: bool) -> u8 {
@@ -177,9 +177,9 @@ impl Held {
         let mut lost_at = None;
         let mut command = None;
         loop {
-            self.deadlines.look()?;
+            self.deadlines.detect_suspend()?;
             let end_at = match command {
-                Some(_) => last_moment(self.grace, session_timeout, safe_until, lost_at),
+                Some(_) => fallback_kill_time(self.grace, session_timeout, safe_until, lost_at),
                 None => Moment::NEVER,
             };
             let is_late = now()? >= end_at;
@@ -196,13 +196,13 @@ impl Held {
                     pipes.send_if_read(&Report::Lost(reason.to_string())).await;
                 }
                 line = signals.ignored_during(pipes.orders.next_line()) => {
-                    match line.ok().flatten().as_deref().and_then(Order::parse) {
-                        Some(Order::Started(process)) => {
+                    match line.ok().flatten().as_deref().and_then(Instruction::parse) {
+                        Some(Instruction::Started(process)) => {
                             let (supervisor, group) = self.supervisor;
                             let orphans = Orphans::marked(supervisor, token);
                             command = Target::new(process, group, orphans);
                         }
-                        Some(Order::Release) => break,
+                        Some(Instruction::Release) => break,
                         None => {
                             self.end(command).await?;
                             break;
@@ -229,7 +229,7 @@ impl Held {
     /// Returns the moment until which no other client can get the lock.
     fn safe_until(&mut self) -> io::Result<Moment> {
         let Some(deadline) = self.guard.deadline() else { return now() };
-        self.deadlines.look()?;
+        self.deadlines.detect_suspend()?;
         Ok(self.deadlines.convert(deadline, self.client.session_timeout()))
     }
 

@@ -19,7 +19,7 @@ pub(super) enum Report {
 
 /// A message from the process that runs the command to the process that holds the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum Instruction {
     /// The command was started. This is the number of its process or, if negative, of its process
     /// group.
     Started(i32),
@@ -46,7 +46,7 @@ impl Report {
     }
 }
 
-impl Order {
+impl Instruction {
     /// Parses a line. Returns `None` if the line is not a valid order.
     pub(super) fn parse(line: &str) -> Option<Self> {
         match line.split_once(' ') {
@@ -70,7 +70,7 @@ impl fmt::Display for Report {
     }
 }
 
-impl fmt::Display for Order {
+impl fmt::Display for Instruction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Started(process) => write!(f, "started {process}"),
@@ -94,11 +94,11 @@ mod tests {
         ] {
             assert_eq!(Report::parse(&report.to_string()), Some(report));
         }
-        for order in [Order::Started(-4711), Order::Release] {
-            assert_eq!(Order::parse(&order.to_string()), Some(order));
+        for order in [Instruction::Started(-4711), Instruction::Release] {
+            assert_eq!(Instruction::parse(&order.to_string()), Some(order));
         }
         for line in ["", "acquired 1 2", "safe-until soon", "lost", "released", "started"] {
-            assert_eq!((Report::parse(line), Order::parse(line)), (None, None), "{line}");
+            assert_eq!((Report::parse(line), Instruction::parse(line)), (None, None), "{line}");
         }
     }
 }

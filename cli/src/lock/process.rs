@@ -39,7 +39,7 @@ pub(super) enum Target {
 }
 
 impl Target {
-    /// Creates a target from the number in `Order::Started`. `group` is the process group of
+    /// Creates a target from the number in `Instruction::Started`. `group` is the process group of
     /// `znode`. Returns `None` if the number does not belong to a single process or process group.
     pub(super) fn new(number: i32, group: Pid, orphans: Orphans) -> Option<Self> {
         match number {
@@ -55,7 +55,7 @@ impl Target {
     /// Returns an error if processes belong to another user.
     pub(super) fn send(&self, signal: Signal) -> io::Result<()> {
         let family = match self {
-            Self::Group(group) => return send(whole(*group), Some(signal)).map(drop),
+            Self::Group(group) => return send(group_id(*group), Some(signal)).map(drop),
             Self::Family(family) => family,
         };
         let mut signalled = BTreeSet::new();
@@ -83,7 +83,7 @@ impl Target {
             Self::Group(group) => *group,
             Self::Family(family) => family.command(),
         };
-        send(whole(group), Some(signal)).map(drop)
+        send(group_id(group), Some(signal)).map(drop)
     }
 
     /// Returns whether one of the processes still runs. Zombies do not count: in a container, there
@@ -96,7 +96,7 @@ impl Target {
     fn seems_ended(&self) -> bool {
         match self {
             // Sending fails if the processes belong to another user, but then they exist.
-            Self::Group(group) if !send(whole(*group), None).unwrap_or(true) => true,
+            Self::Group(group) if !send(group_id(*group), None).unwrap_or(true) => true,
             Self::Group(group) => {
                 let members = processes(&[*group]);
                 !members.is_empty() && members.iter().all(|member| member.is_zombie)
@@ -107,7 +107,7 @@ impl Target {
 }
 
 /// Returns the number by which `kill` knows a process group.
-fn whole(group: Pid) -> Pid {
+fn group_id(group: Pid) -> Pid {
     Pid::from_raw(-group.as_raw())
 }
 

@@ -114,7 +114,7 @@ impl Supervision {
 /// Returns the moment at which the process that holds the lock ends the command itself, if the
 /// command still runs. The process that runs the command must have killed it a little earlier, so
 /// it was stopped if this moment comes. `lost_at` is when the lock was lost, if it was.
-pub(super) fn last_moment(
+pub(super) fn fallback_kill_time(
     grace: Duration,
     session_timeout: Duration,
     safe_until: Moment,
@@ -203,7 +203,7 @@ mod tests {
             let input = if lost_at.is_some() { Input::Lost } else { Input::Timer };
             supervision.step(at(lost_at.unwrap_or(97)), input, &mut Vec::new());
             assert_eq!(supervision.timer(), at(killed_at));
-            let moment = last_moment(GRACE, SESSION, at(100), lost_at.map(at));
+            let moment = fallback_kill_time(GRACE, SESSION, at(100), lost_at.map(at));
             assert_eq!(moment, at(killed_at) + Duration::from_millis(500));
         }
     }

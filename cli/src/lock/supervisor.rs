@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 use super::clock::now;
 use super::family::{Orphans, SUPERVISOR, TOKEN};
 use super::interruption::{code_of_signal, interruption, limit_after, release_interrupted};
-use super::messages::{Order, Report};
+use super::messages::{Instruction, Report};
 use super::process::{PASSED_ON, Target};
 use super::supervision::{Action, Input, Supervision};
 use super::{FAILED, HOLD, Job, RUN};
@@ -117,7 +117,7 @@ async fn run_locked(
         Some(signal) => code_of_signal(signal),
         None => status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(FAILED),
     };
-    holder.tell(Order::Release).await;
+    holder.send_instruction(Instruction::Release).await;
     let released = tokio::select! {
         () = running.read_last_reports(&mut holder) => {
             holder.end(interruption(signals)).await?
@@ -183,7 +183,7 @@ impl Holder {
 
     /// Sends an order to the process that holds the lock. An error is ignored: if that process has
     /// died, the caller notices it when no more reports arrive.
-    async fn tell(&mut self, order: Order) {
+    async fn send_instruction(&mut self, order: Instruction) {
         let _ = self.orders.write_all(format!("{order}\n").as_bytes()).await;
     }
 
@@ -240,7 +240,7 @@ impl<'a> Running<'a> {
         let number = if has_terminal { id } else { -id };
         let target = Target::new(number, getpgrp(), orphans)
             .ok_or_else(|| io::Error::other("cannot determine the process id of the command"))?;
-        holder.tell(Order::Started(number)).await;
+        holder.send_instruction(Instruction::Started(number)).await;
         Ok((
             Self { job, target: Rc::new(target), gate: Some(gate), lost: None, has_holder: true },
             process,

@@ -42,9 +42,9 @@ pub(crate) struct Restore<'a> {
     /// The highest sequence number behind which a counter is advanced. `None` leaves all counters.
     sequence_max: Option<u32>,
     /// The present node and its ancestors.
-    open: Vec<Open>,
+    open: Vec<UnfinishedNode>,
     /// The nodes that can be finished when the next transaction is done.
-    complete: Vec<Open>,
+    complete: Vec<UnfinishedNode>,
     /// The next transaction, and about its number of bytes.
     creates: Vec<Op>,
     creates_len: usize,
@@ -52,7 +52,7 @@ pub(crate) struct Restore<'a> {
 }
 
 /// A node that is not finished yet.
-struct Open {
+struct UnfinishedNode {
     path: String,
     /// The list that the node gets at the end, if it does not have it yet.
     acl: Option<Vec<Acl>>,
@@ -115,7 +115,7 @@ impl<'a> Restore<'a> {
         if let (Some(parent), Some(max)) = (self.open.last_mut(), self.sequence_max) {
             parent.add_child(&path, max);
         }
-        let mut node = Open {
+        let mut node = UnfinishedNode {
             path,
             acl: None,
             is_marked: self.open.last().is_some_and(|parent| parent.is_marked),
@@ -154,7 +154,7 @@ impl<'a> Restore<'a> {
 
     async fn create(
         &mut self,
-        node: &mut Open,
+        node: &mut UnfinishedNode,
         record: &NodeRecord,
         mut acl: Vec<Acl>,
         has_children: bool,
@@ -235,7 +235,7 @@ impl<'a> Restore<'a> {
     }
 
     /// Returns why the counter of a node stays behind the numbers of its children, if it does.
-    async fn advance_counter(&self, node: &Open) -> Result<Option<String>, Failure> {
+    async fn advance_counter(&self, node: &UnfinishedNode) -> Result<Option<String>, Failure> {
         let client = self.job.client;
         let advanced = match (node.too_high, node.highest) {
             (Some(number), _) if node.is_sealed => return Ok(Some(above_limit(number))),
@@ -278,7 +278,7 @@ impl<'a> Restore<'a> {
     }
 }
 
-impl Open {
+impl UnfinishedNode {
     fn add_child(&mut self, path: &str, sequence_max: u32) {
         match sequence_number(path) {
             // The counter of the original does not matter here: it may have been lost in a copy.

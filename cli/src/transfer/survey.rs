@@ -68,7 +68,7 @@ impl<'a> Survey<'a> {
             let has_children = self.records.has_children(&record);
             batch.push(Entry { record, has_children, state: State::Missing });
         }
-        let states = join_all(batch.iter().map(|entry| self.look(&entry.record))).await;
+        let states = join_all(batch.iter().map(|entry| self.read_state(&entry.record))).await;
         for (entry, state) in batch.iter_mut().zip(states) {
             let NodeRecord { path, acl, .. } = &entry.record;
             self.missing.take_if(|above| !is_within(path, above));
@@ -89,7 +89,7 @@ impl<'a> Survey<'a> {
         Ok(batch)
     }
 
-    async fn look(&self, wanted: &NodeRecord) -> Result<State, Failure> {
+    async fn read_state(&self, wanted: &NodeRecord) -> Result<State, Failure> {
         if self.missing.as_ref().is_some_and(|above| is_within(&wanted.path, above)) {
             return Ok(State::Missing);
         }

@@ -231,7 +231,7 @@ impl DoubleBarrier {
             if !members.contains(&name(owned_node.path())) {
                 return Ok(false);
             }
-            let are_enough = self.are_enough(&members, opened_at).await?;
+            let has_enough_members = self.has_enough_members(&members, opened_at).await?;
             // Kazoo's members delete the `ready` node as soon as they leave, so this event can be
             // the only sign that it was created. If that happened while the connection was down,
             // there is no event, so check again after a reconnect.
@@ -240,7 +240,7 @@ impl DoubleBarrier {
                 event = &mut watcher => event.map_err(|error| self.failed(error))?,
                 () = reconnected(&mut states) => continue,
                 // The count is valid only if `ready` has not changed since it was read.
-                () = future::ready(()), if are_enough => {
+                () = future::ready(()), if has_enough_members => {
                     if self.write_ready(owned_node, ready.as_ref()).await? {
                         return Ok(true);
                     }
@@ -258,7 +258,11 @@ impl DoubleBarrier {
     ///
     /// After this member has left early, older members are still inside its previous round. If it
     /// counted them, it would stay one round ahead of them from then on.
-    async fn are_enough(&self, members: &[&str], ready: Option<Zxid>) -> Result<bool, RecipeError> {
+    async fn has_enough_members(
+        &self,
+        members: &[&str],
+        ready: Option<Zxid>,
+    ) -> Result<bool, RecipeError> {
         let is_early = members.len() >= self.count && !self.early.are_settled();
         let Some(ready) = ready.filter(|_| is_early) else {
             return Ok(members.len() >= self.count);

@@ -33,7 +33,7 @@ pub struct Inside {
 
 /// What a member that leaves the barrier does next.
 #[derive(Debug, PartialEq, Eq)]
-enum Way<'a> {
+enum LeaveStep<'a> {
     /// Nothing, because all members have left.
     Out,
     /// Delete its own node, because all other members have left.
@@ -70,14 +70,14 @@ impl Round {
 /// Returns what the member `ours` does next when it leaves the barrier. `members` are all members
 /// that are still present. The one with the lowest name keeps its node until it is alone, and all
 /// others wait for it. So each member needs only one watch.
-fn way<'a>(members: &[&'a str], ours: &str) -> Way<'a> {
+fn next_leave_step<'a>(members: &[&'a str], ours: &str) -> LeaveStep<'a> {
     let lowest = members.iter().min();
     let highest = members.iter().max();
     match (lowest, highest) {
-        (Some(lowest), Some(highest)) if *lowest == ours && *highest == ours => Way::Last,
-        (Some(lowest), Some(highest)) if *lowest == ours => Way::After(highest),
-        (Some(lowest), _) => Way::Before(lowest),
-        (None, _) => Way::Out,
+        (Some(lowest), Some(highest)) if *lowest == ours && *highest == ours => LeaveStep::Last,
+        (Some(lowest), Some(highest)) if *lowest == ours => LeaveStep::After(highest),
+        (Some(lowest), _) => LeaveStep::Before(lowest),
+        (None, _) => LeaveStep::Out,
     }
 }
 
@@ -119,14 +119,14 @@ impl Inside {
         loop {
             let mut present = members(&children);
             present.retain(|name| inside.iter().any(|one| one == name));
-            let awaited = match way(&present, name(self.owned_node.path())) {
-                Way::Out => break,
-                Way::Last => {
+            let awaited = match next_leave_step(&present, name(self.owned_node.path())) {
+                LeaveStep::Out => break,
+                LeaveStep::Last => {
                     self.owned_node.leave().await.map_err(failed)?;
                     break;
                 }
-                Way::After(highest) => highest.to_owned(),
-                Way::Before(lowest) => {
+                LeaveStep::After(highest) => highest.to_owned(),
+                LeaveStep::Before(lowest) => {
                     self.owned_node.leave().await.map_err(failed)?;
                     lowest.to_owned()
                 }
@@ -198,12 +198,12 @@ mod tests {
 
     #[test]
     fn member_with_the_lowest_name_leaves_last() {
-        assert_eq!(way(&[], "b"), Way::Out);
-        assert_eq!(way(&["b"], "b"), Way::Last);
-        assert_eq!(way(&["c", "b", "d"], "b"), Way::After("d"));
-        assert_eq!(way(&["c", "b", "d"], "c"), Way::Before("b"));
+        assert_eq!(next_leave_step(&[], "b"), LeaveStep::Out);
+        assert_eq!(next_leave_step(&["b"], "b"), LeaveStep::Last);
+        assert_eq!(next_leave_step(&["c", "b", "d"], "b"), LeaveStep::After("d"));
+        assert_eq!(next_leave_step(&["c", "b", "d"], "c"), LeaveStep::Before("b"));
         // This member's node is already deleted.
-        assert_eq!(way(&["c", "d"], "b"), Way::Before("c"));
+        assert_eq!(next_leave_step(&["c", "d"], "b"), LeaveStep::Before("c"));
     }
 
     #[test]

@@ -149,7 +149,7 @@ impl CacheBuilder {
     pub async fn start(self) -> Result<Cache, RecipeError> {
         let Self { sessions, path, reach, nodes_max, jitter } = self;
         znode::path::validate(&path).map_err(RecipeError::invalid_path)?;
-        let sessions = sessions.at_present();
+        let sessions = sessions.at_current_session();
         let is_supervised = sessions.is_supervised();
         let session = Session::present(&sessions);
         let shared = Shared::new(session, is_supervised, path, reach, nodes_max, jitter);

@@ -9,7 +9,7 @@ use super::builder::CacheBuilder;
 use super::cached_node::CachedNode;
 use super::changes::CacheChanges;
 use super::mirror::Scope;
-use super::shared::{Copied, Shared};
+use super::shared::{Shared, SharedState};
 use crate::error::RecipeError;
 use crate::support::runtime::AbortOnDrop;
 use crate::support::sessions::Sessions;
@@ -399,7 +399,7 @@ impl Cache {
     ) -> Result<Option<Arc<CachedNode>>, RecipeError> {
         let shared = &self.shared;
         shared.check(path)?;
-        let known = |state: &Copied| {
+        let known = |state: &SharedState| {
             let node = || match state.mirror.refusal(path) {
                 Some(error) => Err(RecipeError::client(path, error.clone())),
                 None => Ok(state.mirror.get(path)),
@@ -429,8 +429,8 @@ impl Cache {
                 Err(error) if error.is_session_over() && shared.is_supervised => {}
                 Err(error) => return Err(RecipeError::client(&shared.path, error)),
             }
-            let is_over = |state: &Copied| state.session.generation != session.generation;
-            let next = |state: &Copied| match known(state) {
+            let is_over = |state: &SharedState| state.session.generation != session.generation;
+            let next = |state: &SharedState| match known(state) {
                 Some(node) => Some(Some(node)),
                 None => is_over(state).then_some(None),
             };

@@ -10,9 +10,9 @@
 //! change all the time are always being read.
 
 mod children;
-mod held;
+mod entry;
 mod interruption;
-mod look;
+mod node_read;
 mod read_scheduler;
 mod scope;
 mod slot;
@@ -25,10 +25,10 @@ use znode::{Error, EventType, Stat, Version, WatchedEvent, Zxid};
 
 use self::interruption::SessionHistory;
 pub(super) use self::interruption::{AfterError, Cause, Interruption};
-pub(super) use self::look::{Answer, Ask, Job, Seen};
-pub(super) use self::read_scheduler::{Looked, ReadScheduler, Request, ScheduledRead};
+pub(super) use self::node_read::{Answer, Ask, Job, ReadOutcome};
+pub(super) use self::read_scheduler::{FinishedRead, ReadScheduler, Request, ScheduledRead};
 pub(super) use self::scope::{PathFilter, Reach, Scope};
-use self::slot::{Reading, Slot};
+use self::slot::{ReadState, Slot};
 use super::cached_node::CachedNode;
 use super::changes::CacheChange;
 
@@ -46,11 +46,11 @@ pub(super) struct Mirror {
     /// How often events may have been missed so far.
     round: u64,
     /// The number of nodes that must be seen before the mirror is complete.
-    owed: usize,
+    stale_count: usize,
     phase: Phase,
     /// The newest state of the session that an answer has shown. All events up to the transaction
     /// of this state were processed.
-    processed: Asked,
+    processed: SessionAtRequest,
     /// While the mirror is not complete, a path without a slot had no node after this transaction,
     /// or after a later one.
     absent_at: Zxid,
@@ -59,7 +59,7 @@ pub(super) struct Mirror {
 
 /// The state of a session at the time when it sent a request.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Asked {
+pub(super) struct SessionAtRequest {
     /// The newest transaction that the session had seen.
     pub(super) zxid: Zxid,
     pub(super) connection: Connection,
@@ -87,20 +87,20 @@ enum Phase {
 }
 
 impl Mirror {
-    /// Creates an empty mirror. [`look_again`](Self::look_again) starts to fill it.
+    /// Creates an empty mirror. [`reread_stale`](Self::reread_stale) starts to fill it.
     pub(super) fn new(reach: Arc<Reach>) -> Self {
         let mut mirror = Self {
             reach,
             slots: BTreeMap::new(),
             waiting: VecDeque::new(),
             round: 0,
-            owed: 0,
+            stale_count: 0,
             phase: Phase::Filling,
-            processed: Asked::default(),
+            processed: SessionAtRequest::default(),
             absent_at: Zxid::ZERO,
             sessions: SessionHistory::default(),
         };
-        mirror.doubt();
+        mirror.invalidate();
         mirror
     }
 
@@ -118,7 +118,7 @@ impl Mirror {
         // Until this event, the node was as the copy holds it.
         let as_of = self.as_of(&path);
         let slot = self.slot(&path);
-        slot.see(as_of);
+        slot.confirm_at(as_of);
         // The event may be older than the copy. It deletes the node only if the node was created
         // before.
         let gone = event.zxid.filter(|_| is_gone);
@@ -127,7 +127,7 @@ impl Mirror {
             && let Some(node) = slot.clear(&path)
         {
             // If the node must be seen before the copy is whole, it is read in any case.
-            let is_settled = slot.reading == Reading::Not && !slot.is_owed;
+            let is_settled = slot.reading == ReadState::Not && !slot.is_stale;
             self.report(CacheChange::Deleted(node), out);
             if is_settled {
                 return self.forget(&path);
@@ -138,15 +138,15 @@ impl Mirror {
         // session, however long ago the node was created.
         let is_unknown = !is_gone && !self.slot(&path).held.is_node();
         if is_unknown && event.kind == EventType::NodeDataChanged && self.phase != Phase::Whole {
-            self.owe(&path);
+            self.mark_stale(&path);
         }
-        let gone_at = if is_gone { event.zxid.unwrap_or(Zxid(i64::MAX)) } else { Zxid::ZERO };
-        self.want(&path, is_unknown, gone_at);
+        let deleted_at = if is_gone { event.zxid.unwrap_or(Zxid(i64::MAX)) } else { Zxid::ZERO };
+        self.schedule_read(&path, is_unknown, deleted_at);
     }
 
     /// Records that events may have been missed, so each known node must be seen again.
-    /// [`look_again`](Self::look_again) starts the reads.
-    pub(super) fn doubt(&mut self) {
+    /// [`reread_stale`](Self::reread_stale) starts the reads.
+    pub(super) fn invalidate(&mut self) {
         if self.phase == Phase::Whole {
             self.absent_at = self.absent_at.max(self.processed.zxid);
             self.phase = Phase::Checking;
@@ -155,22 +155,22 @@ impl Mirror {
         let root = Arc::clone(self.reach.root());
         self.slot(&root);
         for slot in self.slots.values_mut() {
-            slot.see(slot.as_of(self.processed.zxid));
-            slot.is_owed = true;
+            slot.confirm_at(slot.as_of(self.processed.zxid));
+            slot.is_stale = true;
             // A read that is under way was sent before the events were missed.
             if slot.reading.is_under_way() {
-                slot.want(true, Zxid::ZERO);
+                slot.schedule_read(true, Zxid::ZERO);
             }
         }
-        self.owed = self.slots.len();
+        self.stale_count = self.slots.len();
     }
 
-    /// Queues reads of all nodes that were not seen since [`doubt`](Self::doubt) was called.
-    pub(super) fn look_again(&mut self) {
-        let owed = self.slots.iter().filter(|(_, slot)| slot.is_owed);
-        for path in owed.map(|(path, _)| Arc::clone(path)).collect::<Vec<_>>() {
-            if self.slot(&path).reading == Reading::Not {
-                self.want(&path, true, Zxid::ZERO);
+    /// Queues reads of all nodes that were not seen since [`invalidate`](Self::invalidate) was called.
+    pub(super) fn reread_stale(&mut self) {
+        let stale_count = self.slots.iter().filter(|(_, slot)| slot.is_stale);
+        for path in stale_count.map(|(path, _)| Arc::clone(path)).collect::<Vec<_>>() {
+            if self.slot(&path).reading == ReadState::Not {
+                self.schedule_read(&path, true, Zxid::ZERO);
             }
         }
     }
@@ -184,7 +184,7 @@ impl Mirror {
         }
         let round = self.round;
         let slot = self.slot(&path);
-        let with_children = slot.reading.ask() || slot.is_owed;
+        let with_children = slot.reading.ask() || slot.is_stale;
         let known = slot.known();
         let with_children = with_children && self.reach.reads_children(&path);
         Some(Job { path, known, with_data: self.reach.reads_data(), with_children, round })
@@ -195,41 +195,42 @@ impl Mirror {
     pub(super) fn answered(
         &mut self,
         job: &Job,
-        seen: Seen,
-        asked: Asked,
+        seen: ReadOutcome,
+        asked: SessionAtRequest,
         out: &mut Vec<CacheChange>,
     ) {
         let path = Arc::clone(&job.path);
         let is_of_round = job.round == self.round;
-        let seen_at = asked.zxid.max(seen.newest());
-        self.note_answer(Asked { zxid: seen_at, ..asked });
+        let confirmed_at = asked.zxid.max(seen.newest());
+        self.note_answer(SessionAtRequest { zxid: confirmed_at, ..asked });
         let slot = self.slot(&path);
-        let is_paid = is_of_round && std::mem::take(&mut slot.is_owed);
+        let is_paid = is_of_round && std::mem::take(&mut slot.is_stale);
         let again = slot.done();
-        self.owed -= usize::from(is_paid);
+        self.stale_count -= usize::from(is_paid);
         match seen {
-            Seen::Same => self.slot(&path).see(seen_at),
-            Seen::Missing => {
-                self.slot(&path).see(seen_at);
+            ReadOutcome::Same => self.slot(&path).confirm_at(confirmed_at),
+            ReadOutcome::Missing => {
+                self.slot(&path).confirm_at(confirmed_at);
                 match again {
                     Some(_) => self.remove_old(&path, out),
                     None => self.remove(&path, out),
                 }
             }
-            Seen::Refused(error) => {
+            ReadOutcome::Refused(error) => {
                 let slot = self.slot(&path);
-                slot.see(seen_at);
+                slot.confirm_at(confirmed_at);
                 if let Some(node) = slot.refuse(&path, error) {
                     self.report(CacheChange::Deleted(node), out);
                 }
             }
-            Seen::Node { stat, data, children } => {
+            ReadOutcome::Node { stat, data, children } => {
                 let slot = self.slot(&path);
-                if again.is_none_or(|again| slot.is_news(&stat, data.is_some(), again.gone_at)) {
-                    slot.see(seen_at);
+                if again.is_none_or(|again| slot.is_newer(&stat, data.is_some(), again.deleted_at))
+                {
+                    slot.confirm_at(confirmed_at);
                     self.update(&path, stat, data, out);
                 } else if slot.has(&stat) {
-                    slot.see(seen_at);
+                    slot.confirm_at(confirmed_at);
                 }
                 if let Some(children) = children {
                     self.compare_children(&path, &children);
@@ -237,7 +238,7 @@ impl Mirror {
             }
         }
         if let Some(again) = again {
-            self.want(&path, again.with_children, Zxid::ZERO);
+            self.schedule_read(&path, again.with_children, Zxid::ZERO);
         }
         self.settle(out);
     }
@@ -246,7 +247,7 @@ impl Mirror {
     /// seen when it sent the request; `asked` is the state of the session at that time. Events that
     /// have arrived before the answer must have been processed before. They include the events of
     /// all transactions up to that state, and the gap at the start of the connection.
-    pub(super) fn note_answer(&mut self, asked: Asked) {
+    pub(super) fn note_answer(&mut self, asked: SessionAtRequest) {
         self.processed.zxid = self.processed.zxid.max(asked.zxid);
         self.processed.connection = self.processed.connection.max(asked.connection);
     }
@@ -305,7 +306,8 @@ impl Mirror {
     /// Returns the same as [`as_of`](Self::as_of), if the copy of this node is certainly up to
     /// date: the mirror [follows](Self::is_followed) all changes, and the node is not being read.
     pub(super) fn settled(&self, path: &str, connection: Connection) -> Option<Zxid> {
-        let is_unsure = |slot: &Slot| slot.reading != Reading::Not || slot.held.refusal().is_some();
+        let is_unsure =
+            |slot: &Slot| slot.reading != ReadState::Not || slot.held.refusal().is_some();
         let is_unsure = self.slots.get(path).is_some_and(is_unsure);
         (self.is_followed(connection) && !is_unsure).then(|| self.as_of(path))
     }
@@ -319,7 +321,7 @@ impl Mirror {
     }
 
     fn settle(&mut self, out: &mut Vec<CacheChange>) {
-        if self.owed > 0 {
+        if self.stale_count > 0 {
             return;
         }
         self.sessions.recover();
@@ -333,30 +335,32 @@ impl Mirror {
     /// Returns the slot of a path, with the copy of its node. Creates an empty slot if there is
     /// none.
     fn slot(&mut self, path: &Arc<str>) -> &mut Slot {
-        let seen_at = self.absent_as_of();
-        self.slots.entry(Arc::clone(path)).or_insert_with(|| Slot { seen_at, ..Slot::default() })
+        let confirmed_at = self.absent_as_of();
+        self.slots
+            .entry(Arc::clone(path))
+            .or_insert_with(|| Slot { confirmed_at, ..Slot::default() })
     }
 
     /// Removes the slot of a path, with the copy of its node.
     fn forget(&mut self, path: &str) {
-        if self.slots.remove(path).is_some_and(|slot| slot.is_owed) {
-            self.owed -= 1;
+        if self.slots.remove(path).is_some_and(|slot| slot.is_stale) {
+            self.stale_count -= 1;
         }
     }
 
     /// Makes the mirror incomplete until this node was seen.
-    fn owe(&mut self, path: &Arc<str>) {
+    fn mark_stale(&mut self, path: &Arc<str>) {
         let slot = self.slot(path);
-        if !std::mem::replace(&mut slot.is_owed, true) {
-            self.owed += 1;
+        if !std::mem::replace(&mut slot.is_stale, true) {
+            self.stale_count += 1;
         }
     }
 
     /// Queues a read of a node. If the node is already being read, it is read again afterwards.
-    fn want(&mut self, path: &Arc<str>, with_children: bool, gone_at: Zxid) {
+    fn schedule_read(&mut self, path: &Arc<str>, with_children: bool, deleted_at: Zxid) {
         let slot = self.slot(path);
-        let is_new = slot.reading == Reading::Not;
-        slot.want(with_children, gone_at);
+        let is_new = slot.reading == ReadState::Not;
+        slot.schedule_read(with_children, deleted_at);
         if is_new {
             self.waiting.push_back(Arc::clone(path));
         }
@@ -376,7 +380,7 @@ impl Mirror {
             (None, Some(before)) => before.data.clone(),
             // The node was removed from the copy after the read was sent. If it exists again, its
             // data is needed.
-            (None, None) => return self.want(path, true, Zxid::ZERO),
+            (None, None) => return self.schedule_read(path, true, Zxid::ZERO),
         };
         let after = Arc::new(CachedNode { path: Arc::clone(path), stat, data });
         slot.hold(&after);
@@ -401,7 +405,7 @@ impl Mirror {
     /// below it may have been created since, so they are read.
     fn remove_old(&mut self, path: &Arc<str>, out: &mut Vec<CacheChange>) {
         for below in self.below(path).cloned().collect::<Vec<_>>() {
-            self.want(&below, true, Zxid::ZERO);
+            self.schedule_read(&below, true, Zxid::ZERO);
         }
         if let Some(node) = self.slot(path).clear(path) {
             self.report(CacheChange::Deleted(node), out);
@@ -416,8 +420,8 @@ impl Mirror {
             let node = slot.clear(path);
             if slot.reading.is_under_way() {
                 // The answer may still show the deleted node.
-                slot.want(true, Zxid(i64::MAX));
-            } else if slot.reading == Reading::Not {
+                slot.schedule_read(true, Zxid(i64::MAX));
+            } else if slot.reading == ReadState::Not {
                 self.forget(path);
             }
             if let Some(node) = node {

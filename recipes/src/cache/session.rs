@@ -2,7 +2,7 @@
 
 use znode::{Client, State};
 
-use super::mirror::{Asked, Connection};
+use super::mirror::{Connection, SessionAtRequest};
 use crate::support::runtime::now;
 use crate::support::sessions::Sessions;
 
@@ -22,9 +22,9 @@ impl Session {
     }
 
     /// Returns the present state of the session, for a request that is sent now.
-    pub(super) fn asked(&self) -> Asked {
+    pub(super) fn asked(&self) -> SessionAtRequest {
         let connection = self.connection(self.client.liveness().0.generation);
-        Asked { zxid: self.client.last_zxid(), connection }
+        SessionAtRequest { zxid: self.client.last_zxid(), connection }
     }
 
     /// Returns the present connection, if the client is connected to a server with a quorum that

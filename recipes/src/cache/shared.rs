@@ -25,7 +25,7 @@ pub(super) struct Shared {
     pub(super) reach: Arc<Reach>,
     pub(super) nodes_max: usize,
     pub(super) jitter: Duration,
-    copied: Observed<Copied>,
+    copied: Observed<SharedState>,
     /// Notified when a handle wants the task to send a request, which shows the present state of
     /// the server.
     pub(super) asked: Notify,
@@ -33,7 +33,7 @@ pub(super) struct Shared {
 
 /// The copies of the nodes, and everything that must change together with them.
 #[derive(Debug)]
-pub(super) struct Copied {
+pub(super) struct SharedState {
     pub(super) mirror: Mirror,
     pub(super) subscribers: Vec<Subscriber>,
     pub(super) failure: Option<RecipeError>,
@@ -45,14 +45,14 @@ pub(super) struct Copied {
     watcher: Option<PersistentWatcher>,
     /// Wakes the task after a reader has processed events that cause work for the task.
     task: Option<Waker>,
-    news: News,
+    pending_work: PendingWork,
     /// The path of the cache, from an interruption until the log has reported its end.
     interrupted: Option<String>,
 }
 
 /// What the task of a cache has to do after events of its watch.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct News {
+pub(super) struct PendingWork {
     is_any: bool,
     /// The watch does not exist any more.
     pub(super) is_unwatched: bool,
@@ -62,7 +62,7 @@ pub(super) struct News {
     pub(super) is_lagging: bool,
 }
 
-impl News {
+impl PendingWork {
     const UNWATCHED: Self =
         Self { is_any: true, is_unwatched: true, is_gap: false, is_lagging: false };
 }
@@ -77,26 +77,26 @@ impl Shared {
         jitter: Duration,
     ) -> Self {
         let reach = Arc::new(reach);
-        let copied = Copied {
+        let copied = SharedState {
             mirror: Mirror::new(Arc::clone(&reach)),
             subscribers: Vec::new(),
             failure: None,
             session,
             watcher: None,
             task: None,
-            news: News::UNWATCHED,
+            pending_work: PendingWork::UNWATCHED,
             interrupted: None,
         };
         let (copied, asked) = (Observed::new(copied), Notify::new());
         Self { is_supervised, path, reach, nodes_max, jitter, copied, asked }
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, Copied> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, SharedState> {
         self.copied.lock()
     }
 
     /// Changes the state of the cache, and wakes all readers that wait for a change.
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Copied) -> T) -> T {
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut SharedState) -> T) -> T {
         self.copied.change(change)
     }
 
@@ -107,9 +107,9 @@ impl Shared {
     /// The reason why the cache has ended.
     pub(super) async fn until<T>(
         &self,
-        look: impl Fn(&Copied) -> Option<T>,
+        look: impl Fn(&SharedState) -> Option<T>,
     ) -> Result<T, RecipeError> {
-        let look = |copied: &mut Copied| {
+        let look = |copied: &mut SharedState| {
             let failed = || copied.failure.clone().map(Err);
             look(copied).map(Ok).or_else(failed)
         };
@@ -118,24 +118,24 @@ impl Shared {
 
     /// Waits until the watch has yielded events, processes them, and returns the work that they
     /// cause. Only the task of the cache calls this.
-    pub(super) async fn news(&self) -> News {
+    pub(super) async fn pending_work(&self) -> PendingWork {
         poll_fn(|cx| {
-            let news = self.change_if_any(|copied| {
+            let pending_work = self.change_if_any(|copied| {
                 copied.task = Some(cx.waker().clone());
                 copied.process_events();
-                std::mem::take(&mut copied.news)
+                std::mem::take(&mut copied.pending_work)
             });
-            if news.is_any { Poll::Ready(news) } else { Poll::Pending }
+            if pending_work.is_any { Poll::Ready(pending_work) } else { Poll::Pending }
         })
         .await
     }
 
-    /// Processes all events that the watch has yielded. [`news`](Self::news) then returns the work
+    /// Processes all events that the watch has yielded. [`pending_work`](Self::pending_work) then returns the work
     /// that they cause.
     pub(super) fn process_events(&self) {
         self.change_if_any(|copied| {
             copied.process_events();
-            copied.news
+            copied.pending_work
         });
     }
 
@@ -148,7 +148,7 @@ impl Shared {
             let session = copied.session.generation;
             let is_resumed = copied.step(|mirror, out| mirror.watched_in(session, out));
             if !is_resumed {
-                copied.mirror.look_again();
+                copied.mirror.reread_stale();
             }
             is_resumed
         })
@@ -159,7 +159,7 @@ impl Shared {
     pub(super) fn interrupt(&self, error: &RecipeError) -> Interruption {
         let (interruption, watcher) = self.change(|copied| {
             copied.process_events();
-            copied.news = News::UNWATCHED;
+            copied.pending_work = PendingWork::UNWATCHED;
             let seen = copied.session.client.last_zxid();
             let (cause, random) = (Cause::of(error), copied.session.client.random());
             let interruption =
@@ -199,17 +199,17 @@ impl Shared {
         Ok(())
     }
 
-    fn change_if_any(&self, change: impl FnOnce(&mut Copied) -> News) -> News {
-        let mut news = News::default();
+    fn change_if_any(&self, change: impl FnOnce(&mut SharedState) -> PendingWork) -> PendingWork {
+        let mut pending_work = PendingWork::default();
         self.copied.change_if(|copied| {
-            news = change(copied);
-            news.is_any
+            pending_work = change(copied);
+            pending_work.is_any
         });
-        news
+        pending_work
     }
 }
 
-impl Copied {
+impl SharedState {
     /// Passes something to the mirror, and reports the resulting changes to all readers.
     pub(super) fn step<T>(
         &mut self,
@@ -232,7 +232,7 @@ impl Copied {
         // gap in the events shows that the copy may be out of date.
         let connection = self.session.live_connection();
         self.process_events();
-        if let Some(task) = self.task.as_ref().filter(|_| self.news.is_any) {
+        if let Some(task) = self.task.as_ref().filter(|_| self.pending_work.is_any) {
             task.wake_by_ref();
         }
         connection
@@ -255,25 +255,25 @@ impl Copied {
         while let Some(watcher) = &mut self.watcher
             && let Poll::Ready(update) = watcher.poll_next_unpin(&mut cx)
         {
-            self.news.is_any = true;
+            self.pending_work.is_any = true;
             match update {
                 Some(WatchUpdate::Event(event)) => {
                     self.step(|mirror, out| mirror.event(&event, out));
                 }
                 Some(WatchUpdate::Gap) => {
-                    self.mirror.doubt();
-                    self.news.is_gap = true;
+                    self.mirror.invalidate();
+                    self.pending_work.is_gap = true;
                 }
                 Some(WatchUpdate::Lagged(_)) => {
-                    self.mirror.doubt();
-                    self.news.is_lagging = true;
+                    self.mirror.invalidate();
+                    self.pending_work.is_lagging = true;
                 }
                 // The watch was removed, the server does not know it, or the session has ended. The
                 // next request shows which of these has happened.
                 Some(_) | None => {
-                    self.mirror.doubt();
+                    self.mirror.invalidate();
                     self.watcher = None;
-                    self.news.is_unwatched = true;
+                    self.pending_work.is_unwatched = true;
                 }
             }
         }

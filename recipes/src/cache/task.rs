@@ -11,7 +11,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use znode::{AddWatchMode, Client, Error, ErrorKind, PersistentWatcher, ReadOp, ReadResult, Stat};
 
 use super::mirror::{
-    AfterError, Answer, Ask, Asked, Job, Looked, ReadScheduler, Request, ScheduledRead, Seen,
+    AfterError, Answer, Ask, FinishedRead, Job, ReadOutcome, ReadScheduler, Request, ScheduledRead,
+    SessionAtRequest,
 };
 use super::session::Session;
 use super::shared::Shared;
@@ -23,7 +24,7 @@ use crate::support::sessions::Sessions;
 /// Keeps the copies of a cache up to date, until the cache ends.
 pub(super) fn follow(shared: Arc<Shared>, sessions: Sessions) -> impl Future<Output = ()> + Send {
     // This is dropped even if the task has never run.
-    let over = Over(shared);
+    let over = EndOnDrop(shared);
     async move {
         let error = follow_sessions(&over.0, sessions).await;
         log_end(&over.0, &error);
@@ -51,9 +52,9 @@ fn log_end(shared: &Shared, error: &RecipeError) {
 
 /// Ends the cache when this value is dropped, because the runtime has stopped or the task has
 /// panicked.
-struct Over(Arc<Shared>);
+struct EndOnDrop(Arc<Shared>);
 
-impl Drop for Over {
+impl Drop for EndOnDrop {
     fn drop(&mut self) {
         let Self(shared) = self;
         shared.end(RecipeError::lost(
@@ -99,7 +100,7 @@ async fn follow_sessions(shared: &Shared, mut sessions: Sessions) -> RecipeError
 async fn follow_session(shared: &Shared, session: &Session) -> Result<Infallible, RecipeError> {
     catch_up(shared, session).await?;
     let mut scheduler = ReadScheduler::new();
-    let mut requests: FuturesUnordered<BoxFuture<'static, Returned>> = FuturesUnordered::new();
+    let mut requests: FuturesUnordered<BoxFuture<'static, TaskReply>> = FuturesUnordered::new();
     // During this pause, no reads are started for changes that may have been missed. Everything
     // else goes on.
     let mut pause: Option<BoxFuture<'_, ()>> = None;
@@ -110,18 +111,18 @@ async fn follow_session(shared: &Shared, session: &Session) -> Result<Infallible
         }
         tokio::select! {
             biased;
-            news = shared.news() => {
-                let is_to_pause = if news.is_unwatched {
+            pending_work = shared.pending_work() => {
+                let is_to_pause = if pending_work.is_unwatched {
                     shared.watched(watch(shared, &session.client).await?)
-                } else if news.is_lagging {
-                    shared.lock().mirror.look_again();
+                } else if pending_work.is_lagging {
+                    shared.lock().mirror.reread_stale();
                     false
                 } else {
-                    news.is_gap
+                    pending_work.is_gap
                 };
                 if is_to_pause {
                     // If there is another gap in the meantime, the same reads cover it.
-                    let time = part_of(shared.jitter, &session.client);
+                    let time = random_fraction(shared.jitter, &session.client);
                     pause.get_or_insert_with(|| session.client.runtime().sleep(time).boxed());
                 }
             }
@@ -129,18 +130,18 @@ async fn follow_session(shared: &Shared, session: &Session) -> Result<Infallible
                 // The events that came before the answer are queued by now, and must be processed
                 // first.
                 shared.process_events();
-                returned.taken_in(shared, &mut scheduler)?;
+                returned.apply(shared, &mut scheduler)?;
             }
             () = shared.asked.notified() => {
                 // A caller of `get_at_least` waits for an answer, so the pause ends now.
                 if pause.take().is_some() {
-                    shared.lock().mirror.look_again();
+                    shared.lock().mirror.reread_stale();
                 }
                 requests.push(probe(session.clone(), shared.path.clone()).boxed());
             }
-            () = over(&mut pause) => {
+            () = pause_elapsed(&mut pause) => {
                 pause = None;
-                shared.lock().mirror.look_again();
+                shared.lock().mirror.reread_stale();
             }
         }
     }
@@ -168,15 +169,15 @@ async fn catch_up(shared: &Shared, session: &Session) -> Result<(), RecipeError>
 }
 
 /// The result of a request that the task of a cache has sent.
-enum Returned {
+enum TaskReply {
     /// The result of [`probe`].
-    Probed(Result<Asked, Error>),
+    Probed(Result<SessionAtRequest, Error>),
     /// The answers to all reads of a request, or the error of the request.
     Answers(Request, Result<Vec<Answer>, Error>),
 }
 
-impl Returned {
-    fn taken_in(self, shared: &Shared, scheduler: &mut ReadScheduler) -> Result<(), RecipeError> {
+impl TaskReply {
+    fn apply(self, shared: &Shared, scheduler: &mut ReadScheduler) -> Result<(), RecipeError> {
         match self {
             Self::Probed(asked) => {
                 let asked = asked.map_err(|error| RecipeError::client(&shared.path, error))?;
@@ -184,7 +185,7 @@ impl Returned {
                 Ok(())
             }
             Self::Answers(request, Ok(answers)) => {
-                looked(shared, scheduler.answered(request, answers))
+                apply_reads(shared, scheduler.answered(request, answers))
             }
             // Each read is sent again separately, and then fails with its own error.
             Self::Answers(request, Err(error)) if request.reads.len() > 1 => {
@@ -204,13 +205,17 @@ impl Returned {
     }
 }
 
-fn next(shared: &Shared, scheduler: &mut ReadScheduler, asked: Asked) -> Option<Request> {
+fn next(
+    shared: &Shared,
+    scheduler: &mut ReadScheduler,
+    asked: SessionAtRequest,
+) -> Option<Request> {
     scheduler.next(&mut shared.lock().mirror, asked)
 }
 
-fn looked(shared: &Shared, looked: Vec<Looked>) -> Result<(), RecipeError> {
-    for Looked { job: Job { path, .. }, seen, .. } in &looked {
-        let Seen::Refused(error) = seen else { continue };
+fn apply_reads(shared: &Shared, looked: Vec<FinishedRead>) -> Result<(), RecipeError> {
+    for FinishedRead { job: Job { path, .. }, seen, .. } in &looked {
+        let ReadOutcome::Refused(error) = seen else { continue };
         if **path == *shared.path {
             return Err(RecipeError::client(path, error.clone()));
         }
@@ -224,7 +229,7 @@ fn looked(shared: &Shared, looked: Vec<Looked>) -> Result<(), RecipeError> {
     }
     let len = shared.change(|copied| {
         copied.step(|mirror, out| {
-            for Looked { job, asked, seen } in looked {
+            for FinishedRead { job, asked, seen } in looked {
                 mirror.answered(&job, seen, asked, out);
             }
         });
@@ -248,7 +253,7 @@ async fn watch(shared: &Shared, client: &Client) -> Result<PersistentWatcher, Re
 }
 
 /// Waits until the pause is over. Waits forever if there is no pause.
-async fn over(pause: &mut Option<BoxFuture<'_, ()>>) {
+async fn pause_elapsed(pause: &mut Option<BoxFuture<'_, ()>>) {
     match pause {
         Some(pause) => pause.await,
         None => pending().await,
@@ -256,26 +261,26 @@ async fn over(pause: &mut Option<BoxFuture<'_, ()>>) {
 }
 
 /// Returns a random part of `time`.
-fn part_of(time: Duration, client: &Client) -> Duration {
+fn random_fraction(time: Duration, client: &Client) -> Duration {
     let share = client.random() % 1_000;
     time / 1_000 * u32::try_from(share).unwrap_or(0)
 }
 
 /// Sends a read whose answer shows how recent the copies are: it arrives after the events of all
 /// transactions that the server had applied.
-async fn probe(session: Session, path: String) -> Returned {
+async fn probe(session: Session, path: String) -> TaskReply {
     let (asked, client) = (session.asked(), session.client);
     let looked = client.retry_idempotent(|| client.exists(&path)).await;
-    Returned::Probed(looked.map(|_| asked))
+    TaskReply::Probed(looked.map(|_| asked))
 }
 
 /// Sends a request of the scheduler, and returns the answers.
-async fn send(client: Client, request: Request) -> Returned {
+async fn send(client: Client, request: Request) -> TaskReply {
     let answers = match &request.reads[..] {
         [read] => answer(&client, read).await.map(|answer| vec![answer]),
         reads => answers(&client, reads).await,
     };
-    Returned::Answers(request, answers)
+    TaskReply::Answers(request, answers)
 }
 
 /// Sends one read as a separate operation, and repeats it until a server answers.

@@ -23,7 +23,7 @@ pub(super) struct Follower<T> {
     state: Arc<SubscriptionState<T>>,
     last: Option<LastRead>,
     /// The newest transaction that earlier sessions have seen, until this session has caught up.
-    seen_before: Option<Zxid>,
+    earlier_zxid: Option<Zxid>,
     refusals: Refusals<RecipeError>,
     /// Whether the task was interrupted, and has not logged its recovery yet.
     is_interrupted: bool,
@@ -44,7 +44,7 @@ impl<T: Settings> Follower<T> {
             visible: VisibleVersion::new(member),
             state,
             last: None,
-            seen_before: None,
+            earlier_zxid: None,
             refusals: Refusals::new(),
             is_interrupted: false,
         }
@@ -69,7 +69,7 @@ impl<T: Settings> Follower<T> {
                 continue;
             }
             if self.last.is_some() {
-                self.seen_before = self.seen_before.max(Some(self.store.client.last_zxid()));
+                self.earlier_zxid = self.earlier_zxid.max(Some(self.store.client.last_zxid()));
             }
             self.visible.forget();
             self.refusals = Refusals::new();
@@ -96,7 +96,7 @@ impl<T: Settings> Follower<T> {
                 }
                 Some((data, stat)) => {
                     has_existed = true;
-                    self.look(&data, stat.czxid).await
+                    self.check_index(&data, stat.czxid).await
                 }
             };
             match looked {
@@ -115,22 +115,22 @@ impl<T: Settings> Follower<T> {
     /// older version index means that the ensemble has lost the newer one.
     async fn catch_up(&mut self) -> Result<(), RecipeError> {
         let Store { client, path } = &self.store;
-        match self.seen_before {
+        match self.earlier_zxid {
             Some(seen) => {
                 has_caught_up(client, path, seen).await.map_err(|it| self.store.failed(it))?;
             }
             // If this `sync` fails, the reads after it fail in the same way.
             None => _ = client.retry_idempotent(|| client.sync(path)).await,
         }
-        self.seen_before = None;
+        self.earlier_zxid = None;
         Ok(())
     }
 
     /// Reads the version that an index assigns to the member, if this version is new. `made` is the
     /// transaction that has created the node of the index.
-    async fn look(&mut self, index: &[u8], made: Zxid) -> Result<(), RecipeError> {
+    async fn check_index(&mut self, index: &[u8], made: Zxid) -> Result<(), RecipeError> {
         let index = self.store.decode(index)?;
-        let row = match self.visible.look(&index, made) {
+        let row = match self.visible.check_index(&index, made) {
             Update::New(row) => row,
             Update::Nothing => {
                 self.confirm();
@@ -143,15 +143,15 @@ impl<T: Settings> Follower<T> {
             }
         };
         if let Some(tree) = self.store.tree(row.content).await? {
-            self.visible.saw(row.version);
-            self.take_in(&index, row, tree);
+            self.visible.record_version(row.version);
+            self.parse_version(&index, row, tree);
             return Ok(());
         }
         // If the index has changed since, the version may have been deleted because it is old. The
         // watch reports the new index, and the member's version is then read from that one.
         match self.store.index(true).await? {
             Some((now, _)) if now.change == index.change => {
-                self.visible.saw(row.version);
+                self.visible.record_version(row.version);
                 // The same number may have belonged to other settings in an earlier session.
                 self.last.take_if(|last| last.version == row.version);
                 Err(RecipeError::missing_version(&self.store.path, row.version))
@@ -161,7 +161,7 @@ impl<T: Settings> Follower<T> {
     }
 
     /// Parses a version, unless an earlier session has read the same.
-    fn take_in(&mut self, index: &VersionIndex, row: Row, tree: Tree) {
+    fn parse_version(&mut self, index: &VersionIndex, row: Row, tree: Tree) {
         let (path, version) = (&*self.store.path, row.version);
         if let Some(last) = self.last.as_ref().filter(|last| last.version >= version) {
             if last.version == version && last.tree == tree {

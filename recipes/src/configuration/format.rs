@@ -45,17 +45,17 @@ pub(super) fn decode_index(data: &[u8]) -> Option<VersionIndex> {
         index.stable = Some(stable.parse().ok()?);
     }
     if let Some(staged) = value("staged") {
-        let (version, percent) = two(staged)?;
+        let (version, percent) = parse_pair(staged)?;
         index.staged = Some(Stage { version, percent: percent.try_into().ok()? });
     }
     while let Some(row) = value("version") {
-        let (version, content) = two(row)?;
+        let (version, content) = parse_pair(row)?;
         index.versions.push(Row { version, content });
     }
-    (lines.next().is_none() && index.is_sound()).then_some(index)
+    (lines.next().is_none() && index.is_consistent()).then_some(index)
 }
 
-fn two(numbers: &str) -> Option<(u64, u64)> {
+fn parse_pair(numbers: &str) -> Option<(u64, u64)> {
     let (one, other) = numbers.split_once(' ')?;
     Some((one.parse().ok()?, other.parse().ok()?))
 }
@@ -141,7 +141,7 @@ mod tests {
             let index = VersionIndex::default().publish(None, 5).unwrap();
             let index = index.stage(Some(1), 10, 5).unwrap();
             for data in [data.clone(), garbled(encode_index(&index))] {
-                prop_assert!(decode_index(&data).is_none_or(|index| index.is_sound()));
+                prop_assert!(decode_index(&data).is_none_or(|index| index.is_consistent()));
             }
             for data in [data, garbled(encode_names(&["db".to_owned()]))] {
                 prop_assert!(decode_names(&data).is_none_or(|names| names.len() <= data.len()));

@@ -401,7 +401,7 @@ impl<T: Settings> Configuration<T> {
         loop {
             let (before, version) = store.index(is_synced).await?.unzip();
             let after = match plan(&before.unwrap_or_default()) {
-                Ok(after) if after.is_sound() && version != Some(Version::ANY) => after,
+                Ok(after) if after.is_consistent() && version != Some(Version::ANY) => after,
                 Ok(_) => {
                     return Err(RecipeError::exhausted(
                         path,
@@ -441,7 +441,7 @@ impl<T: Settings> Configuration<T> {
                     store.clean(&after, self.witnesses()).await;
                     return Ok(after.next - 1);
                 }
-                Err(error) => self.is_beaten(error, version.is_none()).await?,
+                Err(error) => self.check_retryable(error, version.is_none()).await?,
             }
             races.next(&store.client).await;
             is_synced = true;
@@ -450,7 +450,7 @@ impl<T: Settings> Configuration<T> {
 
     /// Returns `Ok` if a failed change can be retried: another client has changed the index first,
     /// or the parent node was missing and was created now. Otherwise returns the error.
-    async fn is_beaten(&self, error: RecipeError, is_first: bool) -> Result<(), RecipeError> {
+    async fn check_retryable(&self, error: RecipeError, is_first: bool) -> Result<(), RecipeError> {
         let failed = error.client_error().filter(|error| error.op_index() == Some(0));
         match failed.map(znode::Error::kind) {
             Some(ErrorKind::NoNode) if is_first => {

@@ -121,7 +121,7 @@ impl Store {
         let listed = listed.unwrap_or_default();
         // A name in another notation, such as `007`, was not created by this recipe.
         let number = |name: &String| name.parse().ok().filter(|n: &u64| n.to_string() == *name);
-        for content in index.waste(listed.iter().filter_map(number)) {
+        for content in index.unused_trees(listed.iter().filter_map(number)) {
             let root = self.root(content);
             let Ok(Some(names)) = self.names(&root).await else { continue };
             // In reverse order, children are deleted before their parents.

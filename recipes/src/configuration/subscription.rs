@@ -84,7 +84,7 @@ pub type Release<T> = PublishedSettings<T>;
 /// # }
 /// ```
 #[must_use = "dropping it ends the subscription"]
-pub struct Subscription<T>(Arc<Following<T>>);
+pub struct Subscription<T>(Arc<SubscriptionTask<T>>);
 
 /// A handle to the latest settings of a [`Subscription`]. Clones are cheap, and return the same
 /// settings. It returns no errors, but the log contains a warning if newer settings cannot be used.
@@ -97,11 +97,11 @@ pub struct Subscription<T>(Arc<Following<T>>);
 /// }
 /// # }
 /// ```
-pub struct Latest<T>(Arc<Following<T>>);
+pub struct Latest<T>(Arc<SubscriptionTask<T>>);
 
 /// What a subscription and its handles have in common. When all of them are dropped, the task that
 /// follows the settings ends.
-struct Following<T> {
+struct SubscriptionTask<T> {
     state: Arc<SubscriptionState<T>>,
     path: Arc<str>,
     _task: AbortOnDrop<()>,
@@ -175,7 +175,7 @@ impl<T: Settings> Subscription<T> {
         let follower = Follower::new(store, member, Arc::clone(&state));
         let runtime = sessions.client().runtime().for_caller();
         let _task = runtime.spawn_owned(follower.follow(sessions));
-        Self(Arc::new(Following { state, path, _task }))
+        Self(Arc::new(SubscriptionTask { state, path, _task }))
     }
 
     /// Returns the newest valid settings. Returns `None` until this client has read any.

@@ -20,7 +20,7 @@ struct State<T> {
     /// The newest valid settings.
     latest: Option<Arc<PublishedSettings<T>>>,
     /// Whether the stream has not returned these settings yet.
-    is_news: bool,
+    is_unread: bool,
     /// The error that the stream returns after these settings.
     error: Option<RecipeError>,
     /// The client that follows the version index, if the index assigns these settings to the
@@ -31,8 +31,13 @@ struct State<T> {
 
 impl<T> SubscriptionState<T> {
     pub(super) fn new() -> Self {
-        let state =
-            State { latest: None, is_news: false, error: None, confirmed_by: None, is_over: false };
+        let state = State {
+            latest: None,
+            is_unread: false,
+            error: None,
+            confirmed_by: None,
+            is_over: false,
+        };
         Self { state: Mutex::new(state), waker: AtomicWaker::new() }
     }
 
@@ -40,7 +45,7 @@ impl<T> SubscriptionState<T> {
     pub(super) fn put(&self, settings: PublishedSettings<T>, client: &Client) {
         // The previous settings are dropped without the lock, because that runs the user's code.
         let _previous = self.update(|state| {
-            (state.is_news, state.error, state.confirmed_by) = (true, None, Some(client.clone()));
+            (state.is_unread, state.error, state.confirmed_by) = (true, None, Some(client.clone()));
             state.latest.replace(Arc::new(settings))
         });
     }
@@ -83,7 +88,7 @@ impl<T> SubscriptionState<T> {
         // The waker is registered first, so that no change between the two is missed.
         self.waker.register(cx.waker());
         let mut state = self.state();
-        if std::mem::take(&mut state.is_news) {
+        if std::mem::take(&mut state.is_unread) {
             return Poll::Ready(state.latest.clone().map(Ok));
         }
         match state.error.take() {

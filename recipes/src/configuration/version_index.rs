@@ -117,7 +117,7 @@ impl VersionIndex {
     }
 
     /// Returns those of the listed trees that no version uses now or later.
-    pub(super) fn waste(&self, listed: impl IntoIterator<Item = u64>) -> Vec<u64> {
+    pub(super) fn unused_trees(&self, listed: impl IntoIterator<Item = u64>) -> Vec<u64> {
         let is_needed = |content: &u64| self.versions.iter().any(|row| row.content == *content);
         // Trees with higher numbers may belong to a newer index.
         let is_known = |content: &u64| *content < self.next;
@@ -126,7 +126,7 @@ impl VersionIndex {
 
     /// Returns whether the numbers in the index do not contradict each other, and leave room for
     /// another change.
-    pub(super) fn is_sound(&self) -> bool {
+    pub(super) fn is_consistent(&self) -> bool {
         let numbers = || self.versions.iter().map(|row| row.version);
         let is_kept = |version: u64| self.row(version).is_some();
         numbers().zip(numbers().skip(1)).all(|(one, next)| one < next)
@@ -267,7 +267,7 @@ mod tests {
         assert!(index.withdraw(2, KEPT).is_err() && index.publish(None, KEPT).is_err());
         let index = index.withdraw(1, KEPT).unwrap();
         assert_eq!((index.stable, index.staged), (None, None));
-        assert!(index.is_sound() && index.withdraw(1, KEPT).is_err());
+        assert!(index.is_consistent() && index.withdraw(1, KEPT).is_err());
         let index = index.publish(None, KEPT).unwrap();
         assert_eq!((index.stable, index.newest()), (Some(2), Some(Row { version: 2, content: 2 })));
 
@@ -289,7 +289,7 @@ mod tests {
             let mut garbage = std::collections::BTreeSet::new();
             for (what, from, to) in steps {
                 let Ok(next) = change(&index, what, from, to, kept) else { continue };
-                prop_assert!(next.is_sound(), "{:?}", next);
+                prop_assert!(next.is_consistent(), "{:?}", next);
                 prop_assert!(next.change == index.change + 1 && next.next >= index.next);
                 // The stable and the staged version are kept in any case.
                 prop_assert!(next.versions.len() <= kept.max(2));
@@ -299,7 +299,7 @@ mod tests {
                     prop_assert_eq!(*known, row.content);
                     prop_assert!(!garbage.contains(&row.content), "its content was deleted");
                 }
-                garbage.extend(next.waste(1..next.next + 3));
+                garbage.extend(next.unused_trees(1..next.next + 3));
                 for (member, seen) in members.iter().zip(&mut seen) {
                     let now = visible_to(&next, member).map(|row| row.version);
                     // A member keeps a withdrawn version until it gets another one.
@@ -341,10 +341,10 @@ mod tests {
             let mut last = 0;
             let order = shown.into_iter().map(|at| at % indexes.len());
             for at in order.chain([indexes.len() - 1]) {
-                if let Update::New(row) = visible.look(&indexes[at], Zxid(1)) {
+                if let Update::New(row) = visible.check_index(&indexes[at], Zxid(1)) {
                     prop_assert!(row.version > last);
                     last = row.version;
-                    visible.saw(last);
+                    visible.record_version(last);
                 }
             }
             prop_assert_eq!(last, visible_to(indexes.last().unwrap(), &member).unwrap().version);

@@ -37,8 +37,8 @@ impl VisibleVersion {
 
     /// Compares a version index with what the member has already seen. `made` is the transaction
     /// that has created the node of the index. Returns the same new version again until
-    /// [`saw`](Self::saw) is called for it.
-    pub(super) fn look(&mut self, index: &VersionIndex, made: Zxid) -> Update {
+    /// [`record_version`](Self::record_version) is called for it.
+    pub(super) fn check_index(&mut self, index: &VersionIndex, made: Zxid) -> Update {
         if *self.made.get_or_insert(made) != made || index.change < self.change {
             return Update::Other;
         }
@@ -61,7 +61,7 @@ impl VisibleVersion {
     }
 
     /// Records that the member has seen this version, or that the nodes of the version are missing.
-    pub(super) fn saw(&mut self, version: u64) {
+    pub(super) fn record_version(&mut self, version: u64) {
         self.version = version;
     }
 }
@@ -76,14 +76,14 @@ pub(super) fn visible_to(index: &VersionIndex, member: &str) -> Option<Row> {
 /// Returns whether a member belongs to the `percent` of members that get the staged version. These
 /// are always the same members, and a higher percentage includes those of a lower one.
 fn is_chosen(member: &str, percent: u8) -> bool {
-    draw(member) % u64::from(PERCENT_MAX) < u64::from(percent)
+    rollout_hash(member) % u64::from(PERCENT_MAX) < u64::from(percent)
 }
 
 /// Returns a hash of a member's name, which decides whether the member gets a staged version. The
 /// hash looks random, and must stay the same in all versions of this library. It is FNV-1a with one
 /// more mixing step, because the high bits of FNV-1a hardly differ between names that differ only
 /// in the last letter.
-fn draw(name: &str) -> u64 {
+fn rollout_hash(name: &str) -> u64 {
     let offset = 0xcbf2_9ce4_8422_2325_u64;
     let hash = name
         .bytes()
@@ -100,13 +100,13 @@ mod tests {
     fn member_detects_a_recreated_list_of_versions() {
         let (mut visible, index) =
             (VisibleVersion::new("host"), VersionIndex::default().publish(None, 9).unwrap());
-        assert!(matches!(visible.look(&index, Zxid(7)), Update::New(_)));
-        visible.saw(1);
-        assert_eq!(visible.look(&index, Zxid(7)), Update::Nothing);
-        assert_eq!(visible.look(&index, Zxid(8)), Update::Other, "the index was recreated");
+        assert!(matches!(visible.check_index(&index, Zxid(7)), Update::New(_)));
+        visible.record_version(1);
+        assert_eq!(visible.check_index(&index, Zxid(7)), Update::Nothing);
+        assert_eq!(visible.check_index(&index, Zxid(8)), Update::Other, "the index was recreated");
         let further = index.publish(Some(1), 9).unwrap();
-        assert_eq!(visible.look(&further, Zxid(8)), Update::Other);
-        assert!(matches!(visible.look(&further, Zxid(7)), Update::New(_)));
+        assert_eq!(visible.check_index(&further, Zxid(8)), Update::Other);
+        assert!(matches!(visible.check_index(&further, Zxid(7)), Update::New(_)));
     }
 
     #[test]
@@ -114,8 +114,8 @@ mod tests {
         let (mut visible, index) =
             (VisibleVersion::new("host"), VersionIndex::default().publish(None, 9).unwrap());
         let again = index.stage(Some(1), 0, 9).unwrap();
-        assert!(matches!(visible.look(&index, Zxid(7)), Update::New(_)));
-        assert_eq!(visible.look(&again, Zxid(7)), Update::New(index.versions[0]));
+        assert!(matches!(visible.check_index(&index, Zxid(7)), Update::New(_)));
+        assert_eq!(visible.check_index(&again, Zxid(7)), Update::New(index.versions[0]));
     }
 
     #[test]
@@ -131,7 +131,7 @@ mod tests {
     /// Programs with different versions of this library must choose the same members.
     #[test]
     fn hash_of_a_member_name_never_changes() {
-        assert_eq!(draw(""), 0xecba_3df2_c338_3c52);
-        assert_eq!(draw("host-1"), 0x514f_fe8a_3492_0c66);
+        assert_eq!(rollout_hash(""), 0xecba_3df2_c338_3c52);
+        assert_eq!(rollout_hash("host-1"), 0x514f_fe8a_3492_0c66);
     }
 }

@@ -43,12 +43,12 @@ struct Shared {
     witnesses: OnceLock<Witnesses>,
     /// The data after the last change. If another client has written since, the next change fails,
     /// and is repeated with newly read data.
-    known: Mutex<Option<Seen>>,
+    known: Mutex<Option<CellValue>>,
 }
 
 /// The data of the node and its version, or the fact that the node does not exist.
 #[derive(Debug, Clone)]
-enum Seen {
+enum CellValue {
     Nothing,
     Data(Vec<u8>, Version),
 }
@@ -63,12 +63,12 @@ enum Kind {
 /// The result of one attempt to write the node.
 enum Attempt {
     /// The write has taken effect. `None` if its reply was lost.
-    Written(Option<Vec<OpResult>>),
+    Sealed(Option<Vec<OpResult>>),
     /// Another client has written the data since it was read.
     Overtaken,
     /// The node, its parent or the witness node was created or deleted. The next attempt expects
     /// this data, or has to read the node if it is `None`.
-    Replaced(Option<Seen>),
+    Replaced(Option<CellValue>),
 }
 
 /// What one change remembers of the reads that it needs, from one attempt to the next.
@@ -90,7 +90,7 @@ pub(super) struct Changed {
     pub(super) after: Vec<u8>,
 }
 
-impl Seen {
+impl CellValue {
     fn data(&self) -> Option<&[u8]> {
         match self {
             Self::Nothing => None,
@@ -161,9 +161,9 @@ impl Cell {
 
     async fn read_data(&self) -> Result<Option<Vec<u8>>, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
-        Ok(match self.look(&mut Reads::new()).await? {
-            Seen::Nothing => None,
-            Seen::Data(data, _) => Some(data),
+        Ok(match self.read_latest(&mut Reads::new()).await? {
+            CellValue::Nothing => None,
+            CellValue::Data(data, _) => Some(data),
         })
     }
 
@@ -219,7 +219,7 @@ impl Cell {
         loop {
             let (seen, is_guess) = match known.take() {
                 Some(seen) => (seen, true),
-                None => (self.look(&mut reads).await?, false),
+                None => (self.read_latest(&mut reads).await?, false),
             };
             let after = match change(seen.data()) {
                 Ok(Some(after)) => after,
@@ -236,7 +236,7 @@ impl Cell {
                 }
                 Err(error) => return Err(error),
             };
-            if let Seen::Data(..) = seen
+            if let CellValue::Data(..) = seen
                 && !self.witnesses().has_witness()
             {
                 // The node version does not show whether the node was recreated since it was read.
@@ -246,20 +246,21 @@ impl Cell {
                 continue;
             }
             match self.commit(&seen, &after).await? {
-                Attempt::Written(answer) => {
+                Attempt::Sealed(answer) => {
                     let next = next_version(&seen, answer.as_deref());
-                    *known = next.map(|next| Seen::Data(after.clone(), next));
+                    *known = next.map(|next| CellValue::Data(after.clone(), next));
                     let before = seen.data().map(<[u8]>::to_vec);
                     return Ok(Some(Changed { before, after }));
                 }
                 // Remembered data may be old, so it does not show that others are writing now.
                 Attempt::Overtaken if is_guess => {}
                 Attempt::Overtaken => {
-                    if kind == Kind::Replacement && reads.contention.has_lasted(CONDITIONAL_MAX) {
+                    if kind == Kind::Replacement && reads.contention.has_timed_out(CONDITIONAL_MAX)
+                    {
                         if let Some(before) = self.overwrite(&after).await? {
                             return Ok(Some(Changed { before: Some(before), after }));
                         }
-                    } else if reads.contention.has_lasted(CONFLICTS_MAX) {
+                    } else if reads.contention.has_timed_out(CONFLICTS_MAX) {
                         let what = "the change was not made, because other clients have always \
                                     written first; change the node less often, or from clients \
                                     that are equally near to the servers";
@@ -309,22 +310,22 @@ impl Cell {
     }
 
     /// Makes one attempt to replace the data `seen` by `after`.
-    async fn commit(&self, seen: &Seen, after: &[u8]) -> Result<Attempt, RecipeError> {
+    async fn commit(&self, seen: &CellValue, after: &[u8]) -> Result<Attempt, RecipeError> {
         let path = &*self.path;
         let op = match seen {
-            Seen::Nothing => Op::create(path, after, CreateMode::Persistent),
-            Seen::Data(_, version) if *version == Version::ANY => {
+            CellValue::Nothing => Op::create(path, after, CreateMode::Persistent),
+            CellValue::Data(_, version) if *version == Version::ANY => {
                 // Servers count up to this version, which is -1: a write with it would replace any
                 // version.
                 let what = "the node's version number has overflowed to -1, so the data cannot be \
                             changed safely; to continue, write the data once with Version::ANY";
                 return Err(RecipeError::exhausted(path, what));
             }
-            Seen::Data(_, version) => Op::set_data(path, after, *version),
+            CellValue::Data(_, version) => Op::set_data(path, after, *version),
         };
         let error = match self.witnesses().commit_below(slice::from_ref(&op)).await {
-            Ok(Committed::Answered(results)) => return Ok(Attempt::Written(Some(results))),
-            Ok(Committed::Unheard) => return Ok(Attempt::Written(None)),
+            Ok(Committed::Answered(results)) => return Ok(Attempt::Sealed(Some(results))),
+            Ok(Committed::Unheard) => return Ok(Attempt::Sealed(None)),
             // Without a witness, the node may have been recreated.
             Ok(Committed::NoWitness) => return Ok(Attempt::Replaced(None)),
             Err(error) => error,
@@ -334,10 +335,10 @@ impl Cell {
         };
         match (failed.kind(), seen) {
             (ErrorKind::BadVersion, _) => Ok(Attempt::Overtaken),
-            (ErrorKind::NoNode, Seen::Nothing) => {
+            (ErrorKind::NoNode, CellValue::Nothing) => {
                 let made = make_parent(&self.client, path, self.parents, failed.clone()).await;
                 made.map_err(|error| RecipeError::client(path, error))?;
-                Ok(Attempt::Replaced(Some(Seen::Nothing)))
+                Ok(Attempt::Replaced(Some(CellValue::Nothing)))
             }
             (ErrorKind::NodeExists, _) => {
                 // The witness is created before the node is read, so that one read is enough.
@@ -351,16 +352,16 @@ impl Cell {
 
     /// Reads the node. If the server still returns a version that another client has already
     /// replaced, a write would fail, so the node is read again after a `sync`.
-    async fn look(&self, reads: &mut Reads) -> Result<Seen, RecipeError> {
-        let seen = self.look_once(reads).await?;
+    async fn read_latest(&self, reads: &mut Reads) -> Result<CellValue, RecipeError> {
+        let seen = self.read_once(reads).await?;
         if reads.are_final || reads.outdated.is_none() || seen.version() != reads.outdated {
             return Ok(seen);
         }
         reads.are_final = true;
-        self.look_once(reads).await
+        self.read_once(reads).await
     }
 
-    async fn look_once(&self, reads: &mut Reads) -> Result<Seen, RecipeError> {
+    async fn read_once(&self, reads: &mut Reads) -> Result<CellValue, RecipeError> {
         let (client, path) = (&self.client, &*self.path);
         let asked = now();
         let read = if reads.are_final {
@@ -371,9 +372,9 @@ impl Cell {
         match read {
             Ok((data, stat)) => {
                 reads.contention.read(&stat, now() - asked);
-                Ok(Seen::Data(data.to_vec(), stat.version))
+                Ok(CellValue::Data(data.to_vec(), stat.version))
             }
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(Seen::Nothing),
+            Err(error) if error.kind() == ErrorKind::NoNode => Ok(CellValue::Nothing),
             Err(error) => Err(RecipeError::client(path, error)),
         }
     }
@@ -385,15 +386,15 @@ impl Cell {
 }
 
 /// Returns the version of the data that was written, or `None` if it is not known.
-fn next_version(seen: &Seen, answer: Option<&[OpResult]>) -> Option<Version> {
+fn next_version(seen: &CellValue, answer: Option<&[OpResult]>) -> Option<Version> {
     match answer {
         Some([OpResult::DataSet(stat)]) => Some(stat.version),
         Some([OpResult::Created(created)]) => Some(created.stat.version),
         Some(_) => None,
         // The reply was lost, and the write took effect.
         None => match seen {
-            Seen::Nothing => Some(Version(0)),
-            Seen::Data(_, Version(version)) => {
+            CellValue::Nothing => Some(Version(0)),
+            CellValue::Data(_, Version(version)) => {
                 version.checked_add(1).map(Version).filter(|next| *next != Version::ANY)
             }
         },
@@ -407,8 +408,8 @@ mod tests {
     /// Tests the version after the largest one, which must be read from the server (CURATOR-688).
     #[test]
     fn version_after_an_overflow_is_not_predicted() {
-        let at = |version| Seen::Data(Vec::new(), Version(version));
-        assert_eq!(next_version(&Seen::Nothing, None), Some(Version(0)));
+        let at = |version| CellValue::Data(Vec::new(), Version(version));
+        assert_eq!(next_version(&CellValue::Nothing, None), Some(Version(0)));
         assert_eq!(next_version(&at(7), None), Some(Version(8)));
         assert_eq!(next_version(&at(i32::MAX), None), None);
         // -1 stands for any version, so it cannot be the next one.

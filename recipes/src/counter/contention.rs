@@ -83,7 +83,7 @@ impl Contention {
     /// Returns whether the change has failed for `limit`, and also for the time in which each
     /// competing client can have its turn. Then another client probably writes more often than once
     /// in a round trip of this client, and further attempts would fail, too.
-    pub(super) fn has_lasted(&self, limit: Duration) -> bool {
+    pub(super) fn has_timed_out(&self, limit: Duration) -> bool {
         self.spent >= limit + self.slot() * self.children.saturating_mul(SLOTS_PER_CLIENT)
     }
 
@@ -149,11 +149,11 @@ mod tests {
         let attempts = |num_children| {
             let mut contention = Contention::new();
             contention.read(&Stat { num_children, ..Stat::default() }, SLOT_MAX);
-            let has_lasted = |_: &u32| {
+            let has_timed_out = |_: &u32| {
                 contention.lost(u64::MAX);
-                contention.has_lasted(Duration::from_secs(30))
+                contention.has_timed_out(Duration::from_secs(30))
             };
-            (1..1_000).find(has_lasted)
+            (1..1_000).find(has_timed_out)
         };
         assert_eq!((attempts(2), attempts(1_000)), (Some(17), Some(104)));
     }

@@ -13,7 +13,7 @@ use crate::node::Layout;
 
 /// A private trait that keeps other crates from implementing [`Number`]. Only the types that other
 /// libraries write, too, can be stored in a counter.
-pub(crate) trait Written {}
+pub(crate) trait Sealed {}
 
 /// A type of number for a [`Counter`]: `i64`, as in Curator's `DistributedAtomicLong`, or `i32`, as
 /// in its `DistributedAtomicInteger` and `SharedCount`.
@@ -25,7 +25,7 @@ pub(crate) trait Written {}
 /// assert_eq!(2_i64.plus(-3), Some(-1));
 /// ```
 #[expect(private_bounds, reason = "other programs only read these types")]
-pub trait Number: Written + Copy + Ord + fmt::Debug + fmt::Display + Send + Sync + 'static {
+pub trait Number: Sealed + Copy + Ord + fmt::Debug + fmt::Display + Send + Sync + 'static {
     /// Zero, which is also the value of a node without data.
     const ZERO: Self;
 
@@ -47,7 +47,7 @@ pub trait Number: Written + Copy + Ord + fmt::Debug + fmt::Display + Send + Sync
 
 macro_rules! number {
     ($number:ty) => {
-        impl Written for $number {}
+        impl Sealed for $number {}
 
         impl Number for $number {
             const ZERO: Self = 0;

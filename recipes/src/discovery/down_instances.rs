@@ -20,11 +20,11 @@ pub(super) struct DownInstances {
     errors_max: u32,
     time: Duration,
     /// The failing instances by the names of their nodes.
-    failing: BTreeMap<String, Failing>,
+    failing: BTreeMap<String, ErrorCount>,
 }
 
 #[derive(Debug)]
-struct Failing {
+struct ErrorCount {
     /// The registration to which the errors belong: the transaction that has created the instance's
     /// node.
     registration: Zxid,
@@ -34,7 +34,7 @@ struct Failing {
 }
 
 /// An instance of a service, and its weight in the choice of the next instance.
-pub(super) type Weighed<'a> = (&'a Arc<ServiceInstance>, u32);
+pub(super) type WeightedInstance<'a> = (&'a Arc<ServiceInstance>, u32);
 
 impl Default for DownInstances {
     fn default() -> Self {
@@ -55,7 +55,7 @@ impl DownInstances {
         let (errors_max, time) = (self.errors_max, self.time);
         self.failing.retain(|_, failing| now.duration_since(failing.since) < time);
         let registration = instance.origin.czxid;
-        let new = || Failing { registration, errors: 0, since: now };
+        let new = || ErrorCount { registration, errors: 0, since: now };
         let failing = self.failing.entry(instance.origin.node.clone()).or_insert_with(new);
         if failing.registration < registration {
             *failing = new();
@@ -76,14 +76,14 @@ impl DownInstances {
     /// number of errors, returns the one that has been skipped for the longest time.
     pub(super) fn candidates<'a>(
         &self,
-        instances: impl Iterator<Item = Weighed<'a>>,
+        instances: impl Iterator<Item = WeightedInstance<'a>>,
         now: Instant,
-    ) -> Vec<Weighed<'a>> {
+    ) -> Vec<WeightedInstance<'a>> {
         let (down, up): (Vec<_>, Vec<_>) = instances.partition(|(it, _)| self.is_down(it, now));
         if !up.is_empty() {
             return up;
         }
-        let badness = |(it, _): &Weighed<'a>| {
+        let badness = |(it, _): &WeightedInstance<'a>| {
             self.failing.get(&it.origin.node).map(|failing| (failing.errors, failing.since))
         };
         down.into_iter().min_by_key(badness).into_iter().collect()

@@ -26,7 +26,7 @@ const OUTAGE_MIN: Duration = Duration::from_secs(2);
 type Instances = Vec<Arc<ServiceInstance>>;
 
 /// The instances of a service, and the client that has read them and still follows them.
-pub(super) struct Listed {
+pub(super) struct InstanceList {
     pub(super) instances: Instances,
     pub(super) client: Client,
     /// Whether all these instances are registered. If not, some are expected to register again.
@@ -60,7 +60,7 @@ struct Roster {
 pub(super) fn lists(
     sessions: Sessions,
     path: &Arc<str>,
-) -> BoxStream<'static, Result<Listed, RecipeError>> {
+) -> BoxStream<'static, Result<InstanceList, RecipeError>> {
     let path = Arc::clone(path);
     let read = in_each_session(sessions, move |client| {
         let (client, path, mut reader) = (plain(client), Arc::clone(&path), Reader::default());
@@ -81,7 +81,7 @@ pub(super) fn lists(
 }
 
 impl Lists {
-    async fn next(&mut self) -> Option<Result<Listed, RecipeError>> {
+    async fn next(&mut self) -> Option<Result<InstanceList, RecipeError>> {
         loop {
             // While the outage continues, the instances cannot register.
             let is_connected = self.client.is_some() && self.disconnected_at.is_none();
@@ -96,7 +96,7 @@ impl Lists {
             tokio::select! {
                 biased;
                 Some(state) = self.states.next() => self.note_state(state),
-                read = self.read.next() => return Some(self.take_in(read?)),
+                read = self.read.next() => return Some(self.apply_read(read?)),
                 () = expired => {
                     self.expected_until = None;
                     if self.roster.stop_expecting() && let Some(client) = self.client.clone() {
@@ -115,10 +115,10 @@ impl Lists {
         }
     }
 
-    fn take_in(
+    fn apply_read(
         &mut self,
         read: Result<(Instances, Client), RecipeError>,
-    ) -> Result<Listed, RecipeError> {
+    ) -> Result<InstanceList, RecipeError> {
         let before = self.client.take();
         let (instances, client) = read?;
         if before.is_none_or(|before| before.state().is_terminal()) {
@@ -173,11 +173,11 @@ impl Roster {
         self.expected.values().filter(move |it| !ids.contains(&it.id))
     }
 
-    fn listed(&self, client: Client) -> Listed {
+    fn listed(&self, client: Client) -> InstanceList {
         let mut instances: Instances = self.missing().cloned().collect();
         let is_exact = instances.is_empty();
         instances.extend_from_slice(&self.registered);
         instances.sort_by(|one, other| one.key().cmp(&other.key()));
-        Listed { instances, client, is_exact }
+        InstanceList { instances, client, is_exact }
     }
 }

@@ -9,8 +9,8 @@ use znode::{Client, State};
 
 use super::down_instances::DownInstances;
 use super::instance::ServiceInstance;
-use super::lists::{Listed, lists};
-use super::strategy::{Memory, Strategy};
+use super::lists::{InstanceList, lists};
+use super::strategy::{Strategy, StrategyState};
 use crate::error::RecipeError;
 use crate::support::observed::Observed;
 use crate::support::runtime::{AbortOnDrop, now};
@@ -46,33 +46,33 @@ use crate::support::sessions::Sessions;
 /// Requires the feature `discovery`.
 #[derive(Clone)]
 pub struct Provider {
-    following: Arc<Following>,
+    following: Arc<ProviderTask>,
 }
 
 /// The state that all clones of a provider share. Dropping it ends the background task.
-struct Following {
+struct ProviderTask {
     client: Client,
     path: Arc<str>,
-    seen: Arc<Observed<Seen>>,
+    seen: Arc<Observed<ProviderState>>,
     strategy: Strategy,
     _task: AbortOnDrop<()>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct ProviderState {
     /// The most recent list of instances, or the error. `None` before the first list.
     instances: Option<Result<Vec<Arc<ServiceInstance>>, RecipeError>>,
     /// The client that follows these instances at the moment. `None` if there is none, or if some
     /// of them have not registered again after an outage.
     source: Option<Client>,
     down: DownInstances,
-    memory: Memory,
+    memory: StrategyState,
 }
 
-impl Seen {
-    fn update(&mut self, listed: Result<Listed, RecipeError>, is_supervised: bool) {
+impl ProviderState {
+    fn update(&mut self, listed: Result<InstanceList, RecipeError>, is_supervised: bool) {
         match listed {
-            Ok(Listed { instances, client, is_exact }) => {
+            Ok(InstanceList { instances, client, is_exact }) => {
                 self.instances = Some(Ok(instances));
                 self.source = is_exact.then_some(client);
             }
@@ -89,10 +89,11 @@ impl Seen {
 
 impl Provider {
     pub(super) fn new(sessions: Sessions, path: Arc<str>, strategy: Strategy) -> Self {
-        let (client, seen) = (sessions.client().clone(), Arc::new(Observed::new(Seen::default())));
+        let (client, seen) =
+            (sessions.client().clone(), Arc::new(Observed::new(ProviderState::default())));
         let following = follow(sessions, Arc::clone(&path), Arc::clone(&seen));
         let _task = client.runtime().for_caller().spawn_owned(following);
-        Self { following: Arc::new(Following { client, path, seen, strategy, _task }) }
+        Self { following: Arc::new(ProviderTask { client, path, seen, strategy, _task }) }
     }
 
     /// Sets after how many errors an instance is skipped, and for how long. The errors are added up
@@ -118,7 +119,7 @@ impl Provider {
         errors: u32,
         time: Duration,
     ) -> Result<Self, RecipeError> {
-        let Following { path, seen, .. } = &*self.following;
+        let ProviderTask { path, seen, .. } = &*self.following;
         if errors == 0 {
             let what = "the number of errors after which an instance is skipped must be at least 1";
             return Err(RecipeError::invalid_argument(path, what));
@@ -150,11 +151,11 @@ impl Provider {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn instance(&self) -> Result<Option<Arc<ServiceInstance>>, RecipeError> {
-        let Following { client, seen, strategy, .. } = &*self.following;
+        let ProviderTask { client, seen, strategy, .. } = &*self.following;
         let instances = self.instances().await?;
         let weighed: Vec<_> = instances.iter().map(|it| (it, strategy.weight(it))).collect();
         let (drawn, now) = (client.random(), now());
-        let Seen { down, memory, .. } = &mut *seen.lock();
+        let ProviderState { down, memory, .. } = &mut *seen.lock();
         let enabled = weighed.into_iter().filter(|(it, weight)| it.enabled && *weight > 0);
         let candidates = down.candidates(enabled, now);
         Ok(strategy.choose(memory, &candidates, drawn).cloned())
@@ -219,7 +220,7 @@ impl Provider {
 
 /// Keeps the list of instances up to date, in one session after the other, until no new session
 /// begins.
-async fn follow(sessions: Sessions, path: Arc<str>, seen: Arc<Observed<Seen>>) {
+async fn follow(sessions: Sessions, path: Arc<str>, seen: Arc<Observed<ProviderState>>) {
     let is_supervised = sessions.is_supervised();
     let mut was_refused = false;
     // The session that has read the last list.
@@ -236,7 +237,7 @@ async fn follow(sessions: Sessions, path: Arc<str>, seen: Arc<Observed<Seen>>) {
                 "cannot update the list of a service's instances; retrying"
             );
         }
-        if let Ok(Listed { client, is_exact: true, .. }) = &listed {
+        if let Ok(InstanceList { client, is_exact: true, .. }) = &listed {
             let session_id = client.session_id();
             let is_new = read_in.replace(session_id).is_some_and(|last| last != session_id);
             if is_new || was_refused {
@@ -257,7 +258,7 @@ async fn follow(sessions: Sessions, path: Arc<str>, seen: Arc<Observed<Seen>>) {
 
 impl fmt::Debug for Provider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Following { path, strategy, .. } = &*self.following;
+        let ProviderTask { path, strategy, .. } = &*self.following;
         f.debug_struct("Provider")
             .field("path", path)
             .field("strategy", strategy)

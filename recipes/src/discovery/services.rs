@@ -134,7 +134,7 @@ impl Discovery {
                 return Err(RecipeError::invalid_argument(&path, what));
             }
         };
-        let node = PersistentNode::begin(self.sessions.at_present(), path, &data, spec)?;
+        let node = PersistentNode::begin(self.sessions.at_current_session(), path, &data, spec)?;
         node.until_accepted().await?;
         Ok(Registration::new(node, instance))
     }
@@ -238,7 +238,7 @@ impl Discovery {
     /// # Errors
     /// `InvalidPath`, or `InvalidArgument` if `name` is not a valid node name.
     pub fn changes(&self, name: &str) -> Result<InstanceChanges, RecipeError> {
-        Ok(InstanceChanges::new(self.sessions.at_present(), &self.service(name)?.into()))
+        Ok(InstanceChanges::new(self.sessions.at_current_session(), &self.service(name)?.into()))
     }
 
     /// Returns a provider, which chooses an instance of a service for each request. The provider
@@ -249,12 +249,12 @@ impl Discovery {
     /// As [`changes`](Self::changes).
     pub fn provider(&self, name: &str, strategy: Strategy) -> Result<Provider, RecipeError> {
         let path = self.service(name)?;
-        Ok(Provider::new(self.sessions.at_present(), path.into(), strategy))
+        Ok(Provider::new(self.sessions.at_current_session(), path.into(), strategy))
     }
 
     /// Returns the client of the present session.
     fn client(&self) -> Client {
-        plain(self.sessions.at_present().client())
+        plain(self.sessions.at_current_session().client())
     }
 
     fn service(&self, name: &str) -> Result<String, RecipeError> {

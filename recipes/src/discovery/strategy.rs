@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::down_instances::Weighed;
+use super::down_instances::WeightedInstance;
 use super::instance::ServiceInstance;
 
 /// The way in which a [`Provider`](crate::Provider) chooses an instance for the next request.
@@ -42,7 +42,7 @@ enum Kind {
 
 /// What a strategy remembers from one choice to the next.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub(super) struct StrategyState {
     /// The instance that was chosen most recently.
     last: Option<Arc<ServiceInstance>>,
 }
@@ -84,8 +84,8 @@ impl Strategy {
     /// Chooses one of `instances`, which are in the order of their ids. `drawn` is a random number.
     pub(super) fn choose<'a>(
         &self,
-        memory: &mut Memory,
-        instances: &[Weighed<'a>],
+        memory: &mut StrategyState,
+        instances: &[WeightedInstance<'a>],
         drawn: u64,
     ) -> Option<&'a Arc<ServiceInstance>> {
         let last = memory.last.as_deref().map(ServiceInstance::key);
@@ -107,7 +107,7 @@ impl Strategy {
 
 /// Chooses a random instance, with a probability that is proportional to its weight. `drawn` is the
 /// random number.
-fn any<'a>(instances: &[Weighed<'a>], drawn: u64) -> Option<&'a Arc<ServiceInstance>> {
+fn any<'a>(instances: &[WeightedInstance<'a>], drawn: u64) -> Option<&'a Arc<ServiceInstance>> {
     let sum: u64 = instances.iter().map(|(_, weight)| u64::from(*weight)).sum();
     let mut at = share(drawn, sum);
     for (instance, weight) in instances {
@@ -147,7 +147,7 @@ mod tests {
         ids.iter().map(|id| Arc::new(ServiceInstance::new("a", *id))).collect()
     }
 
-    fn choose(strategy: &Strategy, memory: &mut Memory, ids: &[&str], drawn: u64) -> String {
+    fn choose(strategy: &Strategy, memory: &mut StrategyState, ids: &[&str], drawn: u64) -> String {
         let all = instances(ids);
         let all: Vec<_> = all.iter().map(|it| (it, strategy.weight(it))).collect();
         strategy.choose(memory, &all, drawn).map(|it| it.id.clone()).unwrap_or_default()
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn round_robin_continues_when_instances_change() {
-        let (strategy, mut memory) = (Strategy::round_robin(), Memory::default());
+        let (strategy, mut memory) = (Strategy::round_robin(), StrategyState::default());
         let mut next = |ids: &[&str]| choose(&strategy, &mut memory, ids, 0);
         assert_eq!(["a", "b", "c", "a"].map(|_| next(&["a", "b", "c"])), ["a", "b", "c", "a"]);
         assert_eq!(next(&["a", "c"]), "c");
@@ -173,14 +173,14 @@ mod tests {
         let read = |node| Arc::new(ServiceInstance::from_node(node, json, Zxid(1)).unwrap());
         let instances = nodes.map(read);
         let all: Vec<_> = instances.iter().map(|it| (it, 1)).collect();
-        let (strategy, mut memory) = (Strategy::round_robin(), Memory::default());
+        let (strategy, mut memory) = (Strategy::round_robin(), StrategyState::default());
         let chosen = [(); 3].map(|()| strategy.choose(&mut memory, &all, 0).unwrap());
         assert_eq!(chosen.map(|it| &*it.origin.node), [nodes[0], nodes[1], nodes[0]]);
     }
 
     #[test]
     fn sticky_choice_lasts_until_the_instance_is_unregistered() {
-        let (strategy, mut memory) = (Strategy::sticky(), Memory::default());
+        let (strategy, mut memory) = (Strategy::sticky(), StrategyState::default());
         let mut next = |ids: &[&str], drawn| choose(&strategy, &mut memory, ids, drawn);
         assert_eq!(next(&["a", "b", "c"], u64::MAX), "c");
         assert_eq!(next(&["a", "b", "c", "d"], 0), "c");
@@ -195,16 +195,18 @@ mod tests {
             "b" => 0,
             _ => 1,
         });
-        let of_draw = |drawn| choose(&strategy, &mut Memory::default(), &["a", "b", "c"], drawn);
+        let of_draw =
+            |drawn| choose(&strategy, &mut StrategyState::default(), &["a", "b", "c"], drawn);
         let quarters = [0, 1, 2, 3].map(|quarter| of_draw(quarter << 62));
         assert_eq!(quarters, ["a", "a", "a", "c"]);
         assert_eq!(of_draw(u64::MAX), "c");
         let nothing = Strategy::weighted(|_| 0);
-        assert_eq!(choose(&nothing, &mut Memory::default(), &["a"], 7), "");
+        assert_eq!(choose(&nothing, &mut StrategyState::default(), &["a"], 7), "");
         let most = Strategy::weighted(|_| u32::MAX);
-        assert_eq!(choose(&most, &mut Memory::default(), &["a", "b"], u64::MAX), "b");
+        assert_eq!(choose(&most, &mut StrategyState::default(), &["a", "b"], u64::MAX), "b");
         let any = Strategy::random();
-        let halves = [0, 1 << 63].map(|d| choose(&any, &mut Memory::default(), &["a", "b"], d));
+        let halves =
+            [0, 1 << 63].map(|d| choose(&any, &mut StrategyState::default(), &["a", "b"], d));
         assert_eq!(halves, ["a", "b"]);
     }
 }

@@ -182,7 +182,7 @@ impl LockError {
     }
 
     /// Creates the error for a path that is outside of the client's chroot.
-    pub(crate) fn out_of_reach(path: &str) -> Self {
+    pub(crate) fn outside_chroot(path: &str) -> Self {
         Self::with_text(
             LockErrorKind::InvalidPath,
             path,
@@ -192,7 +192,7 @@ impl LockError {
 
     /// Creates the error for a lock at the root that uses a lock-delay: the root has no sibling
     /// node in which the holder could be recorded.
-    pub(crate) fn no_place_beside(path: &str) -> Self {
+    pub(crate) fn lock_delay_at_root(path: &str) -> Self {
         Self::with_text(
             LockErrorKind::InvalidPath,
             path,

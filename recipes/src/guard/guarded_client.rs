@@ -95,7 +95,7 @@ enum Answer {
     Lost(LostReason),
     InLine(Reply<Vec<OpResult>>),
     /// The write waits for a connection if there is none.
-    Patient(BoxFuture<'static, Result<Vec<OpResult>, LockError>>),
+    Deferred(BoxFuture<'static, Result<Vec<OpResult>, LockError>>),
 }
 
 impl GuardedClient {
@@ -227,18 +227,18 @@ impl GuardedClient {
         let answer = match (lost, self.grace) {
             (Some(reason), _) => Answer::Lost(reason),
             (None, None) => Answer::InLine(self.validities[0].writer().multi(ops)),
-            (None, Some(grace)) => self.patient(ops.collect(), grace),
+            (None, Some(grace)) => self.write_deferred(ops.collect(), grace),
         };
         GuardedReply { answer, result, checks: self.checks.len(), lock: Arc::clone(&self.lock) }
     }
 
-    fn patient(&self, ops: Vec<Op>, grace: Duration) -> Answer {
+    fn write_deferred(&self, ops: Vec<Op>, grace: Duration) -> Answer {
         let (validities, lock) = (Arc::clone(&self.validities), Arc::clone(&self.lock));
         let client = validities[0].writer();
         let has_connection = client.liveness().0.state == State::Connected;
         let reply = has_connection.then(|| client.multi(ops.clone()));
         let checks = self.checks.len();
-        Answer::Patient(
+        Answer::Deferred(
             DeferredWrite { validities, lock, ops, checks, grace, reply }.write().boxed(),
         )
     }
@@ -264,7 +264,7 @@ impl<T> Future for GuardedReply<T> {
                 let answered = ready!(Pin::new(reply).poll(cx));
                 answered.map_err(|error| LockError::guarded_by(lock, error, *checks))
             }
-            Answer::Patient(write) => ready!(write.poll_unpin(cx)),
+            Answer::Deferred(write) => ready!(write.poll_unpin(cx)),
         };
         Poll::Ready(answer.and_then(|mut results| {
             let is_checked = results.iter().take(*checks).all(|it| *it == OpResult::Checked);

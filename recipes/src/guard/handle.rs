@@ -13,7 +13,7 @@ use znode::{Client, Op, OpResult, SessionHold, Zxid};
 
 use super::guarded_client::{GuardedClient, GuardedReply};
 use super::lock_order::HeldLock;
-use super::lost::{Lost, LostReason, Verdict};
+use super::lost::{LossCell, Lost, LostReason};
 use super::monitor::{Monitor, Revoked, deletion};
 use super::options::LockOptions;
 use super::run::Run;
@@ -122,7 +122,7 @@ pub(crate) struct Terms<'a> {
 
 /// Reports the guard as released when this value is dropped.
 #[derive(Debug)]
-struct Released(Arc<Verdict>);
+struct Released(Arc<LossCell>);
 
 impl Drop for Released {
     fn drop(&mut self) {
@@ -187,7 +187,7 @@ impl Guard {
     }
 
     /// Ends the guard without deleting its queue node, which the caller passes to another guard.
-    pub(crate) fn dissolve(self) -> (QueueNode, HeldLock) {
+    pub(crate) fn disarm(self) -> (QueueNode, HeldLock) {
         let Self { released, queue_node, monitor, held_lock, .. } = self;
         drop(released);
         drop(monitor);

@@ -116,7 +116,7 @@ mod imp {
                     "possible deadlock: the caller holds this lock already and requests it again, \
                      so it may wait for itself"
                 );
-            } else if orders.leads(lock, &held) {
+            } else if orders.has_path(lock, &held) {
                 tracing::warn!(
                     held,
                     requested = lock,
@@ -161,7 +161,7 @@ mod imp {
 
         /// Returns whether a holder of `from` may have to wait for `to`, directly or through other
         /// locks.
-        fn leads(&self, from: &str, to: &str) -> bool {
+        fn has_path(&self, from: &str, to: &str) -> bool {
             let (mut seen, mut open) = (BTreeSet::from([from]), vec![from]);
             while let Some(lock) = open.pop() {
                 for next in self.after.get(lock).into_iter().flatten() {
@@ -191,8 +191,8 @@ mod imp {
             orders.note("a".into(), "b");
             orders.note("b".into(), "c");
             orders.note("c".into(), "b");
-            assert!(orders.leads("a", "c") && orders.leads("b", "b"));
-            assert!(!orders.leads("c", "a") && !orders.leads("x", "a"));
+            assert!(orders.has_path("a", "c") && orders.has_path("b", "b"));
+            assert!(!orders.has_path("c", "a") && !orders.has_path("x", "a"));
         }
     }
 }

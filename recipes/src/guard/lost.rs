@@ -59,7 +59,7 @@ pub enum LostReason {
 #[derive(Clone)]
 #[must_use = "futures do nothing unless awaited"]
 pub struct Lost {
-    verdict: Arc<Verdict>,
+    verdict: Arc<LossCell>,
     /// Resolves once the reason is set.
     announced: Shared<BoxFuture<'static, ()>>,
 }
@@ -67,7 +67,7 @@ pub struct Lost {
 /// The place where the reason is stored why a guard no longer holds its lock. Only the first reason
 /// counts.
 #[derive(Debug, Default)]
-pub(crate) struct Verdict {
+pub(crate) struct LossCell {
     reason: OnceLock<LostReason>,
     /// Looks at the session and the clock, and sets the reason if the lock is lost.
     check: OnceLock<Weak<dyn StateListener>>,
@@ -111,7 +111,7 @@ impl LostReason {
     }
 }
 
-impl Verdict {
+impl LossCell {
     /// Returns the reason, or `None` if the lock is still held.
     pub(crate) fn decided(&self) -> Option<LostReason> {
         self.reason.get().copied()
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn first_reason_is_kept_and_reported_to_early_and_late_callers() {
-        let verdict = Arc::new(Verdict::default());
+        let verdict = Arc::new(LossCell::default());
         let early = verdict.lost();
         assert_eq!(early.clone().now_or_never(), None);
         verdict.decide(LostReason::Deleted);
@@ -192,7 +192,7 @@ mod tests {
     fn caller_learns_the_reason_that_another_thread_sets_at_the_same_time() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         for _ in 0..200 {
-            let verdict = Arc::new(Verdict::default());
+            let verdict = Arc::new(LossCell::default());
             std::thread::scope(|scope| {
                 scope.spawn(|| verdict.decide(LostReason::Deleted));
                 let reason = runtime.block_on(verdict.lost());

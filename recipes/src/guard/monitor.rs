@@ -46,7 +46,7 @@ struct SessionWatch {
 struct Task {
     _handle: AbortOnDrop<()>,
     /// Notified when the holder asks for something that requires a watch on the lock's node.
-    is_asked: Arc<Notify>,
+    watch_requested: Arc<Notify>,
     revoked: Revoked,
 }
 
@@ -96,7 +96,7 @@ impl Monitor {
     /// Makes the task watch the lock's node, if it does not do so yet. If there is no task, starts
     /// it on `runtime`.
     pub(crate) fn ask(&self, runtime: &Runtime) {
-        self.task(runtime).is_asked.notify_one();
+        self.task(runtime).watch_requested.notify_one();
     }
 
     pub(crate) fn revoked(&self, runtime: &Runtime) -> Revoked {
@@ -147,8 +147,8 @@ impl StateListener for SessionWatch {
 
 impl Task {
     fn start(runtime: &Runtime, session: Arc<SessionWatch>) -> Self {
-        let is_asked = Arc::new(Notify::new());
-        let asked = Arc::clone(&is_asked);
+        let watch_requested = Arc::new(Notify::new());
+        let asked = Arc::clone(&watch_requested);
         let (revoker, receiver) = oneshot::channel();
         // tokio copies the future when the task starts and when it ends. So `deletion` and `keep`
         // are boxed.
@@ -182,7 +182,7 @@ impl Task {
             }
         };
         let revoked = Revoked(Revocation::Awaited(revoked.boxed().shared()));
-        Self { _handle: task, is_asked, revoked }
+        Self { _handle: task, watch_requested, revoked }
     }
 }
 

@@ -176,7 +176,7 @@ impl Sequencer {
         }
         match path.strip_prefix(chroot.as_str()) {
             Some(below) if below.starts_with('/') => Ok(below.to_owned()),
-            _ => Err(LockError::out_of_reach(path)),
+            _ => Err(LockError::outside_chroot(path)),
         }
     }
 

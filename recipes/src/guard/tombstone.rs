@@ -124,7 +124,7 @@ pub(crate) async fn write(
 ) -> Result<Result<Option<UncleanDeath>, ()>, LockError> {
     let lock = queue_node.parent().to_owned();
     if lock == "/" {
-        return Err(LockError::no_place_beside(&lock));
+        return Err(LockError::lock_delay_at_root(&lock));
     }
     let path = format!("{lock}{SUFFIX}");
     let client = queue_node.client().clone();
@@ -133,7 +133,7 @@ pub(crate) async fn write(
     let (version, previous, keeps_previous) = (None, None, AtomicBool::new(true));
     *queue_node.tombstone() = Some(Tombstone { path, text, version, previous, keeps_previous });
     let mut may_be_written = false;
-    let written = insist(queue_node, &lock, &mut may_be_written).await;
+    let written = write_with_retries(queue_node, &lock, &mut may_be_written).await;
     if !matches!(written, Ok(Ok(_))) && !may_be_written {
         // The tombstone was certainly not written, so the queue node can be deleted without reading
         // it.
@@ -144,7 +144,7 @@ pub(crate) async fn write(
 
 /// Writes the tombstone. If the answer was lost, or if the write was refused because the read
 /// before it has returned outdated data, reads the tombstone again and retries.
-async fn insist(
+async fn write_with_retries(
     queue_node: &mut QueueNode,
     lock: &str,
     may_be_written: &mut bool,
@@ -179,7 +179,7 @@ async fn insist(
             Err(error) if error.op_index() == Some(0) && error.kind() == ErrorKind::NoNode => {
                 return Ok(Err(()));
             }
-            Err(error) if is_worth_a_look(&error) => {
+            Err(error) if needs_reread(&error) => {
                 *may_be_written |= error.outcome() == Outcome::Unknown;
                 races.pause(&client, failed(error)).await?;
                 client.retry_idempotent(|| client.sync("/")).await.map_err(failed)?;
@@ -200,7 +200,7 @@ fn written(results: &[OpResult]) -> Version {
     }
 }
 
-fn is_worth_a_look(error: &Error) -> bool {
+fn needs_reread(error: &Error) -> bool {
     matches!(
         error.kind(),
         ErrorKind::ConnectionLoss

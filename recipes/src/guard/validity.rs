@@ -7,7 +7,7 @@ use futures::stream::StreamExt;
 use tokio::time::Instant;
 use znode::{Client, Error, ErrorKind, Op, State, Version};
 
-use super::lost::{Lost, LostReason, Verdict};
+use super::lost::{LossCell, Lost, LostReason};
 use super::options::LockOptions;
 use super::state::GuardState;
 use crate::node::queue_node::QueueNode;
@@ -23,7 +23,7 @@ pub(crate) struct Validity {
     writer: Client,
     /// The path of the lock's node.
     node: Arc<str>,
-    verdict: Arc<Verdict>,
+    verdict: Arc<LossCell>,
     strict: bool,
     drift_ppm: u32,
 }
@@ -52,7 +52,7 @@ impl Validity {
     }
 
     /// Returns the place where the reason is stored when the lock is lost or released.
-    pub(super) fn verdict(&self) -> &Arc<Verdict> {
+    pub(super) fn verdict(&self) -> &Arc<LossCell> {
         &self.verdict
     }
 

@@ -166,7 +166,7 @@ impl Candidacy {
         let shared = Arc::new(Shared { state: Mutex::default(), changed: Notify::new() });
         let (leave, left) = oneshot::channel();
         let runtime = election.sessions().client().runtime().for_caller();
-        let task = runtime.spawn_owned(take_part(election, Arc::clone(&shared), left));
+        let task = runtime.spawn_owned(participate(election, Arc::clone(&shared), left));
         Self { shared, task, leave }
     }
 
@@ -269,7 +269,7 @@ impl fmt::Debug for Candidacy {
 
 /// Joins the queue of the election and leads, again and again, until the candidate leaves or a
 /// permanent error occurs.
-async fn take_part(
+async fn participate(
     election: Election,
     shared: Arc<Shared>,
     mut left: oneshot::Receiver<CloseMode>,
@@ -293,7 +293,7 @@ async fn take_part(
             Err(error) => tokio::select! {
                 biased;
                 _ = &mut left => break End::Left(None),
-                ended = wait_out(&mut interruption, error, &shared) => match ended {
+                ended = wait_for_retry(&mut interruption, error, &shared) => match ended {
                     Ok(()) => continue,
                     Err(error) => break End::Failed(error),
                 },
@@ -355,7 +355,7 @@ async fn withdraw(
 ///
 /// # Errors
 /// `error`, if no other attempt will be made.
-async fn wait_out(
+async fn wait_for_retry(
     interruption: &mut Interruption<LockError>,
     error: LockError,
     shared: &Shared,

@@ -34,7 +34,7 @@ use crate::support::sessions::in_each_session;
 pub struct LeaderChanges(BoxStream<'static, Result<Option<Participant>, LockError>>);
 
 /// What the stream has yielded last.
-enum Last {
+enum LastYielded {
     Nothing,
     /// The leader, or `None` if nobody led.
     Leader(Option<Leader>),
@@ -76,21 +76,21 @@ impl LeaderChanges {
     }
 
     fn in_one_session(queue: LockQueue) -> Self {
-        let next = |(queue, last): (LockQueue, Last)| async move {
+        let next = |(queue, last): (LockQueue, LastYielded)| async move {
             let before = match last {
-                Last::AnError => return None,
-                Last::Nothing => None,
-                Last::Leader(leader) => Some(leader),
+                LastYielded::AnError => return None,
+                LastYielded::Nothing => None,
+                LastYielded::Leader(leader) => Some(leader),
             };
             match next(&queue, before).await {
                 Ok(leader) => {
-                    let last = Last::Leader(leader.as_ref().map(Leader::of));
+                    let last = LastYielded::Leader(leader.as_ref().map(Leader::of));
                     Some((Ok(leader), (queue, last)))
                 }
-                Err(error) => Some((Err(error), (queue, Last::AnError))),
+                Err(error) => Some((Err(error), (queue, LastYielded::AnError))),
             }
         };
-        Self(unfold((queue, Last::Nothing), next).fuse().boxed())
+        Self(unfold((queue, LastYielded::Nothing), next).fuse().boxed())
     }
 }
 
@@ -103,7 +103,7 @@ async fn next(
     loop {
         match &before {
             None => {}
-            Some(Some(leader)) => gone(queue, &leader.path).await?,
+            Some(Some(leader)) => wait_for_change(queue, &leader.path).await?,
             Some(None) => until_participant(queue).await?,
         }
         let leader = participant::leader(queue).await?;
@@ -114,7 +114,7 @@ async fn next(
 }
 
 /// Waits until the node at `path` has changed, or does not exist.
-async fn gone(queue: &LockQueue, path: &str) -> Result<(), LockError> {
+async fn wait_for_change(queue: &LockQueue, path: &str) -> Result<(), LockError> {
     match queue.client.retry_idempotent(|| queue.client.get_data_watched(path)).await {
         Ok((_, _, watcher)) => watcher.await.map(drop).map_err(|error| queue.client_error(error)),
         Err(error) if error.kind() == ErrorKind::NoNode => Ok(()),

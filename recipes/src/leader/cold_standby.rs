@@ -16,7 +16,7 @@ use super::selector::serve;
 use super::standby::{HotStandby, Shift};
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
-use crate::support::interruption::{Interruption, is_passing};
+use crate::support::interruption::{Interruption, is_transient};
 use crate::support::sessions::Sessions;
 
 /// Distributes several jobs over fewer instances of a program. An instance runs any job that no
@@ -137,7 +137,7 @@ impl ColdStandby {
     {
         let this = self.clone();
         async move {
-            let mut interruption = Interruption::new(this.sessions.at_present());
+            let mut interruption = Interruption::new(this.sessions.at_current_session());
             let mut work = work;
             loop {
                 match this.work(&mut interruption, &mut work).await {
@@ -171,7 +171,7 @@ impl ColdStandby {
                     return done;
                 }
             } else {
-                self.until_some_may_be_free(&client, &mut changes).await?;
+                self.wait_for_free_job(&client, &mut changes).await?;
             }
         }
     }
@@ -206,7 +206,7 @@ impl ColdStandby {
                 Err(error) if error.is_session_over() => return Err(error),
                 // A temporary error. No event reports when this job can be acquired, so the caller
                 // must try again.
-                Err(error) if error.client_error().is_some_and(is_passing) => return Err(error),
+                Err(error) if error.client_error().is_some_and(is_transient) => return Err(error),
                 // Other jobs may still be acquired.
                 Err(error) => {
                     if search.skipped.insert(name) {
@@ -231,7 +231,7 @@ impl ColdStandby {
     }
 
     /// Waits until a job may be free: until one was created, or an instance has stopped.
-    async fn until_some_may_be_free(
+    async fn wait_for_free_job(
         &self,
         client: &Client,
         changes: &mut PersistentWatcher,

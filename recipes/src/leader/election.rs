@@ -50,7 +50,7 @@ impl Election {
     /// Returns the sessions in which this participant can take part, beginning with the present
     /// one.
     pub(super) fn sessions(&self) -> Sessions {
-        self.sessions.at_present()
+        self.sessions.at_current_session()
     }
 
     /// Returns the queue of the election, for requests in the present session.
@@ -73,14 +73,14 @@ impl Election {
     /// so that it does not miss all later elections because of a refusal that lasts for a while.
     ///
     /// # Errors
-    /// As [`wait_out`](Self::wait_out).
+    /// As [`wait_for_retry`](Self::wait_for_retry).
     pub(super) async fn contend(
         &self,
         interruption: &mut Interruption<LockError>,
     ) -> Result<Guard, LockError> {
         loop {
             match self.acquire(interruption).await {
-                Err(error) => self.wait_out(interruption, error).await?,
+                Err(error) => self.wait_for_retry(interruption, error).await?,
                 leads => return leads,
             }
         }
@@ -92,7 +92,7 @@ impl Election {
     /// # Errors
     /// Returns `error` if the participant is not supervised, if the path of the election is
     /// invalid, or if there will be no other session.
-    pub(super) async fn wait_out(
+    pub(super) async fn wait_for_retry(
         &self,
         interruption: &mut Interruption<LockError>,
         error: LockError,

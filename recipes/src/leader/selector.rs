@@ -88,17 +88,17 @@ pub struct Term {
     client: GuardedClient,
     sequencer: Sequencer,
     lost: Lost,
-    stopping: Stopping,
+    stopping: StopSignal,
     _claim: Claim,
 }
 
 /// Tells the work whether it should end: the value is `true` once the caller has asked for that,
 /// and the channel is closed once the caller does not wait for the work any more. `None` if the
 /// caller cannot ask for the end.
-type Stopping = Option<Receiver<bool>>;
+type StopSignal = Option<Receiver<bool>>;
 
 impl Term {
-    fn of(tenure: &Tenure, stopping: Stopping) -> Self {
+    fn of(tenure: &Tenure, stopping: StopSignal) -> Self {
         let guard = tenure.guard();
         let (client, sequencer, lost) = (guard.client(), guard.sequencer(), guard.lost());
         Self { client, sequencer, lost, stopping, _claim: tenure.claim() }
@@ -392,7 +392,7 @@ where
 /// run again under another leadership.
 pub(super) async fn serve<T, F>(
     guard: Guard,
-    stopping: Stopping,
+    stopping: StopSignal,
     work: impl FnOnce(Term) -> F,
 ) -> Result<Option<T>, LockError>
 where

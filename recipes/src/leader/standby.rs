@@ -215,7 +215,9 @@ impl HotStandby {
                 let guard = election.contend(&mut interruption).await?;
                 match serve(guard, None, |term| this.on_shift(term, &mut work)).await {
                     // The checkpoint cannot be read, so the work has not begun.
-                    Ok(Some(Err(error))) => election.wait_out(&mut interruption, error).await?,
+                    Ok(Some(Err(error))) => {
+                        election.wait_for_retry(&mut interruption, error).await?
+                    }
                     Ok(Some(done)) => return done,
                     Ok(None) => interruption.forget(),
                     Err(error) => interruption.pass(error).await?,

@@ -72,7 +72,7 @@ impl Drop for Tenure {
         // `Guard::deadline`.
         let (deadline, runtime) = (guard.validity().deadline(), guard.runtime());
         let hold = guard.queue_node().client().hold_session();
-        let (node, _) = guard.dissolve();
+        let (node, _) = guard.disarm();
         *self.claim.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((node, hold));
         let claim = Arc::downgrade(&self.claim.0);
         drop(runtime.clone().spawn(async move {

@@ -19,7 +19,7 @@ use crate::node::Mode;
 use crate::node::candidate_nodes::CandidateNodes;
 use crate::node::owner::belongs_to_session;
 use crate::node::queue_node::QueueNode;
-use crate::node::sequence::{Behind, Contending, Naming, Standing};
+use crate::node::sequence::{ContenderNode, Naming, Predecessors, QueuePosition};
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::runtime::{Runtime, now};
 
@@ -158,7 +158,7 @@ impl LockQueue {
     }
 
     /// Creates a queue node, and waits as long as `wait` allows until the lock is acquired. Calls
-    /// `tell` with each position in the queue. If the lock was not acquired, deletes the node and
+    /// `on_place` with each position in the queue. If the lock was not acquired, deletes the node and
     /// returns `None`.
     ///
     /// # Errors
@@ -169,15 +169,15 @@ impl LockQueue {
     pub(crate) async fn acquire_with(
         &self,
         wait: Wait,
-        tell: impl FnMut(&Place) + Send,
+        on_place: impl FnMut(&Place) + Send,
     ) -> Result<Option<Guard>, LockError> {
-        RecipeSpan::begin("lock", &self.path).run(pin!(self.contend(wait, tell))).await
+        RecipeSpan::begin("lock", &self.path).run(pin!(self.contend(wait, on_place))).await
     }
 
     async fn contend(
         &self,
         wait: Wait,
-        mut tell: impl FnMut(&Place) + Send,
+        mut on_place: impl FnMut(&Place) + Send,
     ) -> Result<Option<Guard>, LockError> {
         let parent = Path::parse(&self.path).map_err(LockError::invalid_path)?;
         if let Some(prefix) = self.options.name_prefix.as_ref().filter(|text| text.contains('/')) {
@@ -199,7 +199,7 @@ impl LockQueue {
             if let Some(created) = &self.created {
                 created.add(queue_node.name());
             }
-            match self.attempt(&mut queue_node, wait, &mut tell).await? {
+            match self.attempt(&mut queue_node, wait, &mut on_place).await? {
                 Attempt::Acquired(died) => {
                     self.check_session().await?;
                     return Ok(Some(self.guard(queue_node, died)));
@@ -233,9 +233,9 @@ impl LockQueue {
         &self,
         queue_node: &mut QueueNode,
         wait: Wait,
-        tell: &mut (impl FnMut(&Place) + Send),
+        on_place: &mut (impl FnMut(&Place) + Send),
     ) -> Result<Attempt, LockError> {
-        let mut attempt = self.wait_for_turn(queue_node, wait, tell).await?;
+        let mut attempt = self.wait_for_turn(queue_node, wait, on_place).await?;
         if let (Attempt::Acquired(_), Some(delay)) = (&attempt, self.lock_delay) {
             // Boxed, because this future is large, and few locks have a lock-delay.
             let written = Box::pin(tombstone::write(queue_node, delay)).await?;
@@ -276,7 +276,7 @@ impl LockQueue {
         &self,
         queue_node: &mut QueueNode,
         wait: Wait,
-        tell: &mut (impl FnMut(&Place) + Send),
+        on_place: &mut (impl FnMut(&Place) + Send),
     ) -> Result<Attempt, LockError> {
         let entered = queue_node.enter(&self.options.data).await;
         let mut children = entered.map_err(|error| self.client_error(error))?;
@@ -285,18 +285,20 @@ impl LockQueue {
         let mut stuck = None;
         loop {
             let warn = |child: &str| ignored::warn_once(&self.client, &self.path, child);
-            let standing =
-                self.naming.standing(children.iter(), queue_node.name(), &self.options, warn);
-            let behind = match standing {
-                Ok(Standing::Held) => return Ok(Attempt::Acquired(None)),
-                Ok(Standing::Gone) => return Ok(Attempt::NodeDeleted),
-                Ok(Standing::Behind(behind)) if wait.gives_up(behind.position, stuck) => {
+            let position =
+                self.naming.position_of(children.iter(), queue_node.name(), &self.options, warn);
+            let behind = match position {
+                Ok(QueuePosition::Held) => return Ok(Attempt::Acquired(None)),
+                Ok(QueuePosition::Gone) => return Ok(Attempt::NodeDeleted),
+                Ok(QueuePosition::Predecessors(behind))
+                    if wait.gives_up(behind.position, stuck) =>
+                {
                     return Ok(Attempt::NotFirst);
                 }
-                Ok(Standing::Behind(behind)) => behind,
+                Ok(QueuePosition::Predecessors(behind)) => behind,
                 Err(refusal) => return Err(LockError::refused(&self.path, refusal)),
             };
-            let Behind { of, position } = behind;
+            let Predecessors { of, position } = behind;
             let place = Place { position, ahead: queue_node.sibling(of) };
             // The list can be long, and so can the wait.
             drop(children);
@@ -306,7 +308,7 @@ impl LockQueue {
                 ahead = place.ahead,
                 "waiting for the lock"
             );
-            tell(&place);
+            on_place(&place);
             let has_changed = self.wait_for(place.ahead, &mut watch, wait).await;
             let has_changed = has_changed.map_err(|error| self.client_error(error))?;
             stuck = (!has_changed).then_some(position);
@@ -384,7 +386,7 @@ impl LockQueue {
     /// is empty.
     pub(crate) async fn contenders<T>(
         &self,
-        each: impl Fn(Contending<'_>, String) -> T,
+        each: impl Fn(ContenderNode<'_>, String) -> T,
     ) -> Result<Vec<T>, LockError> {
         let parent = Path::parse(&self.path).map_err(LockError::invalid_path)?;
         let listed = self.client.retry_idempotent(|| self.client.get_children(parent.as_str()));

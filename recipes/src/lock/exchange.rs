@@ -9,7 +9,7 @@ use crate::guard::LostReason;
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::read_after_sync::find_own;
-use crate::node::sequence::{Contending, Refusal};
+use crate::node::sequence::{ContenderNode, Refusal};
 use crate::support::retry::{ATTEMPTS_MAX, Pauses, races};
 
 impl LockQueue {
@@ -20,7 +20,7 @@ impl LockQueue {
     /// `LockLost` if the old node does not exist. `Client` with the client's own error; in this
     /// case the old node is deleted.
     pub(super) async fn replace(&self, old: QueueNode, mode: Mode) -> Result<QueueNode, LockError> {
-        let path = self.heir(&old, mode)?;
+        let path = self.successor_path(&old, mode)?;
         self.make(&path, &old, |old, version| Op::delete(old, version)).await?;
         // Keep the old token. Waiting contenders have higher tokens than the old node, but lower
         // ones than the new node, and a later holder must have a higher token.
@@ -41,13 +41,13 @@ impl LockQueue {
         &self,
         ours: &QueueNode,
     ) -> Result<Option<QueueNode>, LockError> {
-        let path = self.heir(ours, Mode::Exclusive)?;
+        let path = self.successor_path(ours, Mode::Exclusive)?;
         let czxid = self.make(&path, ours, |old, version| Op::check(old, version)).await?;
         let new = QueueNode::existing(&self.client, path, czxid);
         let siblings = new.siblings().await.map_err(|error| self.exchange_error(error))?;
         let contenders = self.naming.contenders(siblings.iter(), &self.options);
         let contenders = contenders.map_err(|refusal| LockError::refused(&self.path, refusal))?;
-        if is_sole(&contenders, ours.name(), new.name()) {
+        if is_only_contender(&contenders, ours.name(), new.name()) {
             return Ok(Some(new));
         }
         new.remove().await.map_err(|error| self.exchange_error(error))?;
@@ -56,8 +56,8 @@ impl LockQueue {
 
     /// Returns the path for a new queue node of the mode `mode`, with the same sequence number as
     /// `old`.
-    fn heir(&self, old: &QueueNode, mode: Mode) -> Result<String, LockError> {
-        let Some(Contending { sequence, .. }) = self.naming.contending(old.name()) else {
+    fn successor_path(&self, old: &QueueNode, mode: Mode) -> Result<String, LockError> {
+        let Some(ContenderNode { sequence, .. }) = self.naming.parse_contender(old.name()) else {
             let foreign = Refusal::OtherRecipe(old.name().to_owned());
             return Err(LockError::refused(&self.path, foreign));
         };
@@ -136,7 +136,7 @@ impl LockQueue {
 }
 
 /// Returns whether both queue nodes of this client exist, and no other client is in the queue.
-fn is_sole(contenders: &[Contending<'_>], ours: &str, new: &str) -> bool {
+fn is_only_contender(contenders: &[ContenderNode<'_>], ours: &str, new: &str) -> bool {
     contenders.iter().any(|queue_node| queue_node.name == new)
         && contenders.iter().all(|queue_node| [ours, new].contains(&queue_node.name))
 }
@@ -154,14 +154,14 @@ mod tests {
             .map(|name| format!("_c_x-__{name}"))
             .collect();
         let contenders = Naming::READ_WRITE.contenders(&names, &crate::LockOptions::new()).unwrap();
-        let is_sole = |among: &[Contending<'_>], reader: usize| {
-            is_sole(among, &names[reader], &names[reader + 1])
+        let is_only_contender = |among: &[ContenderNode<'_>], reader: usize| {
+            is_only_contender(among, &names[reader], &names[reader + 1])
         };
-        assert!(is_sole(&contenders[..2], 0));
-        assert!(!is_sole(&contenders[..1], 0), "its second node was deleted");
+        assert!(is_only_contender(&contenders[..2], 0));
+        assert!(!is_only_contender(&contenders[..1], 0), "its second node was deleted");
         // Each of two readers has created its second node, and lists the queue.
-        assert!(!is_sole(&contenders[..4], 0) && !is_sole(&contenders[..4], 2));
+        assert!(!is_only_contender(&contenders[..4], 0) && !is_only_contender(&contenders[..4], 2));
         let with_waiting = [contenders[0], contenders[1], contenders[4]];
-        assert!(!is_sole(&with_waiting, 0), "it has a lower token than the second node");
+        assert!(!is_only_contender(&with_waiting, 0), "it has a lower token than the second node");
     }
 }

@@ -50,7 +50,7 @@ pub(super) struct Leases {
 }
 
 /// What a request for leases finds when it compares the existing leases with the limit.
-enum Look {
+enum Availability {
     /// Enough leases are free. `spare` of them are left after this request.
     Fits { spare: u32 },
     /// Too few leases are free. `has_some` says whether any are free, which smaller requests could
@@ -62,7 +62,7 @@ enum Look {
 /// When a request for several leases leaves the head of the queue, so that smaller requests can be
 /// granted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Courtesy {
+enum YieldPolicy {
     /// Never, because no other request waits behind this one.
     None,
     /// If some leases are free, and this request exceeds the limit, so that it is useless to wait.
@@ -71,11 +71,11 @@ enum Courtesy {
     Some,
 }
 
-impl Courtesy {
-    fn lets_through(self, look: &Look) -> bool {
+impl YieldPolicy {
+    fn should_yield(self, look: &Availability) -> bool {
         match look {
-            Look::Fits { .. } => false,
-            Look::Blocked { has_some, is_beyond } => {
+            Availability::Fits { .. } => false,
+            Availability::Blocked { has_some, is_beyond } => {
                 *has_some && (self == Self::Some || (*is_beyond && self == Self::Beyond))
             }
         }
@@ -108,25 +108,25 @@ impl Leases {
                 return Ok(None);
             };
             let is_polite = steps_aside < STEPS_ASIDE_MAX;
-            let courtesy = if is_polite { Courtesy::Some } else { Courtesy::Beyond };
+            let courtesy = if is_polite { YieldPolicy::Some } else { YieldPolicy::Beyond };
             match self.wait_at_head(&head, count, wait, courtesy).await? {
-                Some(Look::Fits { .. }) => {
+                Some(Availability::Fits { .. }) => {
                     if let Some(leases) = self.grant(head, count).await? {
                         return Ok(Some(leases));
                     }
                 }
-                Some(Look::Blocked { .. }) if wait == Wait::Never => {
+                Some(Availability::Blocked { .. }) if wait == Wait::Never => {
                     head.release().await?;
                     return Ok(None);
                 }
-                Some(Look::Blocked { is_beyond, .. }) => {
+                Some(Availability::Blocked { is_beyond, .. }) => {
                     drop(head);
                     // A request that exceeds the limit must not block the others.
                     first_of_several.take_if(|_| is_beyond);
                     // Wait outside of the queue.
-                    steps_aside = match self.watch(count, Courtesy::None, CHANGES_MAX).await? {
-                        Look::Fits { .. } => steps_aside + 1,
-                        Look::Blocked { .. } => STEPS_ASIDE_MAX,
+                    steps_aside = match self.watch(count, YieldPolicy::None, CHANGES_MAX).await? {
+                        Availability::Fits { .. } => steps_aside + 1,
+                        Availability::Blocked { .. } => STEPS_ASIDE_MAX,
                     };
                 }
                 // Join the queue again.
@@ -152,12 +152,12 @@ impl Leases {
         if wait != Wait::Never {
             return Ok(Some(wait));
         }
-        Ok(match self.glance(count, None).await? {
-            Look::Fits { spare } => {
+        Ok(match self.read_unwatched(count, None).await? {
+            Availability::Fits { spare } => {
                 let ahead_max = usize::try_from(spare).unwrap_or(usize::MAX);
                 Some(Wait::WhileItMoves { ahead_max })
             }
-            Look::Blocked { .. } => None,
+            Availability::Blocked { .. } => None,
         })
     }
 
@@ -168,20 +168,20 @@ impl Leases {
         head: &Guard,
         count: u32,
         wait: Wait,
-        courtesy: Courtesy,
-    ) -> Result<Option<Look>, LockError> {
+        courtesy: YieldPolicy,
+    ) -> Result<Option<Availability>, LockError> {
         // The server has executed this list after the one that has granted the mutex. No other
         // client creates a lease while the node of the mutex exists, and `grant` checks that node.
-        let look = self.glance(count, head.queue_node().take_second_list()).await?;
-        let fits = matches!(look, Look::Fits { .. });
-        if fits || wait == Wait::Never || courtesy.lets_through(&look) {
+        let look = self.read_unwatched(count, head.queue_node().take_second_list()).await?;
+        let fits = matches!(look, Availability::Fits { .. });
+        if fits || wait == Wait::Never || courtesy.should_yield(&look) {
             return Ok(Some(look));
         }
         tokio::select! {
             biased;
             // After the end of the session, the next request returns the client's error.
             reason = head.until_lost() => match reason.is_session_over() {
-                true => self.glance(count, None).await.map(Some),
+                true => self.read_unwatched(count, None).await.map(Some),
                 false => Ok(None),
             },
             look = self.watch(count, courtesy, usize::MAX) => look.map(Some),
@@ -190,20 +190,20 @@ impl Leases {
 
     /// Reads the leases once, without setting a watch. `sent` is the reply to a request for them
     /// that was already sent.
-    async fn glance(
+    async fn read_unwatched(
         &self,
         count: u32,
         mut sent: Option<Reply<ChildNames>>,
-    ) -> Result<Look, LockError> {
+    ) -> Result<Availability, LockError> {
         let client = &self.queue.client;
-        let limit = self.limit.glance(client).await?;
+        let limit = self.limit.read_unwatched(client).await?;
         let parent = self.parent.as_str();
         let list = || sent.take().unwrap_or_else(|| client.child_names(parent));
         match client.retry_idempotent(list).await {
-            Ok(children) => self.judge(count, limit, &children),
+            Ok(children) => self.availability(count, limit, &children),
             Err(error) if error.kind() == ErrorKind::NoNode => {
                 self.make_parent().await?;
-                self.judge(count, limit, &ChildNames::default())
+                self.availability(count, limit, &ChildNames::default())
             }
             Err(error) => Err(self.failed(error)),
         }
@@ -215,9 +215,9 @@ impl Leases {
     async fn watch(
         &self,
         count: u32,
-        courtesy: Courtesy,
+        courtesy: YieldPolicy,
         changes_max: usize,
-    ) -> Result<Look, LockError> {
+    ) -> Result<Availability, LockError> {
         let client = &self.queue.client;
         let (mut changes, mut attempts) = (0, races());
         loop {
@@ -236,11 +236,11 @@ impl Leases {
             // The server deletes the parent each time when it has become empty. During a long wait
             // this can happen often, so only failures in a row count.
             attempts = races();
-            let look = self.judge(count, limit, &children)?;
+            let look = self.availability(count, limit, &children)?;
             let is_over = match look {
-                Look::Fits { .. } => true,
-                Look::Blocked { is_beyond, .. } => {
-                    courtesy.lets_through(&look) || (!is_beyond && changes >= changes_max)
+                Availability::Fits { .. } => true,
+                Availability::Blocked { is_beyond, .. } => {
+                    courtesy.should_yield(&look) || (!is_beyond && changes >= changes_max)
                 }
             };
             if is_over {
@@ -262,15 +262,20 @@ impl Leases {
         }
     }
 
-    fn judge(&self, count: u32, limit: u32, children: &ChildNames) -> Result<Look, LockError> {
+    fn availability(
+        &self,
+        count: u32,
+        limit: u32,
+        children: &ChildNames,
+    ) -> Result<Availability, LockError> {
         let leases = Naming::LEASE.contenders(children.iter(), &self.options);
         let leases = leases.map_err(|refusal| LockError::refused(&self.semaphore, refusal))?;
         let held = u32::try_from(leases.len()).unwrap_or(u32::MAX);
         Ok(match limit.checked_sub(held) {
-            Some(free) if free >= count => Look::Fits { spare: free - count },
+            Some(free) if free >= count => Availability::Fits { spare: free - count },
             free => {
                 let has_some = free.is_some_and(|free| free > 0);
-                Look::Blocked { has_some, is_beyond: limit < count }
+                Availability::Blocked { has_some, is_beyond: limit < count }
             }
         })
     }
@@ -291,7 +296,7 @@ impl Leases {
         count: u32,
     ) -> Result<Option<Vec<Guard>>, LockError> {
         let (runtime, leases) = (head.runtime(), Arc::clone(self));
-        let (head, held_lock) = head.dissolve();
+        let (head, held_lock) = head.disarm();
         drop(held_lock);
         // The first poll sends the transaction, so other clients do not depend on later polls.
         let making = async move { leases.make(head, count).await };
@@ -370,8 +375,8 @@ impl Leases {
     }
 
     fn contenders(&self, made: impl IntoIterator<Item = (String, Zxid)>) -> Vec<QueueNode> {
-        let standing = |(path, czxid)| QueueNode::existing(&self.queue.client, path, czxid);
-        made.into_iter().map(standing).collect()
+        let position = |(path, czxid)| QueueNode::existing(&self.queue.client, path, czxid);
+        made.into_iter().map(position).collect()
     }
 
     fn guard(&self, lease: QueueNode) -> Guard {
@@ -394,13 +399,16 @@ mod tests {
     /// Then another client lowers the limit.
     #[test]
     fn request_beyond_the_limit_does_not_block_smaller_requests() {
-        let some = |is_beyond| Look::Blocked { has_some: true, is_beyond };
-        assert!(Courtesy::Beyond.lets_through(&some(true)));
-        assert!(!Courtesy::Beyond.lets_through(&some(false)), "the request can be granted later");
-        assert!(Courtesy::Some.lets_through(&some(false)));
+        let some = |is_beyond| Availability::Blocked { has_some: true, is_beyond };
+        assert!(YieldPolicy::Beyond.should_yield(&some(true)));
+        assert!(
+            !YieldPolicy::Beyond.should_yield(&some(false)),
+            "the request can be granted later"
+        );
+        assert!(YieldPolicy::Some.should_yield(&some(false)));
         // Outside of the queue it waits until all its leases are free.
-        assert!(!Courtesy::None.lets_through(&some(true)));
-        let none = Look::Blocked { has_some: false, is_beyond: true };
-        assert!(!Courtesy::Beyond.lets_through(&none), "no permit is free for smaller requests");
+        assert!(!YieldPolicy::None.should_yield(&some(true)));
+        let none = Availability::Blocked { has_some: false, is_beyond: true };
+        assert!(!YieldPolicy::Beyond.should_yield(&none), "no permit is free for smaller requests");
     }
 }

@@ -21,12 +21,12 @@ pub(super) enum Limit {
 
 impl Limit {
     /// Returns the present limit, without setting a watch.
-    pub(super) async fn glance(&self, client: &Client) -> Result<u32, LockError> {
+    pub(super) async fn read_unwatched(&self, client: &Client) -> Result<u32, LockError> {
         let (path, seed) = match self {
             Self::Fixed(limit) => return Ok(*limit),
             Self::Shared { path, seed } => (path, *seed),
         };
-        let (data, _) = looked(client, path, seed, || client.get_data(path)).await?;
+        let (data, _) = read_or_create(client, path, seed, || client.get_data(path)).await?;
         parse(path, &data)
     }
 
@@ -41,7 +41,7 @@ impl Limit {
             Self::Shared { path, seed } => (path, *seed),
         };
         let read = || client.get_data_watched(path);
-        let (data, _, watcher) = looked(client, path, seed, read).await?;
+        let (data, _, watcher) = read_or_create(client, path, seed, read).await?;
         Ok((parse(path, &data)?, Some(watcher)))
     }
 
@@ -68,7 +68,7 @@ impl Limit {
 
 /// Reads the node that stores the limit by calling `look`. If the node does not exist, creates it
 /// first, with the limit `seed`.
-async fn looked<T, F: Future<Output = Result<T, Error>>>(
+async fn read_or_create<T, F: Future<Output = Result<T, Error>>>(
     client: &Client,
     path: &str,
     seed: u32,

@@ -76,14 +76,14 @@ pub struct MultiLock {
 #[derive(Debug)]
 #[must_use = "dropping a guard releases it"]
 pub struct MultiGuard {
-    guards: Taken,
+    guards: AcquiredLocks,
 }
 
 /// A list of acquired locks, which are released in reverse order when this value is dropped.
 #[derive(Debug, Default)]
-struct Taken(Vec<Guard>);
+struct AcquiredLocks(Vec<Guard>);
 
-impl Drop for Taken {
+impl Drop for AcquiredLocks {
     fn drop(&mut self) {
         while self.0.pop().is_some() {}
     }
@@ -189,7 +189,7 @@ async fn take(mut queues: Vec<LockQueue>, wait: Wait) -> Result<Option<MultiGuar
     if let Some(pair) = queues.windows(2).find(|pair| key(&pair[0]) == key(&pair[1])) {
         return Err(LockError::duplicate(&pair[1].path));
     }
-    let mut taken = Taken::default();
+    let mut taken = AcquiredLocks::default();
     for queue in queues {
         match next(&queue, wait, &taken.0).await {
             Ok(Some(guard)) => {
@@ -197,11 +197,11 @@ async fn take(mut queues: Vec<LockQueue>, wait: Wait) -> Result<Option<MultiGuar
                 taken.0.push(guard);
             }
             Ok(None) => {
-                give_back(taken).await;
+                release_acquired(taken).await;
                 return Ok(None);
             }
             Err(error) => {
-                give_back(taken).await;
+                release_acquired(taken).await;
                 return Err(error);
             }
         }
@@ -227,7 +227,7 @@ async fn next(queue: &LockQueue, wait: Wait, taken: &[Guard]) -> Result<Option<G
 /// Releases the locks that were already acquired when another lock could not be acquired. Begins
 /// with the newest one. Errors are only logged, because the caller gets the error of the lock that
 /// could not be acquired.
-async fn give_back(mut taken: Taken) {
+async fn release_acquired(mut taken: AcquiredLocks) {
     while let Some(guard) = taken.0.pop() {
         let path = guard.path().to_owned();
         let session_id = guard.queue_node().client().session_id();

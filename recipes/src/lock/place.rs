@@ -109,8 +109,8 @@ impl Waiting {
         let place = Arc::default();
         let unseen = Arc::clone(&place);
         let request = Box::pin(async move {
-            let tell = move |place: &Place| *lock(&unseen) = Some(place.clone());
-            let guard = queue.acquire_with(wait, tell).await?;
+            let on_place = move |place: &Place| *lock(&unseen) = Some(place.clone());
+            let guard = queue.acquire_with(wait, on_place).await?;
             Ok(guard.expect("a wait without a limit ends with a guard"))
         });
         Self { request: Some(request), end: None, place, last: None }

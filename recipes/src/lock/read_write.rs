@@ -376,9 +376,9 @@ impl ReadGuard {
             let Some(writer) = queue.exclude_others(guard.queue_node()).await? else {
                 return Ok(Upgrade::Refused(ReadGuard { guard, queue }));
             };
-            let (reader, held_lock) = guard.dissolve();
+            let (reader, held_lock) = guard.disarm();
             reader.remove().await.map_err(|error| queue.exchange_error(error))?;
-            let (guard, queue) = heir(queue, Mode::Exclusive, writer, held_lock);
+            let (guard, queue) = successor_guard(queue, Mode::Exclusive, writer, held_lock);
             Ok(Upgrade::Done(WriteGuard { guard, queue }))
         })
         .await
@@ -418,9 +418,9 @@ impl WriteGuard {
         }
         let Self { guard, queue } = self;
         complete(&guard.runtime(), queue, move |queue| async move {
-            let (writer, held_lock) = guard.dissolve();
+            let (writer, held_lock) = guard.disarm();
             let reader = queue.replace(writer, Mode::Shared).await?;
-            let (guard, queue) = heir(queue, Mode::Shared, reader, held_lock);
+            let (guard, queue) = successor_guard(queue, Mode::Shared, reader, held_lock);
             Ok(ReadGuard { guard, queue })
         })
         .await
@@ -428,7 +428,7 @@ impl WriteGuard {
 }
 
 /// Creates the guard of a queue node that has replaced an older queue node of this client.
-fn heir(
+fn successor_guard(
     queue: LockQueue,
     mode: Mode,
     queue_node: QueueNode,

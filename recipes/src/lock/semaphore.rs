@@ -311,7 +311,7 @@ impl Semaphore {
         }
         let client = self.own_client();
         match client.retry_idempotent(|| client.get_children(&self.path)).await {
-            Ok(children) => sequence::none_contends(&children)
+            Ok(children) => sequence::check_no_contenders(&children)
                 .map_err(|refusal| LockError::refused(&self.path, refusal))?,
             // The nodes below the path may be accessible even if the path itself is not.
             Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NoAuth) => {}

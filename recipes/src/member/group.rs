@@ -189,7 +189,7 @@ impl Group {
         id: &str,
         payload: impl AsRef<[u8]>,
     ) -> Result<Membership, RecipeError> {
-        let sessions = self.sessions.at_present();
+        let sessions = self.sessions.at_current_session();
         let name = member_names::name(self.layout, id, &sessions.client().guid());
         let path = child(&self.path, &name)?;
         let data = member_names::data(self.layout, &self.path, id, payload.as_ref())?;
@@ -217,7 +217,7 @@ impl Group {
     /// Cancel safe: it only reads.
     pub async fn members(&self) -> Result<BTreeMap<String, Vec<u8>>, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
-        let client = reader(self.layout, self.sessions.at_present().client());
+        let client = reader(self.layout, self.sessions.at_current_session().client());
         let read = read_children(&client, &self.path).await;
         let read = read.map_err(|error| RecipeError::client(&self.path, error))?;
         Ok(members(self.layout, read))
@@ -235,7 +235,7 @@ impl Group {
                 Err(error) => Err(RecipeError::client(&path, error)),
             })
         };
-        GroupChanges(in_each_session(self.sessions.at_present(), begin))
+        GroupChanges(in_each_session(self.sessions.at_current_session(), begin))
     }
 }
 

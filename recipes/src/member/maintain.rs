@@ -9,14 +9,14 @@ use znode::{
     Version, Zxid,
 };
 
-use super::node_status::{NodeState, NodeStatus, Wanted};
+use super::node_status::{NodeState, NodeStatus, RequestedData};
 use super::touch::Touch;
 use super::upkeep::{Lifetime, NodeSpec};
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
 use crate::node::owner::belongs_to_session;
 use crate::node::read_after_sync::read_after_sync;
-use crate::support::interruption::{Refusals, is_passing};
+use crate::support::interruption::{Refusals, is_transient};
 use crate::support::retry::{ATTEMPTS_MAX, is_retryable};
 
 /// Maintains a node in one session: creates it, and creates it again whenever it was deleted.
@@ -66,13 +66,13 @@ impl Maintainer {
             let wanted = self.status.wanted();
             let stands = match self.make(&wanted).await {
                 // Too many requests are pending, or no server accepts writes.
-                Err(error) if is_passing(&error) => {
+                Err(error) if is_transient(&error) => {
                     refusals.is_news(&self.failed(error));
                     refusals.pause(&self.client).await;
                     continue;
                 }
                 Ok(Some(czxid)) => Ok(Some(czxid)),
-                Ok(None) => self.go_on_with_other(&wanted).await,
+                Ok(None) => self.adopt_existing(&wanted).await,
                 Err(error) => Err(self.failed(error)),
             };
             let stayed = match stands {
@@ -81,7 +81,7 @@ impl Maintainer {
                     self.log_recovery();
                     self.status.report_existing(czxid, wanted.clone());
                     self.status.report_session(&self.client);
-                    self.stay(czxid).await
+                    self.maintain_until_deleted(czxid).await
                 }
                 Ok(None) => Ok(()),
                 Err(error) => Err(error),
@@ -95,7 +95,7 @@ impl Maintainer {
 
     /// Creates the node, and returns its `czxid`. Returns `None` if a node exists at this path, or
     /// existed a moment ago.
-    async fn make(&mut self, wanted: &Wanted) -> Result<Option<Zxid>, Error> {
+    async fn make(&mut self, wanted: &RequestedData) -> Result<Option<Zxid>, Error> {
         let (client, path, data) = (&self.client, &*self.path, &wanted.data);
         let mode = self.kind.mode();
         let made = match &mut self.kind {
@@ -127,9 +127,9 @@ impl Maintainer {
     /// Handles a lost connection during a write of the node. Returns `None` if the caller should
     /// read the node to find out whether the write was executed. Returns the error if the
     /// connection was lost too often while the same data was written.
-    fn lost<T>(&mut self, wanted: &Wanted, error: Error) -> Result<Option<T>, Error> {
+    fn lost<T>(&mut self, wanted: &RequestedData, error: Error) -> Result<Option<T>, Error> {
         let may_be_refused = error.outcome() == Outcome::Unknown && self.status.is_new(wanted);
-        match may_be_refused && self.losses.are_too_many(wanted.number) {
+        match may_be_refused && self.losses.count_and_check_limit(wanted.number) {
             true => Err(error),
             false => Ok(None),
         }
@@ -137,8 +137,11 @@ impl Maintainer {
 
     /// Uses the node that already exists at the path, if this client is allowed to use it, and
     /// returns its `czxid`. Otherwise waits until that node changes, and returns `None`.
-    async fn go_on_with_other(&mut self, wanted: &Wanted) -> Result<Option<Zxid>, RecipeError> {
-        let (Some(stat), watcher) = self.look().await? else { return Ok(None) };
+    async fn adopt_existing(
+        &mut self,
+        wanted: &RequestedData,
+    ) -> Result<Option<Zxid>, RecipeError> {
+        let (Some(stat), watcher) = self.exists_watched().await? else { return Ok(None) };
         if self.may_take(&stat) {
             if let Kind::Ephemeral(owned_node) = &mut self.kind {
                 // Adopt the node before the first `await`, so that it is deleted if this future is
@@ -198,8 +201,12 @@ impl Maintainer {
 
     /// Writes the requested data to a node that exists, and returns its `czxid`. Returns `None` if
     /// the node has changed in the meantime.
-    async fn take_over(&mut self, wanted: &Wanted, seen: Stat) -> Result<Option<Zxid>, Error> {
-        if self.status.has_had(wanted, seen.czxid) {
+    async fn take_over(
+        &mut self,
+        wanted: &RequestedData,
+        seen: Stat,
+    ) -> Result<Option<Zxid>, Error> {
+        if self.status.was_written(wanted, seen.czxid) {
             // This client created the node in an earlier session. Changes that other clients have
             // made since then stay.
             return Ok(Some(seen.czxid));
@@ -222,16 +229,16 @@ impl Maintainer {
         match client.set_data(path, &wanted.data, stat.version).await {
             Ok(stat) => Ok(Some(stat.czxid)),
             Err(error) if error.kind() == ErrorKind::ConnectionLoss => self.lost(wanted, error),
-            Err(error) if is_to_be_seen(&error) || is_retryable(&error) => Ok(None),
+            Err(error) if needs_reread(&error) || is_retryable(&error) => Ok(None),
             Err(error) => Err(error),
         }
     }
 
     /// Maintains the node with this `czxid` until it is deleted.
-    async fn stay(&mut self, czxid: Zxid) -> Result<(), RecipeError> {
+    async fn maintain_until_deleted(&mut self, czxid: Zxid) -> Result<(), RecipeError> {
         let mut touch_due = None;
         loop {
-            let (stat, mut watcher) = self.look().await?;
+            let (stat, mut watcher) = self.exists_watched().await?;
             let Some(stat) = stat.filter(|stat| stat.czxid == czxid) else {
                 self.status.report(NodeState::Absent);
                 return Ok(());
@@ -250,14 +257,14 @@ impl Maintainer {
     /// refuses a write. For nodes without a TTL, waits forever.
     async fn touch(&self, due: &mut Option<Instant>) -> RecipeError {
         match &self.kind {
-            Kind::Ttl(touch) => touch.go_on(due).await,
+            Kind::Ttl(touch) => touch.touch_periodically(due).await,
             Kind::Ephemeral(_) | Kind::Persistent => pending().await,
         }
     }
 
     /// Writes new data to the node. If the node has changed since it was last read, does nothing,
     /// because the caller then reads the node again.
-    async fn write(&mut self, wanted: Wanted, version: Version) -> Result<(), RecipeError> {
+    async fn write(&mut self, wanted: RequestedData, version: Version) -> Result<(), RecipeError> {
         let refused = match self.client.set_data(&self.path, &wanted.data, version).await {
             Ok(_) => {
                 self.status.report_written(wanted);
@@ -269,7 +276,7 @@ impl Maintainer {
                     Err(error) => error,
                 }
             }
-            Err(error) if is_to_be_seen(&error) => return Ok(()),
+            Err(error) if needs_reread(&error) => return Ok(()),
             Err(error) if error.is_session_over() => {
                 return Err(self.failed(error).but_unknown());
             }
@@ -279,7 +286,7 @@ impl Maintainer {
         Ok(())
     }
 
-    async fn look(&self) -> Result<(Option<Stat>, OneshotWatcher), RecipeError> {
+    async fn exists_watched(&self) -> Result<(Option<Stat>, OneshotWatcher), RecipeError> {
         let look = self.client.retry_idempotent(|| self.client.exists_watched(&self.path));
         look.await.map_err(|error| self.failed(error))
     }
@@ -354,7 +361,7 @@ async fn remove_ephemeral(
 
 /// Returns whether a write has failed because the node has changed before, so that it must be read
 /// again.
-fn is_to_be_seen(error: &Error) -> bool {
+fn needs_reread(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NoNode)
 }
 
@@ -368,7 +375,7 @@ struct Losses {
 impl Losses {
     /// Counts another lost connection during the write of the data with this number. Returns
     /// whether the maximum is reached.
-    fn are_too_many(&mut self, number: u64) -> bool {
+    fn count_and_check_limit(&mut self, number: u64) -> bool {
         if self.number != number {
             *self = Self { number, count: 0 };
         }

@@ -49,9 +49,9 @@ pub(crate) struct MemberList {
     /// The children in the most recent list of names. `None` before the first list.
     children: Option<BTreeMap<String, Child>>,
     /// Whether something has changed since the stream has yielded its previous list.
-    is_news: bool,
+    has_changed: bool,
     /// Whether the stream has yielded a list before.
-    has_told: bool,
+    has_yielded: bool,
     is_over: bool,
 }
 
@@ -61,12 +61,12 @@ type Values = BoxStream<'static, Result<Option<ChildNode>, Error>>;
 
 struct Child {
     values: Values,
-    known: Known,
+    known: ChildData,
     /// Whether a warning was already logged that this client cannot read the child.
     was_refused: bool,
 }
 
-enum Known {
+enum ChildData {
     NotYet,
     /// There is no data: the child was deleted and the new list of names has not arrived yet, or
     /// this client cannot decompress the data.
@@ -80,16 +80,16 @@ enum Known {
 
 impl Child {
     fn is_refused(&self) -> bool {
-        matches!(self.known, Known::Refused)
+        matches!(self.known, ChildData::Refused)
     }
 
     fn is_awaited(&self) -> bool {
-        matches!(self.known, Known::NotYet)
+        matches!(self.known, ChildData::NotYet)
     }
 
     /// Returns whether the child belongs to the lists that the stream yields.
     fn is_known(&self) -> bool {
-        matches!(self.known, Known::Data(_))
+        matches!(self.known, ChildData::Data(_))
     }
 }
 
@@ -114,8 +114,8 @@ impl MemberList {
         follow: impl Fn(&str) -> Values + Send + 'static,
     ) -> Self {
         let (path, follow) = (Arc::clone(path), Box::new(follow));
-        let (is_news, has_told, is_over) = (false, false, false);
-        Self { path, names, follow, children: None, is_news, has_told, is_over }
+        let (has_changed, has_yielded, is_over) = (false, false, false);
+        Self { path, names, follow, children: None, has_changed, has_yielded, is_over }
     }
 
     fn list(&mut self, names: Vec<String>) {
@@ -126,17 +126,17 @@ impl MemberList {
             let was_refused = child.as_ref().is_some_and(Child::is_refused);
             let child = child.filter(|_| !was_refused).unwrap_or_else(|| Child {
                 values: (self.follow)(&name),
-                known: Known::NotYet,
+                known: ChildData::NotYet,
                 was_refused,
             });
             (name, child)
         });
         self.children = Some(children.collect());
-        self.is_news |= is_first || before.values().any(Child::is_known);
+        self.has_changed |= is_first || before.values().any(Child::is_known);
     }
 
     /// Processes all changes that have arrived.
-    fn take_in(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
+    fn apply_changes(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
         while let Poll::Ready(Some(list)) = self.names.poll_next_unpin(cx) {
             self.list(list?);
         }
@@ -146,8 +146,8 @@ impl MemberList {
             {
                 let was_known = child.is_known();
                 child.known = match value {
-                    Some(Ok(Some(data))) => Known::Data(data),
-                    Some(Ok(None)) => Known::Nothing,
+                    Some(Ok(Some(data))) => ChildData::Data(data),
+                    Some(Ok(None)) => ChildData::Nothing,
                     Some(Err(error)) if is_unreadable(&error) => {
                         if !child.was_refused {
                             let path = &*self.path;
@@ -159,12 +159,12 @@ impl MemberList {
                                  of the list"
                             );
                         }
-                        Known::Nothing
+                        ChildData::Nothing
                     }
                     Some(Err(error)) => return Err(error),
-                    None => Known::Refused,
+                    None => ChildData::Refused,
                 };
-                self.is_news |= was_known || child.is_known();
+                self.has_changed |= was_known || child.is_known();
             }
         }
         Ok(())
@@ -172,16 +172,16 @@ impl MemberList {
 
     /// Returns all children whose data is known. Returns `None` if the stream should not yield a
     /// list now, because too much data is missing.
-    fn whole(&self) -> Option<Children> {
+    fn complete_list(&self) -> Option<Children> {
         let children = self.children.as_ref()?;
         let data = |(name, child): (&String, &Child)| match &child.known {
-            Known::Data(data) => Some((name.clone(), data.clone())),
-            Known::NotYet | Known::Nothing | Known::Refused => None,
+            ChildData::Data(data) => Some((name.clone(), data.clone())),
+            ChildData::NotYet | ChildData::Nothing | ChildData::Refused => None,
         };
         let known: Children = children.iter().filter_map(data).collect();
         // If the last known child was deleted while a new one is still being read, an empty list
         // would be wrong: wait for the new one's data.
-        let is_partial = self.has_told && !known.is_empty();
+        let is_partial = self.has_yielded && !known.is_empty();
         (is_partial || !children.values().any(Child::is_awaited)).then_some(known)
     }
 }
@@ -193,16 +193,16 @@ impl Stream for MemberList {
         if self.is_over {
             return Poll::Ready(None);
         }
-        if let Err(error) = self.take_in(cx) {
+        if let Err(error) = self.apply_changes(cx) {
             self.is_over = true;
             self.children = None;
             return Poll::Ready(Some(Err(error)));
         }
-        let Some(whole) = self.is_news.then(|| self.whole()).flatten() else {
+        let Some(whole) = self.has_changed.then(|| self.complete_list()).flatten() else {
             return Poll::Pending;
         };
-        self.is_news = false;
-        self.has_told = true;
+        self.has_changed = false;
+        self.has_yielded = true;
         Poll::Ready(Some(Ok(whole)))
     }
 }

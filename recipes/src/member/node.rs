@@ -264,7 +264,7 @@ impl PersistentNode {
     /// # Cancel safety
     /// After the first poll, the data is changed even if the future is dropped.
     pub async fn set(&self, data: impl AsRef<[u8]>) -> Result<(), RecipeError> {
-        self.status.want(data.as_ref(), &self.path).await
+        self.status.request_data(data.as_ref(), &self.path).await
     }
 
     /// Deletes the node, even if it is persistent, and stops maintaining it. When this method

@@ -120,7 +120,7 @@ pub struct NodeStates(BoxStream<'static, NodeState>);
 /// The data that the node should have. Each request for other data has a number, in the order of
 /// the requests.
 #[derive(Debug, Clone)]
-pub(super) struct Wanted {
+pub(super) struct RequestedData {
     pub(super) number: u64,
     pub(super) data: Arc<[u8]>,
 }
@@ -140,7 +140,7 @@ struct Inner {
     interruption: Vec<(u64, NodeState)>,
     /// Whether the node is not maintained any more.
     is_over: bool,
-    wanted: Wanted,
+    wanted: RequestedData,
     /// The newest data that the node certainly had, if any.
     written: Option<Arc<[u8]>>,
     /// The id of the most recent transaction that has created the node. Zero if the node has not
@@ -211,7 +211,7 @@ impl Inner {
         }
     }
 
-    fn write(&mut self, written: Wanted) {
+    fn write(&mut self, written: RequestedData) {
         self.written = Some(written.data);
         self.settle(written.number, &Ok(()));
     }
@@ -227,7 +227,7 @@ impl Inner {
 impl NodeStatus {
     /// Creates the status of a node that does not exist yet, and that should have this data.
     pub(super) fn new(data: &[u8]) -> Self {
-        let wanted = Wanted { number: 1, data: data.into() };
+        let wanted = RequestedData { number: 1, data: data.into() };
         let inner = Inner {
             state: NodeState::Absent,
             changes: 0,
@@ -283,7 +283,7 @@ impl NodeStatus {
     ///
     /// # Cancel safety
     /// After the first poll, the request remains even if the future is dropped.
-    pub(super) async fn want(&self, data: &[u8], path: &str) -> Outcome {
+    pub(super) async fn request_data(&self, data: &[u8], path: &str) -> Outcome {
         let over = |_| Err(RecipeError::lost(path, NOT_MAINTAINED));
         self.ask(data).await.unwrap_or_else(over)
     }
@@ -292,7 +292,7 @@ impl NodeStatus {
         let (sender, outcome) = oneshot::channel();
         self.0.change(|inner| {
             let number = inner.wanted.number + 1;
-            inner.wanted = Wanted { number, data: data.into() };
+            inner.wanted = RequestedData { number, data: data.into() };
             inner.waiting.retain(|(_, waiting)| !waiting.is_closed());
             inner.waiting.push((number, sender));
             inner.end_waits();
@@ -302,12 +302,12 @@ impl NodeStatus {
 
     // ---- for the task that maintains the node -------------------------------------------------
 
-    pub(super) fn wanted(&self) -> Wanted {
+    pub(super) fn wanted(&self) -> RequestedData {
         self.0.lock().wanted.clone()
     }
 
     /// Waits until other data was requested that is not written yet, and returns it.
-    pub(super) async fn unsettled(&self) -> Wanted {
+    pub(super) async fn unsettled(&self) -> RequestedData {
         let is_new = |inner: &Inner| inner.wanted.number > inner.settled;
         self.0.until(|inner| is_new(inner).then(|| inner.wanted.clone())).await
     }
@@ -318,13 +318,13 @@ impl NodeStatus {
     }
 
     /// Returns whether this data was already written to the node with this `czxid`.
-    pub(super) fn has_had(&self, wanted: &Wanted, czxid: Zxid) -> bool {
+    pub(super) fn was_written(&self, wanted: &RequestedData, czxid: Zxid) -> bool {
         let inner = self.0.lock();
         inner.created == czxid && wanted.number <= inner.settled
     }
 
     /// Returns whether this data was possibly never written to the node.
-    pub(super) fn is_new(&self, wanted: &Wanted) -> bool {
+    pub(super) fn is_new(&self, wanted: &RequestedData) -> bool {
         self.0.lock().written.as_ref() != Some(&wanted.data)
     }
 
@@ -336,7 +336,7 @@ impl NodeStatus {
     }
 
     /// Reports to the handle that the node exists and has this data.
-    pub(super) fn report_existing(&self, czxid: Zxid, written: Wanted) {
+    pub(super) fn report_existing(&self, czxid: Zxid, written: RequestedData) {
         self.0.change(|inner| {
             inner.change_to(NodeState::Standing { czxid });
             inner.created = czxid;
@@ -344,7 +344,7 @@ impl NodeStatus {
         });
     }
 
-    pub(super) fn report_written(&self, written: Wanted) {
+    pub(super) fn report_written(&self, written: RequestedData) {
         self.0.change(|inner| inner.write(written));
     }
 
@@ -357,7 +357,7 @@ impl NodeStatus {
     /// Decides what happens if the node could not be created with the requested data. Returns
     /// `true` if it should be created with its previous data instead. In this case, the caller that
     /// has requested the new data gets the error.
-    pub(super) fn falls_back(&self, wanted: &Wanted, error: &RecipeError) -> bool {
+    pub(super) fn falls_back(&self, wanted: &RequestedData, error: &RecipeError) -> bool {
         self.0.change(|inner| {
             let is_news = inner.written.is_some() && wanted.number > inner.settled;
             let falls_back = is_news && !error.is_session_over();

@@ -42,7 +42,7 @@ impl Touch {
     ///
     /// # Cancel safety
     /// Cancel safe: `due` is the time of the next write, and a new call continues from there.
-    pub(super) async fn go_on(&self, due: &mut Option<Instant>) -> RecipeError {
+    pub(super) async fn touch_periodically(&self, due: &mut Option<Instant>) -> RecipeError {
         loop {
             let touched = match *due {
                 None => self.make().await,

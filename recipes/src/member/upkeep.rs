@@ -81,7 +81,7 @@ pub(super) struct Upkeep {
     /// The errors since the node was last maintained successfully.
     refusals: Refusals<RecipeError>,
     /// Reports the end of the maintenance, even if the task has never run.
-    _over: Over,
+    _over: EndOnDrop,
 }
 
 impl Upkeep {
@@ -91,7 +91,7 @@ impl Upkeep {
         spec: NodeSpec,
         status: &Arc<NodeStatus>,
     ) -> Self {
-        let over = Over(Arc::clone(status));
+        let over = EndOnDrop(Arc::clone(status));
         let (path, status) = (Arc::clone(path), Arc::clone(status));
         let refusals = Refusals::new();
         Self { sessions, session_ids: Vec::new(), path, spec, status, refusals, _over: over }
@@ -218,9 +218,9 @@ impl Upkeep {
 
 /// Reports that the node is not maintained any more, when this value is dropped.
 #[derive(Debug)]
-struct Over(Arc<NodeStatus>);
+struct EndOnDrop(Arc<NodeStatus>);
 
-impl Drop for Over {
+impl Drop for EndOnDrop {
     fn drop(&mut self) {
         self.0.end();
     }

@@ -14,7 +14,7 @@ const DIGITS: usize = 10;
 /// Logs a warning if the name of a new sequential node shows that few numbers are left for the
 /// children of its parent.
 pub(crate) fn check(client: &Client, node: &str) {
-    if let Some(left) = few_left(node) {
+    if let Some(left) = remaining_if_low(node) {
         tracing::warn!(
             session_id = %client.session_id(),
             path = znode::path::parent(node).unwrap_or("/"),
@@ -27,7 +27,7 @@ pub(crate) fn check(client: &Client, node: &str) {
 }
 
 /// Returns how many numbers are left after that of a new node, if this should be logged.
-fn few_left(node: &str) -> Option<i32> {
+fn remaining_if_low(node: &str) -> Option<i32> {
     if !node.ends_with(MILLIONTH) {
         return None;
     }
@@ -41,11 +41,11 @@ mod tests {
 
     #[test]
     fn few_remaining_numbers_are_logged_once_in_a_million_nodes() {
-        assert_eq!(few_left("/a/_c_x-lock-2147000000"), Some(483_647));
-        assert_eq!(few_left("/a/_c_x-lock-2048000000"), Some(99_483_647));
+        assert_eq!(remaining_if_low("/a/_c_x-lock-2147000000"), Some(483_647));
+        assert_eq!(remaining_if_low("/a/_c_x-lock-2048000000"), Some(99_483_647));
         for number in ["2147000001", "2047000000", "0000000000", "-001000000", "2148000000"] {
-            assert_eq!(few_left(&format!("/a/_c_x-lock-{number}")), None, "{number}");
+            assert_eq!(remaining_if_low(&format!("/a/_c_x-lock-{number}")), None, "{number}");
         }
-        assert_eq!(few_left("000000"), None);
+        assert_eq!(remaining_if_low("000000"), None);
     }
 }

@@ -20,7 +20,7 @@ const PARENTS_MAX: usize = 10;
 pub(crate) struct OwnedNode {
     client: Client,
     path: String,
-    whose: Whose,
+    whose: PathSharing,
     state: State,
     /// How often the reply to a create request can be lost before the call fails. If a call has
     /// lost all replies, this number becomes 1, because the request itself probably breaks the
@@ -30,7 +30,7 @@ pub(crate) struct OwnedNode {
 
 /// Which other clients can create a node at the same path.
 #[derive(Debug)]
-enum Whose {
+enum PathSharing {
     /// No other client, because the path is unique.
     Ours,
     /// Clients with other sessions. So the handle checks which session owns the node before it
@@ -48,30 +48,30 @@ enum State {
     /// A create request was sent, and its result is not known. If the request has created the node,
     /// the `czxid` of the node is higher than this number.
     Unknown(Zxid),
-    Standing(Zxid),
+    QueuePosition(Zxid),
 }
 
 impl OwnedNode {
     /// Creates a handle for a node at a path that no other client uses. The node itself is created
     /// by [`enter`](Self::enter).
     pub(crate) fn new(client: &Client, path: String) -> Self {
-        Self::of(client, path, Whose::Ours)
+        Self::of(client, path, PathSharing::Ours)
     }
 
     /// Creates a handle for a node at a path where clients with other sessions can create nodes,
     /// too. The node itself is created by [`enter`](Self::enter).
     pub(crate) fn at_shared_path(client: &Client, path: String) -> Self {
-        Self::of(client, path, Whose::Sessions)
+        Self::of(client, path, PathSharing::Sessions)
     }
 
     /// Creates a handle for a claim: all handles of all clients can try to create a node at this
     /// path, and only one of them can have it at a time. The node itself is created by
     /// [`enter`](Self::enter).
     pub(crate) fn claim(client: &Client, path: String) -> Self {
-        Self::of(client, path, Whose::Marked(client.guid()))
+        Self::of(client, path, PathSharing::Marked(client.guid()))
     }
 
-    fn of(client: &Client, path: String, whose: Whose) -> Self {
+    fn of(client: &Client, path: String, whose: PathSharing) -> Self {
         let (state, attempts_max) = (State::Absent, ATTEMPTS_MAX);
         Self { client: client.without_deadline(), path, whose, state, attempts_max }
     }
@@ -83,7 +83,7 @@ impl OwnedNode {
     /// Returns the `czxid` of the node, or zero if the node is not known to exist.
     pub(crate) fn czxid(&self) -> Zxid {
         match self.state {
-            State::Standing(czxid) => czxid,
+            State::QueuePosition(czxid) => czxid,
             State::Absent | State::Unknown(_) => Zxid::ZERO,
         }
     }
@@ -140,8 +140,8 @@ impl OwnedNode {
         let seen = self.client.last_zxid();
         self.state = State::Unknown(seen);
         let data = match &self.whose {
-            Whose::Marked(mark) => mark.as_bytes(),
-            Whose::Ours | Whose::Sessions => data,
+            PathSharing::Marked(mark) => mark.as_bytes(),
+            PathSharing::Ours | PathSharing::Sessions => data,
         };
         let (mut attempt, mut unsent) = (1, Pauses::new());
         let made = loop {
@@ -163,7 +163,7 @@ impl OwnedNode {
                 continue;
             }
             match self.find(seen).await? {
-                Found::Ours(czxid) => break Some(State::Standing(czxid)),
+                Found::Ours(czxid) => break Some(State::QueuePosition(czxid)),
                 Found::Others => break None,
                 Found::Nothing if attempt == self.attempts_max => {
                     (self.state, self.attempts_max) = (State::Absent, 1);
@@ -183,11 +183,11 @@ impl OwnedNode {
         let (path, mode) = (&self.path, CreateMode::Ephemeral);
         if others.is_empty() {
             let created = self.client.create(path, data, mode).await?;
-            return Ok(State::Standing(created.stat.czxid));
+            return Ok(State::QueuePosition(created.stat.czxid));
         }
         let ops = once(Op::create(path, data, mode)).chain(others.iter().cloned());
         Ok(match self.client.multi(ops).await?.first() {
-            Some(OpResult::Created(created)) => State::Standing(created.stat.czxid),
+            Some(OpResult::Created(created)) => State::QueuePosition(created.stat.czxid),
             _ => State::Unknown(seen),
         })
     }
@@ -196,7 +196,7 @@ impl OwnedNode {
     /// the node is higher than `seen`.
     async fn find(&self, seen: Zxid) -> Result<Found, Error> {
         let (client, path) = (&self.client, &*self.path);
-        if let Whose::Marked(mark) = &self.whose {
+        if let PathSharing::Marked(mark) = &self.whose {
             return find_marked(client, path, mark).await;
         }
         Ok(match read_after_sync(client, path, || client.exists(path)).await? {
@@ -281,11 +281,12 @@ impl OwnedNode {
             return None;
         }
         let mark = match &self.whose {
-            Whose::Marked(mark) => Some(mark.clone()),
-            Whose::Ours | Whose::Sessions => None,
+            PathSharing::Marked(mark) => Some(mark.clone()),
+            PathSharing::Ours | PathSharing::Sessions => None,
         };
         let is_certain =
-            matches!((&self.whose, state), (Whose::Ours, State::Standing(_))) && others.is_empty();
+            matches!((&self.whose, state), (PathSharing::Ours, State::QueuePosition(_)))
+                && others.is_empty();
         let (client, path) = (self.client.for_background(), self.path.clone());
         // `delete_guaranteed` queues its first request when it is called.
         let deleting = is_certain.then(|| client.delete_guaranteed(&path));
@@ -328,7 +329,7 @@ impl OwnedNode {
 
     /// Makes the handle own a node that this session has created before.
     pub(crate) fn adopt(&mut self, czxid: Zxid) {
-        self.state = State::Standing(czxid);
+        self.state = State::QueuePosition(czxid);
     }
 
     /// Makes the handle forget its node, because another request has deleted the node.
@@ -425,7 +426,7 @@ impl State {
         match self {
             Self::Absent => false,
             Self::Unknown(since) => czxid > since,
-            Self::Standing(ours) => czxid == ours,
+            Self::QueuePosition(ours) => czxid == ours,
         }
     }
 }

@@ -70,22 +70,22 @@ enum State {
     /// The reply to the create request was lost, so the node may exist or not.
     Unknown,
     /// The node exists, unless another client has deleted it.
-    Standing { path: String, token: Zxid },
+    QueuePosition { path: String, token: Zxid },
     /// The delete request was sent, and its reply is pending.
-    Leaving { path: String, departure: Departure },
+    Leaving { path: String, departure: PendingDelete },
     /// The reply to the delete request was lost, or the request was not accepted.
     Lingering { path: String, may_be_done: bool },
 }
 
 /// The pending reply to the request that deletes a queue node.
 #[derive(Debug)]
-enum Departure {
+enum PendingDelete {
     Alone(Reply<()>),
     /// The reply to a transaction that deletes the queue node and then updates the tombstone.
     Both(Reply<Vec<OpResult>>),
 }
 
-impl Future for Departure {
+impl Future for PendingDelete {
     type Output = Result<(), Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -120,7 +120,7 @@ impl QueueNode {
     /// Creates a handle for a queue node that exists, at `path` and with this fencing token.
     pub(crate) fn existing(client: &Client, path: String, token: Zxid) -> Self {
         let mut queue_node = Self::absent(client, path.clone());
-        queue_node.node.state = State::Standing { path, token };
+        queue_node.node.state = State::QueuePosition { path, token };
         queue_node
     }
 
@@ -157,7 +157,7 @@ impl QueueNode {
     /// is missing.
     pub(crate) fn path(&self) -> &str {
         match &self.node.state {
-            State::Standing { path, .. } => path,
+            State::QueuePosition { path, .. } => path,
             _ => &self.node.prefix,
         }
     }
@@ -208,7 +208,7 @@ impl QueueNode {
     /// has replaced in the queue. Returns zero before the node exists.
     pub(crate) fn token(&self) -> Zxid {
         match self.node.state {
-            State::Standing { token, .. } => token,
+            State::QueuePosition { token, .. } => token,
             _ => Zxid::ZERO,
         }
     }
@@ -220,7 +220,7 @@ impl Drop for QueueNode {
         if std::thread::panicking() {
             self.node.tombstone = None;
         }
-        if let Some(mut rest) = self.node.take_rest() {
+        if let Some(mut rest) = self.node.take_for_cleanup() {
             drop(self.runtime().spawn(async move {
                 let (path, session_id) = (rest.prefix.clone(), rest.client.session_id());
                 match rest.removed().await {
@@ -248,18 +248,18 @@ impl Node {
         if self.tombstone.as_ref().is_some_and(|tombstone| !tombstone.is_settled()) {
             return;
         }
-        if let State::Standing { path, .. } = &mut self.state {
+        if let State::QueuePosition { path, .. } = &mut self.state {
             let path = mem::take(path);
             let departure = self.departure(&path);
             self.state = State::Leaving { path, departure };
         }
     }
 
-    fn departure(&self, path: &str) -> Departure {
+    fn departure(&self, path: &str) -> PendingDelete {
         match self.tombstone.as_ref().and_then(Tombstone::removal) {
-            None => Departure::Alone(self.client.delete(path, Version::ANY)),
+            None => PendingDelete::Alone(self.client.delete(path, Version::ANY)),
             Some(removal) => {
-                Departure::Both(self.client.multi([Op::delete(path, Version::ANY), removal]))
+                PendingDelete::Both(self.client.multi([Op::delete(path, Version::ANY), removal]))
             }
         }
     }
@@ -286,7 +286,7 @@ impl Node {
                 State::Creating(_) => drop(self.created().await),
                 // The futures of rare cases are boxed, as in `enter`.
                 State::Unknown => Box::pin(self.find()).await?,
-                State::Standing { .. } => {
+                State::QueuePosition { .. } => {
                     if let Some(tombstone) = &mut self.tombstone {
                         Box::pin(tombstone.settle(&self.client)).await?;
                     }
@@ -349,7 +349,7 @@ impl Node {
                 if let State::Leaving { path, .. } | State::Lingering { path, .. } = &mut self.state
                 {
                     let path = mem::take(path);
-                    self.state = State::Standing { path, token: Zxid::ZERO };
+                    self.state = State::QueuePosition { path, token: Zxid::ZERO };
                 }
                 return None;
             }
@@ -362,7 +362,7 @@ impl Node {
 
     /// Moves the node out of this handle, for a background task that completes its deletion.
     /// Returns `None` if there is nothing left to do.
-    fn take_rest(&mut self) -> Option<Self> {
+    fn take_for_cleanup(&mut self) -> Option<Self> {
         self.leave();
         let state = mem::replace(&mut self.state, State::Absent);
         if matches!(state, State::Absent) {

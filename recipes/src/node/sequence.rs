@@ -42,7 +42,7 @@ pub(crate) struct Sequence(i32);
 
 /// A child that belongs to a contender for the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Contending<'a> {
+pub(crate) struct ContenderNode<'a> {
     pub(crate) sequence: Sequence,
     pub(crate) mode: Mode,
     pub(crate) name: &'a str,
@@ -50,18 +50,18 @@ pub(crate) struct Contending<'a> {
 
 /// The place of a contender in the queue of a lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing<'a> {
+pub(crate) enum QueuePosition<'a> {
     /// The contender holds the lock.
     Held,
     /// The contender has to wait.
-    Behind(Behind<'a>),
+    Predecessors(Predecessors<'a>),
     /// The contender's node does not exist any more.
     Gone,
 }
 
 /// What a contender that has to wait knows about those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Behind<'a> {
+pub(crate) struct Predecessors<'a> {
     /// The name of the child to watch. The waiting contender cannot hold the lock before this child
     /// is deleted.
     pub(crate) of: &'a str,
@@ -168,7 +168,7 @@ impl Naming {
         self,
         children: impl IntoIterator<Item = &'a S>,
         options: &LockOptions,
-    ) -> Result<Vec<Contending<'a>>, Refusal> {
+    ) -> Result<Vec<ContenderNode<'a>>, Refusal> {
         let children = children.into_iter();
         let mut contenders = Vec::with_capacity(children.size_hint().0);
         self.for_each_contender(children, options, |contender| contenders.push(contender))?;
@@ -184,14 +184,14 @@ impl Naming {
         self,
         children: impl Iterator<Item = &'a S>,
         options: &LockOptions,
-        mut each: impl FnMut(Contending<'a>),
+        mut each: impl FnMut(ContenderNode<'a>),
     ) -> Result<Option<&'a str>, Refusal> {
         let (mut has_leases, mut has_locks) = (false, false);
         let mut ignored = None;
         for name in children.map(AsRef::as_ref) {
-            let contending = match self.contending(name) {
+            let contending = match self.parse_contender(name) {
                 // In a latch with an empty id, the second hyphen is not a minus sign.
-                Some(Contending { sequence: Sequence(..0), .. })
+                Some(ContenderNode { sequence: Sequence(..0), .. })
                     if name.starts_with("latch--0") =>
                 {
                     self.foreign_contender(name, options)?
@@ -200,7 +200,7 @@ impl Naming {
                 marked => marked,
             };
             match contending {
-                Some(Contending { sequence: Sequence(..0 | i32::MAX), .. }) => {
+                Some(ContenderNode { sequence: Sequence(..0 | i32::MAX), .. }) => {
                     return Err(Refusal::RolledOver(name.to_owned()));
                 }
                 Some(contending) => each(contending),
@@ -228,12 +228,12 @@ impl Naming {
         self,
         name: &'a str,
         options: &LockOptions,
-    ) -> Result<Option<Contending<'a>>, Refusal> {
+    ) -> Result<Option<ContenderNode<'a>>, Refusal> {
         let other_recipe = || Err(Refusal::OtherRecipe(name.to_owned()));
         let Some((stem, sequence)) = split_sequential(name) else {
             return if is_marked(name) { other_recipe() } else { Ok(None) };
         };
-        let contender = Ok(Some(Contending { sequence, mode: Mode::Exclusive, name }));
+        let contender = Ok(Some(ContenderNode { sequence, mode: Mode::Exclusive, name }));
         if options.name_prefix.as_deref().is_some_and(|prefix| stem.contains(prefix)) {
             return contender;
         }
@@ -261,17 +261,17 @@ impl Naming {
     ///
     /// # Errors
     /// As [`contenders`](Self::contenders).
-    pub(crate) fn standing<'a, S: AsRef<str> + ?Sized + 'a>(
+    pub(crate) fn position_of<'a, S: AsRef<str> + ?Sized + 'a>(
         self,
         children: impl IntoIterator<Item = &'a S>,
         ours: &str,
         options: &LockOptions,
         on_ignored: impl FnOnce(&str),
-    ) -> Result<Standing<'a>, Refusal> {
-        let us = self.contending(ours);
+    ) -> Result<QueuePosition<'a>, Refusal> {
+        let us = self.parse_contender(ours);
         let (mut is_listed, mut position) = (false, 0);
         // The last contender for which this one has to wait.
-        let mut last: Option<Contending<'a>> = None;
+        let mut last: Option<ContenderNode<'a>> = None;
         let ignored = self.for_each_contender(children.into_iter(), options, |other| match us {
             // Two nodes have the same number only if one has replaced another, or if a user has
             // created one by hand. Then the names determine the order.
@@ -287,22 +287,22 @@ impl Naming {
             on_ignored(ignored);
         }
         Ok(match last {
-            _ if !is_listed => Standing::Gone,
-            None => Standing::Held,
-            Some(last) => Standing::Behind(Behind { of: last.name, position }),
+            _ if !is_listed => QueuePosition::Gone,
+            None => QueuePosition::Held,
+            Some(last) => QueuePosition::Predecessors(Predecessors { of: last.name, position }),
         })
     }
 
     /// Returns the sequence number and the mode of a child, or `None` if the child has no marker
     /// of this recipe.
-    pub(crate) fn contending(self, name: &str) -> Option<Contending<'_>> {
+    pub(crate) fn parse_contender(self, name: &str) -> Option<ContenderNode<'_>> {
         let numbered = Numbered::of(name);
         for markers in [self.curator, self.kazoo] {
             if let Some(sequence) = numbered.number(markers.exclusive) {
-                return Some(Contending { sequence, mode: Mode::Exclusive, name });
+                return Some(ContenderNode { sequence, mode: Mode::Exclusive, name });
             }
             if let Some(sequence) = markers.shared.and_then(|marker| numbered.number(marker)) {
-                return Some(Contending { sequence, mode: Mode::Shared, name });
+                return Some(ContenderNode { sequence, mode: Mode::Shared, name });
             }
         }
         None
@@ -320,7 +320,7 @@ impl Markers {
 
 /// Checks that no contenders are directly below a path, because those of this recipe are further
 /// below. Returns an error if there are any.
-pub(crate) fn none_contends(children: &[String]) -> Result<(), Refusal> {
+pub(crate) fn check_no_contenders(children: &[String]) -> Result<(), Refusal> {
     let is_foreign =
         |name| split_sequential(name).and_then(|(stem, _)| Foreign::of(stem)).is_some();
     match children.iter().find(|name| is_marked(name) || is_foreign(name)) {

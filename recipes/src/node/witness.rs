@@ -90,7 +90,7 @@ impl Witnesses {
         let shared = &*self.shared;
         let failed = |error| RecipeError::client(&shared.parent, error);
         let unknown = |error| failed(error).but_unknown();
-        let mut using = Using { shared, witness: shared.take(), may_differ: false };
+        let mut using = WitnessInUse { shared, witness: shared.take(), may_differ: false };
         let (mut attempt, mut unsent) = (1, Pauses::new());
         loop {
             using.may_differ = true;
@@ -195,7 +195,7 @@ impl Drop for Shared {
 
 /// The witness node of a running transaction. Dropping this value makes the node available for the
 /// next transaction.
-struct Using<'a> {
+struct WitnessInUse<'a> {
     shared: &'a Shared,
     witness: Witness,
     /// Whether the real version of the node can differ from the known one, because a reply is
@@ -203,7 +203,7 @@ struct Using<'a> {
     may_differ: bool,
 }
 
-impl Using<'_> {
+impl WitnessInUse<'_> {
     async fn ask(&self, ops: &[Op]) -> Result<Vec<OpResult>, Error> {
         let Witness { path, version } = &self.witness;
         let write = match version {
@@ -253,7 +253,7 @@ impl Using<'_> {
     }
 }
 
-impl Drop for Using<'_> {
+impl Drop for WitnessInUse<'_> {
     fn drop(&mut self) {
         let Witness { path, version } = &mut self.witness;
         match *version {

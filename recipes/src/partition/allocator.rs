@@ -64,17 +64,17 @@ pub(super) struct Allocator {
     /// The names of all members' nodes, as a stream.
     names: Watched<Names>,
     /// The newest list of members, if the parts are not divided among them yet.
-    undivided: Option<Undivided>,
+    undivided: Option<PendingMembers>,
     /// Tasks that each wait for the lock of one part. No task takes more than one lock, so they
     /// cannot block each other.
-    seeking: FuturesUnordered<AbortOnDrop<Sought>>,
+    seeking: FuturesUnordered<AbortOnDrop<LockAttempt>>,
     seekers: BTreeMap<Arc<str>, AbortHandle>,
     shared: Arc<SharedState>,
 }
 
 /// A list of members among which the parts are not divided yet.
 #[derive(Debug)]
-struct Undivided {
+struct PendingMembers {
     members: Members,
     /// When the list first changed after the last division.
     since: Instant,
@@ -86,7 +86,7 @@ struct Undivided {
 type Names = (Vec<String>, Stat);
 
 /// The name of a part, and the result of waiting for its lock.
-type Sought = (Arc<str>, Result<Guard, LockError>);
+type LockAttempt = (Arc<str>, Result<Guard, LockError>);
 
 impl Allocator {
     /// Creates the member's node in the session of `client`, and reads the list of members.
@@ -118,7 +118,7 @@ impl Allocator {
             shared: Arc::clone(shared),
         };
         let names = allocator.names.next().await;
-        allocator.see(names)?;
+        allocator.update_members(names)?;
         Ok(allocator)
     }
 
@@ -134,7 +134,7 @@ impl Allocator {
     /// Returns the error.
     pub(super) async fn allocate(&mut self) -> RecipeError {
         loop {
-            self.pursue();
+            self.reconcile();
             let settles = self.undivided.as_ref().and_then(|undivided| undivided.settles);
             let runtime = self.locks.client.runtime().clone();
             let settled = async {
@@ -154,11 +154,11 @@ impl Allocator {
                         Err(RecipeError::lost(&self.member.party, what))
                     }
                 },
-                names = self.names.next() => self.see(names),
+                names = self.names.next() => self.update_members(names),
                 Some(sought) = self.seeking.next(), if !self.seeking.is_empty() => {
                     self.take(sought)
                 }
-                () = self.shared.lacks() => Ok(()),
+                () = self.shared.needs_lock() => Ok(()),
                 () = settled => {
                     self.divide();
                     Ok(())
@@ -172,8 +172,8 @@ impl Allocator {
 
     /// Starts a task for each part whose lock is needed, and stops those whose locks are not needed
     /// any more.
-    fn pursue(&mut self) {
-        let (sought, given_up) = self.shared.pursue();
+    fn reconcile(&mut self) {
+        let (sought, given_up) = self.shared.reconcile();
         for part in given_up {
             if let Some(seeker) = self.seekers.remove(&part) {
                 seeker.abort();
@@ -182,7 +182,7 @@ impl Allocator {
         for part in sought {
             let path = znode::path::join(&self.locks.path, &part);
             let queue = LockQueue { path: path.into(), ..self.locks.clone() };
-            let seek = seek(queue, Arc::clone(&part), self.retries());
+            let seek = request_locks(queue, Arc::clone(&part), self.retries());
             let seeker = self.locks.client.runtime().for_caller().spawn_owned(seek);
             self.seekers.insert(part, seeker.abort_handle());
             self.seeking.push(seeker);
@@ -196,7 +196,7 @@ impl Allocator {
     }
 
     /// Processes a new list of members.
-    fn see(
+    fn update_members(
         &mut self,
         names: Option<Result<Option<Names>, znode::Error>>,
     ) -> Result<(), RecipeError> {
@@ -213,7 +213,7 @@ impl Allocator {
         let (settling, now) = (self.member.terms.settling, now());
         let since = self.undivided.as_ref().map_or(now, |undivided| undivided.since);
         let settles = settles_at(settling, since, now);
-        self.undivided = Some(Undivided { members: Members::of(names), since, settles });
+        self.undivided = Some(PendingMembers { members: Members::of(names), since, settles });
         if settling.is_zero() {
             self.divide();
         }
@@ -222,14 +222,14 @@ impl Allocator {
 
     fn divide(&mut self) {
         let node = znode::path::name(self.membership.path());
-        if let Some(Undivided { members, .. }) = self.undivided.take() {
+        if let Some(PendingMembers { members, .. }) = self.undivided.take() {
             self.shared.divide(self.member.terms.division, &members, node);
         }
     }
 
     /// Processes the result of waiting for the lock of a part. Releases the lock if the part is not
     /// assigned to this member any more.
-    fn take(&mut self, sought: Result<Sought, JoinError>) -> Result<(), RecipeError> {
+    fn take(&mut self, sought: Result<LockAttempt, JoinError>) -> Result<(), RecipeError> {
         let Some((part, acquired)) = task_result(sought) else { return Ok(()) };
         let guard = acquired.map_err(|error| RecipeError::of_lock(&error))?;
         if let Some(seeker) = self.seekers.remove(&part) {
@@ -251,7 +251,11 @@ fn settles_at(settling: Duration, since: Instant, now: Instant) -> Option<Instan
 
 /// Waits for the lock of a part. If `retries` contains a state, a refusal is reported there, once
 /// for each kind of error, and the lock is requested again after growing pauses.
-async fn seek(queue: LockQueue, part: Arc<str>, retries: Option<Arc<SharedState>>) -> Sought {
+async fn request_locks(
+    queue: LockQueue,
+    part: Arc<str>,
+    retries: Option<Arc<SharedState>>,
+) -> LockAttempt {
     let mut refusals = Refusals::new();
     loop {
         let acquired = queue.acquire().await;

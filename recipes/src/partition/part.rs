@@ -95,7 +95,7 @@ impl Part {
     /// # }
     /// ```
     pub fn is_recalled(&self) -> bool {
-        !self.shared.is_due(&self.name, self.interruptions)
+        !self.shared.is_assigned(&self.name, self.interruptions)
     }
 
     /// Waits until this member should release the part. This is the case when the part is assigned
@@ -167,7 +167,7 @@ impl Drop for Part {
         // The lock is released first: if this member requests it again, it joins the queue behind
         // the others.
         drop(self.guard.take());
-        self.shared.let_go(&self.name);
+        self.shared.record_release(&self.name);
     }
 }
 

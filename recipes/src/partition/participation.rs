@@ -21,7 +21,7 @@ pub(super) struct Participation {
     member: Arc<Member>,
     interruption: Interruption<RecipeError>,
     allocator: Allocator,
-    shared: Over,
+    shared: EndOnDrop,
 }
 
 impl Participation {
@@ -43,7 +43,7 @@ impl Participation {
                 Err(error) => sessions.next_after(error).await?,
             }
         };
-        let shared = Over(Arc::clone(shared));
+        let shared = EndOnDrop(Arc::clone(shared));
         Ok(Self { member, interruption: Interruption::new(sessions), allocator, shared })
     }
 
@@ -146,9 +146,9 @@ async fn rejoin(
 
 /// Records, when it is dropped, that the member acquires no more parts.
 #[derive(Debug)]
-struct Over(Arc<SharedState>);
+struct EndOnDrop(Arc<SharedState>);
 
-impl Drop for Over {
+impl Drop for EndOnDrop {
     fn drop(&mut self) {
         self.0.end(None);
     }

@@ -243,7 +243,7 @@ impl Partitioner {
     }
 
     async fn begin_participation(&self, id: &str) -> Result<Share, RecipeError> {
-        let (sessions, party) = (self.sessions.at_present(), self.below("party"));
+        let (sessions, party) = (self.sessions.at_current_session(), self.below("party"));
         let client = sessions.client();
         let name = format!("{}-{id}", client.guid().replace('-', ""));
         let node = child(&party, &name)?;

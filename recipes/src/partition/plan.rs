@@ -34,7 +34,7 @@ impl Plan {
         &self.held
     }
 
-    pub(super) fn is_due(&self, part: &str) -> bool {
+    pub(super) fn is_assigned(&self, part: &str) -> bool {
         self.due.contains(part)
     }
 
@@ -48,23 +48,23 @@ impl Plan {
     }
 
     /// Records that no parts are assigned to this member any more.
-    pub(super) fn resign(&mut self) {
+    pub(super) fn clear_assignment(&mut self) {
         self.due.clear();
     }
 
     /// Returns whether this member lacks a part: the part is assigned to it, but it neither holds
     /// the part's lock nor waits for it.
-    pub(super) fn lacks(&self) -> bool {
-        self.due.iter().any(|part| self.is_lacking(part))
+    pub(super) fn needs_lock(&self) -> bool {
+        self.due.iter().any(|part| self.is_missing(part))
     }
 
-    fn is_lacking(&self, part: &str) -> bool {
+    fn is_missing(&self, part: &str) -> bool {
         !self.held.contains(part) && !self.sought.contains(part)
     }
 
     /// Returns the parts whose locks must be requested now, and records that they are.
-    pub(super) fn seek(&mut self) -> Vec<Arc<str>> {
-        let lacking = self.due.iter().filter(|part| self.is_lacking(part));
+    pub(super) fn request_locks(&mut self) -> Vec<Arc<str>> {
+        let lacking = self.due.iter().filter(|part| self.is_missing(part));
         let lacking: Vec<_> = lacking.map(Arc::clone).collect();
         self.sought.extend(lacking.iter().map(Arc::clone));
         lacking
@@ -87,7 +87,7 @@ impl Plan {
     }
 
     /// Records that the lock of a part was released.
-    pub(super) fn let_go(&mut self, part: &str) {
+    pub(super) fn record_release(&mut self, part: &str) {
         self.held.remove(part);
     }
 }
@@ -155,12 +155,12 @@ mod tests {
                 let place = queue.iter().position(|one| *one == who).expect("it was in the queue");
                 queue.remove(place);
             }
-            for part in plan.seek() {
+            for part in plan.request_locks() {
                 let queue = self.queues.get_mut(&part).unwrap();
                 assert!(!queue.contains(&who), "it is in the queue already");
                 queue.push(who);
             }
-            assert!(!plan.lacks());
+            assert!(!plan.needs_lock());
             for (part, queue) in &mut self.queues {
                 if queue.first() == Some(&who) && !plan.held().contains(part) {
                     assert!(plan.grant(part), "the plan should have released it");
@@ -170,7 +170,7 @@ mod tests {
 
         fn lets_go(&mut self, who: usize, part: &str) {
             if self.plans[who].held().contains(part) {
-                self.plans[who].let_go(part);
+                self.plans[who].record_release(part);
                 assert_eq!(self.queues.get_mut(part).unwrap().remove(0), who);
             }
         }
@@ -204,7 +204,7 @@ mod tests {
                     Step::Sees(who, others) => table.sees(who, &others),
                     Step::Acts(who) => table.acts(who),
                     Step::LetsGo(who, part) => table.lets_go(who, &part.to_string()),
-                    Step::Resigns(who) => table.plans[who].resign(),
+                    Step::Resigns(who) => table.plans[who].clear_assignment(),
                 }
                 let held = table.plans.iter().map(|plan| plan.held().len()).sum::<usize>();
                 let all: BTreeSet<_> =
@@ -223,13 +223,13 @@ mod tests {
         let mut plan = Plan::new(BTreeSet::from([Arc::clone(&part)]));
         let alone = Members::of(vec!["1-1".into()]);
         plan.divide(Division::RoundRobin, &alone, "1-1");
-        assert_eq!(plan.seek(), ["a".into()]);
-        assert!(plan.seek().is_empty() && plan.give_up().is_empty());
-        plan.resign();
+        assert_eq!(plan.request_locks(), ["a".into()]);
+        assert!(plan.request_locks().is_empty() && plan.give_up().is_empty());
+        plan.clear_assignment();
         assert!(!plan.grant(&part));
         plan.divide(Division::RoundRobin, &alone, "1-1");
-        assert!(plan.lacks());
+        assert!(plan.needs_lock());
         assert!(plan.grant(&part) && !plan.grant(&part));
-        assert!(plan.is_due("a") && !plan.lacks());
+        assert!(plan.is_assigned("a") && !plan.needs_lock());
     }
 }

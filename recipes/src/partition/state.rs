@@ -64,15 +64,15 @@ impl State {
 
     /// Removes parts that are not assigned to the member any more and that the stream has not
     /// yielded yet. Returns the guards of their locks.
-    fn take_back(&mut self) -> Vec<Guard> {
+    fn withdraw_unassigned(&mut self) -> Vec<Guard> {
         let plan = &self.plan;
         let back: Vec<Arc<str>> =
-            self.ready.keys().filter(|part| !plan.is_due(part)).cloned().collect();
-        back.iter().filter_map(|part| self.let_go(part)).collect()
+            self.ready.keys().filter(|part| !plan.is_assigned(part)).cloned().collect();
+        back.iter().filter_map(|part| self.record_release(part)).collect()
     }
 
-    fn let_go(&mut self, part: &str) -> Option<Guard> {
-        self.plan.let_go(part);
+    fn record_release(&mut self, part: &str) -> Option<Guard> {
+        self.plan.record_release(part);
         self.validities.remove(part);
         self.ready.remove(part)
     }
@@ -175,22 +175,22 @@ impl SharedState {
 
     /// Returns whether the member should keep a part that it has acquired after `interruptions`
     /// interruptions.
-    pub(super) fn is_due(&self, part: &str, interruptions: u64) -> bool {
+    pub(super) fn is_assigned(&self, part: &str, interruptions: u64) -> bool {
         let state = self.0.lock();
-        state.interruptions == interruptions && state.plan.is_due(part)
+        state.interruptions == interruptions && state.plan.is_assigned(part)
     }
 
     /// Waits until the member should release a part that it has acquired after `interruptions`
     /// interruptions.
     pub(super) async fn recalled(self: Arc<Self>, part: Arc<str>, interruptions: u64) {
-        let is_due =
-            |state: &State| state.interruptions == interruptions && state.plan.is_due(&part);
-        self.0.until(|state| (!is_due(state)).then_some(())).await;
+        let is_assigned =
+            |state: &State| state.interruptions == interruptions && state.plan.is_assigned(&part);
+        self.0.until(|state| (!is_assigned(state)).then_some(())).await;
     }
 
     /// Records that the lock of a part was released.
-    pub(super) fn let_go(&self, part: &str) {
-        drop(self.change(|state| state.let_go(part)));
+    pub(super) fn record_release(&self, part: &str) {
+        drop(self.change(|state| state.record_release(part)));
     }
 
     // ---- for the member's task ----------------------------------------------------------------
@@ -199,7 +199,7 @@ impl SharedState {
         let back = self.change(|state| {
             state.members = members.ids().map(str::to_owned).collect();
             state.plan.divide(division, members, node);
-            state.take_back()
+            state.withdraw_unassigned()
         });
         // Dropping the guards only queues the deletion of their nodes. The state is no longer
         // locked here.
@@ -207,16 +207,16 @@ impl SharedState {
     }
 
     /// Waits until the member must request the lock of a part.
-    pub(super) async fn lacks(&self) {
-        self.0.until(|state| state.plan.lacks().then_some(())).await;
+    pub(super) async fn needs_lock(&self) {
+        self.0.until(|state| state.plan.needs_lock().then_some(())).await;
     }
 
     /// Returns the parts whose locks the member must request now, and then those whose locks it
     /// does not need any more.
-    pub(super) fn pursue(&self) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
+    pub(super) fn reconcile(&self) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
         let plan = &mut self.0.lock().plan;
         let given_up = plan.give_up();
-        (plan.seek(), given_up)
+        (plan.request_locks(), given_up)
     }
 
     /// Processes the acquired lock of a part: the stream yields the part. If the part is not
@@ -236,10 +236,10 @@ impl SharedState {
     pub(super) fn interrupt(&self) {
         let back = self.change(|state| {
             state.interruptions += 1;
-            state.plan.resign();
+            state.plan.clear_assignment();
             // The tasks that waited for these locks have stopped.
             state.plan.give_up();
-            state.take_back()
+            state.withdraw_unassigned()
         });
         drop(back);
     }
@@ -289,8 +289,8 @@ impl SharedState {
                 }
                 state.end = Some(End { reason, is_reported: false });
             }
-            state.plan.resign();
-            state.take_back()
+            state.plan.clear_assignment();
+            state.withdraw_unassigned()
         });
         drop(back);
     }

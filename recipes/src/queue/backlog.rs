@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use znode::Zxid;
 
-use super::names::{Order, Place, delayed_item};
+use super::names::{ItemPosition, Order, delayed_item};
 
 /// For how long a short list is used. The next list has the items that others have returned.
 const LIST_AGE: Duration = Duration::from_secs(2);
@@ -38,9 +38,9 @@ pub(super) struct Backlog {
     order: Order,
     list: Option<List>,
     /// The items that this handle has not tried or skipped, and that have no known running delay.
-    ready: BTreeMap<Place, Delay>,
+    ready: BTreeMap<ItemPosition, Delay>,
     /// The items with a running delay, by its end, and the `czxid` of the delay if it was read.
-    delayed: BTreeMap<(Duration, Place), Option<Zxid>>,
+    delayed: BTreeMap<(Duration, ItemPosition), Option<Zxid>>,
     /// The nodes that cannot be read as items.
     unreadable: BTreeSet<Arc<str>>,
     /// The number of items among which this consumer chooses, so that rivals try different ones.
@@ -50,7 +50,7 @@ pub(super) struct Backlog {
     /// When this consumer last had to try the first item, so that no item is skipped by all.
     first_tried_at: Option<Duration>,
     /// Whether others were in line when this consumer got its previous item.
-    had_line: bool,
+    had_other_waiters: bool,
 }
 
 /// The most recent list.
@@ -92,7 +92,7 @@ pub(super) enum Role {
     /// It watches the queue: it is the first in line, or does not use the line.
     Watcher,
     /// It waits for the client before it in line.
-    Behind,
+    Predecessors,
 }
 
 /// What a call has found out about the list since it began or waited.
@@ -123,7 +123,7 @@ pub(super) enum Delay {
 /// An item that a consumer should try to take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Candidate {
-    pub(super) place: Place,
+    pub(super) place: ItemPosition,
     pub(super) delay: Delay,
     /// Whether the item was listed a moment ago.
     is_new: bool,
@@ -139,7 +139,7 @@ pub(super) struct Now {
 /// The nodes of a queue.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
-    pub(super) items: Vec<Place>,
+    pub(super) items: Vec<ItemPosition>,
     /// The names of claims and delays.
     pub(super) claims: BTreeSet<String>,
     pub(super) puts: Puts,
@@ -157,7 +157,7 @@ pub(super) enum Step {
     },
     CountPuts,
     /// Read the delays of these items. A delay with the given `czxid` is over.
-    ReadDelays(Vec<(Place, Option<Zxid>)>),
+    ReadDelays(Vec<(ItemPosition, Option<Zxid>)>),
     /// Wait for the watches of the list, for at most this time.
     Wait(Option<Duration>),
     Sleep(Duration),
@@ -172,7 +172,7 @@ pub(super) enum Input {
     Begin,
     Listed(Listing),
     Counted(Puts),
-    DelaysRead(Vec<(Place, Delay)>),
+    DelaysRead(Vec<(ItemPosition, Delay)>),
     Notified,
     TimedOut,
     Slept,
@@ -191,13 +191,13 @@ impl Backlog {
             window: 1,
             misses: 0,
             first_tried_at: None,
-            had_line: false,
+            had_other_waiters: false,
         }
     }
 
     /// Returns the state of a new call.
     pub(super) fn search(&mut self, role: Role) -> Search {
-        let expects_rivals = role == Role::Outside && std::mem::take(&mut self.had_line);
+        let expects_rivals = role == Role::Outside && std::mem::take(&mut self.had_other_waiters);
         let freshness = Freshness::Unchecked;
         Search {
             role,
@@ -228,7 +228,7 @@ impl Backlog {
         let Some(list) = self.list.filter(|list| self.is_usable(*list, search, now.elapsed)) else {
             return self.list_step(search);
         };
-        if self.order.is_overtaken() && search.freshness == Freshness::Unchecked {
+        if self.order.can_insert_before() && search.freshness == Freshness::Unchecked {
             return Step::CountPuts;
         }
         self.choose(search, now, random).unwrap_or_else(|| self.wait(list, search, now))
@@ -236,9 +236,10 @@ impl Backlog {
 
     /// Records that this consumer has got an item. If others were in line, the remaining items of
     /// the list are for them.
-    pub(super) fn won(&mut self, had_line: bool) {
-        (self.window, self.misses, self.had_line) = (1.max(self.window / 2), 0, had_line);
-        if had_line {
+    pub(super) fn won(&mut self, had_other_waiters: bool) {
+        (self.window, self.misses, self.had_other_waiters) =
+            (1.max(self.window / 2), 0, had_other_waiters);
+        if had_other_waiters {
             self.forget_list();
         }
     }
@@ -247,14 +248,14 @@ impl Backlog {
     /// take the items in order. Where each consumer must try the first item, misses are normal with
     /// an old list.
     pub(super) fn missed(&mut self, candidate: &Candidate) {
-        if self.misses > 0 && (candidate.is_new || !self.order.is_overtaken()) {
+        if self.misses > 0 && (candidate.is_new || !self.order.can_insert_before()) {
             self.window = WINDOW_MAX.min(self.window * GROWTH);
         }
         self.misses += 1;
     }
 
     /// Gives an item its old place again.
-    pub(super) fn put_back(&mut self, place: Place, delay: Delay, now: Duration) {
+    pub(super) fn put_back(&mut self, place: ItemPosition, delay: Delay, now: Duration) {
         if let Delay::Running(time, czxid) = delay {
             self.ready.remove(&place);
             self.delayed.insert((now.saturating_add(time), place), czxid);
@@ -264,7 +265,7 @@ impl Backlog {
     }
 
     /// Skips a node as long as it exists. Returns `false` if it was skipped before.
-    pub(super) fn skip(&mut self, place: &Place) -> bool {
+    pub(super) fn skip(&mut self, place: &ItemPosition) -> bool {
         self.unreadable.insert(Arc::clone(&place.name))
     }
 
@@ -325,7 +326,7 @@ impl Backlog {
         items.retain(|it| !claims.contains(&*it.name) && !self.unreadable.contains(&it.name));
         self.list = Some(List { at: now, names, free: items.len(), puts });
         let returned: BTreeSet<&str> = claims.iter().filter_map(|it| delayed_item(it)).collect();
-        let with_delay = |place: Place| {
+        let with_delay = |place: ItemPosition| {
             let is_returned = returned.contains(&*place.name);
             (place, if is_returned { Delay::Unread(None) } else { Delay::None })
         };
@@ -338,8 +339,8 @@ impl Backlog {
     /// Returns whether a call cannot avoid its rivals. After an event, one miss is enough to know
     /// that: hundreds of rivals would need several more misses each to find it out.
     fn is_crowded(&self, search: &Search) -> bool {
-        let has_choice =
-            !self.order.is_overtaken() && self.list.is_none_or(|list| list.free >= self.window);
+        let has_choice = !self.order.can_insert_before()
+            && self.list.is_none_or(|list| list.free >= self.window);
         self.misses > 0 && (search.is_woken || self.window >= GROWTH && !has_choice)
     }
 
@@ -349,7 +350,9 @@ impl Backlog {
             Freshness::New | Freshness::Watched => true,
             _ if now > list.at + LIST_AGE.max(list.lifetime()) => false,
             // A new list is cheaper than counting the puts and missing again.
-            _ if self.order.is_overtaken() => list.names > NAMES_PER_REQUEST * (self.misses + 1),
+            _ if self.order.can_insert_before() => {
+                list.names > NAMES_PER_REQUEST * (self.misses + 1)
+            }
             // With too few items left, rivals would try the same ones.
             _ => self.window < GROWTH || self.ready.len() >= self.window,
         }
@@ -358,7 +361,7 @@ impl Backlog {
     /// A call that expects rivals sets no watch, because it waits in line if there is no item.
     fn list_step(&self, search: &Search) -> Step {
         let watch = match search.role {
-            Role::Once | Role::Behind => false,
+            Role::Once | Role::Predecessors => false,
             Role::Outside => !search.expects_rivals && self.misses == 0,
             Role::Watcher => true,
         };
@@ -379,7 +382,7 @@ impl Backlog {
         let is_new = search.freshness >= Freshness::New;
         if search.running.is_none() {
             let before = self.ready.len();
-            self.leave_some_to_rivals(is_new, now.elapsed, random);
+            self.skip_random_items(is_new, now.elapsed, random);
             search.has_skipped |= self.ready.len() < before;
         }
         let running = *search.running.get_or_insert(0);
@@ -398,10 +401,10 @@ impl Backlog {
     }
 
     /// Skips a random number of items within the window, until the next list. At least one stays.
-    fn leave_some_to_rivals(&mut self, is_new: bool, now: Duration, random: impl FnOnce() -> u64) {
+    fn skip_random_items(&mut self, is_new: bool, now: Duration, random: impl FnOnce() -> u64) {
         if is_new && self.first_tried_at.is_none_or(|at| now > at + LIST_AGE) {
             self.first_tried_at = Some(now);
-        } else if self.window > 1 && !self.order.is_overtaken() {
+        } else if self.window > 1 && !self.order.can_insert_before() {
             for _ in 0..random() % self.window.min(self.ready.len()) as u64 {
                 self.ready.pop_first();
             }
@@ -419,11 +422,11 @@ impl Backlog {
         match (search.role, search.freshness, soon) {
             _ if search.has_skipped => self.list_step(search),
             (Role::Once, Freshness::New, _) => Step::GiveUp,
-            (Role::Behind, Freshness::New, _) | (Role::Outside, Freshness::New, None) => {
+            (Role::Predecessors, Freshness::New, _) | (Role::Outside, Freshness::New, None) => {
                 Step::WaitInLine
             }
             (_, Freshness::Watched, _) => Step::Wait(next),
-            (Role::Once | Role::Behind, ..) | (.., None) => self.list_step(search),
+            (Role::Once | Role::Predecessors, ..) | (.., None) => self.list_step(search),
             (_, Freshness::Unchecked, Some(_)) => Step::CountPuts,
             (.., Some(soon)) => Step::Sleep(soon.min(POLL)),
         }

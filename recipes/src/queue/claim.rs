@@ -6,7 +6,7 @@ use znode::{Client, CreateMode, Error, ErrorKind, Op, Parents, Stat, Version};
 use super::backlog::{Candidate, Delay};
 use super::consumer::Consumer;
 use super::delivery::Delivery;
-use super::names::Place;
+use super::names::ItemPosition;
 use super::ordered::Queue;
 use super::paths::QueuePaths;
 use super::payload;
@@ -24,7 +24,7 @@ const DELIVERED: &str = "delivered";
 
 /// A claim whose item the program has not got yet. Dropping it takes back the count of the claim,
 /// and returns the item to the queue.
-struct Unseen {
+struct UndeliveredClaim {
     paths: QueuePaths,
     consumer: Consumer,
     node: OwnedNode,
@@ -33,11 +33,11 @@ struct Unseen {
     /// Whether the transaction of the claim counts an attempt.
     counts: bool,
     /// What this handle has to remember when the item has returned.
-    returns: Option<(Place, Delay)>,
+    returns: Option<(ItemPosition, Delay)>,
 }
 
 /// The result of a transaction that claims an item.
-enum Entered {
+enum ClaimResult {
     /// The result of the read that followed the transaction.
     Claimed(Result<(Bytes, Stat), Error>),
     /// Another consumer has the item, or has removed it.
@@ -78,27 +78,30 @@ impl Queue {
     }
 
     /// Claims an item in order to remove it, also during its delay. This is not an attempt.
-    pub(super) async fn claim_to_remove(&self, place: &Place) -> Result<Option<Delivery>, Error> {
-        let mut claim = Unseen::new(self, place);
+    pub(super) async fn claim_to_remove(
+        &self,
+        place: &ItemPosition,
+    ) -> Result<Option<Delivery>, Error> {
+        let mut claim = UndeliveredClaim::new(self, place);
         match claim.enter(place).await? {
-            Entered::Claimed(read) => self.deliver(claim, place, read).await,
-            Entered::Missed | Entered::Delayed => Ok(None),
+            ClaimResult::Claimed(read) => self.deliver(claim, place, read).await,
+            ClaimResult::Missed | ClaimResult::Delayed => Ok(None),
         }
     }
 
     async fn claim_after_delay(&self, item: Candidate) -> Result<Option<Delivery>, Error> {
         let place = &item.place;
-        let mut claim = Unseen::new(self, place);
+        let mut claim = UndeliveredClaim::new(self, place);
         (claim.excludes_delay, claim.counts) = (item.delay == Delay::None, true);
         claim.returns = Some((place.clone(), item.delay));
         match claim.enter(place).await? {
-            Entered::Claimed(read) if claim.excludes_delay || self.end_delay(&item).await? => {
+            ClaimResult::Claimed(read) if claim.excludes_delay || self.end_delay(&item).await? => {
                 return self.deliver(claim, place, read).await;
             }
-            Entered::Claimed(_) | Entered::Delayed => {
+            ClaimResult::Claimed(_) | ClaimResult::Delayed => {
                 claim.returns = Some((place.clone(), Delay::Unread(None)));
             }
-            Entered::Missed => {
+            ClaimResult::Missed => {
                 claim.returns = None;
                 self.consumer.missed(&item);
             }
@@ -131,8 +134,8 @@ impl Queue {
     /// cannot be read.
     async fn deliver(
         &self,
-        mut claim: Unseen,
-        place: &Place,
+        mut claim: UndeliveredClaim,
+        place: &ItemPosition,
         read: Result<(Bytes, Stat), Error>,
     ) -> Result<Option<Delivery>, Error> {
         let (client, path) = (&self.paths.client, self.paths.item(&place.name));
@@ -163,8 +166,8 @@ impl Queue {
     }
 }
 
-impl Unseen {
-    fn new(queue: &Queue, place: &Place) -> Self {
+impl UndeliveredClaim {
+    fn new(queue: &Queue, place: &ItemPosition) -> Self {
         let (paths, consumer) = (queue.paths.clone(), queue.consumer.clone());
         let node = OwnedNode::claim(&paths.client.without_compression(), paths.claim(&place.name));
         Self { paths, consumer, node, excludes_delay: false, counts: false, returns: None }
@@ -172,7 +175,7 @@ impl Unseen {
 
     /// Creates the claim, and reads the item. If a server refuses the check of the delay or the
     /// count, for example because of a quota, repeats the transaction without that part.
-    async fn enter(&mut self, place: &Place) -> Result<Entered, Error> {
+    async fn enter(&mut self, place: &ItemPosition) -> Result<ClaimResult, Error> {
         let (client, item) = (&self.paths.client, self.paths.item(&place.name));
         let mut attempt = 1;
         loop {
@@ -186,15 +189,15 @@ impl Unseen {
             // The client sends the read after the claim, so it returns the claimed item.
             let read = async { client.get_data(&item).await };
             let error = match tokio::join!(self.node.enter_with(b"", &ops), read) {
-                (Ok(true), read) => return Ok(Entered::Claimed(read)),
-                (Ok(false), _) => return Ok(Entered::Missed),
+                (Ok(true), read) => return Ok(ClaimResult::Claimed(read)),
+                (Ok(false), _) => return Ok(ClaimResult::Missed),
                 (Err(error), _) => error,
             };
             match (error.kind(), error.op_index().unwrap_or(0)) {
                 // Some servers accept an id with control characters. The client refuses its path.
                 (ErrorKind::InvalidPath, _) => {
                     self.consumer.skip(place, &item, &error);
-                    return Ok(Entered::Missed);
+                    return Ok(ClaimResult::Missed);
                 }
                 (ErrorKind::NoNode, 0) if attempt < PARENTS_MAX => {
                     attempt += 1;
@@ -202,8 +205,10 @@ impl Unseen {
                     client.ensure_path(&self.paths.claims, Parents::Persistent).await?;
                 }
                 (_, 0) => return Err(error),
-                (ErrorKind::NoNode, _) => return Ok(Entered::Missed),
-                (ErrorKind::NodeExists, 1) if self.excludes_delay => return Ok(Entered::Delayed),
+                (ErrorKind::NoNode, _) => return Ok(ClaimResult::Missed),
+                (ErrorKind::NodeExists, 1) if self.excludes_delay => {
+                    return Ok(ClaimResult::Delayed);
+                }
                 (_, 1 | 2) if self.excludes_delay => self.excludes_delay = false,
                 _ => self.counts = false,
             }
@@ -217,7 +222,7 @@ impl Unseen {
     }
 }
 
-impl Drop for Unseen {
+impl Drop for UndeliveredClaim {
     fn drop(&mut self) {
         let Some((place, delay)) = self.returns.take() else { return };
         if self.node.is_absent() || self.paths.client.state().is_terminal() {
@@ -229,7 +234,7 @@ impl Drop for Unseen {
         let path = self.paths.item(&place.name);
         drop(self.paths.client.runtime().spawn(async move {
             if counts
-                && let Err(error) = take_back_count(&client, &node, &path).await
+                && let Err(error) = undo_attempt(&client, &node, &path).await
                 && !error.is_session_over()
             {
                 let what = "a claim counts as an attempt although the item was not delivered, \
@@ -248,7 +253,7 @@ pub(super) fn attempts(item: &Stat) -> u32 {
 }
 
 /// Raises the version of an item by one if `claim` was created.
-async fn take_back_count(client: &Client, claim: &OwnedNode, item: &str) -> Result<(), Error> {
+async fn undo_attempt(client: &Client, claim: &OwnedNode, item: &str) -> Result<(), Error> {
     if !claim.exists().await? {
         return Ok(());
     }

@@ -12,9 +12,9 @@ use znode::Error;
 
 use super::backlog::{Backlog, Candidate, Delay, Input, Now, Role, Search, Step};
 use super::delays;
-use super::line::{Turn, task_patience};
+use super::line::{Turn, task_turn_delay};
 use super::listing::{self, Watches};
-use super::names::{Order, Place};
+use super::names::{ItemPosition, Order};
 use super::paths::QueuePaths;
 use crate::support::runtime::{now, wall_clock_ms};
 
@@ -80,8 +80,8 @@ impl Consumer {
     }
 
     /// Records that this handle has got an item, and whether others were in line for it.
-    pub(super) fn won(&self, had_line: bool) {
-        self.backlog().won(had_line);
+    pub(super) fn won(&self, had_other_waiters: bool) {
+        self.backlog().won(had_other_waiters);
     }
 
     /// Records that another consumer was faster.
@@ -90,7 +90,7 @@ impl Consumer {
     }
 
     /// Gives an item that this handle has tried or taken its old place again.
-    pub(super) fn put_back(&self, place: Place, delay: Delay) {
+    pub(super) fn put_back(&self, place: ItemPosition, delay: Delay) {
         self.backlog().put_back(place, delay, self.elapsed());
     }
 
@@ -101,7 +101,7 @@ impl Consumer {
 
     /// Skips a node of the queue as long as it exists, because it cannot be read as an item. Logs
     /// one warning about it.
-    pub(super) fn skip(&self, place: &Place, path: &str, error: impl fmt::Display) {
+    pub(super) fn skip(&self, place: &ItemPosition, path: &str, error: impl fmt::Display) {
         if self.backlog().skip(place) {
             tracing::warn!(
                 path,
@@ -119,7 +119,7 @@ impl Consumer {
         deadline: Option<Instant>,
     ) -> Result<Option<Candidate>, Error> {
         let task = Arc::clone(&self.0.waiting);
-        let patience = task_patience(Arc::strong_count(&task) - 1, deadline);
+        let patience = task_turn_delay(Arc::strong_count(&task) - 1, deadline);
         let mut locking = pin!(self.0.searching.lock());
         let _searching = loop {
             if let Ok(searching) = paths.client.runtime().timeout(patience, &mut locking).await {
@@ -184,7 +184,7 @@ impl Consumer {
 
 impl Call {
     /// Returns whether other clients were in line when this call joined it.
-    pub(super) fn had_line(&self) -> bool {
+    pub(super) fn had_other_waiters(&self) -> bool {
         self.turn.as_ref().is_some_and(|turn| turn.had_others)
     }
 
@@ -196,6 +196,6 @@ impl Call {
         }
         let Some(turn) = &mut self.turn else { return Ok(Role::Watcher) };
         turn.wait(paths).await?;
-        Ok(if turn.is_first() { Role::Watcher } else { Role::Behind })
+        Ok(if turn.is_first() { Role::Watcher } else { Role::Predecessors })
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version, Zxid};
 
 use super::consumer::Consumer;
-use super::names::Place;
+use super::names::ItemPosition;
 use super::ordered::Queue;
 use super::paths::QueuePaths;
 use super::{claim, delays};
@@ -62,7 +62,7 @@ const READ_AGE_MAX: Duration = Duration::from_secs(2);
 pub struct Delivery {
     paths: QueuePaths,
     consumer: Consumer,
-    place: Place,
+    place: ItemPosition,
     path: String,
     /// The transaction that has created the item's node. If the queue is deleted and created again,
     /// another item can have the same path.
@@ -95,7 +95,7 @@ impl Delivery {
     /// the item's node after the claim.
     pub(super) fn new(
         queue: &Queue,
-        place: Place,
+        place: ItemPosition,
         claim: OwnedNode,
         items: Vec<Vec<u8>>,
         stat: &Stat,
@@ -304,10 +304,10 @@ impl Delivery {
     /// As [`nack`](Self::nack).
     pub async fn nack_after(mut self, delay: Duration) -> Result<(), RecipeError> {
         let span = RecipeSpan::begin("nack", &self.path);
-        span.run(pin!(self.give_back(delay))).await
+        span.run(pin!(self.requeue(delay))).await
     }
 
-    async fn give_back(&mut self, delay: Duration) -> Result<(), RecipeError> {
+    async fn requeue(&mut self, delay: Duration) -> Result<(), RecipeError> {
         if self.dead_letters.as_ref().is_some_and(|dead| self.attempts >= dead.attempts_max) {
             return self.bury().await;
         }

@@ -20,16 +20,16 @@ impl ShardedQueue {
         let state = self.state();
         let is_due = |due: Option<Instant>| due.is_some_and(|due| due <= now());
         state.checked_at.is_none_or(|at| is_due(at.checked_add(self.check_interval)))
-            || state.shards.lack_room() && !state.is_left_to_others
+            || state.shards.needs_new_shard() && !state.is_left_to_others
     }
 
     /// Reads the sizes of the shards, and adds a shard if all are full.
     pub(super) async fn check(&self) -> Result<(), RecipeError> {
         let sizes = self.sizes().await?;
-        if self.see(&sizes, false) {
+        if self.update_sizes(&sizes, false) {
             if sizes.is_empty() {
-                self.make_first().await?;
-                self.see(&self.sizes().await?, false);
+                self.create_first_shard().await?;
+                self.update_sizes(&self.sizes().await?, false);
             } else {
                 self.grow().await?;
             }
@@ -41,7 +41,7 @@ impl ShardedQueue {
     /// The transaction also writes the parent node at a known version, so only one of several
     /// concurrent attempts succeeds. A retry after a lost reply first checks whether a shard
     /// exists.
-    async fn make_first(&self) -> Result<(), RecipeError> {
+    async fn create_first_shard(&self) -> Result<(), RecipeError> {
         // This client neither decompresses nor compresses data, so the parent node keeps exactly
         // the bytes that it has.
         let (client, path) = (self.paths.client.without_compression(), self.path());
@@ -73,13 +73,13 @@ impl ShardedQueue {
 
     /// Stores the sizes of the shards. Returns whether a shard should be added. `is_left_to_others`
     /// says that another client is the leader, and has to add it.
-    fn see(&self, sizes: &BTreeMap<Arc<str>, usize>, is_left_to_others: bool) -> bool {
+    fn update_sizes(&self, sizes: &BTreeMap<Arc<str>, usize>, is_left_to_others: bool) -> bool {
         let mut state = self.state();
-        state.shards.see(sizes);
+        state.shards.update_sizes(sizes);
         state.checked_at = Some(now());
         state.is_left_to_others = is_left_to_others;
         state.queues.retain(|name, _| sizes.contains_key(name));
-        state.shards.lack_room()
+        state.shards.needs_new_shard()
     }
 
     /// Adds a shard if this client can become the leader. Otherwise another client is the leader,
@@ -91,12 +91,12 @@ impl ShardedQueue {
         let leads = queue.acquire_with(Wait::Never, |_| {}).await;
         let leads = leads.map_err(|error| RecipeError::of_lock(&error))?;
         let mut sizes = self.sizes().await?;
-        if self.see(&sizes, leads.is_none()) && leads.is_some() {
+        if self.update_sizes(&sizes, leads.is_none()) && leads.is_some() {
             let name: Arc<str> = name(&client.guid()).into();
             // A retry creates the same shard, because the name stays the same.
             self.queue(&name).paths.make_nodes().await?;
             sizes.insert(name, 0);
-            self.see(&sizes, false);
+            self.update_sizes(&sizes, false);
         }
         // Dropping the leadership releases it in the background.
         Ok(())

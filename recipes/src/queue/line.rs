@@ -36,7 +36,7 @@ use super::paths::QueuePaths;
 use crate::guard::LockOptions;
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
-use crate::node::sequence::{Naming, Standing};
+use crate::node::sequence::{Naming, QueuePosition};
 use crate::support::runtime::now;
 
 /// How long the second client in line leaves the queue's items to the first one. If the first one
@@ -45,15 +45,15 @@ use crate::support::runtime::now;
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Returns how long a client leaves the items to those before it in line, given their number.
-fn patience(before: usize) -> Duration {
+fn turn_delay(before: usize) -> Duration {
     PATIENCE.saturating_mul(u32::try_from(before).unwrap_or(u32::MAX))
 }
 
 /// Returns how long a task leaves the search for items to another task of the same client, given
 /// the number of tasks that wait. If the task stops waiting at `deadline`, this is at most half of
 /// the time until then, so that it can still look for an item itself.
-pub(super) fn task_patience(waiting: usize, deadline: Option<Instant>) -> Duration {
-    let patience = patience(waiting);
+pub(super) fn task_turn_delay(waiting: usize, deadline: Option<Instant>) -> Duration {
+    let patience = turn_delay(waiting);
     match deadline {
         Some(deadline) => patience.min(deadline.saturating_duration_since(now()) / 2),
         None => patience,
@@ -67,13 +67,13 @@ pub(super) struct Turn {
     node: QueueNode,
     /// The client before this one. When it has left, this client can be the first in line. `None`
     /// if this client is the first.
-    ahead: Option<Ahead>,
+    ahead: Option<Predecessor>,
     /// Whether other clients were in line when this one joined it.
     pub(super) had_others: bool,
 }
 
 #[derive(Debug)]
-struct Ahead {
+struct Predecessor {
     watcher: OneshotWatcher,
     /// The number of clients in line before this one.
     position: usize,
@@ -138,11 +138,13 @@ impl Turn {
     /// # Cancel safety
     /// Cancel safe.
     pub(super) async fn wait(&mut self, paths: &QueuePaths) -> Result<(), Error> {
-        let Some(Ahead { watcher, position, is_next }) = &mut self.ahead else { return Ok(()) };
+        let Some(Predecessor { watcher, position, is_next }) = &mut self.ahead else {
+            return Ok(());
+        };
         let event = tokio::select! {
             biased;
             event = watcher => event?,
-            () = paths.client.runtime().sleep(patience(*position)) => return Ok(()),
+            () = paths.client.runtime().sleep(turn_delay(*position)) => return Ok(()),
         };
         // If this client is still not the first, the one that has left may have taken an item
         // because the first one did nothing for too long. There may be more items.
@@ -161,20 +163,20 @@ async fn find_ahead(
     paths: &QueuePaths,
     node: &QueueNode,
     mut others: ChildNames,
-) -> Result<Option<Ahead>, Error> {
+) -> Result<Option<Predecessor>, Error> {
     loop {
         // If its own node is missing, or the order of the nodes is not known, the client does not
         // wait for others.
-        let standing =
-            Naming::LOCK.standing(others.iter(), node.name(), &LockOptions::new(), |_| {});
-        let Ok(Standing::Behind(behind)) = standing else {
+        let position =
+            Naming::LOCK.position_of(others.iter(), node.name(), &LockOptions::new(), |_| {});
+        let Ok(QueuePosition::Predecessors(behind)) = position else {
             return Ok(None);
         };
         let (client, path) = (&paths.client, node.sibling(behind.of));
         match client.retry_idempotent(|| client.get_data_watched(&path)).await {
             Ok((_, _, watcher)) => {
                 let (position, is_next) = (behind.position, behind.position == 1);
-                return Ok(Some(Ahead { watcher, position, is_next }));
+                return Ok(Some(Predecessor { watcher, position, is_next }));
             }
             Err(error) if error.kind() != ErrorKind::NoNode => return Err(error),
             Err(_) if behind.position == 1 => return Ok(None),

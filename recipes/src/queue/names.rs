@@ -34,7 +34,7 @@ pub(super) enum Key {
 
 /// An item's place in its queue, parsed from its name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct ItemPosition {
     /// The priority of the item, or the time at which it can be taken. Zero in queues without
     /// priorities and delays. The smallest number comes first.
     pub(super) rank: i64,
@@ -82,9 +82,9 @@ impl Order {
     }
 
     /// Parses the name of an item. Returns `None` if an item of this queue cannot have this name.
-    pub(super) fn place(self, name: &str) -> Option<Place> {
+    pub(super) fn place(self, name: &str) -> Option<ItemPosition> {
         let (rank, sequence) = self.rank(name)?;
-        Some(Place { rank, sequence, name: name.into() })
+        Some(ItemPosition { rank, sequence, name: name.into() })
     }
 
     /// Returns whether an item of this queue can have this name.
@@ -92,7 +92,7 @@ impl Order {
         self.rank(name).is_some()
     }
 
-    /// Returns the [rank](Place::rank) and the sequence number of the item with this name. Returns
+    /// Returns the [rank](ItemPosition::rank) and the sequence number of the item with this name. Returns
     /// `None` if an item of this queue cannot have this name.
     fn rank(self, name: &str) -> Option<(i64, i64)> {
         let (rank, digits) = match self {
@@ -175,7 +175,7 @@ impl Order {
     }
 
     /// Returns whether an item that is put later can come before existing ones.
-    pub(super) fn is_overtaken(self) -> bool {
+    pub(super) fn can_insert_before(self) -> bool {
         matches!(self, Self::Priority | Self::Due | Self::Kazoo)
     }
 }

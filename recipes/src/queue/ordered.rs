@@ -251,7 +251,7 @@ impl Queue {
                 return Ok(None);
             };
             if let Some(delivery) = self.claim(item).await? {
-                self.consumer.won(call.had_line());
+                self.consumer.won(call.had_other_waiters());
                 return Ok(Some(delivery));
             }
         }
@@ -315,7 +315,7 @@ impl Queue {
 
 impl Queue {
     /// Returns the next item to try, or `None` if there is none and `role` does not wait.
-    pub(super) async fn look(&self, role: Role) -> Result<Option<Candidate>, RecipeError> {
+    pub(super) async fn find_item(&self, role: Role) -> Result<Option<Candidate>, RecipeError> {
         let next = self.consumer.next(&self.paths, &mut self.consumer.call(role), None).await;
         next.map_err(|error| self.paths.failed(error))
     }

@@ -72,7 +72,7 @@ impl Shards {
     }
 
     /// Stores the number of items in each shard, and forgets the shards that do not exist any more.
-    pub(super) fn see(&mut self, sizes: &BTreeMap<Arc<str>, usize>) {
+    pub(super) fn update_sizes(&mut self, sizes: &BTreeMap<Arc<str>, usize>) {
         let before = std::mem::take(&mut self.known);
         let limit = self.limit.max(1);
         self.known.extend(sizes.iter().map(|(name, items)| {
@@ -105,7 +105,7 @@ impl Shards {
     }
 
     /// Returns whether a shard should be added: all are full, and the maximum is not reached.
-    pub(super) fn lack_room(&self) -> bool {
+    pub(super) fn needs_new_shard(&self) -> bool {
         self.known.values().all(|shard| shard.is_full) && self.known.len() < self.count_max.max(1)
     }
 }
@@ -162,11 +162,11 @@ mod tests {
     fn full_shard_gets_no_items_until_it_is_half_empty() {
         let mut shards = Shards::new(10, 3);
         let chosen = |shards: &Shards| (0..9).map(|r| shards.choose(r).unwrap()).max().unwrap();
-        shards.see(&sizes(&[("a", 0), ("b", 9)]));
+        shards.update_sizes(&sizes(&[("a", 0), ("b", 9)]));
         assert_eq!(&*chosen(&shards), "b");
         shards.note_put("b", 1);
         for (items, expected) in [(10, "a"), (6, "a"), (5, "b"), (9, "b"), (10, "a")] {
-            shards.see(&sizes(&[("a", 0), ("b", items)]));
+            shards.update_sizes(&sizes(&[("a", 0), ("b", items)]));
             assert_eq!(&*chosen(&shards), expected, "{items}");
         }
     }
@@ -182,14 +182,14 @@ mod tests {
             let mut sizes: BTreeMap<Arc<str>, usize> =
                 first.into_iter().map(|(name, items)| (Arc::from(name), items)).collect();
             let mut shards = Shards::new(limit, count_max);
-            shards.see(&sizes);
+            shards.update_sizes(&sizes);
             for (i, random) in draws.into_iter().enumerate() {
                 prop_assert_eq!(shards.choose(random).is_none(), sizes.is_empty());
                 let has_room = sizes.values().any(|items| *items < limit);
-                if shards.lack_room() {
+                if shards.needs_new_shard() {
                     prop_assert!(!has_room && sizes.len() < count_max);
                     sizes.insert(format!("new-{i}").into(), 0);
-                    shards.see(&sizes);
+                    shards.update_sizes(&sizes);
                 } else if let Some(name) = shards.choose(random) {
                     let items = sizes.get_mut(&name).expect("the shard exists");
                     prop_assert!(*items < limit || !has_room, "{} of {}", items, limit);

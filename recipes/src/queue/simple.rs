@@ -71,7 +71,7 @@ pub struct SimpleQueue {
 
 /// Makes a consumer list the items again if the removal of an item is dropped or fails. The item
 /// may still be the first one.
-struct Removing<'a>(Option<&'a Consumer>);
+struct RelistOnDrop<'a>(Option<&'a Consumer>);
 
 impl SimpleQueue {
     /// Creates a handle for the queue at `path`. The path is validated when it is first used.
@@ -206,11 +206,11 @@ impl SimpleQueue {
         loop {
             let next = self.consumer.next(&self.paths, &mut call, deadline).await;
             let Some(item) = next.map_err(|error| self.failed(error))? else { return Ok(None) };
-            let mut removing = Removing(Some(&self.consumer));
+            let mut removing = RelistOnDrop(Some(&self.consumer));
             let removed = self.remove(&item).await?;
             removing.0.take();
             if removed.is_some() {
-                self.consumer.won(call.had_line());
+                self.consumer.won(call.had_other_waiters());
                 return Ok(removed);
             }
         }
@@ -340,7 +340,7 @@ impl SimpleQueue {
     }
 }
 
-impl Drop for Removing<'_> {
+impl Drop for RelistOnDrop<'_> {
     fn drop(&mut self) {
         if let Some(consumer) = self.0 {
             consumer.forget_list();

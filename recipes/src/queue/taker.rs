@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use znode::{Client, Stat, Watched};
 
 use super::backlog::{Candidate, Role};
-use super::line::task_patience;
+use super::line::task_turn_delay;
 use super::ordered::Queue;
 use super::shards::only_shards;
 use crate::error::RecipeError;
@@ -45,14 +45,14 @@ pub(super) struct Waiting<'a> {
 struct Round {
     /// The watch on the names of the shards. It is set again after an error.
     names: Option<Watched<(Vec<String>, Stat)>>,
-    looked_at: BTreeSet<Arc<str>>,
-    looks: FuturesUnordered<BoxFuture<'static, Look>>,
+    searched: BTreeSet<Arc<str>>,
+    searches: FuturesUnordered<BoxFuture<'static, ShardSearch>>,
     /// The number of calls so far.
     calls: Arc<AtomicUsize>,
 }
 
 /// A shard, the item that was found in it, and the call during which the search has begun.
-type Look = (Queue, Result<Option<Candidate>, RecipeError>, usize);
+type ShardSearch = (Queue, Result<Option<Candidate>, RecipeError>, usize);
 
 impl Taker {
     pub(super) fn new(client: &Client, path: &str) -> Self {
@@ -85,7 +85,7 @@ impl Taker {
 
 impl Waiting<'_> {
     /// Ends the wait of a task that has got an item. The watches stay for the next call.
-    pub(super) fn served(mut self) {
+    pub(super) fn finish_wait(mut self) {
         self.is_served = true;
     }
 
@@ -107,7 +107,7 @@ impl Waiting<'_> {
         deadline: Option<Instant>,
         open: impl Fn(&Arc<str>) -> Queue,
     ) -> Result<(Queue, Candidate), RecipeError> {
-        let patience = task_patience(self.taker.waiting.load(Ordering::Acquire), deadline);
+        let patience = task_turn_delay(self.taker.waiting.load(Ordering::Acquire), deadline);
         let mut locking = pin!(self.taker.round.lock());
         let mut round = loop {
             if let Ok(round) = self.taker.client.runtime().timeout(patience, &mut locking).await {
@@ -115,7 +115,7 @@ impl Waiting<'_> {
             }
             let names = self.taker.names().await?;
             let shards: Vec<Queue> = names.iter().map(&open).collect();
-            if let Some(found) = Box::pin(look_into(shards)).await? {
+            if let Some(found) = Box::pin(search_shards(shards)).await? {
                 return Ok(found);
             }
         };
@@ -161,12 +161,12 @@ impl Round {
                             return Err(RecipeError::lost(path, what));
                         }
                     };
-                    self.look_at(only_shards(path, names)?, &open);
+                    self.set_searched_shards(only_shards(path, names)?, &open);
                 }
-                Some((queue, found, begun)) = self.looks.next(), if !self.looks.is_empty() => {
+                Some((queue, found, begun)) = self.searches.next(), if !self.searches.is_empty() => {
                     let found = found?;
                     // List this shard again, after the others, so that the shards take turns.
-                    self.look(queue.clone());
+                    self.find_item(queue.clone());
                     match found {
                         Some(item) if begun == call => return Ok((queue, item)),
                         // The list may be older than this call, and lack an urgent item.
@@ -179,25 +179,25 @@ impl Round {
     }
 
     /// Starts to look for items in the shards with these names, and stops looking in all others.
-    fn look_at(&mut self, names: Vec<Arc<str>>, open: impl Fn(&Arc<str>) -> Queue) {
+    fn set_searched_shards(&mut self, names: Vec<Arc<str>>, open: impl Fn(&Arc<str>) -> Queue) {
         let names = BTreeSet::from_iter(names);
-        if !self.looked_at.is_subset(&names) {
+        if !self.searched.is_subset(&names) {
             // Another client has deleted a shard.
-            self.looked_at.clear();
-            self.looks.clear();
+            self.searched.clear();
+            self.searches.clear();
         }
-        for name in names.difference(&self.looked_at) {
-            self.look(open(name));
+        for name in names.difference(&self.searched) {
+            self.find_item(open(name));
         }
-        self.looked_at = names;
+        self.searched = names;
     }
 
-    fn look(&self, queue: Queue) {
+    fn find_item(&self, queue: Queue) {
         let calls = Arc::clone(&self.calls);
-        self.looks.push(Box::pin(async move {
+        self.searches.push(Box::pin(async move {
             let begun = calls.load(Ordering::Relaxed);
             // Not in line: it is possible that no task polls this future when its turn comes.
-            let found = queue.look(Role::Watcher).await;
+            let found = queue.find_item(Role::Watcher).await;
             (queue, found, begun)
         }));
     }
@@ -211,9 +211,9 @@ impl fmt::Debug for Taker {
 
 /// Looks into one shard after the other. Returns the first item that probably no client has taken
 /// yet, and its shard, or `None` if there is no such item now.
-async fn look_into(shards: Vec<Queue>) -> Result<Option<(Queue, Candidate)>, RecipeError> {
+async fn search_shards(shards: Vec<Queue>) -> Result<Option<(Queue, Candidate)>, RecipeError> {
     for shard in shards {
-        if let Some(item) = shard.look(Role::Once).await? {
+        if let Some(item) = shard.find_item(Role::Once).await? {
             return Ok(Some((shard, item)));
         }
     }

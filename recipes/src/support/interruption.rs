@@ -98,7 +98,7 @@ impl<E: SessionError> Interruption<E> {
     /// Returns `error` if it has another cause, or if there will be no other session.
     pub(crate) async fn pass(&mut self, error: E) -> Result<(), E> {
         self.is_interrupted = true;
-        let passes = error.client_error().is_some_and(is_passing);
+        let passes = error.client_error().is_some_and(is_transient);
         if !passes || !self.sessions.is_supervised() {
             return self.next_session(error).await;
         }
@@ -135,6 +135,6 @@ impl<E: SessionError> Interruption<E> {
 
 /// Returns whether a refusal is temporary: it may end in the same session, without any action of an
 /// operator.
-pub(crate) fn is_passing(error: &Error) -> bool {
+pub(crate) fn is_transient(error: &Error) -> bool {
     ErrorClass::of(error) == ErrorClass::Busy
 }

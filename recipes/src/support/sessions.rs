@@ -56,7 +56,7 @@ impl Sessions {
     }
 
     /// Returns the same source of sessions, beginning with the present session.
-    pub(crate) fn at_present(&self) -> Self {
+    pub(crate) fn at_current_session(&self) -> Self {
         match &self.supervised {
             Some(supervised) => Self::of_supervisor(&supervised.supervisor),
             None => self.clone(),
@@ -164,7 +164,7 @@ where
     if !sessions.is_supervised() {
         return stream.boxed();
     }
-    let state = Stretch { sessions, begin, stream, refusals: None, is_over: false };
+    let state = StreamState { sessions, begin, stream, refusals: None, is_over: false };
     unfold(state, |mut state| async move {
         let item = state.next().await?;
         Some((item, state))
@@ -174,7 +174,7 @@ where
 }
 
 /// The state of a stream that continues in each new session.
-struct Stretch<B, S, E: SessionError> {
+struct StreamState<B, S, E: SessionError> {
     sessions: Sessions,
     begin: B,
     stream: S,
@@ -184,7 +184,7 @@ struct Stretch<B, S, E: SessionError> {
     is_over: bool,
 }
 
-impl<B, S, T, E> Stretch<B, S, E>
+impl<B, S, T, E> StreamState<B, S, E>
 where
     B: Fn(&Client) -> S,
     S: Stream<Item = Result<T, E>> + Unpin,

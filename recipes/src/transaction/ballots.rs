@@ -48,27 +48,27 @@ pub struct Ballots(BoxStream<'static, Result<Ballot, RecipeError>>);
 /// The sorted names of all transactions, and the metadata of their parent node.
 type Names = (Vec<String>, Stat);
 
-struct Desks {
+struct BallotSources {
     names: Watched<Names>,
-    clerk: Clerk,
+    clerk: BallotFinder,
     next: VecDeque<Ballot>,
 }
 
 /// Finds the transactions that this participant has not seen yet.
-struct Clerk {
+struct BallotFinder {
     client: Client,
     path: Arc<str>,
     participant: String,
     /// The most recent list of the transactions.
     listed: Names,
     /// What is known about the listed nodes, by their names.
-    known: BTreeMap<String, Known>,
+    known: BTreeMap<String, KnownTransaction>,
     /// When the retention of each listed transaction has to be checked, by the servers' clock.
     checks: BTreeMap<String, i64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Known {
+enum KnownTransaction {
     /// The node was read. A node with the same name and another `czxid` is a new transaction.
     Read { czxid: Zxid, ctime: i64 },
     /// This client cannot read the node, and a warning about it was logged.
@@ -95,13 +95,13 @@ impl Ballots {
         }
         let (client, path, names) = (client.clone(), Arc::clone(path), client.watch_children(path));
         let (listed, known, checks) = Default::default();
-        let clerk = Clerk { client, path, participant, listed, known, checks };
-        let desks = Desks { names, clerk, next: VecDeque::new() };
-        Self(try_unfold(desks, Desks::next).boxed())
+        let clerk = BallotFinder { client, path, participant, listed, known, checks };
+        let desks = BallotSources { names, clerk, next: VecDeque::new() };
+        Self(try_unfold(desks, BallotSources::next).boxed())
     }
 }
 
-impl Desks {
+impl BallotSources {
     async fn next(mut self) -> Result<Option<(Ballot, Self)>, RecipeError> {
         loop {
             if let Some(ballot) = self.next.pop_front() {
@@ -111,28 +111,28 @@ impl Desks {
             let failed = |error| RecipeError::client(&path, error);
             let Some(listed) = self.names.recv().await else { return Ok(None) };
             let listed = listed.map_err(failed)?.unwrap_or_default();
-            let ballots = self.clerk.look(listed).await.map_err(failed)?;
+            let ballots = self.clerk.new_ballots(listed).await.map_err(failed)?;
             self.next.extend(ballots.into_values());
         }
     }
 }
 
-impl Clerk {
+impl BallotFinder {
     /// Returns the ballots for those of the listed transactions that are new and that this
     /// participant takes part in.
-    async fn look(&mut self, listed: Names) -> Result<BTreeMap<Zxid, Ballot>, Error> {
+    async fn new_ballots(&mut self, listed: Names) -> Result<BTreeMap<Zxid, Ballot>, Error> {
         let may_differ = may_have_recreated(&self.listed, &listed);
         let standing: BTreeSet<_> = listed.0.iter().collect();
         self.known.retain(|name, _| standing.contains(name));
         self.checks.retain(|name, _| standing.contains(name));
-        let looked = join_all(listed.0.iter().map(|name| self.look_at(name, may_differ))).await;
+        let looked = join_all(listed.0.iter().map(|name| self.read_if_new(name, may_differ))).await;
         let mut fresh = BTreeMap::new();
         // The servers' clock has shown at least the time at which a new transaction was created.
         let mut now = i64::MIN;
         for (name, looked) in listed.0.iter().zip(looked) {
             let Some((known, ballot)) = looked? else { continue };
             self.known.insert(name.clone(), known);
-            if let Known::Read { czxid, ctime } = known {
+            if let KnownTransaction::Read { czxid, ctime } = known {
                 fresh.extend(ballot.map(|ballot| (czxid, ballot)));
                 self.checks.insert(name.clone(), ctime.saturating_add(retention::CHECK_AFTER_MS));
                 now = now.max(ctime);
@@ -167,14 +167,14 @@ impl Clerk {
 
     /// Reads a transaction if it is new to this participant. Returns `None` if it is not, or if its
     /// node was deleted. `may_differ` says whether a known name may belong to a new node.
-    async fn look_at(
+    async fn read_if_new(
         &self,
         name: &str,
         may_differ: bool,
-    ) -> Result<Option<(Known, Option<Ballot>)>, Error> {
+    ) -> Result<Option<(KnownTransaction, Option<Ballot>)>, Error> {
         let path = znode::path::join(&self.path, name);
         let known = self.known.get(name).copied();
-        if let Some(Known::Read { czxid, .. }) = known {
+        if let Some(KnownTransaction::Read { czxid, .. }) = known {
             if !may_differ {
                 return Ok(None);
             }
@@ -187,10 +187,10 @@ impl Clerk {
             Ok(read) => Ok(read),
             // The permissions may change later, so this node is read again after the next change.
             Err(error) if is_unreadable(&error) => {
-                if known != Some(Known::Unreadable) {
+                if known != Some(KnownTransaction::Unreadable) {
                     self.log_ignored(&path, &error);
                 }
-                Ok(Some((Known::Unreadable, None)))
+                Ok(Some((KnownTransaction::Unreadable, None)))
             }
             Err(error) => Err(error),
         }
@@ -208,10 +208,10 @@ impl Clerk {
 
     /// Reads a new transaction. Returns when its node was created, and the ballot of this
     /// participant, if it has one. Returns `None` if the node was deleted.
-    async fn read(&self, path: &str) -> Result<Option<(Known, Option<Ballot>)>, Error> {
+    async fn read(&self, path: &str) -> Result<Option<(KnownTransaction, Option<Ballot>)>, Error> {
         let read = self.client.retry_idempotent(|| self.client.get_data(path)).await;
         let Some((data, stat)) = found(read)? else { return Ok(None) };
-        let known = Known::Read { czxid: stat.czxid, ctime: stat.ctime };
+        let known = KnownTransaction::Read { czxid: stat.czxid, ctime: stat.ctime };
         Ok(Some((known, self.ballot(path, &data, &stat).await?)))
     }
 

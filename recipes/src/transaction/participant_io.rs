@@ -10,7 +10,7 @@ use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome, RetryPolicy, Stat, 
 
 use super::decision::{Decision, TransactionRole, Vote};
 use super::record::{Header, Record, decode_vote, encode_vote};
-use super::rules::{Cast, Intent, Plan, Step, View, next};
+use super::rules::{Intent, Plan, Step, StoredVote, View, next};
 use crate::error::RecipeError;
 use crate::node::read_after_sync::read_after_sync;
 use crate::support::retry::Pauses;
@@ -96,7 +96,7 @@ impl ParticipantIo {
                 None => Some(changes.recv().await),
             };
             let Some(change) = change else { break };
-            let Some(read) = change else { return Err(self.gone()) };
+            let Some(read) = change else { return Err(self.node_deleted_error()) };
             let read = read.map_err(|error| RecipeError::client(&self.path, error))?;
             let record = self.record(read.as_ref().map(|(data, stat)| (&data[..], stat)))?;
             if let Some(decision) = record.decision {
@@ -118,14 +118,14 @@ impl ParticipantIo {
     /// already cast the other vote, `Foreign` if a node has data of another format, and `Client`
     /// with the client's own error.
     pub(super) async fn settle(&self, intent: Intent) -> Result<Settled, RecipeError> {
-        let (settled, has_written) = self.carry_out(intent).await?;
+        let (settled, has_written) = self.execute(intent).await?;
         if !has_written || settled.decision.is_some() {
             return Ok(settled);
         }
         // Two participants that vote at the same time do not see each other's vote, and each
         // considers the other one missing. So read the votes again: the participant whose vote was
         // written last now sees both.
-        match self.carry_out(Intent::Await).await {
+        match self.execute(Intent::Await).await {
             Ok((Settled { decision, .. }, _)) => Ok(Settled { decision, ..settled }),
             Err(error) => {
                 // The vote is stored, so this is not an error of the vote. A caller that waits for
@@ -144,7 +144,7 @@ impl ParticipantIo {
     /// Reads the votes and the decision, and writes what follows from them for this intent. If
     /// another client has changed something in the meantime, starts again. Also returns whether the
     /// server has confirmed a write.
-    async fn carry_out(&self, intent: Intent) -> Result<(Settled, bool), RecipeError> {
+    async fn execute(&self, intent: Intent) -> Result<(Settled, bool), RecipeError> {
         let mut is_doubtful = intent == Intent::GiveUp;
         let (mut may_be_done, mut losses, mut races) = (false, 0, Pauses::new());
         let but_maybe = |error: RecipeError, may_be_done| match may_be_done {
@@ -181,7 +181,7 @@ impl ParticipantIo {
                     may_be_done |= error.outcome() == Outcome::Unknown;
                 }
                 // Another client has written first.
-                Err(error) if is_overtaken(&error) => {}
+                Err(error) if is_conflict(&error) => {}
                 Err(error) => {
                     let error = RecipeError::client(&self.path, error);
                     return Err(but_maybe(error, may_be_done));
@@ -210,13 +210,13 @@ impl ParticipantIo {
                     "the node contains neither a yes nor a no vote",
                 ));
             };
-            ballots.insert(name.clone(), Cast { vote, version: stat.version.0 });
+            ballots.insert(name.clone(), StoredVote { vote, version: stat.version.0 });
         }
         let stands = match &*self.role {
             TransactionRole::Participant(name) => ballots.contains_key(name),
             TransactionRole::Coordinator => coordinator.is_some(),
         };
-        if stands { Ok(View { record, ballots }) } else { Err(self.gone()) }
+        if stands { Ok(View { record, ballots }) } else { Err(self.node_deleted_error()) }
     }
 
     /// Reads the transaction's own node, the coordinator's node if this client is the coordinator,
@@ -250,10 +250,10 @@ impl ParticipantIo {
     /// Decodes the data of the transaction's node, and checks that it belongs to this transaction
     /// and not to a later one with the same id.
     fn record(&self, read: Option<(&[u8], &Stat)>) -> Result<Record, RecipeError> {
-        let (data, stat) = read.ok_or_else(|| self.gone())?;
+        let (data, stat) = read.ok_or_else(|| self.node_deleted_error())?;
         let record = decode(&self.path, data, stat)?;
         if record.header.guid != self.header.guid {
-            return Err(self.gone());
+            return Err(self.node_deleted_error());
         }
         Ok(record)
     }
@@ -277,7 +277,7 @@ impl ParticipantIo {
         vote.into_iter().chain(checks).chain(coordinator).chain([record]).collect()
     }
 
-    fn gone(&self) -> RecipeError {
+    fn node_deleted_error(&self) -> RecipeError {
         RecipeError::lost(
             &self.own,
             "this client's node in the transaction was deleted, so the client cannot find out the \
@@ -341,7 +341,7 @@ pub(super) fn found(read: Result<(impl AsRef<[u8]>, Stat), Error>) -> Result<Rea
 
 /// Returns whether a write was refused because another client has changed or deleted a node since
 /// it was read.
-fn is_overtaken(error: &Error) -> bool {
+fn is_conflict(error: &Error) -> bool {
     let kinds = [ErrorKind::BadVersion, ErrorKind::NoNode];
     error.op_index().is_some() && kinds.contains(&error.kind())
 }

@@ -14,12 +14,12 @@ use super::record::Record;
 pub(super) struct View {
     pub(super) record: Record,
     /// The nodes of the participants that have not yet applied the decision, by name.
-    pub(super) ballots: BTreeMap<String, Cast>,
+    pub(super) ballots: BTreeMap<String, StoredVote>,
 }
 
 /// The vote in a participant's node, and the version of that node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Cast {
+pub(super) struct StoredVote {
     pub(super) vote: Option<Vote>,
     pub(super) version: i32,
 }
@@ -65,7 +65,7 @@ pub(super) fn next(view: &View, who: &TransactionRole, intent: Intent) -> Step {
         TransactionRole::Participant(name) => view.ballots.get_key_value(name),
         TransactionRole::Coordinator => None,
     };
-    if let (Intent::Vote(now), Some((_, Cast { vote: Some(before), .. }))) = (intent, own)
+    if let (Intent::Vote(now), Some((_, StoredVote { vote: Some(before), .. }))) = (intent, own)
         && now != *before
     {
         return Step::Contradicts(*before);
@@ -74,7 +74,9 @@ pub(super) fn next(view: &View, who: &TransactionRole, intent: Intent) -> Step {
         return Step::Decided(decision.clone());
     }
     let vote = match (intent, own) {
-        (Intent::Vote(vote), Some((_, Cast { vote: None, version }))) => Some((vote, *version)),
+        (Intent::Vote(vote), Some((_, StoredVote { vote: None, version }))) => {
+            Some((vote, *version))
+        }
         _ => None,
     };
     let counted = count(view, who, vote.map(|(vote, _)| vote));
@@ -104,15 +106,15 @@ pub(super) fn next(view: &View, who: &TransactionRole, intent: Intent) -> Step {
     Step::Write(Plan { vote, checks, decision })
 }
 
-struct Counted {
+struct Tally {
     /// A participant that has voted no.
     refused: Option<String>,
     missing: Vec<String>,
 }
 
 /// Counts the votes that were read, and the vote that the client `who` is about to cast.
-fn count(view: &View, who: &TransactionRole, vote: Option<Vote>) -> Counted {
-    let mut counted = Counted { refused: None, missing: Vec::new() };
+fn count(view: &View, who: &TransactionRole, vote: Option<Vote>) -> Tally {
+    let mut counted = Tally { refused: None, missing: Vec::new() };
     for name in &view.record.header.participants {
         let is_ours = matches!(who, TransactionRole::Participant(own) if own == name);
         let cast = view.ballots.get(name).and_then(|cast| cast.vote);
@@ -145,7 +147,7 @@ mod tests {
     impl Store {
         fn new(count: usize) -> Self {
             let participants: Vec<_> = (0..count).map(|index| format!("p{index}")).collect();
-            let cast = Cast { vote: None, version: 0 };
+            let cast = StoredVote { vote: None, version: 0 };
             let ballots = participants.iter().map(|name| (name.clone(), cast)).collect();
             let (guid, patience) = (String::new(), Duration::ZERO);
             let header = Header { guid, patience, participants, payload: Vec::new() };
@@ -184,7 +186,7 @@ mod tests {
             }
             self.before.push((self.now.clone(), self.version));
             if let (Some((name, version)), Some((vote, _))) = (own, plan.vote) {
-                let cast = Cast { vote: Some(vote), version: version + 1 };
+                let cast = StoredVote { vote: Some(vote), version: version + 1 };
                 self.now.ballots.insert(name, cast);
             }
             if let Some(decision) = &plan.decision {

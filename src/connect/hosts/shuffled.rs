@@ -44,7 +44,7 @@ pub struct ShuffledRing {
     tried: usize,
     /// The order in which servers are tried first after the list has changed, so that clients
     /// spread their load.
-    spread: Option<Spread>,
+    spread: Option<RebalanceGroups>,
     random: Random,
 }
 
@@ -52,17 +52,17 @@ pub struct ShuffledRing {
 /// groups, the new servers and those that were in the list before, and a random number decides from
 /// which group the next server is taken.
 #[derive(Debug)]
-struct Spread {
+struct RebalanceGroups {
     joined: Vec<HostPort>,
     stayed: Vec<HostPort>,
     /// The probability with which a new server is tried next, and not one that was in the list
     /// before.
-    joined_odds: Odds,
+    joined_odds: Probability,
 }
 
 /// A probability as a fraction.
 #[derive(Debug, Clone, Copy)]
-struct Odds {
+struct Probability {
     of: usize,
     out_of: usize,
 }
@@ -121,23 +121,23 @@ impl HostProvider for ShuffledRing {
 
         let (leaves, joined_odds) = if after > before {
             // Servers were added: enough clients move to them that the load is even.
-            let leaves = Odds { of: after - before, out_of: after }.draw(&mut self.random);
-            (!has_stayed || leaves, Odds { of: 1, out_of: 1 })
+            let leaves = Probability { of: after - before, out_of: after }.draw(&mut self.random);
+            (!has_stayed || leaves, Probability { of: 1, out_of: 1 })
         } else if has_stayed {
-            (false, Odds { of: 1, out_of: 1 })
+            (false, Probability { of: 1, out_of: 1 })
         } else {
             // Clients whose server was removed are divided among old and new servers, so that each
             // gets its share.
             let stayed_odds =
-                Odds { of: kept * (before - after), out_of: after * (before - kept).max(1) };
+                Probability { of: kept * (before - after), out_of: after * (before - kept).max(1) };
             (true, stayed_odds.against())
         };
-        self.spread = leaves.then_some(Spread { joined, stayed, joined_odds });
+        self.spread = leaves.then_some(RebalanceGroups { joined, stayed, joined_odds });
         leaves && current.is_some()
     }
 }
 
-impl Spread {
+impl RebalanceGroups {
     fn draw(&mut self, random: &mut Random) -> Option<HostPort> {
         let joined =
             !self.joined.is_empty() && (self.stayed.is_empty() || self.joined_odds.draw(random));
@@ -145,7 +145,7 @@ impl Spread {
     }
 }
 
-impl Odds {
+impl Probability {
     fn draw(self, random: &mut Random) -> bool {
         let as_u64 = |number: usize| u64::try_from(number).expect("a usize fits");
         random.below(as_u64(self.out_of)) < as_u64(self.of)

@@ -24,7 +24,7 @@ use crate::io::tls::TlsConnector;
 use crate::io::transport::Connector;
 use crate::proto::SessionId;
 use crate::session::{Config, Ending, Sasl};
-use crate::tap::Following;
+use crate::tap::FrameDecoder;
 use crate::types::chroot::Chroot;
 
 impl ConnectOptions {
@@ -202,7 +202,7 @@ impl ConnectOptions {
             sasl: self.sasl.clone().map(|mechanism| Sasl::new(mechanism, seed.rotate_left(32))),
             tick: self.tick,
         };
-        let tap = self.tap.as_ref().map(|tap| Following::new(Arc::clone(&tap.0)));
+        let tap = self.tap.as_ref().map(|tap| FrameDecoder::new(Arc::clone(&tap.0)));
         let jitter = ReconnectJitter::new(self.reconnect_jitter, seed.rotate_left(16));
         let task = SendTask::new(config, Arc::clone(&shared), tap, jitter);
         runtime.spawn_session(task.run());

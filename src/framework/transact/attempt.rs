@@ -103,9 +103,9 @@ impl Attempt {
 
     /// Records the result of reading a witness. Returns `false` if another read has begun before,
     /// because the witness would not show the changes between the two reads.
-    pub(super) fn take_in_witness(&mut self, path: &str, read: (Bytes, Stat)) -> bool {
+    pub(super) fn record_witness(&mut self, path: &str, read: (Bytes, Stat)) -> bool {
         if self.used.is_empty() {
-            self.take_in(path, Some(read));
+            self.record_read(path, Some(read));
             self.witnesses.insert(path.to_owned());
         }
         self.used.is_empty()
@@ -113,8 +113,8 @@ impl Attempt {
 
     /// Records the result of a read, and returns the data as the transaction sees it: what it has
     /// written itself, otherwise the result of its first read.
-    pub(super) fn take_in(&mut self, path: &str, read: Option<(Bytes, Stat)>) -> Option<Bytes> {
-        self.take_in_stat(path, read.as_ref().map(|(_, stat)| stat));
+    pub(super) fn record_read(&mut self, path: &str, read: Option<(Bytes, Stat)>) -> Option<Bytes> {
+        self.record_stat(path, read.as_ref().map(|(_, stat)| stat));
         if let Some((data, Stat { version: Version::ANY, .. })) = &read {
             self.overflowed.entry(path.to_owned()).or_insert_with(|| Some(data.clone()));
         }
@@ -124,7 +124,7 @@ impl Attempt {
 
     /// Records the metadata of a node, unless the transaction has read the node before. `None`
     /// means that the node does not exist.
-    pub(super) fn take_in_stat(&mut self, path: &str, stat: Option<&Stat>) {
+    pub(super) fn record_stat(&mut self, path: &str, stat: Option<&Stat>) {
         self.read.entry(path.to_owned()).or_insert(stat.map(Found::from));
     }
 
@@ -303,8 +303,10 @@ mod tests {
     fn attempt(read: &[(&str, Option<i32>)], writes: &[(&str, Write)]) -> Attempt {
         let mut attempt = Attempt::default();
         for (path, version) in read {
-            attempt
-                .take_in(path, version.map(|version| (Bytes::from_static(b"old"), stat(version))));
+            attempt.record_read(
+                path,
+                version.map(|version| (Bytes::from_static(b"old"), stat(version))),
+            );
         }
         for (path, write) in writes {
             attempt.write(path, write.clone());
@@ -321,7 +323,7 @@ mod tests {
     #[test]
     fn discarded_write_does_not_reach_a_node_whose_version_has_overflowed() {
         let mut attempt = Attempt::default();
-        attempt.take_in("/a", Some(("old".into(), stat(-1))));
+        attempt.record_read("/a", Some(("old".into(), stat(-1))));
         attempt.write("/a", Write::Set("new".into()));
         attempt.discard_writes();
         attempt.close();
@@ -332,8 +334,8 @@ mod tests {
     fn transaction_sees_its_own_writes() {
         let mut attempt = Attempt::default();
         assert_eq!(attempt.data("/a"), None);
-        assert_eq!(attempt.take_in("/a", Some(("x".into(), stat(1)))), Some("x".into()));
-        assert_eq!(attempt.take_in("/a", Some(("y".into(), stat(2)))), Some("x".into()));
+        assert_eq!(attempt.record_read("/a", Some(("x".into(), stat(1)))), Some("x".into()));
+        assert_eq!(attempt.record_read("/a", Some(("y".into(), stat(2)))), Some("x".into()));
         assert_eq!(attempt.ops(), [Op::check("/a", 1)]);
         attempt.write("/a", set("z"));
         assert_eq!(attempt.data("/a"), Some(Some("z".into())));
@@ -341,7 +343,7 @@ mod tests {
         assert_eq!(attempt.data("/a"), Some(None));
         // A read that was under way does not hide the write.
         attempt.write("/b", set("z"));
-        assert_eq!(attempt.take_in("/b", None), Some("z".into()));
+        assert_eq!(attempt.record_read("/b", None), Some("z".into()));
     }
 
     #[test]
@@ -417,9 +419,9 @@ mod tests {
             ("/a", Write::Delete, true),
         ] {
             let mut attempt = Attempt::default();
-            assert!(attempt.take_in_witness("/w", ("kept".into(), stat(7))));
-            attempt.take_in_stat("/a", Some(&stat(0)));
-            attempt.take_in_stat("/none", None);
+            assert!(attempt.record_witness("/w", ("kept".into(), stat(7))));
+            attempt.record_stat("/a", Some(&stat(0)));
+            attempt.record_stat("/none", None);
             attempt.write(path, write);
             attempt.close();
             let ops = attempt.ops();

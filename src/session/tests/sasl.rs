@@ -165,9 +165,9 @@ fn closing_the_session_waits_for_the_end_of_the_sasl_exchange() {
 
 /// A SASL mechanism for tests that behaves like [`Polite`], but may block.
 #[derive(Debug)]
-struct Patient;
+struct BlockingMechanism;
 
-impl SaslMechanism for Patient {
+impl SaslMechanism for BlockingMechanism {
     fn begin(&self, host: &HostPort, random: [u8; 16]) -> Box<dyn SaslConversation> {
         Polite.begin(host, random)
     }
@@ -178,7 +178,7 @@ impl SaslMechanism for Patient {
 }
 
 fn patient() -> Config {
-    Config { sasl: Some(Sasl::new(Arc::new(Patient), 1)), ..config() }
+    Config { sasl: Some(Sasl::new(Arc::new(BlockingMechanism), 1)), ..config() }
 }
 
 impl Pair {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use znode::proto::Zxid;
 
-use super::keys::{INT_MAX, Key, Kind, Settled};
+use super::keys::{FixedBehaviour, INT_MAX, Key, Kind};
 use super::member_lines::MemberLines;
 use crate::core::rules::Rules;
 use crate::ensemble::quorum::member::Member;
@@ -144,53 +144,53 @@ pub(super) fn find(key: &str) -> Option<Key> {
     match key {
         // A standalone server needs neither of these limits. For an ensemble, `check` requires at
         // least 1.
-        "initLimit" => Some(Key::Used(Kind::Count, |said, v| said.ensemble.init_limit = v.int())),
-        "syncLimit" => Some(Key::Used(Kind::Count, |said, v| said.ensemble.sync_limit = v.int())),
-        "connectToLearnerMasterLimit" => Some(Key::Used(COUNT, |said, v| {
-            said.ensemble.connect_to_learner_master_limit = v.int();
+        "initLimit" => Some(Key::Used(Kind::Count, |raw, v| raw.ensemble.init_limit = v.int())),
+        "syncLimit" => Some(Key::Used(Kind::Count, |raw, v| raw.ensemble.sync_limit = v.int())),
+        "connectToLearnerMasterLimit" => Some(Key::Used(COUNT, |raw, v| {
+            raw.ensemble.connect_to_learner_master_limit = v.int();
         })),
         // Zero means that there is no timeout.
-        "cnxTimeout" => Some(Key::Used(COUNT, |said, v| {
-            said.ensemble.connection_timeout_ms = v.limit().unwrap_or(INT_MAX);
+        "cnxTimeout" => Some(Key::Used(COUNT, |raw, v| {
+            raw.ensemble.connection_timeout_ms = v.limit().unwrap_or(INT_MAX);
         })),
         "observerMasterPort" => Some(Key::Reported(
             Kind::Limit,
-            |said, v| {
+            |raw, v| {
                 let port = v.limit().and_then(|port| u16::try_from(port).ok());
-                said.ensemble.observer_master_port = port;
+                raw.ensemble.observer_master_port = port;
             },
-            Settled {
+            FixedBehaviour {
                 value: Some("0"),
                 why: "this server accepts observers only while it is the leader",
             },
         )),
-        "dynamicConfigFile" => Some(Key::Used(Kind::Text, |said, v| {
-            said.ensemble.dynamic_file = Some(v.text().into());
+        "dynamicConfigFile" => Some(Key::Used(Kind::Text, |raw, v| {
+            raw.ensemble.dynamic_file = Some(v.text().into());
         })),
-        "multiAddress.enabled" => flag(|said, v| said.ensemble.multi_address_enabled = v.flag()),
-        "standaloneEnabled" => flag(|said, v| said.ensemble.standalone_enabled = v.flag()),
-        "reconfigEnabled" => flag(|said, v| said.ensemble.reconfig_enabled = v.flag()),
-        "quorumListenOnAllIPs" => flag(|said, v| {
-            said.ensemble.listen_on_all_addresses = v.flag();
+        "multiAddress.enabled" => flag(|raw, v| raw.ensemble.multi_address_enabled = v.flag()),
+        "standaloneEnabled" => flag(|raw, v| raw.ensemble.standalone_enabled = v.flag()),
+        "reconfigEnabled" => flag(|raw, v| raw.ensemble.reconfig_enabled = v.flag()),
+        "quorumListenOnAllIPs" => flag(|raw, v| {
+            raw.ensemble.listen_on_all_addresses = v.flag();
         }),
         "syncEnabled" => Some(Key::Reported(
             Kind::TrueOrFalse,
-            |said, v| said.ensemble.sync_enabled = v.flag(),
-            Settled {
+            |raw, v| raw.ensemble.sync_enabled = v.flag(),
+            FixedBehaviour {
                 value: Some("true"),
                 why: "observers always write transactions to their disk",
             },
         )),
-        "localSessionsEnabled" => flag(|said, v| said.ensemble.local_sessions = v.flag()),
-        "localSessionsUpgradingEnabled" => flag(|said, v| {
-            said.ensemble.local_sessions_upgrading = v.flag();
+        "localSessionsEnabled" => flag(|raw, v| raw.ensemble.local_sessions = v.flag()),
+        "localSessionsUpgradingEnabled" => flag(|raw, v| {
+            raw.ensemble.local_sessions_upgrading = v.flag();
         }),
         "leaderServes" => {
-            Some(Key::Used(Kind::OnlyOff("no"), |said, v| said.ensemble.leader_serves = v.flag()))
+            Some(Key::Used(Kind::OnlyOff("no"), |raw, v| raw.ensemble.leader_serves = v.flag()))
         }
         "electionAlg" => Some(Key::WithoutEffect(Kind::Number(3, 3))),
-        "peerType" => Some(Key::Used(Kind::OneOf(&["participant", "observer"]), |said, v| {
-            said.peer_type = v.text().parse().ok();
+        "peerType" => Some(Key::Used(Kind::OneOf(&["participant", "observer"]), |raw, v| {
+            raw.peer_type = v.text().parse().ok();
         })),
         _ if text::is_membership(key) => Some(Key::Membership),
         _ => timing(key),
@@ -201,17 +201,17 @@ pub(super) fn find(key: &str) -> Option<Key> {
 fn timing(key: &str) -> Option<Key> {
     const MS: Kind = Kind::DecodedProperty(&Kind::Number(1, INT_MAX));
     Some(match key {
-        "fastleader.minNotificationInterval" => Key::Used(MS, |said, v| {
-            said.ensemble.notification_min_ms = v.number();
+        "fastleader.minNotificationInterval" => Key::Used(MS, |raw, v| {
+            raw.ensemble.notification_min_ms = v.number();
         }),
-        "fastleader.maxNotificationInterval" => Key::Used(MS, |said, v| {
-            said.ensemble.notification_max_ms = v.number();
+        "fastleader.maxNotificationInterval" => Key::Used(MS, |raw, v| {
+            raw.ensemble.notification_max_ms = v.number();
         }),
         "leaderConnectDelayDuringRetryMs" => {
-            Key::Used(MS, |said, v| said.ensemble.redial_max_ms = v.number())
+            Key::Used(MS, |raw, v| raw.ensemble.redial_max_ms = v.number())
         }
         "tcpKeepAlive" => {
-            Key::Used(Kind::OnlyTrue, |said, v| said.ensemble.tcp_keep_alive = v.flag())
+            Key::Used(Kind::OnlyTrue, |raw, v| raw.ensemble.tcp_keep_alive = v.flag())
         }
         _ => return None,
     })

@@ -70,8 +70,8 @@ mod tests {
         ] {
             let note = check(path).unwrap().expect(path).to_string();
             let used = here.join(path);
-            let said = format!("the server uses the folder {}: {why}", used.display());
-            assert!(note.starts_with(&said), "{note}");
+            let raw = format!("the server uses the folder {}: {why}", used.display());
+            assert!(note.starts_with(&raw), "{note}");
         }
         for path in ["./data", "/data", "/data/$x"] {
             assert_eq!(check(path), Ok(None), "{path}");

@@ -18,7 +18,7 @@ pub(super) fn look_up(host: &str) -> io::Result<Vec<IpAddr>> {
 
 /// Finds no host, so that tests and fuzzing do not use the network.
 #[cfg(any(test, feature = "fuzzing"))]
-pub(super) fn look_nowhere(_: &str) -> io::Result<Vec<IpAddr>> {
+pub(super) fn resolve_nothing(_: &str) -> io::Result<Vec<IpAddr>> {
     Err(io::Error::new(io::ErrorKind::NotFound, "unknown host"))
 }
 
@@ -70,7 +70,7 @@ mod tests {
             "debian" => "127.0.1.1",
             "six" => "fe80::7",
             "empty" => "",
-            _ => return look_nowhere(host),
+            _ => return resolve_nothing(host),
         };
         Ok(text.split_whitespace().map(|address| address.parse().unwrap()).collect())
     }

@@ -245,7 +245,7 @@ mod tests {
     #[test]
     fn errors_about_login_files_describe_the_fault() {
         let module = MODULE;
-        for (text, said) in [
+        for (text, raw) in [
             (format!("Server {{ {module} required debug=true; }};"), "names no user"),
             (format!("Server {{ {module} user_a=b; }};"), "must be followed by one of"),
             ("Server { com.sun.Krb5LoginModule required; };".to_owned(), "Krb5LoginModule"),
@@ -264,7 +264,7 @@ mod tests {
             ),
         ] {
             let error = users(&text, "Server", &SystemProperties::default()).unwrap_err();
-            assert!(error.contains(said), "{text}: {error}");
+            assert!(error.contains(raw), "{text}: {error}");
         }
     }
 

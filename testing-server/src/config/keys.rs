@@ -3,23 +3,23 @@
 use std::time::Duration;
 
 use super::notes::Note;
-use super::protection::{self, Here, Protection};
+use super::protection::{self, Handling, Protection};
 pub(super) use super::values::{INT_MAX, Kind, Value};
-use super::{Said, ensemble, known, operators, peer_tls, security};
+use super::{RawSettings, ensemble, known, operators, peer_tls, security};
 
 /// How a key is handled.
 #[derive(Clone, Copy)]
 pub(super) enum Key {
     /// The value is checked and used.
-    Used(Kind, fn(&mut Said, Value)),
+    Used(Kind, fn(&mut RawSettings, Value)),
     /// The value is checked, and programs can read it from [`Ensemble`](super::Ensemble). The
     /// server does not use it.
-    Reported(Kind, fn(&mut Said, Value), Settled),
+    Reported(Kind, fn(&mut RawSettings, Value), FixedBehaviour),
     /// The value is checked, but has no effect. A note says so if the key allows more than one
     /// value.
     WithoutEffect(Kind),
     /// There is nothing to configure, because this server always behaves in the same way.
-    Settled(Settled),
+    FixedBehaviour(FixedBehaviour),
     /// The key belongs to a feature of Apache's server that this server does not have, for the
     /// given reason.
     Unsupported(&'static str),
@@ -37,14 +37,14 @@ pub(super) enum Key {
 
 /// What this server always does, whatever a key says.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Settled {
+pub(super) struct FixedBehaviour {
     /// The value of the key that describes this behaviour, if there is one.
     pub(super) value: Option<&'static str>,
     /// The behaviour.
     pub(super) why: &'static str,
 }
 
-impl Settled {
+impl FixedBehaviour {
     /// Returns a note about a value, unless it describes what the server does anyway.
     pub(super) fn note(self, value: &str) -> Option<Note> {
         let agrees = self.value.is_some_and(|settled| settled.eq_ignore_ascii_case(value));
@@ -72,37 +72,31 @@ pub(super) fn find(key: &str) -> Option<Key> {
 
 fn restricted(key: &str) -> Option<Key> {
     let protection = protection::find(key)?;
-    let works = matches!(protection.here, Here::Works | Here::Opens);
+    let works = matches!(protection.here, Handling::Works | Handling::Opens);
     (!works).then_some(Key::Restricted(protection))
 }
 
 fn used(key: &str) -> Option<Key> {
     Some(match key {
-        "dataDir" => Key::Used(Kind::Folder, |said, v| said.data_dir = Some(v.text().into())),
-        "dataLogDir" => Key::Used(Kind::Folder, |said, v| said.log_dir = Some(v.text().into())),
-        "clientPort" => Key::Used(Value::port(), |said, v| {
-            said.client_port = u16::try_from(v.number()).ok();
+        "dataDir" => Key::Used(Kind::Folder, |raw, v| raw.data_dir = Some(v.text().into())),
+        "dataLogDir" => Key::Used(Kind::Folder, |raw, v| raw.log_dir = Some(v.text().into())),
+        "clientPort" => Key::Used(Value::port(), |raw, v| {
+            raw.client_port = u16::try_from(v.number()).ok();
         }),
-        "clientPortAddress" => Key::Used(Kind::Address, |said, v| {
-            said.client_address = Some(v.address(said.address));
-            said.is_address_replaceable = false;
+        "clientPortAddress" => Key::Used(Kind::Address, |raw, v| {
+            raw.client_address = Some(v.address(raw.address));
+            raw.is_address_replaceable = false;
         }),
-        "clientPortListenBacklog" => Key::Used(Kind::Limit, |said, v| {
-            said.spec.client_sockets.backlog = v.limit().and_then(|len| i32::try_from(len).ok());
+        "clientPortListenBacklog" => Key::Used(Kind::Limit, |raw, v| {
+            raw.spec.client_sockets.backlog = v.limit().and_then(|len| i32::try_from(len).ok());
         }),
         "clientTcpKeepAlive" => {
-            Key::Used(Kind::OnlyTrue, |said, v| said.spec.client_sockets.keep_alive = v.flag())
+            Key::Used(Kind::OnlyTrue, |raw, v| raw.spec.client_sockets.keep_alive = v.flag())
         }
-        "tickTime" => Key::Used(Kind::Number(1, INT_MAX), |said, v| said.tick_ms = v.number()),
-        "minSessionTimeout" => {
-            Key::Used(Kind::TimeoutMin, |said, v| said.session_min_ms = v.limit())
-        }
-        "maxSessionTimeout" => {
-            Key::Used(Kind::TimeoutMax, |said, v| said.session_max_ms = v.limit())
-        }
-        "extendedTypesEnabled" => {
-            Key::Used(Kind::OnlyTrue, |said, v| said.extended_types = v.flag())
-        }
+        "tickTime" => Key::Used(Kind::Number(1, INT_MAX), |raw, v| raw.tick_ms = v.number()),
+        "minSessionTimeout" => Key::Used(Kind::TimeoutMin, |raw, v| raw.session_min_ms = v.limit()),
+        "maxSessionTimeout" => Key::Used(Kind::TimeoutMax, |raw, v| raw.session_max_ms = v.limit()),
+        "extendedTypesEnabled" => Key::Used(Kind::OnlyTrue, |raw, v| raw.extended_types = v.flag()),
         _ => return None,
     })
 }
@@ -110,36 +104,36 @@ fn used(key: &str) -> Option<Key> {
 /// Returns how a key for data files is handled.
 fn file(key: &str) -> Option<Key> {
     Some(match key {
-        "forceSync" => Key::Used(Kind::OnlyOff("no"), |said, v| said.disk.force_sync = v.flag()),
-        "snapCount" => Key::Used(Kind::DecodedProperty(&Kind::AtLeast(2)), |said, v| {
-            said.disk.snap_count = v.int();
+        "forceSync" => Key::Used(Kind::OnlyOff("no"), |raw, v| raw.disk.force_sync = v.flag()),
+        "snapCount" => Key::Used(Kind::DecodedProperty(&Kind::AtLeast(2)), |raw, v| {
+            raw.disk.snap_count = v.int();
         }),
-        "preAllocSize" => Key::Used(Kind::Property(&Kind::Kilobytes), |said, v| {
-            said.disk.preallocate = kilobytes(&v).unwrap_or(0);
+        "preAllocSize" => Key::Used(Kind::Property(&Kind::Kilobytes), |raw, v| {
+            raw.disk.preallocate = kilobytes(&v).unwrap_or(0);
         }),
-        "snapSizeLimitInKb" => Key::Used(LIMIT, |said, v| said.disk.snap_size = kilobytes(&v)),
-        "txnLogSizeLimitInKb" => Key::Used(LIMIT, |said, v| said.disk.log_size_max = kilobytes(&v)),
-        "fsync.warningthresholdms" => Key::Used(Kind::DecodedProperty(&Kind::Count), |said, v| {
-            said.disk.sync_warning = Duration::from_millis(v.number());
+        "snapSizeLimitInKb" => Key::Used(LIMIT, |raw, v| raw.disk.snap_size = kilobytes(&v)),
+        "txnLogSizeLimitInKb" => Key::Used(LIMIT, |raw, v| raw.disk.log_size_max = kilobytes(&v)),
+        "fsync.warningthresholdms" => Key::Used(Kind::DecodedProperty(&Kind::Count), |raw, v| {
+            raw.disk.sync_warning = Duration::from_millis(v.number());
         }),
-        "snapshot.compression.method" => Key::Used(Kind::Compression, |said, v| {
+        "snapshot.compression.method" => Key::Used(Kind::Compression, |raw, v| {
             if let Value::Compression(compression) = v {
-                said.disk.compression = compression;
+                raw.disk.compression = compression;
             }
         }),
         "autopurge.snapRetainCount" => {
-            Key::Used(Kind::AtLeast(3), |said, v| said.snapshots_kept = v.count())
+            Key::Used(Kind::AtLeast(3), |raw, v| raw.snapshots_kept = v.count())
         }
-        "autopurge.purgeInterval" => Key::Used(Kind::Limit, |said, v| {
-            said.disk.purge_interval =
+        "autopurge.purgeInterval" => Key::Used(Kind::Limit, |raw, v| {
+            raw.disk.purge_interval =
                 v.limit().map(|hours| Duration::from_secs(hours.saturating_mul(3600)));
         }),
-        "db.autocreate" => Key::Used(Kind::OnlyTrue, |said, v| said.disk.trust_missing = v.flag()),
+        "db.autocreate" => Key::Used(Kind::OnlyTrue, |raw, v| raw.disk.trust_missing = v.flag()),
         "datadir.autocreate" => {
-            Key::Used(Kind::OnlyTrue, |said, v| said.disk.make_folders = v.flag())
+            Key::Used(Kind::OnlyTrue, |raw, v| raw.disk.make_folders = v.flag())
         }
         "snapshot.trust.empty" => {
-            Key::Used(Kind::OnlyTrue, |said, v| said.disk.trust_empty = v.flag())
+            Key::Used(Kind::OnlyTrue, |raw, v| raw.disk.trust_empty = v.flag())
         }
         _ => return None,
     })
@@ -152,43 +146,43 @@ fn kilobytes(value: &Value) -> Option<u64> {
 /// Returns how a key is handled whose value goes into the specification without conversion.
 fn limit(key: &str) -> Option<Key> {
     Some(match key {
-        "maxClientCnxns" => Key::Used(Kind::Limit, |said, v| {
-            said.spec.rules.connections_per_address_max = v.limit().map(|_| v.count());
+        "maxClientCnxns" => Key::Used(Kind::Limit, |raw, v| {
+            raw.spec.rules.connections_per_address_max = v.limit().map(|_| v.count());
         }),
-        "maxCnxns" => Key::Used(LIMIT, |said, v| {
-            said.spec.rules.connections_max = v.limit().map_or(usize::MAX, |_| v.count());
+        "maxCnxns" => Key::Used(LIMIT, |raw, v| {
+            raw.spec.rules.connections_max = v.limit().map_or(usize::MAX, |_| v.count());
         }),
         "globalOutstandingLimit" => {
-            Key::Used(Kind::DecodedProperty(&Kind::AtLeast(1)), |said, v| {
-                said.spec.rules.outstanding_max = v.count();
+            Key::Used(Kind::DecodedProperty(&Kind::AtLeast(1)), |raw, v| {
+                raw.spec.rules.outstanding_max = v.count();
             })
         }
-        "largeRequestThreshold" => Key::Used(LIMIT, |said, v| {
-            said.spec.rules.large_request_threshold = v.limit().map(|_| v.count());
+        "largeRequestThreshold" => Key::Used(LIMIT, |raw, v| {
+            raw.spec.rules.large_request_threshold = v.limit().map(|_| v.count());
         }),
-        "largeRequestMaxBytes" => Key::Used(Kind::DecodedProperty(&Kind::Positive), |said, v| {
-            said.spec.rules.large_request_bytes_max = v.count();
+        "largeRequestMaxBytes" => Key::Used(Kind::DecodedProperty(&Kind::Positive), |raw, v| {
+            raw.spec.rules.large_request_bytes_max = v.count();
         }),
-        "4lw.commands.whitelist" => Key::Used(Kind::AnyText, |said, v| said.spec.words = v.text()),
-        "commitLogCount" => Key::Used(Kind::DecodedProperty(&Kind::Count), |said, v| {
-            said.spec.rules.committed_log_count = v.count();
+        "4lw.commands.whitelist" => Key::Used(Kind::AnyText, |raw, v| raw.spec.words = v.text()),
+        "commitLogCount" => Key::Used(Kind::DecodedProperty(&Kind::Count), |raw, v| {
+            raw.spec.rules.committed_log_count = v.count();
         }),
         "enforceQuota" => {
-            Key::Used(Kind::Safeguard, |said, v| said.spec.rules.enforce_quota = v.flag())
+            Key::Used(Kind::Safeguard, |raw, v| raw.spec.rules.enforce_quota = v.flag())
         }
-        "digest.enabled" => Key::Used(Kind::Safeguard, |said, v| said.spec.rules.digest = v.flag()),
-        "skipACL" => Key::Used(Kind::OnlyOn("yes"), |said, v| said.spec.rules.skip_acl = v.flag()),
+        "digest.enabled" => Key::Used(Kind::Safeguard, |raw, v| raw.spec.rules.digest = v.flag()),
+        "skipACL" => Key::Used(Kind::OnlyOn("yes"), |raw, v| raw.spec.rules.skip_acl = v.flag()),
         "znode.container.checkIntervalMs" => {
-            Key::Used(Kind::DecodedProperty(&Kind::Number(1, INT_MAX)), |said, v| {
-                said.spec.rules.container_check_interval = Duration::from_millis(v.number());
+            Key::Used(Kind::DecodedProperty(&Kind::Number(1, INT_MAX)), |raw, v| {
+                raw.spec.rules.container_check_interval = Duration::from_millis(v.number());
             })
         }
-        "znode.container.maxPerMinute" => Key::Used(LIMIT, |said, v| {
-            said.spec.rules.containers_per_minute_max = v.limit().map_or(u32::MAX, |_| v.int());
+        "znode.container.maxPerMinute" => Key::Used(LIMIT, |raw, v| {
+            raw.spec.rules.containers_per_minute_max = v.limit().map_or(u32::MAX, |_| v.int());
         }),
         "znode.container.maxNeverUsedIntervalMs" => {
-            Key::Used(Kind::DecodedProperty(&Kind::Number(0, INT_MAX)), |said, v| {
-                said.spec.rules.container_never_used_max = v.limit().map(Duration::from_millis);
+            Key::Used(Kind::DecodedProperty(&Kind::Number(0, INT_MAX)), |raw, v| {
+                raw.spec.rules.container_never_used_max = v.limit().map(Duration::from_millis);
             })
         }
         _ => return None,
@@ -198,20 +192,20 @@ fn limit(key: &str) -> Option<Key> {
 /// Returns how a key for request throttling or request sizes is handled.
 fn throttle(key: &str) -> Option<Key> {
     Some(match key {
-        "request_throttle_max_requests" => Key::Used(LIMIT, |said, v| {
-            said.spec.rules.throttle.requests_max = v.limit().map(|_| v.count());
+        "request_throttle_max_requests" => Key::Used(LIMIT, |raw, v| {
+            raw.spec.rules.throttle.requests_max = v.limit().map(|_| v.count());
         }),
-        "throttled_op_wait_time" => Key::Used(LIMIT, |said, v| {
-            said.spec.rules.throttle.wait_max = v.limit().map(Duration::from_millis);
+        "throttled_op_wait_time" => Key::Used(LIMIT, |raw, v| {
+            raw.spec.rules.throttle.wait_max = v.limit().map(Duration::from_millis);
         }),
         "request_stale_latency_check" => {
-            Key::Used(Kind::OnlyTrue, |said, v| said.spec.rules.throttle.drop_late = v.flag())
+            Key::Used(Kind::OnlyTrue, |raw, v| raw.spec.rules.throttle.drop_late = v.flag())
         }
-        "jute.maxbuffer" => Key::Used(Kind::JavaNumber(1024, INT_MAX), |said, v| {
-            said.spec.rules.frame_len_max = v.count();
+        "jute.maxbuffer" => Key::Used(Kind::JavaNumber(1024, INT_MAX), |raw, v| {
+            raw.spec.rules.frame_len_max = v.count();
         }),
         "readonlymode.enabled" => {
-            Key::Used(Kind::OnlyTrue, |said, v| said.ensemble.read_only_mode = v.flag())
+            Key::Used(Kind::OnlyTrue, |raw, v| raw.ensemble.read_only_mode = v.flag())
         }
         _ => return None,
     })
@@ -223,38 +217,38 @@ fn connection_throttle(rest: &str) -> Option<Key> {
     const COUNT: Kind = Kind::DecodedProperty(&Kind::Count);
     const WEIGHT: Kind = Kind::DecodedProperty(&Kind::Positive);
     Some(match rest {
-        "tokens" => Key::Used(COUNT, |said, v| {
-            said.spec.rules.connection_throttle.tokens_max = v.number();
+        "tokens" => Key::Used(COUNT, |raw, v| {
+            raw.spec.rules.connection_throttle.tokens_max = v.number();
         }),
-        "fill_count" => Key::Used(COUNT, |said, v| {
-            said.spec.rules.connection_throttle.fill_count = v.number();
+        "fill_count" => Key::Used(COUNT, |raw, v| {
+            raw.spec.rules.connection_throttle.fill_count = v.number();
         }),
-        "fill_time" => Key::Used(Kind::DecodedProperty(&Kind::Number(1, INT_MAX)), |said, v| {
-            said.spec.rules.connection_throttle.fill_time_ms = v.number();
+        "fill_time" => Key::Used(Kind::DecodedProperty(&Kind::Number(1, INT_MAX)), |raw, v| {
+            raw.spec.rules.connection_throttle.fill_time_ms = v.number();
         }),
-        "weight_enabled" => Key::Used(Kind::OnlyTrue, |said, v| {
-            said.spec.rules.connection_throttle.is_weighted = v.flag();
+        "weight_enabled" => Key::Used(Kind::OnlyTrue, |raw, v| {
+            raw.spec.rules.connection_throttle.is_weighted = v.flag();
         }),
-        "global_session_weight" => Key::Used(WEIGHT, |said, v| {
-            said.spec.rules.connection_throttle.global_weight = v.number();
+        "global_session_weight" => Key::Used(WEIGHT, |raw, v| {
+            raw.spec.rules.connection_throttle.global_weight = v.number();
         }),
-        "local_session_weight" => Key::Used(WEIGHT, |said, v| {
-            said.spec.rules.connection_throttle.local_weight = v.number();
+        "local_session_weight" => Key::Used(WEIGHT, |raw, v| {
+            raw.spec.rules.connection_throttle.local_weight = v.number();
         }),
-        "renew_session_weight" => Key::Used(WEIGHT, |said, v| {
-            said.spec.rules.connection_throttle.renew_weight = v.number();
+        "renew_session_weight" => Key::Used(WEIGHT, |raw, v| {
+            raw.spec.rules.connection_throttle.renew_weight = v.number();
         }),
-        "freeze_time" => Key::Used(LIMIT, |said, v| {
-            said.spec.rules.connection_throttle.freeze_time_ms = v.limit();
+        "freeze_time" => Key::Used(LIMIT, |raw, v| {
+            raw.spec.rules.connection_throttle.freeze_time_ms = v.limit();
         }),
-        "drop_increase" => Key::Used(Kind::Share, |said, v| {
-            said.spec.rules.connection_throttle.drop_increase = v.int();
+        "drop_increase" => Key::Used(Kind::Share, |raw, v| {
+            raw.spec.rules.connection_throttle.drop_increase = v.int();
         }),
-        "drop_decrease" => Key::Used(Kind::Share, |said, v| {
-            said.spec.rules.connection_throttle.drop_decrease = v.int();
+        "drop_decrease" => Key::Used(Kind::Share, |raw, v| {
+            raw.spec.rules.connection_throttle.drop_decrease = v.int();
         }),
-        "decrease_ratio" => Key::Used(Kind::Share, |said, v| {
-            said.spec.rules.connection_throttle.decrease_ratio = v.int();
+        "decrease_ratio" => Key::Used(Kind::Share, |raw, v| {
+            raw.spec.rules.connection_throttle.decrease_ratio = v.int();
         }),
         _ => return None,
     })

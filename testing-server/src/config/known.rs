@@ -3,18 +3,18 @@
 //! `keys.txt` lists every key of Apache's server. A test checks that none of them is ignored
 //! without a note.
 
-use super::keys::{Key, Settled};
+use super::keys::{FixedBehaviour, Key};
 
-const fn always(why: &'static str) -> Settled {
-    Settled { value: None, why }
+const fn always(why: &'static str) -> FixedBehaviour {
+    FixedBehaviour { value: None, why }
 }
 
-const fn always_is(value: &'static str, why: &'static str) -> Settled {
-    Settled { value: Some(value), why }
+const fn always_is(value: &'static str, why: &'static str) -> FixedBehaviour {
+    FixedBehaviour { value: Some(value), why }
 }
 
 /// Keys that change nothing because this server always behaves in the same way, and this behaviour.
-const SETTLED: &[(Settled, &[&str])] = &[
+const SETTLED: &[(FixedBehaviour, &[&str])] = &[
     (
         always("this server divides its work among threads by itself"),
         &[
@@ -235,7 +235,7 @@ pub(super) fn find(key: &str) -> Option<Key> {
     let unsupported = UNSUPPORTED.iter().find(|(_, keys)| keys.contains(&key));
     let misnamed = MISNAMED.iter().find(|(name, _)| *name == key);
     if let Some((settled, _)) = settled {
-        Some(Key::Settled(*settled))
+        Some(Key::FixedBehaviour(*settled))
     } else if let Some((why, _)) = unsupported {
         Some(Key::Unsupported(why))
     } else if let Some((_, read)) = misnamed {

@@ -6,14 +6,14 @@ use super::keys::{self, Key};
 use super::member_lines::MemberLines;
 use super::notes::Note;
 use super::values::Reading;
-use super::{ConfigError, Said, is_secret, known, misreadings, protection};
+use super::{ConfigError, RawSettings, is_secret, known, misreadings, protection};
 use crate::ensemble::quorum::member::Member;
 use crate::ensemble::quorum::properties::{self, Property};
 
 /// What happens to a key that Apache's server does not read either.
 const IGNORED_TOO: &str = "this setting is ignored, as in Apache ZooKeeper";
 
-impl Said {
+impl RawSettings {
     /// Applies the text of a file, and returns notes about lines that may surprise.
     ///
     /// # Errors
@@ -87,7 +87,7 @@ impl Said {
                 let has_choice = !kind.is_fixed();
                 has_choice.then(|| Note::remark("has no effect on this server"))
             }
-            Some(Key::Settled(settled)) => settled.note(value),
+            Some(Key::FixedBehaviour(settled)) => settled.note(value),
             Some(Key::Restricted(protection)) => {
                 protection.check(value)?;
                 protection.note()
@@ -95,17 +95,17 @@ impl Said {
             Some(Key::Membership) => None,
             Some(Key::Unsupported(why)) => {
                 let why = format!("not supported by this server: {why}");
-                Some(Note::misled(why, "this setting is ignored"))
+                Some(Note::misleading(why, "this setting is ignored"))
             }
             Some(Key::JavaOnly) => {
                 Some(Note::remark("concerns a Java virtual machine only; ignored"))
             }
-            Some(Key::Unread(why)) => Some(Note::misled(why, IGNORED_TOO)),
+            Some(Key::Unread(why)) => Some(Note::misleading(why, IGNORED_TOO)),
             Some(Key::Misnamed(read)) => {
                 let why = format!("no such key; the right name is {read}");
-                Some(Note::misled(why, IGNORED_TOO))
+                Some(Note::misleading(why, IGNORED_TOO))
             }
-            None => Some(Note::misled(no_such_key(key), "this line is ignored")),
+            None => Some(Note::misleading(no_such_key(key), "this line is ignored")),
         };
         Ok(note.map(|note| note.at(place)))
     }

@@ -107,50 +107,50 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Said;
+    use crate::config::RawSettings;
 
     const ENSEMBLE: &str = "server.1=h:1:2\nserver.2=h:3:4\nserver.3=h:5:6\ninitLimit=5\n\
                             syncLimit=2\ntickTime=1000\nclientPort=0\n";
 
     /// Returns what server 1 of an ensemble makes of more lines in its `zoo.cfg`.
-    fn member(mut said: Said, more: &str) -> (PeerSettings, InstanceSpec) {
-        said.take("z", &format!("{ENSEMBLE}{more}")).unwrap();
-        said.ensemble.my_id = Some(1);
-        said.settle_ensemble(&mut Vec::new()).unwrap();
-        let ensemble = said.ensemble.clone();
-        let spec = said.into_spec().unwrap();
+    fn member(mut raw: RawSettings, more: &str) -> (PeerSettings, InstanceSpec) {
+        raw.take("z", &format!("{ENSEMBLE}{more}")).unwrap();
+        raw.ensemble.my_id = Some(1);
+        raw.resolve_ensemble(&mut Vec::new()).unwrap();
+        let ensemble = raw.ensemble.clone();
+        let spec = raw.into_spec().unwrap();
         (Membership::over_tcp(&ensemble, &spec).unwrap().settings, spec)
     }
 
     #[test]
     fn settings_for_leader_and_learners_come_from_the_file() {
-        let (settings, _) = member(Said::default(), "");
+        let (settings, _) = member(RawSettings::default(), "");
         assert_eq!((settings.leader_serves, settings.committed_log), (true, 500));
         assert_eq!(settings.connect_limit, Duration::from_secs(5), "as initLimit");
 
         let lines = "leaderServes=no\ncommitLogCount=2000\nconnectToLearnerMasterLimit=2";
-        let (settings, _) = member(Said::default(), lines);
+        let (settings, _) = member(RawSettings::default(), lines);
         assert_eq!((settings.leader_serves, settings.committed_log), (false, 2000));
         assert_eq!(settings.connect_limit, Duration::from_secs(2));
         assert_eq!(settings.init_limit, Duration::from_secs(5));
 
-        let (settings, _) = member(Said::default(), "commitLogCount=7");
+        let (settings, _) = member(RawSettings::default(), "commitLogCount=7");
         assert_eq!(settings.committed_log, 500, "the minimum");
     }
 
     /// Apache's servers read `connectToLearnerMasterLimit` from the file only.
     #[test]
     fn settings_for_leader_and_learners_come_from_system_properties() {
-        let mut said = Said::default();
+        let mut raw = RawSettings::default();
         for (name, value) in [
             ("zookeeper.leaderServes", "no"),
             ("zookeeper.commitLogCount", "2000"),
             ("zookeeper.connectToLearnerMasterLimit", "2"),
             ("jute.maxbuffer", "10000000"),
         ] {
-            said.take_system_property(name, value).unwrap();
+            raw.take_system_property(name, value).unwrap();
         }
-        let (settings, spec) = member(said, "");
+        let (settings, spec) = member(raw, "");
         assert_eq!((settings.leader_serves, settings.committed_log), (false, 2000));
         assert_eq!(settings.connect_limit, Duration::from_secs(5));
         assert_eq!(spec.rules.frame_len_max, 10_000_000);
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn members_of_an_ensemble_can_accept_large_requests() {
         for max in [9_999_999, 50_000_000] {
-            let (_, spec) = member(Said::default(), &format!("jute.maxbuffer={max}"));
+            let (_, spec) = member(RawSettings::default(), &format!("jute.maxbuffer={max}"));
             assert_eq!(spec.rules.frame_len_max, max);
         }
     }

@@ -49,7 +49,7 @@ pub use ensemble::Ensemble;
 use hosts::Lookup;
 use notes::Note;
 use operators::Operators;
-use peer_tls::PeerTlsSaid;
+use peer_tls::PeerTlsKeys;
 use places::Places;
 use security::Security;
 use system_properties::SystemProperties;
@@ -122,7 +122,7 @@ impl std::error::Error for ConfigError {}
 
 /// The values of all keys, before they are converted to a specification.
 #[derive(Debug, Clone)]
-struct Said {
+struct RawSettings {
     /// Notes about system properties.
     notes: Vec<Note>,
     /// Finds the addresses of host names.
@@ -130,7 +130,7 @@ struct Said {
     /// The settings that can be stored in the specification directly.
     spec: InstanceSpec,
     security: Security,
-    peers: PeerTlsSaid,
+    peers: PeerTlsKeys,
     operators: Operators,
     data_dir: Option<PathBuf>,
     log_dir: Option<PathBuf>,
@@ -156,7 +156,7 @@ struct Said {
     properties: SystemProperties,
 }
 
-impl Default for Said {
+impl Default for RawSettings {
     fn default() -> Self {
         Self {
             notes: Vec::new(),
@@ -164,7 +164,7 @@ impl Default for Said {
             // Use Apache's defaults where those of a testing server differ.
             spec: InstanceSpec::new().four_letter_words("srvr").connections_per_address(60),
             security: Security::default(),
-            peers: PeerTlsSaid::default(),
+            peers: PeerTlsKeys::default(),
             operators: Operators::default(),
             data_dir: None,
             log_dir: None,
@@ -213,11 +213,11 @@ impl Config {
         let name = path.display().to_string();
         let bytes = std::fs::read(path);
         let bytes = bytes.map_err(|error| ConfigError(format!("{name}: {error}")))?;
-        let mut said = Said::default();
+        let mut raw = RawSettings::default();
         for (property, value) in properties {
-            said.take_system_property(&property, &value)?;
+            raw.take_system_property(&property, &value)?;
         }
-        let mut config = said.config(&name, &bytes)?;
+        let mut config = raw.config(&name, &bytes)?;
         let told = [Some(&mut config.ensemble), config.spec.ensemble.as_mut()];
         for ensemble in told.into_iter().flatten() {
             ensemble.config_file = Some(path.to_owned());
@@ -234,7 +234,7 @@ impl Config {
     /// # Errors
     /// A value is invalid, a host has no address, or a required key is missing.
     pub fn parse(name: &str, text: &str) -> Result<Self, ConfigError> {
-        Said::default().config(name, text.as_bytes())
+        RawSettings::default().config(name, text.as_bytes())
     }
 
     /// Returns notes about lines that have no effect, or that have another effect than their text
@@ -280,8 +280,8 @@ pub(crate) fn names_files(text: &str) -> bool {
 /// Parses the text of a configuration file without looking up host names.
 #[cfg(feature = "fuzzing")]
 pub(crate) fn parse_offline(name: &str, text: &str) -> Result<Config, ConfigError> {
-    let said = Said { look_up: hosts::look_nowhere, ..Said::default() };
-    said.config(name, text.as_bytes())
+    let raw = RawSettings { look_up: hosts::resolve_nothing, ..RawSettings::default() };
+    raw.config(name, text.as_bytes())
 }
 
 /// Reads the number of this server from the file `myid`.
@@ -333,22 +333,22 @@ impl InstanceSpec {
     pub fn zoo_cfg(self, lines: &str) -> Result<Self, ConfigError> {
         const NAME: &str = "zoo.cfg";
 
-        let mut said = Said::of(self);
-        let notes = said.take(NAME, lines)?;
+        let mut raw = RawSettings::of(self);
+        let notes = raw.take(NAME, lines)?;
         if let Some(fault) = notes.iter().find_map(Note::fault) {
             return Err(ConfigError(fault.to_owned()));
         }
         let places = Places::new(NAME, lines);
         let wrong = |why: String| ConfigError(places.locate(&why));
-        said.settle_ensemble(&mut Vec::new()).map_err(wrong)?;
-        if let Some(note) = said.security.read_logins(&said.properties).map_err(wrong)? {
+        raw.resolve_ensemble(&mut Vec::new()).map_err(wrong)?;
+        if let Some(note) = raw.security.read_logins(&raw.properties).map_err(wrong)? {
             return Err(wrong(note));
         }
-        said.into_spec().map_err(wrong)
+        raw.into_spec().map_err(wrong)
     }
 }
 
-impl Said {
+impl RawSettings {
     /// Creates the values from a specification, so that keys can override them.
     fn of(spec: InstanceSpec) -> Self {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
@@ -356,7 +356,7 @@ impl Said {
             notes: Vec::new(),
             look_up: hosts::look_up,
             security: Security::of(&spec),
-            peers: PeerTlsSaid::default(),
+            peers: PeerTlsKeys::default(),
             operators: Operators::default(),
             data_dir: spec.disk.as_ref().map(|disk| disk.data_dir.clone()),
             log_dir: spec.disk.as_ref().map(|disk| disk.log_dir.clone()),
@@ -395,7 +395,7 @@ impl Said {
         let mut notes: Vec<String> = taken.iter().map(Note::to_string).collect();
         let wrong = |why: String| ConfigError(places.locate(&why) + &faulty);
         let mut more = Vec::new();
-        self.settle_ensemble(&mut more).map_err(wrong)?;
+        self.resolve_ensemble(&mut more).map_err(wrong)?;
         more.extend(self.security.read_logins(&self.properties).map_err(wrong)?);
         more.extend(self.security.note());
         more.extend(self.operators.notes());
@@ -412,7 +412,7 @@ impl Said {
 
     /// Reads this server's number in the ensemble, and checks the settings that depend on the
     /// ensemble.
-    fn settle_ensemble(&mut self, notes: &mut Vec<String>) -> Result<(), String> {
+    fn resolve_ensemble(&mut self, notes: &mut Vec<String>) -> Result<(), String> {
         self.ensemble.read_dynamic()?;
         if let Some(data_dir) = &self.data_dir {
             self.ensemble.my_id = my_id(data_dir)?;
@@ -431,7 +431,7 @@ impl Said {
         let only = self.ensemble.participants().next().filter(|_| voters == 1);
         let me = self.ensemble.my_id.zip(self.ensemble.me()).or(only);
         let me = me.map(|(id, member)| (format!("server.{id}"), member.clone()));
-        me.map_or(Ok(()), |(key, me)| self.settle_member(&key, &me, notes))
+        me.map_or(Ok(()), |(key, me)| self.resolve_member(&key, &me, notes))
     }
 
     /// Returns the minimum and maximum session timeout, in milliseconds.

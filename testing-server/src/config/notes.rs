@@ -19,7 +19,7 @@ impl Note {
 
     /// Creates a note about a line that does not do what it seems to say. `text` says why, and
     /// `instead` says what happens. For a test that relies on the line, `text` is an error.
-    pub(super) fn misled(text: impl Into<String>, instead: &'static str) -> Self {
+    pub(super) fn misleading(text: impl Into<String>, instead: &'static str) -> Self {
         Self { text: text.into(), instead: Some(instead) }
     }
 

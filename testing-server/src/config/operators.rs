@@ -42,25 +42,25 @@ pub(super) fn find(key: &str) -> Option<Key> {
 fn admin(key: &str) -> Option<Key> {
     Some(match key {
         "admin.enableServer" => {
-            Key::Used(Kind::TrueOrFalse, |said, v| said.operators.admin = Some(v.flag()))
+            Key::Used(Kind::TrueOrFalse, |raw, v| raw.operators.admin = Some(v.flag()))
         }
-        "admin.serverAddress" => Key::Used(Kind::Address, |said, v| {
-            said.operators.admin_address = Some(v.address(DEFAULT_ADDRESS));
+        "admin.serverAddress" => Key::Used(Kind::Address, |raw, v| {
+            raw.operators.admin_address = Some(v.address(DEFAULT_ADDRESS));
         }),
-        "admin.serverPort" => Key::Used(Value::port(), |said, v| {
-            said.operators.admin_port = u16::try_from(v.number()).ok();
+        "admin.serverPort" => Key::Used(Value::port(), |raw, v| {
+            raw.operators.admin_port = u16::try_from(v.number()).ok();
         }),
-        "admin.commandURL" => Key::Used(Kind::UrlPath, |said, v| {
-            said.operators.command_url = Some(v.text());
+        "admin.commandURL" => Key::Used(Kind::UrlPath, |raw, v| {
+            raw.operators.command_url = Some(v.text());
         }),
-        "admin.idleTimeout" => Key::Used(Kind::Number(1, INT_MAX), |said, v| {
-            said.operators.idle_timeout_ms = Some(v.number());
+        "admin.idleTimeout" => Key::Used(Kind::Number(1, INT_MAX), |raw, v| {
+            raw.operators.idle_timeout_ms = Some(v.number());
         }),
         "admin.snapshot.enabled" => {
-            Key::Used(Kind::TrueOrFalse, |said, v| said.operators.snapshots = Some(v.flag()))
+            Key::Used(Kind::TrueOrFalse, |raw, v| raw.operators.snapshots = Some(v.flag()))
         }
-        "admin.rateLimiterIntervalInMS" => Key::Used(Kind::Number(0, INT_MAX), |said, v| {
-            said.operators.snapshot_interval_ms = Some(v.number());
+        "admin.rateLimiterIntervalInMS" => Key::Used(Kind::Number(0, INT_MAX), |raw, v| {
+            raw.operators.snapshot_interval_ms = Some(v.number());
         }),
         _ => return None,
     })
@@ -68,14 +68,14 @@ fn admin(key: &str) -> Option<Key> {
 
 fn metrics(key: &str) -> Option<Key> {
     Some(match key {
-        "metricsProvider.className" => Key::Used(Kind::OneOf(PROVIDERS), |said, v| {
-            said.operators.metrics = Some(v.text().ends_with("PrometheusMetricsProvider"));
+        "metricsProvider.className" => Key::Used(Kind::OneOf(PROVIDERS), |raw, v| {
+            raw.operators.metrics = Some(v.text().ends_with("PrometheusMetricsProvider"));
         }),
-        "metricsProvider.httpHost" => Key::Used(Kind::Address, |said, v| {
-            said.operators.metrics_address = Some(v.address(DEFAULT_ADDRESS));
+        "metricsProvider.httpHost" => Key::Used(Kind::Address, |raw, v| {
+            raw.operators.metrics_address = Some(v.address(DEFAULT_ADDRESS));
         }),
-        "metricsProvider.httpPort" => Key::Used(Value::port(), |said, v| {
-            said.operators.metrics_port = u16::try_from(v.number()).ok();
+        "metricsProvider.httpPort" => Key::Used(Value::port(), |raw, v| {
+            raw.operators.metrics_port = u16::try_from(v.number()).ok();
         }),
         _ if key.starts_with("metricsProvider.") => Key::JavaOnly,
         _ => return None,
@@ -275,7 +275,7 @@ mod tests {
 
     #[test]
     fn unsupported_admin_and_metrics_settings_are_refused() {
-        for (line, said) in [
+        for (line, raw) in [
             ("admin.commandURL=commands", "must be a path that begins with /"),
             ("admin.commandURL=/", "must be a path that begins with /"),
             ("admin.forceHttps=true", "must be false: the admin server speaks plain HTTP only"),
@@ -283,7 +283,7 @@ mod tests {
         ] {
             let text = format!("dataDir=/d\nclientPort=1\n{line}");
             let error = Config::parse("z", &text).unwrap_err().to_string();
-            assert!(error.contains(said), "{error}");
+            assert!(error.contains(raw), "{error}");
         }
     }
 }

@@ -2,16 +2,16 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::{Said, hosts};
+use super::{RawSettings, hosts};
 use crate::ensemble::quorum::member::Member;
 
-impl Said {
+impl RawSettings {
     /// Compares the line of this server, whose key is `server.N`, with the other settings, and
     /// takes the address for clients from it.
     ///
     /// # Errors
     /// Another setting contradicts the line.
-    pub(super) fn settle_member(
+    pub(super) fn resolve_member(
         &mut self,
         key: &str,
         me: &Member,
@@ -38,13 +38,13 @@ impl Said {
         let found = hosts::listen_address(host, self.look_up);
         let (address, note) = found.map_err(|why| format!("{place}: {why}"))?;
         notes.extend(note.map(|note| note.at(&place).to_string()));
-        self.settle_client_address(key, address, notes)
+        self.resolve_client_address(key, address, notes)
     }
 
     /// Chooses the address at which the server listens for clients. `line` is the address in the
     /// server's own line. If this line has only a port, `line` means all addresses, but the server
     /// never listens at more addresses than `clientPortAddress` allows.
-    fn settle_client_address(
+    fn resolve_client_address(
         &mut self,
         key: &str,
         line: IpAddr,

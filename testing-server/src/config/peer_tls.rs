@@ -2,13 +2,13 @@
 
 use super::keys::{Key, Kind};
 use super::security::CLIENT_AUTH;
-use super::tls::{STORE_KINDS, TlsSaid};
+use super::tls::{STORE_KINDS, TlsKeys};
 use crate::InstanceSpec;
 
 /// The values of these keys.
 #[derive(Debug, Clone, Default)]
-pub(super) struct PeerTlsSaid {
-    tls: TlsSaid,
+pub(super) struct PeerTlsKeys {
+    tls: TlsKeys,
     /// Whether connections between servers use TLS: `sslQuorum`.
     is_wanted: bool,
     /// Whether connections without TLS are accepted too: `portUnification`.
@@ -25,32 +25,32 @@ pub(super) struct PeerTlsSaid {
 pub(super) fn find(key: &str) -> Option<Key> {
     stores(key).or_else(|| {
         Some(match key {
-            "sslQuorum" => Key::Used(Kind::TrueOrFalse, |said, v| said.peers.is_wanted = v.flag()),
+            "sslQuorum" => Key::Used(Kind::TrueOrFalse, |raw, v| raw.peers.is_wanted = v.flag()),
             "portUnification" => {
-                Key::Used(Kind::TrueOrFalse, |said, v| said.peers.plain_too = v.flag())
+                Key::Used(Kind::TrueOrFalse, |raw, v| raw.peers.plain_too = v.flag())
             }
             "sslQuorumReloadCertFiles" => {
-                Key::Used(Kind::TrueOrFalse, |said, v| said.peers.tls.reloads = v.flag())
+                Key::Used(Kind::TrueOrFalse, |raw, v| raw.peers.tls.reloads = v.flag())
             }
             "ssl.quorum.hostnameVerification" => {
-                Key::Used(Kind::Safeguard, |said, v| said.peers.checks_names = Some(v.flag()))
+                Key::Used(Kind::Safeguard, |raw, v| raw.peers.checks_names = Some(v.flag()))
             }
-            "ssl.quorum.clientHostnameVerification" => Key::Used(Kind::Safeguard, |said, v| {
-                said.peers.checks_client_names = Some(v.flag());
+            "ssl.quorum.clientHostnameVerification" => Key::Used(Kind::Safeguard, |raw, v| {
+                raw.peers.checks_client_names = Some(v.flag());
             }),
             "ssl.quorum.clientAuth" => {
-                Key::Used(CLIENT_AUTH, |said, v| said.peers.tls.client_auth = v.optional_text())
+                Key::Used(CLIENT_AUTH, |raw, v| raw.peers.tls.client_auth = v.optional_text())
             }
             "ssl.quorum.protocol" => {
-                Key::Used(Kind::OneOf(&["TLS", "TLSv1.2", "TLSv1.3"]), |said, v| {
-                    said.peers.tls.protocol = Some(v.text());
+                Key::Used(Kind::OneOf(&["TLS", "TLSv1.2", "TLSv1.3"]), |raw, v| {
+                    raw.peers.tls.protocol = Some(v.text());
                 })
             }
             "ssl.quorum.enabledProtocols" => {
-                Key::Used(Kind::Text, |said, v| said.peers.tls.protocols = v.list())
+                Key::Used(Kind::Text, |raw, v| raw.peers.tls.protocols = v.list())
             }
             "ssl.quorum.ciphersuites" => {
-                Key::Used(Kind::Text, |said, v| said.peers.tls.suites = v.list())
+                Key::Used(Kind::Text, |raw, v| raw.peers.tls.suites = v.list())
             }
             _ => return None,
         })
@@ -59,35 +59,35 @@ pub(super) fn find(key: &str) -> Option<Key> {
 
 fn stores(key: &str) -> Option<Key> {
     Some(match key {
-        "ssl.quorum.keyStore.location" => Key::Used(Kind::AnyText, |said, v| {
-            said.peers.tls.keys.location = v.optional_text().map(Into::into);
+        "ssl.quorum.keyStore.location" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.peers.tls.keys.location = v.optional_text().map(Into::into);
         }),
-        "ssl.quorum.keyStore.password" => Key::Used(Kind::AnyText, |said, v| {
-            said.peers.tls.keys.password = v.text().into();
+        "ssl.quorum.keyStore.password" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.peers.tls.keys.password = v.text().into();
         }),
-        "ssl.quorum.keyStore.passwordPath" => Key::Used(Kind::AnyText, |said, v| {
-            said.peers.tls.keys.password_path = v.optional_text().map(Into::into);
+        "ssl.quorum.keyStore.passwordPath" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.peers.tls.keys.password_path = v.optional_text().map(Into::into);
         }),
-        "ssl.quorum.keyStore.type" => Key::Used(Kind::OneOfOrDefault(STORE_KINDS), |said, v| {
-            said.peers.tls.keys.kind = v.optional_text();
+        "ssl.quorum.keyStore.type" => Key::Used(Kind::OneOfOrDefault(STORE_KINDS), |raw, v| {
+            raw.peers.tls.keys.kind = v.optional_text();
         }),
-        "ssl.quorum.trustStore.location" => Key::Used(Kind::AnyText, |said, v| {
-            said.peers.tls.trusted.location = v.optional_text().map(Into::into);
+        "ssl.quorum.trustStore.location" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.peers.tls.trusted.location = v.optional_text().map(Into::into);
         }),
-        "ssl.quorum.trustStore.password" => Key::Used(Kind::AnyText, |said, v| {
-            said.peers.tls.trusted.password = v.text().into();
+        "ssl.quorum.trustStore.password" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.peers.tls.trusted.password = v.text().into();
         }),
-        "ssl.quorum.trustStore.passwordPath" => Key::Used(Kind::AnyText, |said, v| {
-            said.peers.tls.trusted.password_path = v.optional_text().map(Into::into);
+        "ssl.quorum.trustStore.passwordPath" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.peers.tls.trusted.password_path = v.optional_text().map(Into::into);
         }),
-        "ssl.quorum.trustStore.type" => Key::Used(Kind::OneOfOrDefault(STORE_KINDS), |said, v| {
-            said.peers.tls.trusted.kind = v.optional_text();
+        "ssl.quorum.trustStore.type" => Key::Used(Kind::OneOfOrDefault(STORE_KINDS), |raw, v| {
+            raw.peers.tls.trusted.kind = v.optional_text();
         }),
         _ => return None,
     })
 }
 
-impl PeerTlsSaid {
+impl PeerTlsKeys {
     /// Applies the values to a specification.
     ///
     /// # Errors
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn errors_about_contradictory_tls_settings_say_what_is_required() {
-        for (lines, said) in [
+        for (lines, raw) in [
             ("sslQuorum=true", "sslQuorum=true: requires ssl.quorum.keyStore.location"),
             ("portUnification=true", "portUnification=true: requires ssl.quorum.keyStore.location"),
             (
@@ -163,7 +163,7 @@ mod tests {
             ("ssl.quorum.crl=true", "ssl.quorum.crl=true: must be false: this server"),
         ] {
             let error = parse(lines).unwrap_err().to_string();
-            assert!(error.contains(said), "{lines}: {error}");
+            assert!(error.contains(raw), "{lines}: {error}");
         }
     }
 

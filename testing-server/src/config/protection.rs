@@ -6,7 +6,7 @@
 //! and a test compares it with this table.
 
 use self::Concern::{Access, Data, Encryption};
-use self::Here::{Always, Never, Only, Opens, Works};
+use self::Handling::{Always, Never, Only, Opens, Works};
 use super::notes::Note;
 use super::values::means_false;
 use crate::ensemble::quorum::text::is_membership;
@@ -19,7 +19,7 @@ pub(super) struct Protection {
     /// What the key protects.
     #[cfg_attr(not(test), expect(dead_code, reason = "for tests and for the manual"))]
     pub(super) concern: Concern,
-    pub(super) here: Here,
+    pub(super) here: Handling,
 }
 
 /// What a key protects.
@@ -36,7 +36,7 @@ pub(super) enum Concern {
 
 /// How this server handles a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Here {
+pub(super) enum Handling {
     /// The key has the same effect as in Apache ZooKeeper. A value that this server cannot support
     /// is an error.
     Works,
@@ -60,7 +60,7 @@ const NO_REVERSE_LOOKUP: &str = "this server never looks up the host name of an 
 const NO_SUPPLIER: &str = "this server cannot load a Java class; set the key store and the trust \
                            store instead";
 
-const fn key(key: &'static str, concern: Concern, here: Here) -> Protection {
+const fn key(key: &'static str, concern: Concern, here: Handling) -> Protection {
     Protection { key, concern, here }
 }
 

@@ -10,7 +10,7 @@ use super::keys::{Key, Kind, Value};
 use super::system_properties::SystemProperties;
 #[cfg(feature = "__tls")]
 use super::tls::CLIENTS;
-use super::tls::{STORE_KINDS, TlsSaid};
+use super::tls::{STORE_KINDS, TlsKeys};
 use crate::InstanceSpec;
 use crate::core::auth::sasl::Logins;
 use crate::io::text_files::decode_utf8;
@@ -20,7 +20,7 @@ use crate::io::text_files::decode_utf8;
 pub(super) struct Security {
     pub(super) secure_port: Option<u16>,
     secure_address: Option<IpAddr>,
-    tls: TlsSaid,
+    tls: TlsKeys,
     unified: bool,
     logins_file: Option<PathBuf>,
     logins_section: Option<String>,
@@ -42,31 +42,31 @@ pub(super) fn find(key: &str) -> Option<Key> {
 
 fn secure_port(key: &str) -> Option<Key> {
     Some(match key {
-        "secureClientPort" => Key::Used(Value::port(), |said, v| {
-            said.security.secure_port = u16::try_from(v.number()).ok();
+        "secureClientPort" => Key::Used(Value::port(), |raw, v| {
+            raw.security.secure_port = u16::try_from(v.number()).ok();
         }),
-        "secureClientPortAddress" => Key::Used(Kind::Address, |said, v| {
-            said.security.secure_address = Some(v.address(Ipv4Addr::UNSPECIFIED.into()));
+        "secureClientPortAddress" => Key::Used(Kind::Address, |raw, v| {
+            raw.security.secure_address = Some(v.address(Ipv4Addr::UNSPECIFIED.into()));
         }),
         "client.portUnification" => {
-            Key::Used(Kind::OnlyTrue, |said, v| said.security.unified = v.flag())
+            Key::Used(Kind::OnlyTrue, |raw, v| raw.security.unified = v.flag())
         }
         "client.certReload" => {
-            Key::Used(Kind::Safeguard, |said, v| said.security.tls.reloads = v.flag())
+            Key::Used(Kind::Safeguard, |raw, v| raw.security.tls.reloads = v.flag())
         }
-        "ssl.clientAuth" => Key::Used(CLIENT_AUTH, |said, v| {
-            said.security.tls.client_auth = v.optional_text();
+        "ssl.clientAuth" => Key::Used(CLIENT_AUTH, |raw, v| {
+            raw.security.tls.client_auth = v.optional_text();
         }),
-        "ssl.protocol" => Key::Used(Kind::OneOf(&["TLS", "TLSv1.2", "TLSv1.3"]), |said, v| {
-            said.security.tls.protocol = Some(v.text());
+        "ssl.protocol" => Key::Used(Kind::OneOf(&["TLS", "TLSv1.2", "TLSv1.3"]), |raw, v| {
+            raw.security.tls.protocol = Some(v.text());
         }),
         "ssl.enabledProtocols" => {
-            Key::Used(Kind::Text, |said, v| said.security.tls.protocols = v.list())
+            Key::Used(Kind::Text, |raw, v| raw.security.tls.protocols = v.list())
         }
-        "ssl.ciphersuites" => Key::Used(Kind::Text, |said, v| said.security.tls.suites = v.list()),
+        "ssl.ciphersuites" => Key::Used(Kind::Text, |raw, v| raw.security.tls.suites = v.list()),
         "ssl.authProvider" => Key::WithoutEffect(Kind::OneOf(&["x509"])),
-        "X509AuthenticationProvider.superUser" => Key::Used(Kind::AnyText, |said, v| {
-            said.spec.rules.x509_super_user = v.optional_text();
+        "X509AuthenticationProvider.superUser" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.spec.rules.x509_super_user = v.optional_text();
         }),
         _ => return None,
     })
@@ -74,29 +74,29 @@ fn secure_port(key: &str) -> Option<Key> {
 
 fn stores(key: &str) -> Option<Key> {
     Some(match key {
-        "ssl.keyStore.location" => Key::Used(Kind::AnyText, |said, v| {
-            said.security.tls.keys.location = v.optional_text().map(Into::into);
+        "ssl.keyStore.location" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.security.tls.keys.location = v.optional_text().map(Into::into);
         }),
-        "ssl.keyStore.password" => Key::Used(Kind::AnyText, |said, v| {
-            said.security.tls.keys.password = v.text().into();
+        "ssl.keyStore.password" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.security.tls.keys.password = v.text().into();
         }),
-        "ssl.keyStore.passwordPath" => Key::Used(Kind::AnyText, |said, v| {
-            said.security.tls.keys.password_path = v.optional_text().map(Into::into);
+        "ssl.keyStore.passwordPath" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.security.tls.keys.password_path = v.optional_text().map(Into::into);
         }),
-        "ssl.keyStore.type" => Key::Used(Kind::OneOfOrDefault(STORE_KINDS), |said, v| {
-            said.security.tls.keys.kind = v.optional_text();
+        "ssl.keyStore.type" => Key::Used(Kind::OneOfOrDefault(STORE_KINDS), |raw, v| {
+            raw.security.tls.keys.kind = v.optional_text();
         }),
-        "ssl.trustStore.location" => Key::Used(Kind::AnyText, |said, v| {
-            said.security.tls.trusted.location = v.optional_text().map(Into::into);
+        "ssl.trustStore.location" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.security.tls.trusted.location = v.optional_text().map(Into::into);
         }),
-        "ssl.trustStore.password" => Key::Used(Kind::AnyText, |said, v| {
-            said.security.tls.trusted.password = v.text().into();
+        "ssl.trustStore.password" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.security.tls.trusted.password = v.text().into();
         }),
-        "ssl.trustStore.passwordPath" => Key::Used(Kind::AnyText, |said, v| {
-            said.security.tls.trusted.password_path = v.optional_text().map(Into::into);
+        "ssl.trustStore.passwordPath" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.security.tls.trusted.password_path = v.optional_text().map(Into::into);
         }),
-        "ssl.trustStore.type" => Key::Used(Kind::OneOfOrDefault(STORE_KINDS), |said, v| {
-            said.security.tls.trusted.kind = v.optional_text();
+        "ssl.trustStore.type" => Key::Used(Kind::OneOfOrDefault(STORE_KINDS), |raw, v| {
+            raw.security.tls.trusted.kind = v.optional_text();
         }),
         _ => return None,
     })
@@ -110,50 +110,50 @@ fn logins(key: &str) -> Option<Key> {
         "org.apache.zookeeper.server.auth.IPAuthenticationProvider",
     ];
     Some(match key {
-        "DigestAuthenticationProvider.enabled" => Key::Used(Kind::OnlyTrue, |said, v| {
-            said.spec.rules.has_digest_scheme = v.flag();
+        "DigestAuthenticationProvider.enabled" => Key::Used(Kind::OnlyTrue, |raw, v| {
+            raw.spec.rules.has_digest_scheme = v.flag();
         }),
-        "DigestAuthenticationProvider.digestAlg" => Key::Used(Kind::DigestAlgorithm, |said, v| {
+        "DigestAuthenticationProvider.digestAlg" => Key::Used(Kind::DigestAlgorithm, |raw, v| {
             if let Value::DigestAlgorithm(algorithm) = v {
-                said.spec.rules.digest_algorithm = algorithm;
+                raw.spec.rules.digest_algorithm = algorithm;
             }
         }),
-        "DigestAuthenticationProvider.superDigest" => Key::Used(Kind::AnyText, |said, v| {
-            said.super_digest = v.optional_text().map(Secret::from);
+        "DigestAuthenticationProvider.superDigest" => Key::Used(Kind::AnyText, |raw, v| {
+            raw.super_digest = v.optional_text().map(Secret::from);
         }),
-        "java.security.auth.login.config" => Key::Used(Kind::Text, |said, v| {
-            said.security.logins_file = Some(v.text().into());
+        "java.security.auth.login.config" => Key::Used(Kind::Text, |raw, v| {
+            raw.security.logins_file = Some(v.text().into());
         }),
-        "sasl.serverconfig" => Key::Used(Kind::Text, |said, v| {
-            said.security.logins_section = Some(v.text());
+        "sasl.serverconfig" => Key::Used(Kind::Text, |raw, v| {
+            raw.security.logins_section = Some(v.text());
         }),
-        "SASLAuthenticationProvider.superPassword" => Key::Used(Kind::Text, |said, v| {
-            said.security.super_password = Some(v.text().into());
+        "SASLAuthenticationProvider.superPassword" => Key::Used(Kind::Text, |raw, v| {
+            raw.security.super_password = Some(v.text().into());
         }),
         "fips-mode" => {
-            Key::Used(Kind::Safeguard, |said, v| said.security.allows_digest_md5 = !v.flag())
+            Key::Used(Kind::Safeguard, |raw, v| raw.security.allows_digest_md5 = !v.flag())
         }
         "letAnySaslUserDoX" => {
-            Key::Used(Kind::AnyText, |said, v| said.security.logins.anyone = v.optional_text())
+            Key::Used(Kind::AnyText, |raw, v| raw.security.logins.anyone = v.optional_text())
         }
         "allowSaslFailedClients" => {
-            Key::Used(Kind::OnlyTrue, |said, v| said.security.logins.allow_failed = v.flag())
+            Key::Used(Kind::OnlyTrue, |raw, v| raw.security.logins.allow_failed = v.flag())
         }
         "sessionRequireClientSASLAuth" => {
-            Key::Used(Kind::Safeguard, |said, v| said.security.sasl_required = v.flag())
+            Key::Used(Kind::Safeguard, |raw, v| raw.security.sasl_required = v.flag())
         }
         "enforce.auth.enabled" => {
-            Key::Used(Kind::Safeguard, |said, v| said.security.enforced = v.flag())
+            Key::Used(Kind::Safeguard, |raw, v| raw.security.enforced = v.flag())
         }
         "enforce.auth.schemes" => {
-            Key::Used(Kind::AnyText, |said, v| said.security.logins.enforced = v.list())
+            Key::Used(Kind::AnyText, |raw, v| raw.security.logins.enforced = v.list())
         }
         // `Security::apply` reads these users from the system properties.
         _ if key == "superUser" || key.starts_with("superUser.") => {
             Key::Used(Kind::AnyText, |_, _| {})
         }
-        _ if key.starts_with("authProvider.") => Key::Used(Kind::OneOf(CLASSES), |said, v| {
-            said.security.logins.scheme |= v.text().ends_with("SASLAuthenticationProvider");
+        _ if key.starts_with("authProvider.") => Key::Used(Kind::OneOf(CLASSES), |raw, v| {
+            raw.security.logins.scheme |= v.text().ends_with("SASLAuthenticationProvider");
         }),
         _ => return None,
     })
@@ -333,7 +333,7 @@ mod tests {
 
     #[test]
     fn errors_about_contradictory_tls_settings_say_what_is_required() {
-        for (lines, said) in [
+        for (lines, raw) in [
             ("secureClientPort=1", "requires ssl.keyStore.location"),
             ("secureClientPortAddress=127.0.0.1", "requires secureClientPort"),
             ("client.portUnification=true", "requires ssl.keyStore.location"),
@@ -361,7 +361,7 @@ mod tests {
             ("authProvider.1=org.example.Mine", "must be one of org.apache.zookeeper.server.auth."),
             ("java.security.auth.login.config=/no/such/file", "/no/such/file: No such file"),
         ] {
-            assert!(error(lines).contains(said), "{lines}: {}", error(lines));
+            assert!(error(lines).contains(raw), "{lines}: {}", error(lines));
         }
     }
 

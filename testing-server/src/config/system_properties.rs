@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::{env, fmt};
 
-use super::{ConfigError, Said, is_secret, keys, known};
+use super::{ConfigError, RawSettings, is_secret, keys, known};
 use crate::InstanceSpec;
 
 /// The names and values of system properties. `Debug` prints only the names, since the values may
@@ -116,20 +116,20 @@ impl InstanceSpec {
         self,
         properties: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, ConfigError> {
-        let mut said = Said::of(self);
+        let mut raw = RawSettings::of(self);
         for (property, value) in properties {
-            said.take_system_property(&property, &value)?;
+            raw.take_system_property(&property, &value)?;
         }
-        let logins = said.security.read_logins(&said.properties).map_err(ConfigError)?;
-        let notes = said.notes.drain(..).map(|note| note.to_string());
+        let logins = raw.security.read_logins(&raw.properties).map_err(ConfigError)?;
+        let notes = raw.notes.drain(..).map(|note| note.to_string());
         for note in notes.chain(logins) {
             tracing::warn!("{note}");
         }
-        said.into_spec().map_err(ConfigError)
+        raw.into_spec().map_err(ConfigError)
     }
 }
 
-impl Said {
+impl RawSettings {
     /// Applies a system property, if Apache's servers read it.
     ///
     /// # Errors

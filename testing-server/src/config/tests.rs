@@ -224,7 +224,7 @@ fn settings_without_an_effect_cause_a_warning() {
 #[test]
 fn no_line_about_members_is_ignored() {
     let three = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\ninitLimit=5\nsyncLimit=2\n";
-    for (line, said) in [
+    for (line, raw) in [
         ("server.O4=d:1:2", "z:8: server.O4=d:1:2: the key must end with a number"),
         ("server.zk1=d:1:2", "z:8: server.zk1=d:1:2: the key must end with a number"),
         ("server.=d:1:2", "z:8: server.=d:1:2: the key must end with a number"),
@@ -247,27 +247,27 @@ fn no_line_about_members_is_ignored() {
         ("group.1=1:2:3\nweight.1=2\nweight.1=3", "z:10: weight.1=3: line 9 says weight.1=2"),
     ] {
         let error = parse(&format!("{three}{line}")).unwrap_err().to_string();
-        assert!(error.contains(said), "{line}: {error}");
+        assert!(error.contains(raw), "{line}: {error}");
         // The dynamic file gives the same result, except for lines that do not describe members.
         if !line.to_lowercase().contains("server4") && !line.contains("Server") {
             let mut ensemble = Ensemble::default();
             let lines = format!("server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n{line}");
             let taken = ensemble.take_dynamic("d", &lines);
-            assert!(taken.is_err() || said.contains("in no group"), "{line}");
+            assert!(taken.is_err() || raw.contains("in no group"), "{line}");
         }
     }
     // A repeated line with the same value is allowed.
-    let mut said = Said::default();
-    said.take("z", &format!("{three}server.3=c:1:2\n")).unwrap();
-    assert_eq!(said.ensemble.members().count(), 3);
+    let mut raw = RawSettings::default();
+    raw.take("z", &format!("{three}server.3=c:1:2\n")).unwrap();
+    assert_eq!(raw.ensemble.members().count(), 3);
 }
 
 #[test]
 fn server_refuses_to_start_if_sasl_between_servers_is_required() {
     for key in ["enableSasl", "learnerRequireSasl", "serverRequireSasl"] {
         let error = parse(&format!("quorum.auth.{key}=true")).unwrap_err().to_string();
-        let said = format!("z:3: quorum.auth.{key}=true: must be false: this server cannot");
-        assert!(error.starts_with(&said), "{error}");
+        let raw = format!("z:3: quorum.auth.{key}=true: must be false: this server cannot");
+        assert!(error.starts_with(&raw), "{error}");
         assert!(parse(&format!("quorum.auth.{key}=false")).unwrap().notes().is_empty());
     }
 }

@@ -7,9 +7,9 @@ use znode::Secret;
 
 /// The values of the TLS keys for one kind of port.
 #[derive(Debug, Clone, Default)]
-pub(super) struct TlsSaid {
-    pub(super) keys: StoreSaid,
-    pub(super) trusted: StoreSaid,
+pub(super) struct TlsKeys {
+    pub(super) keys: StoreKeys,
+    pub(super) trusted: StoreKeys,
     pub(super) client_auth: Option<String>,
     pub(super) protocol: Option<String>,
     pub(super) protocols: Vec<String>,
@@ -21,7 +21,7 @@ pub(super) struct TlsSaid {
 
 /// The values of `ssl.keyStore.*` or `ssl.trustStore.*`.
 #[derive(Debug, Clone, Default)]
-pub(super) struct StoreSaid {
+pub(super) struct StoreKeys {
     pub(super) location: Option<PathBuf>,
     pub(super) password: Secret,
     pub(super) password_path: Option<PathBuf>,
@@ -48,7 +48,7 @@ pub(super) const PEERS: Names =
     Names { prefix: "ssl.quorum", keys: "ssl.quorum.keyStore", trusted: "ssl.quorum.trustStore" };
 
 #[cfg(feature = "__tls")]
-impl TlsSaid {
+impl TlsKeys {
     /// Returns the TLS settings, or `None` if no key store is configured.
     ///
     /// # Errors
@@ -112,7 +112,7 @@ impl TlsSaid {
 }
 
 #[cfg(feature = "__tls")]
-impl StoreSaid {
+impl StoreKeys {
     fn store(&self, name: &'static str) -> Result<Option<crate::io::tls::Store>, String> {
         use crate::io::tls::{Source, Store, StoreKind};
 

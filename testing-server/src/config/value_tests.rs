@@ -11,13 +11,13 @@ fn find_host(host: &str) -> io::Result<Vec<IpAddr>> {
     match host {
         "zk1" => Ok(vec![IpAddr::from([10, 0, 0, 5])]),
         "self" => Ok(vec![IpAddr::from([127, 0, 1, 1])]),
-        _ => hosts::look_nowhere(host),
+        _ => hosts::resolve_nothing(host),
     }
 }
 
 fn parse(lines: &str) -> Result<Config, ConfigError> {
-    let said = Said { look_up: find_host, ..Said::default() };
-    said.config("z", format!("dataDir=/d\nclientPort=2181\n{lines}").as_bytes())
+    let raw = RawSettings { look_up: find_host, ..RawSettings::default() };
+    raw.config("z", format!("dataDir=/d\nclientPort=2181\n{lines}").as_bytes())
 }
 
 /// Returns the specification that a line leads to, and the note about the line without its place.
@@ -302,13 +302,13 @@ fn final_line_for_a_setting_overrides_earlier_lines() {
 
 #[test]
 fn system_properties_with_an_unexpected_effect_cause_a_warning() {
-    let mut said = Said::default();
+    let mut raw = RawSettings::default();
     let properties =
         [("zookeeper.skipACL", "true"), ("zookeeper.log.dir", "/l"), ("zookeeper.snapCount", "9")];
     for (name, value) in properties {
-        said.take_system_property(name, value).unwrap();
+        raw.take_system_property(name, value).unwrap();
     }
-    let config = said.config("z", b"dataDir=/d\nclientPort=1").unwrap();
+    let config = raw.config("z", b"dataDir=/d\nclientPort=1").unwrap();
     let note = "-Dzookeeper.skipACL=true: only the value \"yes\" switches this setting on; it is \
                 off, as in Apache ZooKeeper";
     assert_eq!(config.notes(), [note]);
@@ -318,9 +318,9 @@ fn system_properties_with_an_unexpected_effect_cause_a_warning() {
 #[test]
 fn java_property_restricts_a_server_to_ipv4() {
     for (value, restricted) in [("true", true), ("TRUE", true), ("false", false), ("", false)] {
-        let mut said = Said::default();
-        said.take_system_property("java.net.preferIPv4Stack", value).unwrap();
-        let spec = said.config("z", b"dataDir=/d\nclientPort=1").unwrap().into_spec();
+        let mut raw = RawSettings::default();
+        raw.take_system_property("java.net.preferIPv4Stack", value).unwrap();
+        let spec = raw.config("z", b"dataDir=/d\nclientPort=1").unwrap().into_spec();
         assert_eq!(spec.client_sockets.ipv4_only, restricted, "{value}");
     }
 }
@@ -328,11 +328,11 @@ fn java_property_restricts_a_server_to_ipv4() {
 #[test]
 fn zoo_cfg_overrides_the_superuser_in_a_system_property() {
     let super_users = |line: &str| {
-        let mut said = Said::default();
+        let mut raw = RawSettings::default();
         for (name, user) in [("zookeeper.superUser", "ann"), ("zookeeper.superUser.2", "eve")] {
-            said.take_system_property(name, user).unwrap();
+            raw.take_system_property(name, user).unwrap();
         }
-        let config = said.config("z", format!("dataDir=/d\nclientPort=1\n{line}").as_bytes());
+        let config = raw.config("z", format!("dataDir=/d\nclientPort=1\n{line}").as_bytes());
         config.unwrap().into_spec().rules.logins.super_users
     };
     assert_eq!(super_users(""), ["ann", "eve"]);

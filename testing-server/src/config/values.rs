@@ -247,7 +247,7 @@ impl Kind {
 
     /// Returns the result for a value that has no effect.
     fn ignored(self) -> Reading {
-        let note = Note::misled(self.allowed_numbers(), "ignored, as in Apache ZooKeeper");
+        let note = Note::misleading(self.allowed_numbers(), "ignored, as in Apache ZooKeeper");
         Reading { value: None, note: Some(note) }
     }
 
@@ -356,7 +356,7 @@ fn only_on(word: &str, is_on: bool, value: &str) -> Reading {
         return Value::Flag(is_on).into();
     }
     let why = format!("only the value \"{word}\" switches this setting on");
-    Reading::noted(Value::Flag(false), Note::misled(why, "it is off, as in Apache ZooKeeper"))
+    Reading::noted(Value::Flag(false), Note::misleading(why, "it is off, as in Apache ZooKeeper"))
 }
 
 fn only_off(word: &str, value: &str) -> Reading {
@@ -364,7 +364,7 @@ fn only_off(word: &str, value: &str) -> Reading {
         return Value::Flag(value != word).into();
     }
     let why = format!("only the value \"{word}\" switches this setting off");
-    Reading::noted(Value::Flag(true), Note::misled(why, "it is on, as in Apache ZooKeeper"))
+    Reading::noted(Value::Flag(true), Note::misleading(why, "it is on, as in Apache ZooKeeper"))
 }
 
 fn safeguard(value: &str) -> Result<Reading, String> {
@@ -390,7 +390,7 @@ fn compression(value: &str) -> Reading {
         "gz" => Value::Compression(Compression::Gzip).into(),
         _ => {
             let why = "this server supports only gz";
-            let note = Note::misled(why, "snapshots are not compressed");
+            let note = Note::misleading(why, "snapshots are not compressed");
             Reading::noted(Value::Compression(Compression::None), note)
         }
     }

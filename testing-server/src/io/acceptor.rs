@@ -216,7 +216,7 @@ async fn serve(
                     if let Some(limit) = descriptors.exceeded(&stream, caller, shared) {
                         shared.log_refusal(peer, Refusal::descriptor_limit(limit));
                     } else {
-                        listener.spawn_connection(&mut connections, shared, peer, tuned(stream));
+                        listener.spawn_connection(&mut connections, shared, peer, with_socket_options(stream));
                     }
                 }
                 Err(error) => pause(shared, &error).await,
@@ -274,7 +274,7 @@ fn spawn(
 
 /// Disables Nagle's algorithm. Replies are written in one piece, so waiting for more data would
 /// only delay them.
-fn tuned(stream: TcpStream) -> TcpStream {
+fn with_socket_options(stream: TcpStream) -> TcpStream {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "cannot set TCP_NODELAY; using the connection without it");
     }

@@ -17,7 +17,7 @@ use super::descriptors::open_files;
 use super::engine::{Engine, Shared};
 use super::files;
 use super::output_buffers::End;
-use super::protocols::{Talk, frames};
+use super::protocols::{WireProtocol, frames};
 use super::reply_delay::ReplyDelay;
 use crate::core::input::{ConnId, Input, LinkKind};
 use crate::core::outbox::REPLIES_LEN_MAX;
@@ -66,7 +66,7 @@ pub(super) struct Connection<T> {
     shared: Arc<Shared>,
     conn: ConnId,
     transport: T,
-    talk: Talk,
+    talk: WireProtocol,
     /// The start of a frame whose rest has not arrived yet.
     partial: Vec<u8>,
     /// Whether the server core waits for a report that replies have been written.
@@ -99,10 +99,10 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
         address: SocketAddr,
         transport: T,
     ) -> Self {
-        Self::with(shared, conn, Talk::Client { address, fresh: true }, transport)
+        Self::with(shared, conn, WireProtocol::Client { address, fresh: true }, transport)
     }
 
-    fn with(shared: Arc<Shared>, conn: ConnId, talk: Talk, transport: T) -> Self {
+    fn with(shared: Arc<Shared>, conn: ConnId, talk: WireProtocol, transport: T) -> Self {
         Self {
             shared,
             conn,
@@ -127,11 +127,11 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     ) -> Self {
         let talk = match kind {
             LinkKind::Election => {
-                Talk::Election { greeting: greets.then(|| Box::pin(sleep(GREETING))) }
+                WireProtocol::Election { greeting: greets.then(|| Box::pin(sleep(GREETING))) }
             }
             LinkKind::Quorum => {
                 let frame_len_max = shared.lock().core.replica.settings.rules.frame_len_max;
-                Talk::Quorum(stream::Reader::new(PacketLimits::new(frame_len_max)))
+                WireProtocol::Quorum(stream::Reader::new(PacketLimits::new(frame_len_max)))
             }
         };
         Self::with(shared, conn, talk, transport)
@@ -152,7 +152,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
             let sent = unsent - self.backlog.len();
             if (was_behind || turn == Turn::SendMore) && sent > 0 {
                 self.state.extend(sent);
-                if matches!(self.talk, Talk::Quorum(_)) {
+                if matches!(self.talk, WireProtocol::Quorum(_)) {
                     self.shared.busy(self.conn);
                 }
             }
@@ -168,7 +168,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                 continue;
             }
             if self.is_congested && (is_flushed || sent > 0) {
-                turn = self.take_in(&[], &mut scratch.output);
+                turn = self.process_frames(&[], &mut scratch.output);
                 continue;
             }
             // A client that reads slowly still sends pings, which keep its session alive.
@@ -205,13 +205,13 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
                     self.shared.lost(self.conn);
                     return Poll::Ready(Ok(()));
                 }
-                _ => self.take_in(&scratch.input[..len], &mut scratch.output),
+                _ => self.process_frames(&scratch.input[..len], &mut scratch.output),
             };
         }
     }
 
     fn is_client(&self) -> bool {
-        matches!(self.talk, Talk::Client { .. })
+        matches!(self.talk, WireProtocol::Client { .. })
     }
 
     /// Takes the bytes that other connections have added to the output buffer, unless the client
@@ -238,7 +238,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     }
 
     /// Tells the server core how much is left to write, and passes every complete frame to it.
-    fn take_in(&mut self, bytes: &[u8], output: &mut Vec<u8>) -> Turn {
+    fn process_frames(&mut self, bytes: &[u8], output: &mut Vec<u8>) -> Turn {
         let mut engine = self.shared.lock();
         engine.read_clock();
         self.reply_delay.by = engine.reply_delay;
@@ -362,7 +362,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> Connection<T> {
     /// Logs that a client has not read the last data in time. Another server does not need the rest
     /// of a connection that this server has given up, so nothing is logged about it.
     fn log_unread(&self) {
-        if let Talk::Client { address, .. } = self.talk {
+        if let WireProtocol::Client { address, .. } = self.talk {
             self.shared.log_disconnected(address, Refusal::UNREAD_REPLIES);
         }
     }

@@ -13,7 +13,7 @@ use tokio::task::block_in_place;
 use znode::proto::Zxid;
 
 #[cfg(feature = "admin")]
-use super::disk::directory::{Kind, Named, files};
+use super::disk::directory::{DataFileName, Kind, files};
 #[cfg(feature = "admin")]
 use super::disk::storage::Files;
 use crate::core::settings::Settings;
@@ -35,7 +35,7 @@ fn size(dir: &Path) -> u64 {
 #[cfg(feature = "admin")]
 pub(super) fn last_snapshot(settings: &Settings) -> Option<(Zxid, u64)> {
     let (data, _) = settings.dirs.as_ref()?;
-    let snapshot = |snapshot: &Named| {
+    let snapshot = |snapshot: &DataFileName| {
         let written = fs::metadata(&snapshot.path).ok()?.modified().ok()?;
         let seconds = written.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
         Some((snapshot.zxid, seconds))

@@ -17,7 +17,7 @@ use crate::ensemble::election::mesh;
 use crate::ensemble::zab::stream;
 
 /// The protocol of a connection, which determines how bytes are split into frames.
-pub(super) enum Talk {
+pub(super) enum WireProtocol {
     /// The protocol of clients. A four-letter word is allowed only as the first data.
     Client { address: SocketAddr, fresh: bool },
     /// The protocol of elections. If the other server has opened the connection, its first message
@@ -27,7 +27,7 @@ pub(super) enum Talk {
     Quorum(stream::Reader),
 }
 
-impl Talk {
+impl WireProtocol {
     /// Returns whether the greeting has not arrived in time. While there is time left, the task is
     /// woken at its end.
     pub(super) fn lacks_greeting(&mut self, context: &mut Context<'_>) -> bool {
@@ -41,14 +41,14 @@ impl Talk {
 pub(super) fn frames<'a>(
     engine: &mut Engine,
     conn: ConnId,
-    talk: &mut Talk,
+    talk: &mut WireProtocol,
     word: &mut Option<Word>,
     bytes: &'a [u8],
 ) -> &'a [u8] {
     match talk {
-        Talk::Client { fresh, .. } => client_frames(engine, conn, fresh, word, bytes),
-        Talk::Election { greeting } => messages(engine, conn, greeting, bytes),
-        Talk::Quorum(reader) => packets(engine, conn, reader, bytes),
+        WireProtocol::Client { fresh, .. } => client_frames(engine, conn, fresh, word, bytes),
+        WireProtocol::Election { greeting } => messages(engine, conn, greeting, bytes),
+        WireProtocol::Quorum(reader) => packets(engine, conn, reader, bytes),
     }
 }
 

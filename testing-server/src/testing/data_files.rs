@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use znode::proto::Zxid;
 
 use crate::TestingServer;
-use crate::io::disk::directory::{Kind, Named, at, files};
+use crate::io::disk::directory::{DataFileName, Kind, at, files};
 use crate::io::disk::storage::{DiskFaults, Files};
 
 /// The data files of a server. A test can damage them while the server is stopped.
@@ -85,7 +85,7 @@ impl DataFiles {
 
 fn list(dir: &Path, kind: Kind) -> io::Result<Vec<DataFile>> {
     let found = files(&Files::default(), dir, kind)?;
-    Ok(found.into_iter().map(|Named { zxid, path, .. }| DataFile { zxid, path }).collect())
+    Ok(found.into_iter().map(|DataFileName { zxid, path, .. }| DataFile { zxid, path }).collect())
 }
 
 impl DataFile {

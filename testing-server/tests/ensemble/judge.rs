@@ -13,7 +13,7 @@ use crate::processes::{Ensemble, soon, until};
 use crate::words;
 
 /// The data, stat and access control list of a node.
-type Seen = (Bytes, Stat, Vec<Acl>);
+type NodeContent = (Bytes, Stat, Vec<Acl>);
 
 /// How many nodes are read at once.
 const ASKED_MAX: usize = 1000;
@@ -28,7 +28,7 @@ fn if_readable<T: Default>(answer: Result<T, Error>) -> T {
 }
 
 /// Returns all nodes of a server, after a `sync`.
-async fn tree(client: &Client) -> BTreeMap<String, Seen> {
+async fn tree(client: &Client) -> BTreeMap<String, NodeContent> {
     retry_lost(async || client.sync("/").await).await;
     let mut nodes = BTreeMap::new();
     let mut paths = VecDeque::from(["/".to_owned()]);
@@ -129,7 +129,7 @@ pub(crate) async fn agree(ensemble: &mut Ensemble, load: Load) {
 }
 
 /// Checks that the living sessions have their ephemeral nodes, and that there are no others.
-fn ephemerals(tree: &BTreeMap<String, Seen>, writers: &[Writer]) {
+fn ephemerals(tree: &BTreeMap<String, NodeContent>, writers: &[Writer]) {
     let owners = tree.iter().map(|(path, (_, stat, _))| (path, stat.ephemeral_owner));
     let found: BTreeMap<&String, SessionId> =
         owners.filter(|(_, owner)| *owner != SessionId::NONE).collect();
@@ -148,7 +148,7 @@ fn ephemerals(tree: &BTreeMap<String, Seen>, writers: &[Writer]) {
 }
 
 #[track_caller]
-fn same(address: &str, one: &BTreeMap<String, Seen>, other: &BTreeMap<String, Seen>) {
+fn same(address: &str, one: &BTreeMap<String, NodeContent>, other: &BTreeMap<String, NodeContent>) {
     let paths: BTreeSet<&String> = one.keys().chain(other.keys()).collect();
     let differ = paths.into_iter().filter(|path| one.get(*path) != other.get(*path));
     let differ: Vec<_> = differ

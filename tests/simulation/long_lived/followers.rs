@@ -19,7 +19,7 @@ pub(super) const LIMIT: &str = "/limit";
 pub(super) const SETTINGS: &str = "/settings";
 
 /// The last item of each stream, as text.
-type Seen = Arc<Mutex<BTreeMap<Followed, String>>>;
+type LatestValues = Arc<Mutex<BTreeMap<Followed, String>>>;
 
 /// A value that is followed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +42,7 @@ pub(super) enum Cached {
 /// Streams whose items are read, and caches.
 #[derive(Debug)]
 pub(super) struct Followers {
-    seen: Seen,
+    seen: LatestValues,
     /// The caches, once they have started.
     caches: Arc<Mutex<BTreeMap<Cached, Cache>>>,
     provider: Provider,
@@ -54,7 +54,7 @@ impl Followers {
     pub(super) fn start(client: &Registrant) -> Self {
         let Registrant { supervisor, name, .. } = client;
         let mut this = Self {
-            seen: Seen::default(),
+            seen: LatestValues::default(),
             caches: Arc::default(),
             provider: Discovery::supervised(supervisor, SERVICES)
                 .provider(SERVICE, Strategy::round_robin())

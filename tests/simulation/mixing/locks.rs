@@ -39,34 +39,40 @@ pub(super) async fn mutex(program: &Program) -> Option<()> {
 }
 
 pub(super) async fn read_write(program: &Program) -> Option<()> {
-    enum Held {
+    enum AnyGuard {
         Read(ReadGuard),
         Write(WriteGuard),
     }
     let lock = new_read_write(program);
     let mut held = match (program.below(2) == 0, program.patience()) {
-        (true, None) => Held::Read(program.lock_call(lock.read()).await?),
-        (true, Some(limit)) => Held::Read(program.lock_call(lock.read_timeout(limit)).await??),
-        (false, None) => Held::Write(program.lock_call(lock.write()).await?),
-        (false, Some(limit)) => Held::Write(program.lock_call(lock.write_timeout(limit)).await??),
+        (true, None) => AnyGuard::Read(program.lock_call(lock.read()).await?),
+        (true, Some(limit)) => AnyGuard::Read(program.lock_call(lock.read_timeout(limit)).await??),
+        (false, None) => AnyGuard::Write(program.lock_call(lock.write()).await?),
+        (false, Some(limit)) => {
+            AnyGuard::Write(program.lock_call(lock.write_timeout(limit)).await??)
+        }
     };
     let mut kind = Kind::Lock;
     loop {
         let guard: &Guard = match &held {
-            Held::Read(guard) => guard,
-            Held::Write(guard) => guard,
+            AnyGuard::Read(guard) => guard,
+            AnyGuard::Write(guard) => guard,
         };
         use_guards(program, &[guard], kind).await;
         let (nodes, is_done) = (nodes(program, [guard]), program.below(2) == 0);
         (held, kind) = match held {
-            Held::Read(guard) if is_done => return release(program, nodes, guard.release()).await,
-            Held::Write(guard) if is_done => return release(program, nodes, guard.release()).await,
-            Held::Read(guard) => match program.lock_call(guard.try_upgrade()).await? {
-                Upgrade::Done(guard) => (Held::Write(guard), Kind::Lock),
-                Upgrade::Refused(guard) => (Held::Read(guard), Kind::SameToken),
+            AnyGuard::Read(guard) if is_done => {
+                return release(program, nodes, guard.release()).await;
+            }
+            AnyGuard::Write(guard) if is_done => {
+                return release(program, nodes, guard.release()).await;
+            }
+            AnyGuard::Read(guard) => match program.lock_call(guard.try_upgrade()).await? {
+                Upgrade::Done(guard) => (AnyGuard::Write(guard), Kind::Lock),
+                Upgrade::Refused(guard) => (AnyGuard::Read(guard), Kind::SameToken),
             },
-            Held::Write(guard) => {
-                (Held::Read(program.lock_call(guard.downgrade()).await?), Kind::SameToken)
+            AnyGuard::Write(guard) => {
+                (AnyGuard::Read(program.lock_call(guard.downgrade()).await?), Kind::SameToken)
             }
         };
     }

@@ -76,7 +76,7 @@ async fn delete_in_batches(client: &Client, path: &str, nodes: usize) -> Result<
         let deletions = batch.iter().rev().map(|path| Op::delete(path, Version::ANY));
         match client.multi(deletions).await {
             Ok(_) => {}
-            Err(error) if is_passing(error.kind()) => {
+            Err(error) if is_transient(error.kind()) => {
                 return match client.delete_all(path).await {
                     // The node existed before, so it is deleted now.
                     Err(error) if error.kind() == ErrorKind::NoNode => Ok(()),
@@ -90,7 +90,7 @@ async fn delete_in_batches(client: &Client, path: &str, nodes: usize) -> Result<
 }
 
 /// Returns whether the deletion of a tree can continue after this error.
-fn is_passing(error: ErrorKind) -> bool {
+fn is_transient(error: ErrorKind) -> bool {
     matches!(error, ErrorKind::NoNode | ErrorKind::NotEmpty | ErrorKind::ConnectionLoss)
 }
 

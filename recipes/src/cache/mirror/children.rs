@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use znode::Zxid;
 
-use super::slot::{Reading, Slot};
+use super::slot::{ReadState, Slot};
 use super::{Mirror, Phase};
 
 impl Mirror {
@@ -22,24 +22,25 @@ impl Mirror {
         let is_unlisted = |known: &&Arc<str>| listed.binary_search(known).is_err();
         let unlisted = self.below(path).filter(is_child).filter(is_unlisted);
         for child in unlisted.cloned().collect::<Vec<_>>() {
-            self.want(&child, false, Zxid::ZERO);
+            self.schedule_read(&child, false, Zxid::ZERO);
         }
-        let is_owed = self.phase != Phase::Whole;
+        let is_stale = self.phase != Phase::Whole;
         let mut new = Vec::new();
         for child in listed {
-            let is_unseen = |slot: &Slot| !slot.held.is_node() && slot.reading != Reading::Not;
+            let is_unseen = |slot: &Slot| !slot.held.is_node() && slot.reading != ReadState::Not;
             match self.slots.get(&child) {
-                Some(slot) if is_owed && is_unseen(slot) => self.owe(&child),
+                Some(slot) if is_stale && is_unseen(slot) => self.mark_stale(&child),
                 Some(_) => {}
                 None => new.push(child),
             }
         }
-        let (seen_at, reading) = (self.absent_as_of(), Reading::Waiting { with_children: true });
-        for child in spread(&new) {
-            let slot = Slot { reading, is_owed, seen_at, ..Slot::default() };
+        let (confirmed_at, reading) =
+            (self.absent_as_of(), ReadState::Waiting { with_children: true });
+        for child in interleave(&new) {
+            let slot = Slot { reading, is_stale, confirmed_at, ..Slot::default() };
             self.slots.insert(Arc::clone(child), slot);
         }
-        self.owed += if is_owed { new.len() } else { 0 };
+        self.stale_count += if is_stale { new.len() } else { 0 };
         self.waiting.extend(new);
     }
 }
@@ -48,7 +49,7 @@ impl Mirror {
 /// Inserting in sorted order splits each full leaf of the tree and never adds to its first half. So
 /// the paths that belong into those halves come last. (A leaf of the standard library has 11
 /// entries and is split at the 7th.)
-fn spread(paths: &[Arc<str>]) -> impl Iterator<Item = &Arc<str>> {
+fn interleave(paths: &[Arc<str>]) -> impl Iterator<Item = &Arc<str>> {
     let (first, last) = (paths.iter().enumerate(), paths.iter().enumerate());
     let first = first.filter(|(number, _)| number % 12 < 7);
     first.chain(last.filter(|(number, _)| number % 12 >= 7)).map(|(_, path)| path)

@@ -6,7 +6,7 @@ use std::time::Duration;
 use znode::Zxid;
 use znode::refusals::{ErrorClass, Refusals};
 
-use super::slot::Reading;
+use super::slot::ReadState;
 use super::{Mirror, Phase};
 use crate::cache::changes::CacheChange;
 use crate::error::{RecipeError, RecipeErrorKind};
@@ -93,11 +93,11 @@ impl Mirror {
     ) -> Interruption {
         let is_new = self.sessions.refusals.record(error.kind(), error.client_error());
         let then = self.after(cause, random);
-        self.doubt();
+        self.invalidate();
         self.waiting.clear();
         for slot in self.slots.values_mut() {
-            slot.reading = Reading::Not;
-            slot.gone_at = Zxid::ZERO;
+            slot.reading = ReadState::Not;
+            slot.deleted_at = Zxid::ZERO;
         }
         let history = &mut self.sessions;
         history.seen = history.seen.max(seen).max(self.processed.zxid);
@@ -124,7 +124,7 @@ impl Mirror {
         session: u64,
         out: &mut Vec<CacheChange>,
     ) -> bool {
-        self.doubt();
+        self.invalidate();
         let before = self.sessions.watched_in.replace(session);
         let is_resumed = before.is_some_and(|before| before != session);
         if is_resumed {
@@ -140,7 +140,7 @@ impl Mirror {
         (self.sessions.seen, self.processed.zxid) = (Zxid::ZERO, Zxid::ZERO);
         self.absent_at = Zxid::ZERO;
         for slot in self.slots.values_mut() {
-            slot.seen_at = Zxid::ZERO;
+            slot.confirmed_at = Zxid::ZERO;
             slot.is_distrusted = true;
         }
     }

@@ -9,8 +9,8 @@ use std::collections::VecDeque;
 
 use znode::Stat;
 
-use super::look::{Answer, Ask, Job, Look, Next, Seen};
-use super::{Asked, Connection, Mirror};
+use super::node_read::{Answer, Ask, Job, NodeRead, ReadOutcome, ReadStep};
+use super::{Connection, Mirror, SessionAtRequest};
 
 /// The maximum number of requests under way. Other requests of the session have to wait for them.
 const REQUESTS_MAX: usize = 256;
@@ -52,7 +52,7 @@ pub(in crate::cache) struct ReadScheduler {
     /// Reads of nodes that have begun and need another request.
     begun: VecDeque<ScheduledRead>,
     requests: usize,
-    looks: usize,
+    reads: usize,
     /// The maximum number of nodes in the next request.
     share: usize,
     /// The estimated length of data that is not known: the longest in recent replies.
@@ -77,9 +77,9 @@ enum Sharing {
 pub(in crate::cache) struct ScheduledRead {
     pub(in crate::cache) job: Job,
     pub(in crate::cache) ask: Ask,
-    look: Look,
+    look: NodeRead,
     /// The state of the session when it began to read this node.
-    asked: Asked,
+    asked: SessionAtRequest,
 }
 
 /// Reads that are sent together in one request. A single read is sent as a separate operation.
@@ -91,10 +91,10 @@ pub(in crate::cache) struct Request {
 
 /// A node that was read, with the result.
 #[derive(Debug)]
-pub(in crate::cache) struct Looked {
+pub(in crate::cache) struct FinishedRead {
     pub(in crate::cache) job: Job,
-    pub(in crate::cache) asked: Asked,
-    pub(in crate::cache) seen: Seen,
+    pub(in crate::cache) asked: SessionAtRequest,
+    pub(in crate::cache) seen: ReadOutcome,
 }
 
 impl ReadScheduler {
@@ -102,7 +102,7 @@ impl ReadScheduler {
         Self {
             begun: VecDeque::new(),
             requests: 0,
-            looks: 0,
+            reads: 0,
             share: SHARE_FIRST,
             data_len: 0,
             sharing: Sharing::Untried { losses: 0, connection: Connection::default() },
@@ -112,9 +112,13 @@ impl ReadScheduler {
     /// Returns the next request to send, or `None` if no request can be sent now. `asked` is the
     /// present state of the session. Each request must end with a call of `answered`, `lost` or
     /// `refused`.
-    pub(in crate::cache) fn next(&mut self, mirror: &mut Mirror, asked: Asked) -> Option<Request> {
+    pub(in crate::cache) fn next(
+        &mut self,
+        mirror: &mut Mirror,
+        asked: SessionAtRequest,
+    ) -> Option<Request> {
         let looks_max = if self.share < SHARE_MAX { REQUESTS_MAX } else { LOOKS_MAX };
-        if self.requests == REQUESTS_MAX || self.looks >= looks_max {
+        if self.requests == REQUESTS_MAX || self.reads >= looks_max {
             return None;
         }
         let mut reads: Vec<ScheduledRead> = Vec::new();
@@ -136,7 +140,7 @@ impl ReadScheduler {
             reads.iter_mut().for_each(ScheduledRead::share);
         }
         self.requests += usize::from(!reads.is_empty());
-        self.looks += reads.len();
+        self.reads += reads.len();
         (!reads.is_empty()).then_some(Request { reads, connection: asked.connection })
     }
 
@@ -146,8 +150,8 @@ impl ReadScheduler {
         &mut self,
         request: Request,
         answers: Vec<Answer>,
-    ) -> Vec<Looked> {
-        let count = self.back(&request);
+    ) -> Vec<FinishedRead> {
+        let count = self.complete(&request);
         if count > 1 {
             self.sharing = Sharing::Known;
         }
@@ -166,9 +170,9 @@ impl ReadScheduler {
         let mut over = Vec::with_capacity(count);
         for (mut read, answer) in request.reads.into_iter().zip(answers) {
             match read.look.answered(answer) {
-                Next::Ask(ask) => self.begun.push_back(ScheduledRead { ask, ..read }),
-                Next::Done(seen) => {
-                    over.push(Looked { job: read.job, asked: read.asked, seen });
+                ReadStep::Ask(ask) => self.begun.push_back(ScheduledRead { ask, ..read }),
+                ReadStep::Done(seen) => {
+                    over.push(FinishedRead { job: read.job, asked: read.asked, seen });
                 }
             }
         }
@@ -178,7 +182,7 @@ impl ReadScheduler {
     /// Records that a request was not answered. Its reads are queued again, and sent one by one at
     /// first.
     pub(in crate::cache) fn lost(&mut self, request: Request) {
-        self.back(&request);
+        self.complete(&request);
         self.share = 1;
         if let Sharing::Untried { losses, connection } = self.sharing
             && (losses == 0 || connection != request.connection)
@@ -208,9 +212,9 @@ impl ReadScheduler {
 
     /// Records that a request is not under way any more. Returns the number of nodes that it has
     /// read.
-    fn back(&mut self, request: &Request) -> usize {
+    fn complete(&mut self, request: &Request) -> usize {
         self.requests -= 1;
-        self.looks -= request.reads.len();
+        self.reads -= request.reads.len();
         request.reads.len()
     }
 
@@ -227,8 +231,8 @@ impl ReadScheduler {
 }
 
 impl ScheduledRead {
-    fn new(job: Job, asked: Asked) -> Self {
-        let (look, ask) = Look::new(&job);
+    fn new(job: Job, asked: SessionAtRequest) -> Self {
+        let (look, ask) = NodeRead::new(&job);
         Self { job, ask, look, asked }
     }
 
@@ -256,7 +260,7 @@ mod tests {
     use super::*;
     use crate::cache::mirror::{Reach, Scope};
 
-    const FIRST: Asked = Asked { zxid: znode::Zxid(1), connection: on(1) };
+    const FIRST: SessionAtRequest = SessionAtRequest { zxid: znode::Zxid(1), connection: on(1) };
 
     const fn on(state: u64) -> Connection {
         Connection { session: 0, state }
@@ -267,7 +271,7 @@ mod tests {
     fn of(children: usize) -> (ReadScheduler, Mirror) {
         let reach = Reach::new("/r", Scope::Tree);
         let (mut scheduler, mut mirror) = (ReadScheduler::new(), Mirror::new(reach.into()));
-        mirror.look_again();
+        mirror.reread_stale();
         let num_children = i32::try_from(children).unwrap();
         let root = scheduler.next(&mut mirror, FIRST).unwrap();
         let stat = Stat { num_children, ..Stat::default() };
@@ -280,14 +284,14 @@ mod tests {
         (scheduler, mirror)
     }
 
-    fn take(mirror: &mut Mirror, looked: Vec<Looked>) {
-        for Looked { job, asked, seen } in looked {
+    fn take(mirror: &mut Mirror, looked: Vec<FinishedRead>) {
+        for FinishedRead { job, asked, seen } in looked {
             mirror.answered(&job, seen, asked, &mut Vec::new());
         }
     }
 
     fn all(scheduler: &mut ReadScheduler, mirror: &mut Mirror, state: u64) -> VecDeque<Request> {
-        let asked = Asked { connection: on(state), ..FIRST };
+        let asked = SessionAtRequest { connection: on(state), ..FIRST };
         std::iter::from_fn(|| scheduler.next(mirror, asked)).collect()
     }
 
@@ -322,7 +326,7 @@ mod tests {
             assert!(under_way < LOOKS_MAX + SHARE_MAX);
         }
         assert!(mirror.is_filled());
-        assert_eq!((scheduler.requests, scheduler.looks), (0, 0));
+        assert_eq!((scheduler.requests, scheduler.reads), (0, 0));
         assert!(count < 10_000 / SHARE_MAX + 10, "{count}");
     }
 
@@ -374,7 +378,7 @@ mod tests {
     fn client_sends_single_reads_if_combined_reads_fail() {
         let shared = |scheduler: &mut ReadScheduler, mirror: &mut Mirror, state| {
             scheduler.share = SHARE_MAX;
-            scheduler.next(mirror, Asked { connection: on(state), ..FIRST }).unwrap()
+            scheduler.next(mirror, SessionAtRequest { connection: on(state), ..FIRST }).unwrap()
         };
         let (mut scheduler, mut mirror) = of(10_000);
         let request = shared(&mut scheduler, &mut mirror, 1);

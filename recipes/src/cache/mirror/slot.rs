@@ -4,28 +4,28 @@ use std::sync::Arc;
 
 use znode::{Error, Stat, Zxid};
 
-use super::held::Held;
+use super::entry::CacheEntry;
 use super::written;
 use crate::cache::cached_node::CachedNode;
 
 #[derive(Debug, Default)]
 pub(super) struct Slot {
-    pub(super) held: Held,
-    pub(super) reading: Reading,
+    pub(super) held: CacheEntry,
+    pub(super) reading: ReadState,
     /// While the node is read again: all nodes at this path whose `czxid` is lower than this were
     /// deleted.
-    pub(super) gone_at: Zxid,
+    pub(super) deleted_at: Zxid,
     /// Whether the node must be seen again because events may have been missed.
-    pub(super) is_owed: bool,
+    pub(super) is_stale: bool,
     /// After this transaction, or after a later one, the node was in the state of the copy.
-    pub(super) seen_at: Zxid,
+    pub(super) confirmed_at: Zxid,
     /// Whether the ensemble may have lost the transactions of the copy, and used their ids for
     /// other changes.
     pub(super) is_distrusted: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(super) enum Reading {
+pub(super) enum ReadState {
     #[default]
     Not,
     /// The node will be read.
@@ -33,15 +33,15 @@ pub(super) enum Reading {
     /// The node is being read.
     UnderWay,
     /// The node is being read, but has changed since the read began, so it will be read again.
-    Again { with_children: bool },
+    Reread { with_children: bool },
 }
 
 /// How a node has to be read again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Again {
+pub(super) struct Reread {
     pub(super) with_children: bool,
     /// All nodes at this path whose `czxid` is lower than this were deleted.
-    pub(super) gone_at: Zxid,
+    pub(super) deleted_at: Zxid,
 }
 
 impl Slot {
@@ -49,9 +49,9 @@ impl Slot {
     /// later one, the node was in the state of the copy. All events up to `processed` must have
     /// been processed.
     pub(super) fn as_of(&self, processed: Zxid) -> Zxid {
-        match self.is_owed || self.reading != Reading::Not {
-            true => self.seen_at,
-            false => self.seen_at.max(processed),
+        match self.is_stale || self.reading != ReadState::Not {
+            true => self.confirmed_at,
+            false => self.confirmed_at.max(processed),
         }
     }
 
@@ -62,19 +62,19 @@ impl Slot {
     }
 
     /// Records that the node has to be read.
-    pub(super) fn want(&mut self, with_children: bool, gone_at: Zxid) {
+    pub(super) fn schedule_read(&mut self, with_children: bool, deleted_at: Zxid) {
         if self.reading.is_under_way() {
-            self.gone_at = self.gone_at.max(gone_at);
+            self.deleted_at = self.deleted_at.max(deleted_at);
         }
-        self.reading.want(with_children);
+        self.reading.schedule_read(with_children);
     }
 
     /// Records that the node was read. Returns how the node has to be read again, or `None` if that
     /// is not necessary.
-    pub(super) fn done(&mut self) -> Option<Again> {
-        let gone_at = std::mem::take(&mut self.gone_at);
+    pub(super) fn done(&mut self) -> Option<Reread> {
+        let deleted_at = std::mem::take(&mut self.deleted_at);
         match std::mem::take(&mut self.reading) {
-            Reading::Again { with_children } => Some(Again { with_children, gone_at }),
+            ReadState::Reread { with_children } => Some(Reread { with_children, deleted_at }),
             _ => None,
         }
     }
@@ -82,7 +82,7 @@ impl Slot {
     /// Stores the copy of a node.
     pub(super) fn hold(&mut self, node: &Arc<CachedNode>) {
         self.is_distrusted = false;
-        self.held = Held::new(node);
+        self.held = CacheEntry::new(node);
     }
 
     /// Removes the copy of the node, and returns it.
@@ -94,13 +94,13 @@ impl Slot {
     /// Records why the node cannot be read. Removes the copy of the node, and returns it.
     pub(super) fn refuse(&mut self, path: &Arc<str>, why: Error) -> Option<Arc<CachedNode>> {
         self.is_distrusted = false;
-        std::mem::replace(&mut self.held, Held::Refused(Box::new(why))).node(path)
+        std::mem::replace(&mut self.held, CacheEntry::Refused(Box::new(why))).node(path)
     }
 
     /// Records that the node was in the state of the copy after this transaction, or after a later
     /// one.
-    pub(super) fn see(&mut self, zxid: Zxid) {
-        self.seen_at = self.seen_at.max(zxid);
+    pub(super) fn confirm_at(&mut self, zxid: Zxid) {
+        self.confirmed_at = self.confirmed_at.max(zxid);
     }
 
     /// Returns whether the data of the copy belongs to this metadata.
@@ -111,26 +111,26 @@ impl Slot {
     /// Returns whether the result of a read is newer than the copy, although the node has already
     /// changed again. Without this, a node that changes faster than it can be read would never be
     /// updated.
-    pub(super) fn is_news(&self, stat: &Stat, with_data: bool, gone_at: Zxid) -> bool {
+    pub(super) fn is_newer(&self, stat: &Stat, with_data: bool, deleted_at: Zxid) -> bool {
         let is_newer = |held: Stat| self.is_distrusted || stat.mzxid > held.mzxid;
-        with_data && stat.czxid > gone_at && self.held.stat().is_none_or(is_newer)
+        with_data && stat.czxid > deleted_at && self.held.stat().is_none_or(is_newer)
     }
 }
 
-impl Reading {
+impl ReadState {
     pub(super) fn is_under_way(self) -> bool {
-        matches!(self, Self::UnderWay | Self::Again { .. })
+        matches!(self, Self::UnderWay | Self::Reread { .. })
     }
 
-    fn want(&mut self, with_children: bool) {
+    fn schedule_read(&mut self, with_children: bool) {
         *self = match *self {
             Self::Not => Self::Waiting { with_children },
             Self::Waiting { with_children: before } => {
                 Self::Waiting { with_children: before || with_children }
             }
-            Self::UnderWay => Self::Again { with_children },
-            Self::Again { with_children: before } => {
-                Self::Again { with_children: before || with_children }
+            Self::UnderWay => Self::Reread { with_children },
+            Self::Reread { with_children: before } => {
+                Self::Reread { with_children: before || with_children }
             }
         };
     }

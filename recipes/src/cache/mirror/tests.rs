@@ -195,7 +195,7 @@ impl Pair {
             marks: Vec::new(),
         };
         assert!(!pair.mirror.watched_in(0, &mut Vec::new()));
-        pair.mirror.look_again();
+        pair.mirror.reread_stale();
         pair.hand_out();
         pair
     }
@@ -271,7 +271,7 @@ impl Pair {
         let mut out = Vec::new();
         match self.updates.pop_front() {
             Some(Update::Event(event)) => self.mirror.event(&event, &mut out),
-            Some(Update::Gap) => self.mirror.doubt(),
+            Some(Update::Gap) => self.mirror.invalidate(),
             None => {}
         }
         self.carry(out);
@@ -291,7 +291,7 @@ impl Pair {
         match answers {
             None => self.scheduler.lost(request),
             Some(answers) => {
-                for Looked { job, asked, seen } in self.scheduler.answered(request, answers) {
+                for FinishedRead { job, asked, seen } in self.scheduler.answered(request, answers) {
                     self.mirror.answered(&job, seen, asked, &mut out);
                 }
             }
@@ -302,7 +302,7 @@ impl Pair {
 
     /// Lets the cache's task send the reads that the mirror requests.
     fn hand_out(&mut self) {
-        let asked = Asked { zxid: self.last_zxid, connection: self.connection };
+        let asked = SessionAtRequest { zxid: self.last_zxid, connection: self.connection };
         while let Some(request) = self.scheduler.next(&mut self.mirror, asked) {
             let reach = &self.mirror.reach;
             for ScheduledRead { job, ask, .. } in &request.reads {
@@ -373,7 +373,7 @@ impl Pair {
             while !self.updates.is_empty() {
                 self.process_update();
             }
-            self.mirror.look_again();
+            self.mirror.reread_stale();
             self.hand_out();
             self.take(0);
             self.answer();
@@ -435,7 +435,7 @@ fn unchanged_data_is_not_read_again_after_a_reconnect() {
     pair.reconnect();
     pair.deliver();
     pair.process_update();
-    pair.mirror.look_again();
+    pair.mirror.reread_stale();
     pair.hand_out();
     assert_eq!(pair.asked.len(), PATHS.len());
     let mut reads = pair.requests.values().flat_map(|request| &request.reads);
@@ -516,7 +516,7 @@ fn constantly_changing_nodes_are_kept_up_to_date() {
             assert!(!pair.requests.is_empty(), "at least one node is always being read");
         }
         if round == 50 {
-            pair.mirror.look_again();
+            pair.mirror.reread_stale();
         }
         pair.hand_out();
         pair.is_honest();
@@ -553,7 +553,7 @@ proptest! {
                 13 => pair.reconnect(),
                 14..=15 => pair.process_update(),
                 16 => pair.hand_out(),
-                17 => pair.mirror.look_again(),
+                17 => pair.mirror.reread_stale(),
                 _ => pair.take(number),
             }
             pair.is_honest();

@@ -79,7 +79,7 @@ impl QueueNode {
                 Err(error) if error.kind() == ErrorKind::ConnectionLoss => {
                     is_lost = true;
                     Box::pin(node.find()).await?;
-                    if matches!(node.state, State::Standing { .. }) {
+                    if matches!(node.state, State::QueuePosition { .. }) {
                         return self.siblings().await;
                     }
                 }
@@ -122,7 +122,7 @@ impl Node {
         match reply.await {
             Ok(Created { path, stat }) => {
                 exhaustion::check(&self.client, &path);
-                self.state = State::Standing { path, token: stat.czxid };
+                self.state = State::QueuePosition { path, token: stat.czxid };
                 Ok(())
             }
             Err(error) => {
@@ -145,7 +145,7 @@ impl Node {
         for child in children.iter().filter(|child| child.starts_with(ours)) {
             let path = self.child(child);
             if let Some(stat) = find_own(client, &path).await? {
-                self.state = State::Standing { path, token: stat.czxid };
+                self.state = State::QueuePosition { path, token: stat.czxid };
                 return Ok(());
             }
         }

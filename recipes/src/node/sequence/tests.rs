@@ -16,20 +16,20 @@ fn children(numbers: impl IntoIterator<Item = i32>) -> Vec<String> {
     clients.zip(numbers).map(|(client, number)| format!("{client}{number:010}")).collect()
 }
 
-fn standing<'a>(
+fn position_of<'a>(
     naming: Naming,
     children: &'a [String],
     ours: &str,
-) -> Result<Standing<'a>, Refusal> {
-    naming.standing(children, ours, &LockOptions::new(), |_| {})
+) -> Result<QueuePosition<'a>, Refusal> {
+    naming.position_of(children, ours, &LockOptions::new(), |_| {})
 }
 
-fn contenders(naming: Naming, children: &[String]) -> Result<Vec<Contending<'_>>, Refusal> {
+fn contenders(naming: Naming, children: &[String]) -> Result<Vec<ContenderNode<'_>>, Refusal> {
     naming.contenders(children, &LockOptions::new())
 }
 
 fn sequence(name: &str) -> Option<i32> {
-    Naming::LOCK.contending(name).map(|contending| contending.sequence.0)
+    Naming::LOCK.parse_contender(name).map(|contending| contending.sequence.0)
 }
 
 #[test]
@@ -68,12 +68,12 @@ fn children_without_lock_names_are_not_contenders() {
 fn negative_sequence_numbers_are_refused() {
     let ours = children([5, i32::MIN]);
     for us in &ours {
-        let refused = standing(Naming::LOCK, &ours, us).unwrap_err();
+        let refused = position_of(Naming::LOCK, &ours, us).unwrap_err();
         assert_eq!(refused, Refusal::RolledOver(ours[1].clone()));
     }
     // A server gives the last number again and again, so the order would depend on the GUIDs.
     let ours = children([5, i32::MAX]);
-    let refused = standing(Naming::LOCK, &ours, &ours[0]).unwrap_err();
+    let refused = position_of(Naming::LOCK, &ours, &ours[0]).unwrap_err();
     assert_eq!(refused, Refusal::RolledOver(ours[1].clone()));
     assert_eq!(sequence("lock--000000001"), Some(-1));
     assert_eq!(sequence("lock--2147483648"), Some(i32::MIN));
@@ -83,15 +83,15 @@ fn negative_sequence_numbers_are_refused() {
 fn contenders_are_ordered_by_number_and_not_by_text() {
     // In text order, kazoo's name comes before Curator's.
     let ours = vec![format!("{KAZOO}0000000010"), format!("{CURATOR}0000000009")];
-    assert_eq!(standing(Naming::LOCK, &ours, &ours[1]), Ok(Standing::Held));
-    assert_eq!(standing(Naming::LOCK, &ours, &ours[0]), Ok(behind(&ours[1], 1)));
+    assert_eq!(position_of(Naming::LOCK, &ours, &ours[1]), Ok(QueuePosition::Held));
+    assert_eq!(position_of(Naming::LOCK, &ours, &ours[0]), Ok(behind(&ours[1], 1)));
 }
 
 #[test]
 fn contender_without_a_node_has_left_the_queue() {
     let others = children([1, 2]);
     let us = format!("{CURATOR}0000000003");
-    assert_eq!(standing(Naming::LOCK, &others, &us), Ok(Standing::Gone));
+    assert_eq!(position_of(Naming::LOCK, &others, &us), Ok(QueuePosition::Gone));
 }
 
 proptest! {
@@ -118,13 +118,13 @@ proptest! {
     ) {
         for (index, us) in sorted.iter().enumerate() {
             let expected = match index {
-                0 => Standing::Held,
+                0 => QueuePosition::Held,
                 _ => behind(&sorted[index - 1], index),
             };
-            prop_assert_eq!(standing(Naming::LOCK, &shuffled, us), Ok(expected));
+            prop_assert_eq!(position_of(Naming::LOCK, &shuffled, us), Ok(expected));
         }
         for name in &foreign {
-            prop_assert_eq!(standing(Naming::LOCK, &shuffled, name), Ok(Standing::Gone));
+            prop_assert_eq!(position_of(Naming::LOCK, &shuffled, name), Ok(QueuePosition::Gone));
         }
     }
 
@@ -138,8 +138,8 @@ proptest! {
                 (false, _) => format!("x__rlock__{number:010}"),
             })
             .collect();
-        let standing = |us: &String| standing(Naming::READ_WRITE, &names, us).unwrap();
-        let holds = |index: &usize| standing(&names[*index]) == Standing::Held;
+        let position = |us: &String| position_of(Naming::READ_WRITE, &names, us).unwrap();
+        let holds = |index: &usize| position(&names[*index]) == QueuePosition::Held;
         let holders: Vec<_> = (0..modes.len()).filter(holds).collect();
         let readers = modes.iter().take_while(|is_writer| !**is_writer).count();
         let expected = if readers == 0 { modes.len().min(1) } else { readers };
@@ -147,7 +147,7 @@ proptest! {
         for index in expected..modes.len() {
             let writers = |at: &usize| modes[index] || modes[*at];
             let last = (0..index).rfind(writers).unwrap();
-            let Standing::Behind(behind) = standing(&names[index]) else { panic!("must wait") };
+            let QueuePosition::Predecessors(behind) = position(&names[index]) else { panic!("must wait") };
             prop_assert_eq!((behind.of, behind.position), (&names[last][..], index));
         }
     }
@@ -158,12 +158,12 @@ proptest! {
     ) {
         let expected = text.parse().ok().filter(|_| text.len() >= DIGITS).map(Sequence);
         let name = format!("x-lock-{text}");
-        prop_assert_eq!(Naming::LOCK.contending(&name).map(|it| it.sequence), expected);
+        prop_assert_eq!(Naming::LOCK.parse_contender(&name).map(|it| it.sequence), expected);
     }
 }
 
-fn behind(of: &str, position: usize) -> Standing<'_> {
-    Standing::Behind(Behind { of, position })
+fn behind(of: &str, position: usize) -> QueuePosition<'_> {
+    QueuePosition::Predecessors(Predecessors { of, position })
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn nodes_of_another_recipe_cause_an_error() {
         "x__rlock__0000000001",
     ] {
         let children = vec![format!("{CURATOR}0000000002"), other.to_owned()];
-        let refused = standing(Naming::LOCK, &children, &children[0]).unwrap_err();
+        let refused = position_of(Naming::LOCK, &children, &children[0]).unwrap_err();
         assert_eq!(refused, Refusal::OtherRecipe(other.to_owned()));
     }
     let both = vec![LEASES.to_owned(), LOCKS.to_owned()];
@@ -204,9 +204,9 @@ fn nodes_of_another_recipe_cause_an_error() {
 fn waits_for(naming: Naming, options: &LockOptions, stem: &str) -> Result<bool, Refusal> {
     let ours = naming.prefix(options, Mode::Shared, GUID) + "0000000008";
     let children = [format!("{stem}0000000007"), ours.clone()];
-    let standing = naming.standing(&children, &ours, options, |_| {})?;
-    assert!([Standing::Held, behind(&children[0], 1)].contains(&standing), "{standing:?}");
-    Ok(standing != Standing::Held)
+    let position = naming.position_of(&children, &ours, options, |_| {})?;
+    assert!([QueuePosition::Held, behind(&children[0], 1)].contains(&position), "{position:?}");
+    Ok(position != QueuePosition::Held)
 }
 
 #[test]
@@ -238,7 +238,7 @@ fn refusal_of_a_named_lock_names_the_prefix_with_which_the_lock_waits() {
     let plain = [("n-".to_owned(), "n-"), ("x-0x1f-".to_owned(), "x-")];
     for (stem, name) in plain.into_iter().chain(["job-", "job1", ""].map(protected)) {
         let child = format!("{stem}0000000007");
-        assert!(none_contends(std::slice::from_ref(&child)).is_err(), "{stem}");
+        assert!(check_no_contenders(std::slice::from_ref(&child)).is_err(), "{stem}");
         let refusal = Refusal::NamedLock { child: child.into(), name: name.into() };
         for naming in [Naming::LOCK, Naming::READ_WRITE, Naming::LATCH] {
             assert_eq!(waits_for(naming, &LockOptions::new(), &stem), Err(refusal.clone()));
@@ -269,8 +269,8 @@ fn only_sequential_children_are_reported_as_ignored() {
     ] {
         let mut ignored = None;
         let report = |child: &str| ignored = Some(child.to_owned());
-        let standing = Naming::LOCK.standing([other, &ours], &ours, &LockOptions::new(), report);
-        assert_eq!(standing, Ok(Standing::Held), "{other}");
+        let position = Naming::LOCK.position_of([other, &ours], &ours, &LockOptions::new(), report);
+        assert_eq!(position, Ok(QueuePosition::Held), "{other}");
         assert_eq!(ignored.as_deref(), is_reported.then_some(other));
     }
 }

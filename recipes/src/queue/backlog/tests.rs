@@ -13,7 +13,7 @@ const STEPS_MAX: usize = 10_000;
 /// A queue as the servers have it.
 struct Model {
     order: Order,
-    items: BTreeMap<Place, Stored>,
+    items: BTreeMap<ItemPosition, Stored>,
     puts: u32,
     zxid: i64,
     now: Duration,
@@ -67,14 +67,14 @@ impl Model {
     }
 
     /// Returns when an item without a claim can be taken.
-    fn due(&self, place: &Place, item: &Stored) -> Option<Duration> {
+    fn due(&self, place: &ItemPosition, item: &Stored) -> Option<Duration> {
         let ms = if self.order == Order::Due { place.rank.unsigned_abs() } else { 0 };
         let end = item.delay.map_or(Duration::ZERO, |(end, _)| end);
         (!item.is_claimed).then(|| end.max(Duration::from_millis(ms)))
     }
 
-    fn first(&self) -> Option<Place> {
-        let is_free = |(place, item): &(&Place, &Stored)| {
+    fn first(&self) -> Option<ItemPosition> {
+        let is_free = |(place, item): &(&ItemPosition, &Stored)| {
             self.due(place, item).is_some_and(|it| it <= self.now)
         };
         self.items.iter().find(is_free).map(|(place, _)| place.clone())
@@ -91,7 +91,7 @@ impl Model {
         Listing { items, claims, puts: (Zxid(1), self.puts), is_watched }
     }
 
-    fn read(&self, place: &Place) -> Delay {
+    fn read(&self, place: &ItemPosition) -> Delay {
         match self.items.get(place).and_then(|item| item.delay) {
             None => Delay::None,
             Some((end, czxid)) if end <= self.now => Delay::Over(Some(czxid)),
@@ -117,7 +117,7 @@ impl Model {
     }
 
     /// Runs a call while nothing else happens. Returns `None` if it gives up or would wait forever.
-    fn take(&mut self, backlog: &mut Backlog, role: Role) -> Option<Place> {
+    fn take(&mut self, backlog: &mut Backlog, role: Role) -> Option<ItemPosition> {
         let (mut search, mut input) = (backlog.search(role), Input::Begin);
         for _ in 0..STEPS_MAX {
             self.zxid += 1;
@@ -132,7 +132,7 @@ impl Model {
                 Step::List { watch } => Input::Listed(self.list(watch)),
                 Step::CountPuts => Input::Counted((Zxid(1), self.puts)),
                 Step::ReadDelays(places) => {
-                    let read = |(place, _): &(Place, _)| (place.clone(), self.read(place));
+                    let read = |(place, _): &(ItemPosition, _)| (place.clone(), self.read(place));
                     Input::DelaysRead(places.iter().map(read).collect())
                 }
                 Step::Wait(Some(time)) => {
@@ -151,7 +151,7 @@ impl Model {
         panic!("the search does not end");
     }
 
-    fn end(&mut self, backlog: &mut Backlog, place: Place, end: End) {
+    fn end(&mut self, backlog: &mut Backlog, place: ItemPosition, end: End) {
         match end {
             End::Acknowledge => drop(self.items.remove(&place)),
             End::Keep => {}

@@ -114,7 +114,7 @@ impl ItemSource for ShardedQueue {
             let Some((queue, item)) = found else { return Ok(None) };
             if let Some(delivery) = queue.claim(item).await? {
                 queue.consumer.won(false);
-                waiting.served();
+                waiting.finish_wait();
                 return Ok(Some(delivery));
             }
             // All clients that wait are woken by each new item. Random pauses spread them.

@@ -86,7 +86,7 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Req
 }
 
 /// Returns the command or option that was probably meant by a mistyped word.
-pub(super) fn meant(word: &str) -> Option<&'static str> {
+pub(super) fn suggestion(word: &str) -> Option<&'static str> {
     let names = COMMANDS.iter().map(|(name, _)| *name).chain(OTHER_WORDS);
     let distances = names.map(|name| (wrong_letters(word, name), name));
     let (wrong, name) = distances.min_by_key(|(wrong, _)| *wrong)?;
@@ -94,7 +94,7 @@ pub(super) fn meant(word: &str) -> Option<&'static str> {
 }
 
 fn unknown(word: &str) -> String {
-    match meant(word) {
+    match suggestion(word) {
         Some(meant) => format!("{word}: no such command or option; did you mean {meant}?"),
         None => format!("{word}: no such command or option"),
     }
@@ -195,7 +195,7 @@ mod tests {
             assert!(error.ends_with(&format!("; did you mean {meant}?")), "{line}: {error}");
         }
         for word in ["-x", "--fast", "zoo.cfg", "-Xmx1g", ""] {
-            assert_eq!(meant(word), None, "{word}");
+            assert_eq!(suggestion(word), None, "{word}");
         }
     }
 

@@ -83,7 +83,7 @@ fn answer(request: Request) -> io::Result<()> {
         Request::Version => print(concat!("znode-server ", env!("CARGO_PKG_VERSION"), "\n")),
         Request::Ephemeral(count) => serve::in_memory(count),
         Request::Run(file) => {
-            let meant = file.to_str().and_then(command_line::meant);
+            let meant = file.to_str().and_then(command_line::suggestion);
             let file = Path::new(&file);
             if let Some(meant) = meant.filter(|_| !file.exists()) {
                 let file = file.display();

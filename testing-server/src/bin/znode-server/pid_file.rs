@@ -26,7 +26,7 @@ pub(super) struct PidFile {
 }
 
 /// A PID file that contains the number of this process. Dropping this value deletes the file.
-pub(super) struct Held(PathBuf);
+pub(super) struct OwnedPidFile(PathBuf);
 
 impl PidFile {
     /// Returns the PID file that the environment variable `ZOOPIDFILE` names, as for Apache's
@@ -143,7 +143,7 @@ impl PidFile {
     ///
     /// # Errors
     /// The file cannot be written.
-    pub(super) fn hold(&self) -> io::Result<Held> {
+    pub(super) fn hold(&self) -> io::Result<OwnedPidFile> {
         let mut unnamed = self.path.clone().into_os_string();
         unnamed.push(".new");
         let folder = self.path.parent().map_or(Ok(()), fs::create_dir_all);
@@ -151,7 +151,7 @@ impl PidFile {
             .and_then(|()| fs::write(&unnamed, std::process::id().to_string()))
             .and_then(|()| fs::rename(&unnamed, &self.path))
             .map_err(|error| self.wrong(&format!("cannot write it: {error}")))?;
-        Ok(Held(self.path.clone()))
+        Ok(OwnedPidFile(self.path.clone()))
     }
 
     fn wrong(&self, what: &impl std::fmt::Display) -> io::Error {
@@ -159,7 +159,7 @@ impl PidFile {
     }
 }
 
-impl Drop for Held {
+impl Drop for OwnedPidFile {
     fn drop(&mut self) {
         // If the file does not exist any more, another process has deleted it on purpose.
         let _ = fs::remove_file(&self.0);

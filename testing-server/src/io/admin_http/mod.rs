@@ -67,12 +67,12 @@ impl From<Answer> for Reply {
 /// The HTTP server of one port.
 #[derive(Debug, Clone)]
 pub(crate) struct AdminHttp {
-    what: What,
+    what: Endpoint,
     connections: Arc<Semaphore>,
 }
 
 #[derive(Debug, Clone)]
-enum What {
+enum Endpoint {
     Commands(Arc<Commands>),
     Metrics,
 }
@@ -80,15 +80,15 @@ enum What {
 impl AdminHttp {
     /// Creates the admin server.
     pub(crate) fn commands(port: &AdminPort) -> Self {
-        Self::of(What::Commands(Arc::new(Commands::new(port.clone()))))
+        Self::of(Endpoint::Commands(Arc::new(Commands::new(port.clone()))))
     }
 
     /// Creates the server for Prometheus metrics.
     pub(crate) fn metrics() -> Self {
-        Self::of(What::Metrics)
+        Self::of(Endpoint::Metrics)
     }
 
-    fn of(what: What) -> Self {
+    fn of(what: Endpoint) -> Self {
         Self { what, connections: Arc::new(Semaphore::new(CONNECTIONS_MAX)) }
     }
 
@@ -106,8 +106,8 @@ impl AdminHttp {
             return;
         };
         let idle = match &self.what {
-            What::Commands(commands) => commands.idle_timeout(),
-            What::Metrics => METRICS_IDLE,
+            Endpoint::Commands(commands) => commands.idle_timeout(),
+            Endpoint::Metrics => METRICS_IDLE,
         };
         let service = service_fn(|request: Request<Incoming>| {
             let reply = self.what.answer(&shared, peer, &request);
@@ -132,7 +132,7 @@ impl AdminHttp {
     }
 }
 
-impl What {
+impl Endpoint {
     fn answer<B>(&self, shared: &Shared, peer: SocketAddr, request: &Request<B>) -> Reply {
         if request.method() != Method::GET && request.method() != Method::HEAD {
             return status(StatusCode::METHOD_NOT_ALLOWED).into();

@@ -39,7 +39,7 @@ impl Kind {
 
 /// A data file of a server.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Named {
+pub(crate) struct DataFileName {
     /// The zxid in the name of the file.
     pub(crate) zxid: Zxid,
     /// The compression of the file. Logs are never compressed.
@@ -58,15 +58,20 @@ pub(crate) fn file(dir: &Path, kind: Kind, zxid: Zxid) -> PathBuf {
 }
 
 /// Returns all files of a kind, sorted by zxid.
-pub(crate) fn files(storage: &impl Storage, dir: &Path, kind: Kind) -> io::Result<Vec<Named>> {
+pub(crate) fn files(
+    storage: &impl Storage,
+    dir: &Path,
+    kind: Kind,
+) -> io::Result<Vec<DataFileName>> {
     let folder = folder(dir);
     let paths = storage.list(&folder).map_err(|error| at(&folder, &error))?;
-    let mut found: Vec<Named> = paths.into_iter().filter_map(|path| named(path, kind)).collect();
+    let mut found: Vec<DataFileName> =
+        paths.into_iter().filter_map(|path| named(path, kind)).collect();
     found.sort_unstable();
     Ok(found)
 }
 
-fn named(path: PathBuf, kind: Kind) -> Option<Named> {
+fn named(path: PathBuf, kind: Kind) -> Option<DataFileName> {
     let rest = path.file_name()?.to_str()?.strip_prefix(kind.prefix())?;
     let (hex, compression) = match rest.split_once('.') {
         None => (rest, Compression::None),
@@ -75,7 +80,7 @@ fn named(path: PathBuf, kind: Kind) -> Option<Named> {
         Some(_) => return None,
     };
     let zxid = i64::from_str_radix(hex, 16).ok().filter(|zxid| *zxid >= 0).map(Zxid)?;
-    Some(Named { zxid, compression, path })
+    Some(DataFileName { zxid, compression, path })
 }
 
 /// The name of a file that an operator or `zkServer-initialize.sh` creates beside `myid`. The file
@@ -157,7 +162,7 @@ pub(super) fn prepare(storage: &impl Storage, options: &DiskOptions) -> io::Resu
 pub(super) fn purge(storage: &impl Storage, options: &DiskOptions) -> io::Result<()> {
     let Some(kept) = options.snapshots_kept else { return Ok(()) };
     let snapshots = files(storage, &options.data_dir, Kind::Snapshot)?;
-    let mut whole = snapshots.iter().rev().filter(|named| is_whole(storage, named));
+    let mut whole = snapshots.iter().rev().filter(|named| is_complete(storage, named));
     let Some(oldest) = whole.nth(kept.max(SNAPSHOTS_KEPT_MIN) - 1) else {
         return Ok(());
     };
@@ -166,7 +171,7 @@ pub(super) fn purge(storage: &impl Storage, options: &DiskOptions) -> io::Result
     let needed = logs.iter().rev().map(|log| log.zxid).find(|zxid| *zxid <= oldest);
     let old_logs = logs.iter().filter(|log| Some(log.zxid) < needed);
     let old_snapshots = snapshots.iter().filter(|snapshot| snapshot.zxid < oldest);
-    for Named { path, .. } in old_logs.chain(old_snapshots) {
+    for DataFileName { path, .. } in old_logs.chain(old_snapshots) {
         tracing::debug!(path = %path.display(), "deleting an old snapshot or transaction log");
         storage.remove(path).map_err(|error| at(path, &error))?;
     }
@@ -174,7 +179,7 @@ pub(super) fn purge(storage: &impl Storage, options: &DiskOptions) -> io::Result
 }
 
 /// Returns whether a snapshot is complete. A compressed snapshot must be read as a whole for this.
-fn is_whole(storage: &impl Storage, named: &Named) -> bool {
+fn is_complete(storage: &impl Storage, named: &DataFileName) -> bool {
     match named.compression {
         Compression::None => {
             let tail = storage.read_tail(&named.path, 10);

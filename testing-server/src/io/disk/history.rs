@@ -8,7 +8,7 @@ use znode::proto::Zxid;
 
 use super::DiskOptions;
 use super::directory::{Kind, at, file, files, folder, sync_folder, unusable};
-use super::load::{REPLACE_DATA, renew};
+use super::load::{REPLACE_DATA, rewrite_log};
 use super::storage::{Storage, StoredFile as _};
 use crate::core::input::EpochKind;
 use crate::core::log::record::Logged;
@@ -163,7 +163,7 @@ pub(super) fn truncate(
         }
         if is_cut {
             bytes.truncate(kept);
-            renew(storage, &log.path, bytes)?;
+            rewrite_log(storage, &log.path, bytes)?;
         }
         break;
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use znode::proto::Zxid;
 
 use super::directory::{
-    Kind, Named, at, files, folder, forget_initial, is_initial, prepare, purge, sync_folder,
+    DataFileName, Kind, at, files, folder, forget_initial, is_initial, prepare, purge, sync_folder,
     unusable,
 };
 use super::snapshot_file::{self, SnapshotFile};
@@ -159,7 +159,7 @@ fn check_places(storage: &impl Storage, options: &DiskOptions) -> io::Result<()>
     let mut misplaced = files(storage, &options.data_dir, Kind::Log)?;
     misplaced.append(&mut files(storage, &options.log_dir, Kind::Snapshot)?);
     match misplaced.first() {
-        Some(Named { path, .. }) => Err(unusable(
+        Some(DataFileName { path, .. }) => Err(unusable(
             path,
             "the file is in the wrong directory: transaction logs must be in dataLogDir, snapshots \
              in dataDir",
@@ -172,10 +172,11 @@ fn check_places(storage: &impl Storage, options: &DiskOptions) -> io::Result<()>
 fn newest(
     storage: &impl Storage,
     settings: &Settings,
-    snapshots: &[Named],
+    snapshots: &[DataFileName],
 ) -> io::Result<Option<Replica>> {
     let mut last_error = None;
-    for Named { zxid, compression, path } in snapshots.iter().rev().take(SNAPSHOTS_TRIED_MAX) {
+    for DataFileName { zxid, compression, path } in snapshots.iter().rev().take(SNAPSHOTS_TRIED_MAX)
+    {
         let replica = snapshot_file::read(storage, path, *compression)?.and_then(|bytes| {
             let snapshot = Snapshot::read(&bytes).map_err(|damage| damage.to_string())?;
             // A snapshot that was written while the server was running may contain later
@@ -215,10 +216,10 @@ fn empty(
     storage: &impl Storage,
     options: &DiskOptions,
     settings: &Settings,
-    logs: &[Named],
+    logs: &[DataFileName],
 ) -> io::Result<(Replica, bool)> {
     let mut has_logs = false;
-    for Named { path, .. } in logs {
+    for DataFileName { path, .. } in logs {
         let bytes = storage.read(path).map_err(|error| at(path, &error))?;
         let mut reader = LogReader::new(&bytes).map_err(|damage| damaged(path, damage))?;
         let found = reader.next().map_err(|damage| damaged(path, damage))?;
@@ -278,7 +279,7 @@ impl Loaded {
             Some(_) if torn.is_none() && is_synced => Ok(()),
             Some(_) => {
                 bytes.truncate(end);
-                renew(storage, path, bytes)
+                rewrite_log(storage, path, bytes)
             }
         }
     }
@@ -330,7 +331,11 @@ impl Loaded {
 /// before a sync or its sync failed. A power failure would then leave a gap before the next log.
 /// Another sync does not help after a failed one, and overwriting the file would put its data at
 /// risk. So this writes a new file and renames it.
-pub(super) fn renew(storage: &impl Storage, path: &Path, mut whole: Vec<u8>) -> io::Result<()> {
+pub(super) fn rewrite_log(
+    storage: &impl Storage,
+    path: &Path,
+    mut whole: Vec<u8>,
+) -> io::Result<()> {
     let len = whole.len() as u64;
     whole[..HEADER_LEN].copy_from_slice(&FILE_HEADER);
     put_mark(len, &mut whole);

@@ -307,7 +307,7 @@ impl Disk {
         })
     }
 
-    /// Adds a transaction to the queue. [`ring`](Self::ring) wakes the writer.
+    /// Adds a transaction to the queue. [`wake_writer`](Self::wake_writer) wakes the writer.
     fn append(&mut self, zxid: Zxid, entry: &[u8]) {
         let mut waiting = self.queue.lock();
         match waiting.orders.back_mut() {
@@ -350,7 +350,7 @@ impl Disk {
     }
 
     /// Wakes the writer if something was added to the queue.
-    pub(super) fn ring(&mut self) {
+    pub(super) fn wake_writer(&mut self) {
         if mem::take(&mut self.needs_wake) {
             self.queue.bell.notify_one();
         }

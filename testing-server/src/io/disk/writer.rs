@@ -78,13 +78,13 @@ impl Writer {
                 if self.queue.is_abandoned() {
                     return Ok(());
                 }
-                self.carry_out(order)?;
+                self.execute(order)?;
             }
             self.settle_due = now().checked_add(SETTLE_AFTER);
         }
     }
 
-    fn carry_out(&mut self, order: Order) -> io::Result<()> {
+    fn execute(&mut self, order: Order) -> io::Result<()> {
         let Self { store, shared, .. } = self;
         match order {
             Order::Txns(txns) => store.write(&txns, |zxid, sync| {

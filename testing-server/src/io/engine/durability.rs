@@ -93,7 +93,7 @@ impl Engine {
     pub(in crate::io) fn keep_snapshot(&mut self) {
         if let Some(disk) = self.disk.as_mut().filter(|disk| !disk.is_saving()) {
             disk.save_snapshot(self.core.replica.begin_snapshot());
-            disk.ring();
+            disk.wake_writer();
         }
     }
 
@@ -105,7 +105,7 @@ impl Engine {
         let count = std::mem::take(&mut core.replica.applied_count);
         if count > 0 && disk.applied(count) {
             disk.save_snapshot(core.replica.begin_snapshot());
-            disk.ring();
+            disk.wake_writer();
         }
     }
 }

@@ -376,10 +376,10 @@ impl Engine {
                 }
                 Output::Dial { kind, to, addresses } => {
                     let (kind, to, addresses) = (*kind, *to, addresses.clone());
-                    self.tell_peers(Command::Dial { kind, to, addresses });
+                    self.send_to_peers(Command::Dial { kind, to, addresses });
                 }
-                Output::Listen { open } => self.tell_peers(Command::Listen(*open)),
-                Output::Move { addresses } => self.tell_peers(Command::Move(addresses.clone())),
+                Output::Listen { open } => self.send_to_peers(Command::Listen(*open)),
+                Output::Move { addresses } => self.send_to_peers(Command::Move(addresses.clone())),
                 Output::MoveClients { host, port } => {
                     self.new_client_address = Some((host.clone(), *port));
                 }
@@ -406,7 +406,7 @@ impl Engine {
             self.failure.get_or_insert_with(|| Arc::new(io::Error::other(why)));
         }
         if let Some(disk) = &mut self.disk {
-            disk.ring();
+            disk.wake_writer();
         }
         for conn in behind {
             self.core.replica.log_refused_client(self.now, conn, Refusal::UNREAD_REPLIES);
@@ -416,7 +416,7 @@ impl Engine {
     }
 
     /// Passes a command to the task that connects this server to others, if there is one.
-    fn tell_peers(&self, command: Command) {
+    fn send_to_peers(&self, command: Command) {
         if let Some(peers) = &self.peers {
             let _ = peers.send(command);
         }

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::time::sleep;
 use znode::HostPort;
 
-use super::tcp::{TcpPeers, tuned};
+use super::tcp::{TcpPeers, with_socket_options};
 use crate::core::input::LinkKind;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::io::acceptor::socket_error;
@@ -25,7 +25,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 /// The listeners for other servers.
 pub(super) struct PeerListeners {
     /// All places at which other servers may connect to this one.
-    places: Vec<Place>,
+    places: Vec<ListenAddress>,
     /// Whether learners can connect. Otherwise, only the places for elections are open.
     accepts_learners: bool,
     listeners: Vec<PeerListener>,
@@ -35,13 +35,13 @@ pub(super) struct PeerListeners {
 
 /// A host and port at which this server listens, and the purpose of the connections.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Place {
+struct ListenAddress {
     kind: LinkKind,
     host: HostPort,
 }
 
 struct PeerListener {
-    place: Place,
+    place: ListenAddress,
     sockets: SocketOptions,
     state: ListenerState,
 }
@@ -66,14 +66,14 @@ impl TcpPeers {
         listeners
     }
 
-    fn places(&self) -> Vec<Place> {
+    fn places(&self) -> Vec<ListenAddress> {
         let mut places = Vec::new();
         for at in &self.addresses {
             let host = if self.listen_on_all { "0.0.0.0" } else { at.host.as_str() };
             let elections = HostPort::new(host, at.election_port);
-            places.push(Place { kind: LinkKind::Election, host: elections });
+            places.push(ListenAddress { kind: LinkKind::Election, host: elections });
             let learners = HostPort::new(host, at.quorum_port);
-            places.push(Place { kind: LinkKind::Quorum, host: learners });
+            places.push(ListenAddress { kind: LinkKind::Quorum, host: learners });
         }
         places
     }
@@ -99,8 +99,9 @@ impl PeerListeners {
     /// on, so that other servers can connect as soon as they hear from this one.
     fn update(&mut self) {
         let Self { places, accepts_learners, listeners, sockets, .. } = self;
-        let is_needed = |place: &&Place| *accepts_learners || place.kind == LinkKind::Election;
-        let needed: Vec<&Place> = places.iter().filter(is_needed).collect();
+        let is_needed =
+            |place: &&ListenAddress| *accepts_learners || place.kind == LinkKind::Election;
+        let needed: Vec<&ListenAddress> = places.iter().filter(is_needed).collect();
         listeners.retain(|listener| needed.contains(&&listener.place));
         for place in needed {
             // With `quorumListenOnAllIPs`, several addresses can have the same place.
@@ -139,7 +140,9 @@ impl PeerListeners {
                 Ok((stream, address)) => {
                     match descriptors.exceeded(&stream, Caller::Server, shared) {
                         Some(limit) => log_refusal(shared, address, limit),
-                        None => return (kind, tuned(stream, self.keep_alive), address),
+                        None => {
+                            return (kind, with_socket_options(stream, self.keep_alive), address);
+                        }
                     }
                 }
                 Err(error) => {
@@ -161,7 +164,7 @@ impl PeerListener {
     /// Creates a listener. `known` is an address at which the server already listens for the same
     /// host. It needs no lookup, so an elected leader can accept learners even while the name
     /// server does not answer.
-    fn new(place: Place, sockets: SocketOptions, known: Option<SocketAddr>) -> Self {
+    fn new(place: ListenAddress, sockets: SocketOptions, known: Option<SocketAddr>) -> Self {
         let known = known.map(|mut address| {
             address.set_port(place.host.port());
             address

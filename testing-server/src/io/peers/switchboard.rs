@@ -30,7 +30,7 @@ pub(crate) struct Switchboard {
 
 #[derive(Debug, Default)]
 struct Board {
-    servers: BTreeMap<Sid, Jack>,
+    servers: BTreeMap<Sid, Attachment>,
     /// The faults in each direction between two servers.
     valves: BTreeMap<(Sid, Sid), Arc<Valve>>,
     /// The servers that are paused.
@@ -44,7 +44,7 @@ struct Board {
 
 /// A connected server.
 #[derive(Debug)]
-struct Jack {
+struct Attachment {
     incoming: UnboundedSender<Incoming>,
     /// Whether the server accepts learners.
     is_listening: bool,
@@ -174,7 +174,7 @@ impl Plug {
     /// replaces a previous server with the same number.
     pub(super) fn plug_in(&mut self) -> UnboundedReceiver<Incoming> {
         let (incoming, arrivals) = unbounded_channel();
-        let jack = Jack { incoming, is_listening: false };
+        let jack = Attachment { incoming, is_listening: false };
         self.switchboard.lock().servers.insert(self.sid, jack);
         arrivals
     }

@@ -70,7 +70,7 @@ impl TcpPeers {
                     address.set_port(port);
                     match connect(address, peers.dial_timeout).await {
                         Ok(stream) => {
-                            let stream = tuned(stream, peers.keep_alive);
+                            let stream = with_socket_options(stream, peers.keep_alive);
                             return peers.connected(&host, stream, &shared).await;
                         }
                         Err(error) if needs_warning(&error) => {
@@ -169,7 +169,7 @@ impl TcpPeers {
 
 /// Disables Nagle's algorithm, and enables keep-alive if requested. Packets are written in one
 /// piece, so waiting for more data would only delay them.
-pub(super) fn tuned(stream: TcpStream, keep_alive: bool) -> TcpStream {
+pub(super) fn with_socket_options(stream: TcpStream, keep_alive: bool) -> TcpStream {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "cannot set TCP_NODELAY; using the connection without it");
     }

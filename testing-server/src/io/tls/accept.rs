@@ -63,7 +63,7 @@ impl TlsAcceptor {
         };
         match handshake {
             Ok(stream) => {
-                tell_who(&shared, conn, &stream);
+                report_client_certificate(&shared, conn, &stream);
                 Connection::new(shared, conn, peer, stream).await;
             }
             Err(error) => refuse(&shared, conn, peer, &error),
@@ -82,7 +82,7 @@ impl std::fmt::Debug for TlsAcceptor {
     }
 }
 
-fn tell_who(shared: &Shared, conn: ConnId, stream: &TlsStream<TcpStream>) {
+fn report_client_certificate(shared: &Shared, conn: ConnId, stream: &TlsStream<TcpStream>) {
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let subject = certificate.map(|certificate| super::subject::subject(certificate));
     let subject = subject.as_ref().map(|subject| subject.as_deref().ok_or(()));

@@ -137,7 +137,7 @@ mod tests {
         let text = String::from_utf8_lossy(content.bytes.expose()).trim().to_owned();
         match text.ends_with('.') {
             true => Ok(text),
-            false => Err(ServerTlsError::said(&store.place(), "is incomplete")),
+            false => Err(ServerTlsError::invalid(&store.place(), "is incomplete")),
         }
     }
 

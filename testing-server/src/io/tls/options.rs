@@ -167,7 +167,7 @@ impl ServerTls {
         certificates: &Certificates,
     ) -> Result<ClientVerifier, ServerTlsError> {
         let (Some(store), Some(trust)) = (&self.trusted, certificates.trust()) else {
-            return Err(ServerTlsError::said(
+            return Err(ServerTlsError::invalid(
                 "ssl.trustStore.location",
                 "must be set unless ssl.clientAuth=none; the default is ssl.clientAuth=need",
             ));
@@ -203,7 +203,7 @@ impl ServerTlsError {
         Self { place: place.to_owned(), what, source: Some(Box::new(source)) }
     }
 
-    pub(super) fn said(place: &str, what: impl Into<String>) -> Self {
+    pub(super) fn invalid(place: &str, what: impl Into<String>) -> Self {
         Self { place: place.to_owned(), what: what.into(), source: None }
     }
 

@@ -85,7 +85,10 @@ impl PeerTls {
 
     fn settings(&self, certificates: &Certificates) -> Result<Settings, ServerTlsError> {
         let trust = certificates.trust().ok_or_else(|| {
-            ServerTlsError::said("ssl.quorum.trustStore.location", "must be set for sslQuorum=true")
+            ServerTlsError::invalid(
+                "ssl.quorum.trustStore.location",
+                "must be set for sslQuorum=true",
+            )
         })?;
         let acceptor = TlsAcceptor::from(self.tls.server_config(certificates)?);
         let connector = self.connector(certificates, Arc::clone(&trust))?;

@@ -1,6 +1,6 @@
 //! Finds the frames in the data from a server, so that the triggers of a proxy can count them.
 
-use super::rules::{Fate, Triggers};
+use super::rules::{FrameAction, Triggers};
 
 /// The length of the field with which each frame begins.
 const PREFIX_LEN: usize = 4;
@@ -37,7 +37,7 @@ enum Position {
 impl Frames {
     /// Adds a piece of data, and returns the bytes to forward and whether to close the connection
     /// after them.
-    pub(super) fn judge(&mut self, piece: &[u8], triggers: &Triggers) -> (Vec<u8>, bool) {
+    pub(super) fn filter(&mut self, piece: &[u8], triggers: &Triggers) -> (Vec<u8>, bool) {
         let mut bytes = std::mem::take(&mut self.held);
         bytes.extend_from_slice(piece);
         let mut passed = 0;
@@ -67,12 +67,14 @@ impl Frames {
                     (PREFIX_LEN + len, header)
                 }
             };
-            let fate = triggers.judge(header, !self.greeted);
+            let fate = triggers.filter(header, !self.greeted);
             self.greeted = true;
             match (fate, self.position) {
-                (Fate::Lost, _) => return (bytes[..passed].to_vec(), true),
-                (_, Position::Unframed) => return (bytes, fate == Fate::Last),
-                _ => self.position = Position::Body { left: len, is_last: fate == Fate::Last },
+                (FrameAction::Lost, _) => return (bytes[..passed].to_vec(), true),
+                (_, Position::Unframed) => return (bytes, fate == FrameAction::Last),
+                _ => {
+                    self.position = Position::Body { left: len, is_last: fate == FrameAction::Last }
+                }
             }
         }
         self.held = bytes.split_off(passed);
@@ -100,7 +102,7 @@ mod tests {
                 arm(&triggers);
                 let mut forwarded = Vec::new();
                 let is_cut = data.chunks(piece_len).any(|piece| {
-                    let (pass, is_cut) = frames.judge(piece, &triggers);
+                    let (pass, is_cut) = frames.filter(piece, &triggers);
                     forwarded.extend(pass);
                     is_cut
                 });

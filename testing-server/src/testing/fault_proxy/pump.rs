@@ -131,7 +131,7 @@ async fn write_chunks(
             if half_open {
                 continue;
             }
-            let (pass, cut) = frames.judge(piece, triggers);
+            let (pass, cut) = frames.filter(piece, triggers);
             to.write_all(&pass).await?;
             if cut {
                 to.flush().await?;

@@ -24,10 +24,10 @@ pub(super) struct Rules {
 
 /// The triggers that fire once.
 #[derive(Debug, Default)]
-pub(super) struct Triggers(Mutex<Armed>);
+pub(super) struct Triggers(Mutex<PendingTriggers>);
 
 #[derive(Debug, Default)]
-struct Armed {
+struct PendingTriggers {
     /// The number of frames until the connection is closed.
     frames: Option<u64>,
     lose_reply: bool,
@@ -35,7 +35,7 @@ struct Armed {
 
 /// What the proxy does with a frame from the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum FrameAction {
     Pass,
     /// Forward the frame, then close the connection.
     Last,
@@ -54,27 +54,27 @@ impl Triggers {
 
     /// Decides what to do with a frame that begins with these bytes. `greeting` is true for the
     /// first frame of a connection, the connect response.
-    pub(super) fn judge(&self, frame: &[u8], greeting: bool) -> Fate {
+    pub(super) fn filter(&self, frame: &[u8], greeting: bool) -> FrameAction {
         self.with(|armed| {
             if armed.lose_reply && !greeting && is_reply(frame) {
                 armed.lose_reply = false;
-                return Fate::Lost;
+                return FrameAction::Lost;
             }
             match armed.frames.as_mut() {
-                None => Fate::Pass,
+                None => FrameAction::Pass,
                 Some(left) if *left > 1 => {
                     *left -= 1;
-                    Fate::Pass
+                    FrameAction::Pass
                 }
                 Some(_) => {
                     armed.frames = None;
-                    Fate::Last
+                    FrameAction::Last
                 }
             }
         })
     }
 
-    fn with<T>(&self, change: impl FnOnce(&mut Armed) -> T) -> T {
+    fn with<T>(&self, change: impl FnOnce(&mut PendingTriggers) -> T) -> T {
         change(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
@@ -99,8 +99,8 @@ mod tests {
         let triggers = Triggers::default();
         triggers.cut_after(2);
         let reply = frame(Xid(1));
-        let fates = [(); 3].map(|()| triggers.judge(&reply, false));
-        assert_eq!(fates, [Fate::Pass, Fate::Last, Fate::Pass]);
+        let fates = [(); 3].map(|()| triggers.filter(&reply, false));
+        assert_eq!(fates, [FrameAction::Pass, FrameAction::Last, FrameAction::Pass]);
     }
 
     /// Connect responses, events and replies to pings are never lost.
@@ -108,10 +108,10 @@ mod tests {
     fn only_replies_to_requests_can_be_lost() {
         let triggers = Triggers::default();
         triggers.lose_next_reply();
-        assert_eq!(triggers.judge(&frame(Xid(1)), true), Fate::Pass);
-        assert_eq!(triggers.judge(&frame(Xid::NOTIFICATION), false), Fate::Pass);
-        assert_eq!(triggers.judge(&frame(Xid::PING), false), Fate::Pass);
-        assert_eq!(triggers.judge(&frame(Xid(1)), false), Fate::Lost);
-        assert_eq!(triggers.judge(&frame(Xid(2)), false), Fate::Pass);
+        assert_eq!(triggers.filter(&frame(Xid(1)), true), FrameAction::Pass);
+        assert_eq!(triggers.filter(&frame(Xid::NOTIFICATION), false), FrameAction::Pass);
+        assert_eq!(triggers.filter(&frame(Xid::PING), false), FrameAction::Pass);
+        assert_eq!(triggers.filter(&frame(Xid(1)), false), FrameAction::Lost);
+        assert_eq!(triggers.filter(&frame(Xid(2)), false), FrameAction::Pass);
     }
 }

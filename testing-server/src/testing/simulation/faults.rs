@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use znode::Random;
 
-use super::optional_faults::Optional;
+use super::optional_faults::OptionalFault;
 use crate::LostReply;
 
 /// A fault to inject, or the repair of an earlier fault.
@@ -115,7 +115,7 @@ pub enum Fault {
 impl Fault {
     /// Returns whether this entry repairs the given fault. [`MendAll`](Self::MendAll), which
     /// repairs everything, is not considered here.
-    pub(super) fn mends(&self, broken: &Self) -> bool {
+    pub(super) fn repairs(&self, broken: &Self) -> bool {
         match (self, broken) {
             (Self::Restart(id), Self::Kill(other))
             | (Self::Resume(id), Self::Pause(other))
@@ -140,7 +140,7 @@ impl Fault {
     }
 
     /// Returns whether this entry is a repair.
-    pub(super) fn is_remedy(&self) -> bool {
+    pub(super) fn is_repair(&self) -> bool {
         matches!(
             self,
             Self::Restart(_)
@@ -175,7 +175,7 @@ enum Source {
         clients: usize,
         expires: bool,
         /// Further kinds, each with the average time between its faults.
-        optional: Vec<(Optional, Duration)>,
+        optional: Vec<(OptionalFault, Duration)>,
     },
 }
 
@@ -262,7 +262,7 @@ impl Faults {
         self
     }
 
-    pub(super) fn with(mut self, kind: Optional, every: Duration) -> Self {
+    pub(super) fn with(mut self, kind: OptionalFault, every: Duration) -> Self {
         if let Source::Random { optional, .. } = &mut self.0 {
             optional.push((kind, every.max(Duration::from_millis(1))));
         }

@@ -340,7 +340,7 @@ impl Simulation {
             runtime.unwrap_or_else(|error| panic!("cannot create a tokio runtime: {error}"));
         let world = runtime.block_on(self.begin(recording));
         let run = AssertUnwindSafe(|| runtime.block_on(self.judge(&world, test)));
-        let outcome = catch_unwind(run).unwrap_or_else(|payload| Err(said(&*payload)));
+        let outcome = catch_unwind(run).unwrap_or_else(|payload| Err(panic_message(&*payload)));
         let _guard = runtime.enter();
         let elapsed = world.elapsed();
         if let Some(recording) = recording {
@@ -382,7 +382,7 @@ impl Simulation {
         tokio::spawn(async move { faults.carry_out(plan).await }.boxed());
         tokio::select! {
             biased;
-            said = world.fallen() => Err(said),
+            said = world.first_failure() => Err(said),
             outcome = timeout(self.limit, test(world.clone())) => {
                 let limit = self.limit;
                 outcome.map_err(|_| {
@@ -394,7 +394,7 @@ impl Simulation {
 }
 
 /// Returns the message of a panic.
-fn said(payload: &(dyn Any + Send)) -> String {
+fn panic_message(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
     text.unwrap_or("a panic without a message").to_owned()

@@ -9,7 +9,7 @@ use crate::LostReply;
 
 /// A kind of fault that [`Faults::random`] does not inject by itself.
 #[derive(Debug, Clone)]
-pub(super) enum Optional {
+pub(super) enum OptionalFault {
     PausedClients,
     LostReplies,
     Deletions { below: String },
@@ -32,38 +32,38 @@ pub(super) enum Optional {
 impl Faults {
     /// Adds [`Fault::PauseClient`], often for a moment, sometimes for up to 20 seconds.
     pub fn with_paused_clients(self, every: Duration) -> Self {
-        self.with(Optional::PausedClients, every)
+        self.with(OptionalFault::PausedClients, every)
     }
 
     /// Adds [`Fault::LoseReply`], for requests that create, delete, write or read nodes, and for
     /// transactions.
     pub fn with_lost_replies(self, every: Duration) -> Self {
-        self.with(Optional::LostReplies, every)
+        self.with(OptionalFault::LostReplies, every)
     }
 
     /// Adds [`Fault::DeleteBelow`]: an operator deletes any node below this path.
     pub fn with_deletions(self, below: impl Into<String>, every: Duration) -> Self {
-        self.with(Optional::Deletions { below: below.into() }, every)
+        self.with(OptionalFault::Deletions { below: below.into() }, every)
     }
 
     /// Adds [`Fault::Wipe`]: single servers lose their data, but the ensemble does not.
     pub fn with_wiped_servers(self, every: Duration) -> Self {
-        self.with(Optional::WipedServers, every)
+        self.with(OptionalFault::WipedServers, every)
     }
 
     /// Adds [`Fault::Backup`] with a later [`Fault::Restore`], and [`Fault::WipeAll`]. The ensemble
     /// then loses acknowledged writes.
     pub fn with_restores(self, every: Duration) -> Self {
-        self.with(Optional::Restores, every)
+        self.with(OptionalFault::Restores, every)
     }
 
     /// Adds [`Fault::Leave`] with a later [`Fault::Join`].
     pub fn with_member_changes(self, every: Duration) -> Self {
-        self.with(Optional::MemberChanges, every)
+        self.with(OptionalFault::MemberChanges, every)
     }
 }
 
-impl Optional {
+impl OptionalFault {
     /// Returns the number of the stream of random numbers for this kind. Clients use low numbers.
     pub(super) fn stream(&self) -> u64 {
         let kind = match self {
@@ -103,7 +103,7 @@ impl Optional {
             Self::MemberChanges => (Fault::Leave(server), Some(Fault::Join(server))),
         };
         // The repair of an earlier fault would cut this one short, and long faults would be rare.
-        if draw.plan.iter().any(|(at, planned)| *at >= now && planned.mends(&fault)) {
+        if draw.plan.iter().any(|(at, planned)| *at >= now && planned.repairs(&fault)) {
             return;
         }
         draw.plan.push((now, fault));

@@ -70,7 +70,7 @@ impl Program {
     }
 
     /// Returns whether the program is paused. If so, the task is woken when the program resumes.
-    fn holds_back(&self, task: &Waker) -> bool {
+    fn park_if_paused(&self, task: &Waker) -> bool {
         let mut held_back = self.lock();
         let Some(tasks) = &mut *held_back else { return false };
         if !tasks.iter().any(|known| known.will_wake(task)) {
@@ -110,7 +110,7 @@ impl Future for Task {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Self { future, program } = &mut *self;
-        if program.as_ref().is_some_and(|program| program.holds_back(cx.waker())) {
+        if program.as_ref().is_some_and(|program| program.park_if_paused(cx.waker())) {
             return Poll::Pending;
         }
         let _entered = Entered::new(program);

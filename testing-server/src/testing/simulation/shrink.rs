@@ -18,10 +18,12 @@ const RUNS_MAX: usize = 200;
 /// with its repair. A repair that may undo a fault injected by the test itself is kept. The run
 /// with the remaining faults is drawn as a timeline.
 pub(super) fn shrink(simulation: &Simulation, failure: Failure, test: &Test<'_>) -> Failure {
-    let again = match quietly(|| simulation.run_once(test, None)) {
+    let again = match without_output(|| simulation.run_once(test, None)) {
         Err(again) if is_same(&again, &failure) => again,
-        Err(again) => return drifting(failure, &format!("failed differently: {}", again.said)),
-        Ok(_) => return drifting(failure, "passed"),
+        Err(again) => {
+            return note_nondeterminism(failure, &format!("failed differently: {}", again.said));
+        }
+        Ok(_) => return note_nondeterminism(failure, "passed"),
     };
     let plan = simulation.plan();
     let units = Units::of(&plan);
@@ -33,7 +35,7 @@ pub(super) fn shrink(simulation: &Simulation, failure: Failure, test: &Test<'_>)
         }
         let chosen = units.chosen(kept);
         let simulation = simulation.clone().faults(Faults::exactly(plan.only(&chosen)));
-        let again = quietly(|| simulation.run_once(test, None).err())?;
+        let again = without_output(|| simulation.run_once(test, None).err())?;
         is_same(&again, &failure).then(|| units.happened(again, kept))
     };
     let all: Vec<usize> = units.optional.clone();
@@ -59,13 +61,13 @@ fn draw(simulation: &Simulation, plan: &Plan, failure: Failure, test: &Test<'_>)
     let plan = Plan { faults: failure.faults.clone(), until: plan.until };
     let repeated = simulation.clone().faults(Faults::exactly(plan));
     let recording = Arc::new(Recording::default());
-    match quietly(|| repeated.run_once(test, Some(&recording))) {
+    match without_output(|| repeated.run_once(test, Some(&recording))) {
         Err(again) if is_same(&again, &failure) => {
             let file = simulation.requested_timeline();
             let file = file.unwrap_or_else(|| timeline_file::of_failure(simulation.seed));
             again.drawn(&file, &recording, Some(unneeded_faults))
         }
-        _ => drifting(failure, "had another result"),
+        _ => note_nondeterminism(failure, "had another result"),
     }
 }
 
@@ -77,7 +79,7 @@ fn is_same(one: &Failure, other: &Failure) -> bool {
 }
 
 /// Adds to the message of a failure that a second run with the same seed had a different result.
-fn drifting(failure: Failure, again: &str) -> Failure {
+fn note_nondeterminism(failure: Failure, again: &str) -> Failure {
     let why = "the test depends on more than the seed";
     Failure {
         said: format!("{}\n({why}: a second run with the same seed {again})", failure.said),
@@ -100,7 +102,7 @@ impl Units {
         let faults: Vec<&Fault> = plan.faults.iter().map(|(_, fault)| fault).collect();
         let remedy = |at: usize| {
             let mut later = (at + 1)..faults.len();
-            later.find(|remedy| faults[*remedy].mends(faults[at]))
+            later.find(|remedy| faults[*remedy].repairs(faults[at]))
         };
         let remedies: Vec<_> = (0..faults.len()).map(remedy).collect();
         let is_optional = |at: &usize| match faults[*at] {
@@ -108,7 +110,7 @@ impl Units {
             _ if remedies.contains(&Some(*at)) => false,
             // A repair without a matching fault in the plan may repair a fault that the test
             // injects itself.
-            remedy if remedy.is_remedy() => faults[..*at].iter().any(|fault| remedy.mends(fault)),
+            remedy if remedy.is_repair() => faults[..*at].iter().any(|fault| remedy.repairs(fault)),
             _ => true,
         };
         Self { optional: (0..faults.len()).filter(is_optional).collect(), remedies }
@@ -116,10 +118,10 @@ impl Units {
 
     /// Returns the entries that remain in the plan if only `kept` remain of the optional ones.
     fn chosen(&self, kept: &[usize]) -> Vec<usize> {
-        let is_remedy = |at: usize| self.remedies.contains(&Some(at));
+        let is_repair = |at: usize| self.remedies.contains(&Some(at));
         let is_needed = |at: usize| kept.iter().any(|kept| self.remedies[*kept] == Some(at));
         let is_left = |at: &usize| match at {
-            at if is_remedy(*at) => is_needed(*at),
+            at if is_repair(*at) => is_needed(*at),
             at => kept.contains(at) || !self.optional.contains(at),
         };
         (0..self.remedies.len()).filter(is_left).collect()
@@ -143,7 +145,7 @@ thread_local! {
 
 /// Runs a function whose panics are expected, without printing them or anything that is logged. A
 /// search repeats the test many times, and the log of the first run already shows the failure.
-fn quietly<T>(run: impl FnOnce() -> T) -> T {
+fn without_output<T>(run: impl FnOnce() -> T) -> T {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let before = take_hook();
@@ -153,15 +155,15 @@ fn quietly<T>(run: impl FnOnce() -> T) -> T {
             }
         }));
     });
-    struct Loud;
+    struct RestoreOutput;
 
-    impl Drop for Loud {
+    impl Drop for RestoreOutput {
         fn drop(&mut self) {
             IS_QUIET.set(false);
         }
     }
 
     IS_QUIET.set(true);
-    let _loud = Loud;
+    let _loud = RestoreOutput;
     with_default(NoSubscriber::default(), run)
 }

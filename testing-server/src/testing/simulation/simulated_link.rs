@@ -149,7 +149,7 @@ impl SimulatedLink {
     }
 
     /// Ends all faults on this link.
-    pub(super) fn mend(&self) {
+    pub(super) fn repair(&self) {
         self.change(|state| {
             state.latency_ms = (1, 2);
             state.stalled = [false; 2];
@@ -230,7 +230,7 @@ impl SimulatedLink {
             recorded.arrived(direction, bytes.len());
         }
         let is_told = direction == Direction::ToClient;
-        if let Some(session) = pieces.greeting.take_in(bytes).filter(|_| is_told) {
+        if let Some(session) = pieces.greeting.push_bytes(bytes).filter(|_| is_told) {
             let sessions = &mut self.lock().sessions;
             if !sessions.contains(&session) {
                 sessions.push(session);
@@ -272,7 +272,7 @@ impl SimulatedLink {
                         return pending().await;
                     }
                 }
-                read = from.read(&mut buffer), if pieces.takes_more() => {
+                read = from.read(&mut buffer), if pieces.has_room() => {
                     let len = read.unwrap_or(0);
                     if let Some(recorded) = &pieces.recorded {
                         recorded.sent(direction, &buffer[..len]);
@@ -343,7 +343,7 @@ impl Greeting {
 
     /// Adds bytes, and returns the session id once, when its last byte has arrived. Returns `None`
     /// if the server has refused the session.
-    fn take_in(&mut self, bytes: &[u8]) -> Option<SessionId> {
+    fn push_bytes(&mut self, bytes: &[u8]) -> Option<SessionId> {
         let len = bytes.len().min(Self::LEN - self.0.len());
         self.0.extend_from_slice(&bytes[..len]);
         if len == 0 || self.0.len() < Self::LEN {
@@ -355,7 +355,7 @@ impl Greeting {
 }
 
 impl Pieces {
-    fn takes_more(&self) -> bool {
+    fn has_room(&self) -> bool {
         !self.has_ended && !self.is_cut && self.under_way.len() < PIECES_MAX
     }
 
@@ -454,10 +454,10 @@ mod tests {
         let mut bytes = [0; 40];
         bytes[18..20].copy_from_slice(&[1, 2]);
         let mut greeting = Greeting::default();
-        let told: Vec<_> = bytes.iter().map(|byte| greeting.take_in(&[*byte])).collect();
+        let told: Vec<_> = bytes.iter().map(|byte| greeting.push_bytes(&[*byte])).collect();
         let at = told.iter().position(Option::is_some);
         assert_eq!(at.and_then(|at| told[at]), Some(SessionId(0x102)));
         assert_eq!((at, told.iter().flatten().count()), (Some(19), 1));
-        assert_eq!(Greeting::default().take_in(&[0; 40]), None);
+        assert_eq!(Greeting::default().push_bytes(&[0; 40]), None);
     }
 }

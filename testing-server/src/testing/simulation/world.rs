@@ -207,7 +207,7 @@ impl World {
             match AssertUnwindSafe(task).catch_unwind().await {
                 Ok(output) => output,
                 Err(payload) => {
-                    let said = super::said(&*payload);
+                    let said = super::panic_message(&*payload);
                     world.change(|state| state.fallen = state.fallen.take().or(Some(said)));
                     std::panic::resume_unwind(payload)
                 }
@@ -375,7 +375,7 @@ impl World {
     }
 
     /// Waits until a spawned task or the restart of a server fails, and returns the message.
-    pub(super) async fn fallen(&self) -> String {
+    pub(super) async fn first_failure(&self) -> String {
         self.until(|state| state.fallen.clone()).await
     }
 

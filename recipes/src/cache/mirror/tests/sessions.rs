@@ -49,7 +49,7 @@ impl Pair {
         assert!(seen.is_none_or(|seen| self.last_zxid >= seen));
         let mut out = Vec::new();
         if !self.mirror.watched_in(self.connection.session, &mut out) {
-            self.mirror.look_again();
+            self.mirror.reread_stale();
         }
         self.carry(out);
     }
@@ -101,7 +101,10 @@ fn connections_of_different_sessions_are_distinguished() {
     assert!(pair.mirror.is_followed(second) && !pair.mirror.is_followed(first));
     assert_eq!(pair.mirror.settled("/r", first), None);
     // A late answer to a request of the first session does not change that.
-    pair.mirror.note_answer(Asked { zxid: Zxid(1), connection: Connection { state: 9, ..first } });
+    pair.mirror.note_answer(SessionAtRequest {
+        zxid: Zxid(1),
+        connection: Connection { state: 9, ..first },
+    });
     assert!(pair.mirror.is_followed(second));
 }
 

@@ -12,11 +12,11 @@ use znode::SessionId;
 const DIGITS: usize = 10;
 
 /// The number and the path of a node.
-type Place = (u64, String);
+type QueueNode = (u64, String);
 
 /// The ephemeral nodes of each lock, in order.
 #[derive(Debug, Default)]
-pub(super) struct LockLines(BTreeMap<String, BTreeMap<Place, SessionId>>);
+pub(super) struct LockLines(BTreeMap<String, BTreeMap<QueueNode, SessionId>>);
 
 /// A change of the first node in line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,7 +57,7 @@ impl LockLines {
 }
 
 /// Returns the path of the lock that a node belongs to, and the place of the node in line.
-fn place(path: &str) -> (String, Place) {
+fn place(path: &str) -> (String, QueueNode) {
     let digits = path.len().checked_sub(DIGITS).and_then(|at| path.get(at..));
     let digits = digits.filter(|digits| digits.bytes().all(|digit| digit.is_ascii_digit()));
     let number = digits.and_then(|digits| digits.parse().ok());

@@ -155,7 +155,7 @@ impl Recording {
         let Some(now) = state.now() else { return };
         let State { records, faults, .. } = &mut *state;
         faults.retain(|(broken, mark)| {
-            let is_repaired = *fault == Fault::MendAll || fault.mends(broken);
+            let is_repaired = *fault == Fault::MendAll || fault.repairs(broken);
             if is_repaired {
                 records.end(*mark, now);
             }

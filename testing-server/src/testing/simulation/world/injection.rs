@@ -74,8 +74,8 @@ impl World {
                 self.with_line(client, |link| link.stall(Direction::ToServer, true));
             }
             Fault::SlowLink(client, by) => self.with_line(client, |link| link.latency(by, by)),
-            Fault::MendLink(client) => self.with_line(client, SimulatedLink::mend),
-            Fault::MendAll => self.mend_all().await,
+            Fault::MendLink(client) => self.with_line(client, SimulatedLink::repair),
+            Fault::MendAll => self.repair_all().await,
             Fault::PauseClient(client) => self.with_line(client, |link| link.program.pause()),
             Fault::ResumeClient(client) => self.with_line(client, |link| self.resume(link)),
             Fault::LoseReply(id, reply) if is_there(&id) => cluster.server(id).lose_reply(reply),
@@ -175,13 +175,13 @@ impl World {
         }
     }
 
-    async fn mend_all(&self) {
+    async fn repair_all(&self) {
         // Cancel the expiries that no leader has received yet, so that they do not happen after the
         // repair.
         std::mem::take(&mut self.lock().expiring).iter().for_each(JoinHandle::abort);
         let links = self.lock().links.clone();
         for link in links {
-            link.mend();
+            link.repair();
             self.resume(&link);
         }
         let cluster = self.cluster();

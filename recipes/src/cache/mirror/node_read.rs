@@ -1,4 +1,4 @@
-//! `Look`: reads the metadata, the data and the children of one node, with up to three requests one
+//! `NodeRead`: reads the metadata, the data and the children of one node, with up to three requests one
 //! after the other.
 
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(in crate::cache) enum Answer {
 
 /// The result of reading a node.
 #[derive(Debug, Clone)]
-pub(in crate::cache) enum Seen {
+pub(in crate::cache) enum ReadOutcome {
     Missing,
     /// The node exists, but cannot be read.
     Refused(Error),
@@ -58,14 +58,14 @@ pub(in crate::cache) enum Seen {
 
 /// What has to be done next to read a node.
 #[derive(Debug, Clone)]
-pub(super) enum Next {
+pub(super) enum ReadStep {
     Ask(Ask),
-    Done(Seen),
+    Done(ReadOutcome),
 }
 
 /// A node that is being read.
 #[derive(Debug)]
-pub(super) struct Look {
+pub(super) struct NodeRead {
     known: Option<Stat>,
     with_data: bool,
     with_children: bool,
@@ -74,7 +74,7 @@ pub(super) struct Look {
     data: Option<Box<[u8]>>,
 }
 
-impl Look {
+impl NodeRead {
     /// Begins to read a node. Returns the first request.
     pub(super) fn new(job: &Job) -> (Self, Ask) {
         let Job { known, with_data, with_children, .. } = *job;
@@ -83,11 +83,11 @@ impl Look {
     }
 
     /// Processes the answer to a request. Returns the next request, or the result.
-    pub(super) fn answered(&mut self, answer: Answer) -> Next {
+    pub(super) fn answered(&mut self, answer: Answer) -> ReadStep {
         let stat = match answer {
-            Answer::Missing => return Next::Done(Seen::Missing),
-            Answer::Refused(error) => return Next::Done(Seen::Refused(error)),
-            Answer::Children(children) => return Next::Done(self.seen(Some(children))),
+            Answer::Missing => return ReadStep::Done(ReadOutcome::Missing),
+            Answer::Refused(error) => return ReadStep::Done(ReadOutcome::Refused(error)),
+            Answer::Children(children) => return ReadStep::Done(self.seen(Some(children))),
             Answer::Exists(stat) => stat,
             Answer::Data(data, stat) => {
                 self.data = Some(data);
@@ -104,15 +104,15 @@ impl Look {
         } else if !self.with_data {
             self.data = Some(Box::default());
         } else if self.data.is_none() {
-            return Next::Ask(Ask::Data);
+            return ReadStep::Ask(Ask::Data);
         }
         // Equal metadata does not show that the cache has all children: a backup can bring back a
         // state from before a deletion. Known children are read separately, so an empty list is not
         // needed.
         if self.with_children && stat.num_children > 0 {
-            return Next::Ask(Ask::Children);
+            return ReadStep::Ask(Ask::Children);
         }
-        Next::Done(self.seen(None))
+        ReadStep::Done(self.seen(None))
     }
 
     /// Returns the newest metadata of the node, if any is known.
@@ -120,17 +120,17 @@ impl Look {
         self.stat.or(self.known)
     }
 
-    fn seen(&mut self, children: Option<Vec<String>>) -> Seen {
+    fn seen(&mut self, children: Option<Vec<String>>) -> ReadOutcome {
         match self.stat {
             Some(stat) if self.data.is_some() || children.is_some() => {
-                Seen::Node { stat, data: self.data.take(), children }
+                ReadOutcome::Node { stat, data: self.data.take(), children }
             }
-            _ => Seen::Same,
+            _ => ReadOutcome::Same,
         }
     }
 }
 
-impl Seen {
+impl ReadOutcome {
     /// Returns the newest transaction in the result. The server had applied all transactions up to
     /// this one.
     pub(super) fn newest(&self) -> Zxid {

@@ -1,4 +1,4 @@
-//! `Held`: the copy of one node in a cache, in a compact form.
+//! `CacheEntry`: the copy of one node in a cache, in a compact form.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ const WHOLE_LEN_MIN: usize = 1024;
 
 /// What a cache knows about the node at a path.
 #[derive(Debug, Default)]
-pub(super) enum Held {
+pub(super) enum CacheEntry {
     #[default]
     Nothing,
     Packed(Packed),
@@ -28,7 +28,7 @@ pub(super) enum Held {
 #[derive(Debug)]
 pub(super) struct Packed(Box<[u8]>);
 
-impl Held {
+impl CacheEntry {
     /// Creates the copy of a node.
     pub(super) fn new(node: &Arc<CachedNode>) -> Self {
         match node.data.len() < WHOLE_LEN_MIN {
@@ -193,8 +193,8 @@ mod tests {
                 };
                 let data = vec![7; len].into_boxed_slice();
                 let node = Arc::new(CachedNode { path: "/r".into(), stat, data });
-                let held = Held::new(&node);
-                prop_assert_eq!(matches!(held, Held::Packed(_)), len < WHOLE_LEN_MIN);
+                let held = CacheEntry::new(&node);
+                prop_assert_eq!(matches!(held, CacheEntry::Packed(_)), len < WHOLE_LEN_MIN);
                 prop_assert_eq!(held.stat(), Some(stat));
                 prop_assert_eq!(held.node(&node.path), Some(node));
             }
