@@ -169,7 +169,7 @@ impl Generator {
     }
 
     fn since(&mut self, request: Request) -> Request {
-        let back = i64::try_from(self.random.below(40)).unwrap();
+        let back = self.random.below(40);
         Request { zxid_back: Some(back), ..request }
     }
 

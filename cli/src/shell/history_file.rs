@@ -146,7 +146,6 @@ mod tests {
     #[test]
     fn long_history_file_is_shortened() {
         let folder = tempfile::tempdir().unwrap();
-        fs::create_dir_all(&folder.path()).unwrap();
         let history = HistoryFile(folder.path().join("history"));
         let text: String =
             (0..2 * LINES_MAX + 1).map(|number| format!("get /{number}\n")).collect();

@@ -216,7 +216,7 @@ impl HotStandby {
                 match serve(guard, None, |term| this.on_shift(term, &mut work)).await {
                     // The checkpoint cannot be read, so the work has not begun.
                     Ok(Some(Err(error))) => {
-                        election.wait_for_retry(&mut interruption, error).await?
+                        election.wait_for_retry(&mut interruption, error).await?;
                     }
                     Ok(Some(done)) => return done,
                     Ok(None) => interruption.forget(),

@@ -70,14 +70,14 @@ pub(super) const ALL: &[(&str, Use)] = uses! {
         (LeaderLatch::new(&client, PATH).join(), leader)
     },
     "LeaderSelector" => |client| {
-        LeaderSelector::new(&client, PATH).run(|_| async { ControlFlow::Break(()) }).await?
+        LeaderSelector::new(&client, PATH).run(|_| async { ControlFlow::Break(()) }).await?;
     },
     "HotStandby" => |client| {
-        HotStandby::new(&client, PATH).run(|_| async { ControlFlow::Break(()) }).await?
+        HotStandby::new(&client, PATH).run(|_| async { ControlFlow::Break(()) }).await?;
     },
     "ColdStandby" => |client| {
         client.ensure_path("/recipe/job", Parents::Persistent).await?;
-        ColdStandby::new(&client, PATH).run(|_| async { ControlFlow::Break(()) }).await?
+        ColdStandby::new(&client, PATH).run(|_| async { ControlFlow::Break(()) }).await?;
     },
     "Counter" => |client| {
         let counter = Counter::<i64>::new(&client, PATH);
@@ -132,7 +132,7 @@ pub(super) const ALL: &[(&str, Use)] = uses! {
         let barrier = Barrier::new(&client, PATH);
         barrier.close().await?;
         assert!(!barrier.wait_timeout(MOMENT).await?);
-        barrier.open().await?
+        barrier.open().await?;
     },
     "DoubleBarrier" => |client| {
         let barrier = DoubleBarrier::new(&client, PATH, 1)?;
