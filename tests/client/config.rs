@@ -76,6 +76,8 @@ fn wrong_settings_are_refused_by_both_sources_without_their_values() {
         ("localhost", "create_chroot", json!("yes"), "expected true or false"),
         ("localhost", "request_len_max", json!(-1), "expected a number of bytes"),
         ("localhost", "auth", json!("hidden"), "expected scheme:credentials"),
+        ("localhost", "auth", json!(":hidden"), "expected scheme:credentials"),
+        ("tls://localhost", "tls_key", json!("-----BEGIN KEY-----\nhidden"), "must be in files"),
         ("localhost", "sasl_password", json!("hidden"), "set both"),
         ("localhost", "sasl_user", json!("bob"), "set both"),
         ("localhost", "tls_common_name", json!(true), "would not use tls"),
@@ -100,6 +102,7 @@ fn value_of_a_wrong_type_is_refused_without_being_quoted() {
     for (text, part) in [
         (r#"{"sasl_password": 4711}"#, "sasl_password: expected a text"),
         (r#"{"auth": ["digest:a:4711", 4711]}"#, "auth: expected a text"),
+        (r#"{"tls_roots": ""}"#, "tls_roots is empty"),
         (r#"{"auth": {"digest": "a:4711"}}"#, "auth: expected a text"),
         (r#"{"auth": "digest:a:4711", "auth": null}"#, "auth is set twice"),
         (r#""ann:4711@localhost""#, "expected a table of settings"),

@@ -104,7 +104,10 @@ impl Kind {
 
     /// Parses a value. Only identities can consist of several texts.
     fn parse(self, texts: &[&str]) -> Option<Value> {
-        let identity = |text: &&str| text.split_once(':').map(|(a, b)| (a.to_owned(), b.into()));
+        let identity = |text: &&str| {
+            let (scheme, credentials) = text.split_once(':')?;
+            (!scheme.is_empty()).then(|| (scheme.to_owned(), credentials.into()))
+        };
         match (self, texts) {
             (Self::Identities, _) => {
                 texts.iter().map(identity).collect::<Option<_>>().map(Value::Identities)
@@ -144,6 +147,18 @@ impl ConfigValues {
     ) -> Result<(), String> {
         let wrong = || format!("{}: expected {}", self.name(setting), kind.expected());
         let value = kind.parse(texts).ok_or_else(wrong)?;
+        if let Value::Text(text) = &value {
+            let name = self.name(setting);
+            if text.is_empty() {
+                return Err(format!("{name} is empty; set a value, or remove the setting"));
+            }
+            // Texts are shown in errors and by `Debug`, and this one may contain a private key.
+            if text.contains("-----BEGIN") {
+                return Err(format!(
+                    "{name} contains PEM text; keys and certificates must be in files"
+                ));
+            }
+        }
         self.values.insert(setting, value);
         Ok(())
     }
