@@ -8,6 +8,7 @@ use znode::SessionHold;
 use crate::guard::Guard;
 use crate::guard::validity::Validity;
 use crate::node::queue_node::QueueNode;
+use crate::support::runtime::AbortOnDrop;
 
 /// The guard of a leader while its work runs.
 ///
@@ -21,7 +22,10 @@ pub(super) struct Tenure {
 
 /// A part of each `Term`. It keeps the node of a leader whose work was dropped.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Claim(Arc<Mutex<Option<(QueueNode, SessionHold)>>>);
+pub(super) struct Claim(Arc<Mutex<Option<KeptNode>>>);
+
+/// The node of a claim, its session, and the task that drops all of this at the deadline.
+type KeptNode = (QueueNode, SessionHold, AbortOnDrop<()>);
 
 /// The leaderships under which the clones of a selector run work. There can be several, because
 /// lost ones stay until their futures are polled again.
@@ -73,13 +77,15 @@ impl Drop for Tenure {
         let (deadline, runtime) = (guard.validity().deadline(), guard.runtime());
         let hold = guard.queue_node().client().hold_session();
         let (node, _) = guard.disarm();
-        *self.claim.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((node, hold));
+        // Locked first, because the deadline may have passed already.
+        let mut kept = self.claim.0.lock().unwrap_or_else(PoisonError::into_inner);
         let claim = Arc::downgrade(&self.claim.0);
-        drop(runtime.clone().spawn(async move {
+        let expiry = runtime.clone().spawn_owned(async move {
             runtime.sleep_until(deadline).await;
             if let Some(claim) = claim.upgrade() {
                 drop(claim.lock().unwrap_or_else(PoisonError::into_inner).take());
             }
-        }));
+        });
+        *kept = Some((node, hold, expiry));
     }
 }

@@ -4,16 +4,19 @@
 use std::any::Any;
 use std::cell::RefCell;
 use std::env;
-use std::sync::mpsc::{self, Sender};
+use std::ops::ControlFlow;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
+use futures::StreamExt;
 use futures::executor::block_on;
+use futures::future::{Either, select};
 use znode::{
     AddWatchMode, ConnectOptions, Connecting, Connector, ErrorKind, HostPort, State, Supervisor,
     TcpConnector, Version, WatchUpdate,
 };
-use znode_recipes::{GuardState, LeaderLatch, LostReason, Mutex};
+use znode_recipes::{GuardState, LeaderLatch, LeaderSelector, LockOptions, LostReason, Mutex};
 use znode_testing::TestingServer;
 
 use super::{MOMENT, connect, on_plain_thread, runtime, start, uses};
@@ -233,6 +236,37 @@ fn all_sessions_of_a_supervisor_use_one_thread_which_ends_with_the_last_handle()
 
         let threads: Vec<ThreadId> = threads.iter().collect();
         assert!(threads.len() > 1 && threads.iter().all(|id| *id == threads[0]), "{threads:?}");
+    });
+}
+
+#[test]
+fn thread_ends_with_the_term_of_a_dropped_strict_leader() {
+    on_plain_thread(|| {
+        let server = start();
+        let (report, threads) = mpsc::channel();
+        let options = ConnectOptions::new().connector(ReportThread(report));
+        let client = connect(&server, options.session_timeout(Duration::from_secs(40)));
+        {
+            let selector =
+                LeaderSelector::new(&client, LOCK).with_options(LockOptions::new().strict());
+            let (send, mut terms) = futures::channel::mpsc::unbounded();
+            let run = Box::pin(selector.run(move |term| {
+                send.unbounded_send(term).unwrap();
+                std::future::pending::<ControlFlow<()>>()
+            }));
+            let Either::Right((term, run)) = block_on(select(run, terms.next())) else {
+                panic!("the selector has ended")
+            };
+            drop(run);
+            drop(term);
+        }
+        drop(client);
+        threads.recv().unwrap();
+        // Half of the time until the deadline of the leadership.
+        assert_eq!(
+            threads.recv_timeout(Duration::from_secs(20)),
+            Err(RecvTimeoutError::Disconnected)
+        );
     });
 }
 
