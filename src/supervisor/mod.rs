@@ -385,7 +385,8 @@ impl Supervisor {
     }
 
     /// Closes the present session, and ends the supervisor. Returns `Ok` if the supervisor was
-    /// already closed, or has never had a session.
+    /// already closed, or if no server has ever opened a session for it. A server also opens one for
+    /// a login that it then refuses.
     ///
     /// # Errors
     /// `ConnectionLoss` if no server has confirmed the end of the last session, for example during

@@ -23,7 +23,9 @@ impl Supervisor {
     /// [`waiting_max`](ConnectOptions::waiting_max). They are sent in their order after the
     /// identities of the options, and they fail with `Closed` if the supervisor is closed before.
     /// With the options [`create_chroot`](ConnectOptions::create_chroot) and
-    /// [`replace`](ConnectOptions::replace), a short session of its own does this work first.
+    /// [`replace`](ConnectOptions::replace), a short session of its own does this work first. The
+    /// supervisor retries that session until it succeeds, and reports its errors as `Unreachable`.
+    /// Queued requests wait meanwhile, also if a server refuses an identity or the chroot.
     ///
     /// If a server refuses an identity, or the session to [resume](ConnectOptions::resume) has
     /// expired, the first session ends like any other, and the supervisor opens the next one.

@@ -139,6 +139,15 @@ impl Shared {
         self.changed.notify_waiters();
     }
 
+    /// Records that the candidate does not take part any more, and ends the streams of events.
+    fn end(&self, failed: Option<&LockError>) {
+        self.change(failed.cloned().map(LeaderEvent::Failed).as_ref(), |state| {
+            state.has_left = true;
+            state.failed = failed.cloned();
+        });
+        self.lock().listeners.clear();
+    }
+
     /// Returns a stream of the candidacy's events. The first ones describe the present state.
     fn events(&self) -> LeaderEvents {
         let (sender, events) = event_queue(Keep::Newest, LeaderEvent::Lagged);
@@ -166,7 +175,7 @@ impl Candidacy {
         let shared = Arc::new(Shared { state: Mutex::default(), changed: Notify::new() });
         let (leave, left) = oneshot::channel();
         let runtime = election.sessions().client().runtime().for_caller();
-        let task = runtime.spawn_owned(participate(election, Arc::clone(&shared), left));
+        let task = runtime.spawn_owned(participate(election, EndOnDrop(Arc::clone(&shared)), left));
         Self { shared, task, leave }
     }
 
@@ -271,9 +280,10 @@ impl fmt::Debug for Candidacy {
 /// permanent error occurs.
 async fn participate(
     election: Election,
-    shared: Arc<Shared>,
+    owner: EndOnDrop,
     mut left: oneshot::Receiver<CloseMode>,
 ) -> Result<(), LockError> {
+    let shared = &*owner.0;
     let mut interruption = Interruption::new(election.sessions());
     let nodes = CandidateNodes::default();
     let end = loop {
@@ -293,7 +303,7 @@ async fn participate(
             Err(error) => tokio::select! {
                 biased;
                 _ = &mut left => break End::Left(None),
-                ended = wait_for_retry(&mut interruption, error, &shared) => match ended {
+                ended = wait_for_retry(&mut interruption, error, shared) => match ended {
                     Ok(()) => continue,
                     Err(error) => break End::Failed(error),
                 },
@@ -301,7 +311,7 @@ async fn participate(
         };
         interruption.forget();
         log_recovery(&mut interruption, election.path());
-        if let Some(mode) = lead(&guard, &shared, &mut left).await {
+        if let Some(mode) = lead(&guard, shared, &mut left).await {
             let resigned = LeaderEvent::Resigned { epoch: guard.token() };
             let event = (mode == CloseMode::NotifyLeader).then_some(&resigned);
             shared.change(event, |state| state.leading = None);
@@ -314,13 +324,21 @@ async fn participate(
         End::Left(guard) => withdraw(&election, interruption.sessions(), &nodes, guard).await,
         End::Failed(error) => Err(error),
     };
-    let failed = outcome.as_ref().err().map(|error| LeaderEvent::Failed(error.clone()));
-    shared.change(failed.as_ref(), |state| {
-        state.has_left = true;
-        state.failed = outcome.as_ref().err().cloned();
-    });
-    shared.lock().listeners.clear();
+    shared.end(outcome.as_ref().err());
     outcome
+}
+
+/// Ends the candidacy if its task is dropped with its runtime, even if the task has never run.
+struct EndOnDrop(Arc<Shared>);
+
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        // If the program has dropped its handle, the streams end without an error.
+        let has_handle = Arc::strong_count(&self.0) > 1;
+        if has_handle && !self.0.lock().has_left {
+            self.0.end(Some(&LostReason::Closed.into()));
+        }
+    }
 }
 
 /// Why a candidate stops taking part in its election.

@@ -234,7 +234,7 @@ impl PersistentNode {
     /// # Cancel safety
     /// Cancel safe: the node is still maintained.
     pub async fn until_created(&self) -> Result<Zxid, RecipeError> {
-        self.status.existing(&self.path).await
+        self.status.existing().await
     }
 
     /// Waits until the node exists, in this session or a later one. Returns the id of the
@@ -247,7 +247,7 @@ impl PersistentNode {
     /// # Cancel safety
     /// Cancel safe: the node is still maintained.
     pub(crate) async fn until_accepted(&self) -> Result<Zxid, RecipeError> {
-        self.status.accepted(&self.path).await
+        self.status.accepted().await
     }
 
     /// Replaces the data of the node, and waits until the node has the new data. If the node is

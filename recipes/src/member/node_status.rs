@@ -138,8 +138,8 @@ struct Inner {
     /// The most recent interruption and the resumption after it, each with the number of its state
     /// change. The streams yield them even if the node exists again before they are read.
     interruption: Vec<(u64, NodeState)>,
-    /// Whether the node is not maintained any more.
-    is_over: bool,
+    /// The error for calls that come after the end of the maintenance. `None` until then.
+    over: Option<RecipeError>,
     wanted: RequestedData,
     /// The newest data that the node certainly had, if any.
     written: Option<Arc<[u8]>>,
@@ -176,17 +176,25 @@ impl Inner {
         if let Some((number, state)) = self.interruption.iter().find(is_news) {
             return Some(Some((state.clone(), *number)));
         }
-        next_state(last, (self.changes, || self.state.clone()), self.is_over)
+        next_state(last, (self.changes, || self.state.clone()), self.over.is_some())
     }
 
     /// Returns the result for a caller that waits until the node exists. Returns `None` if the
     /// caller has to wait longer.
-    fn existing(&self, path: &str) -> Option<Result<Zxid, RecipeError>> {
-        match &self.state {
-            NodeState::Standing { czxid } => Some(Ok(*czxid)),
-            NodeState::Failed(error) => Some(Err(error.clone())),
-            _ if self.is_over => Some(Err(RecipeError::lost(path, NOT_MAINTAINED))),
+    fn existing(&self) -> Option<Result<Zxid, RecipeError>> {
+        match self.present() {
+            NodeState::Standing { czxid } => Some(Ok(czxid)),
+            NodeState::Failed(error) => Some(Err(error)),
             _ => None,
+        }
+    }
+
+    /// Returns the state for the user's handle. If that outlives the task, the runtime has ended,
+    /// and the last reported state is out of date.
+    fn present(&self) -> NodeState {
+        match (&self.state, &self.over) {
+            (NodeState::Failed(_), _) | (_, None) => self.state.clone(),
+            (_, Some(error)) => NodeState::Failed(error.clone()),
         }
     }
 
@@ -206,7 +214,7 @@ impl Inner {
         if let NodeState::Failed(error) = &self.state {
             let failed = Err(error.clone());
             self.settle(self.wanted.number, &failed);
-        } else if self.is_over {
+        } else if self.over.is_some() {
             self.waiting.clear();
         }
     }
@@ -233,7 +241,7 @@ impl NodeStatus {
             changes: 0,
             session: None,
             interruption: Vec::new(),
-            is_over: false,
+            over: None,
             wanted,
             written: None,
             created: Zxid::ZERO,
@@ -249,11 +257,16 @@ impl NodeStatus {
         let inner = self.0.lock();
         // After a pause of the process, the task may not have noticed the end of its session yet.
         let has_expired = inner.session.as_ref().is_some_and(|it| it.state() == State::Expired);
-        if has_expired { NodeState::Absent } else { inner.state.clone() }
+        if has_expired { NodeState::Absent } else { inner.present() }
     }
 
     /// Returns a stream of the node's states, which begins with the present one.
     pub(super) fn states(self: &Arc<Self>) -> NodeStates {
+        let inner = self.0.lock();
+        if inner.over.is_some() {
+            return NodeStates(futures::stream::iter([inner.present()]).boxed());
+        }
+        drop(inner);
         let from = (Arc::clone(self), None);
         let states = unfold(from, |(status, last): (Arc<Self>, Option<u64>)| async move {
             let (state, changes) = status.0.until(|inner| inner.next(last)).await?;
@@ -263,18 +276,18 @@ impl NodeStatus {
     }
 
     /// Waits until the node exists. Returns the id of the transaction that has created the node.
-    pub(super) async fn existing(&self, path: &str) -> Result<Zxid, RecipeError> {
-        self.0.until(|inner| inner.existing(path)).await
+    pub(super) async fn existing(&self) -> Result<Zxid, RecipeError> {
+        self.0.until(|inner| inner.existing()).await
     }
 
     /// Waits until the node exists, if necessary in the next session. Returns the id of the
     /// transaction that has created the node, or an error if a server refuses a request.
-    pub(super) async fn accepted(&self, path: &str) -> Result<Zxid, RecipeError> {
+    pub(super) async fn accepted(&self) -> Result<Zxid, RecipeError> {
         let accepted = self.0.until(|inner| match &inner.state {
             NodeState::Interrupted { error } if !error.is_session_over() => {
                 Some(Err(error.clone()))
             }
-            _ => inner.existing(path),
+            _ => inner.existing(),
         });
         accepted.await
     }
@@ -374,9 +387,9 @@ impl NodeStatus {
     }
 
     /// Reports to the handle that the node is not maintained any more.
-    pub(super) fn end(&self) {
+    pub(super) fn end(&self, path: &str) {
         self.0.change(|inner| {
-            inner.is_over = true;
+            inner.over = Some(RecipeError::lost(path, NOT_MAINTAINED));
             inner.session = None;
             inner.end_waits();
         });
@@ -447,7 +460,7 @@ mod tests {
         // If the node is created again, it gets its previous data.
         assert_eq!(&status.wanted().data[..], b"third");
         let mut never = status.ask(b"sixth");
-        status.end();
+        status.end("/node");
         assert_eq!([result(&mut never), result(&mut status.ask(b"seventh"))], [Some(false); 2]);
     }
 

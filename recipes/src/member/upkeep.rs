@@ -91,7 +91,7 @@ impl Upkeep {
         spec: NodeSpec,
         status: &Arc<NodeStatus>,
     ) -> Self {
-        let over = EndOnDrop(Arc::clone(status));
+        let over = EndOnDrop(Arc::clone(status), Arc::clone(path));
         let (path, status) = (Arc::clone(path), Arc::clone(status));
         let refusals = Refusals::new();
         Self { sessions, session_ids: Vec::new(), path, spec, status, refusals, _over: over }
@@ -148,7 +148,7 @@ impl Upkeep {
         loop {
             let number = self.status.wanted().number;
             let error = maintainer.keep().await;
-            if !self.sessions.is_supervised() {
+            if !self.sessions.is_supervised() || self.sessions.is_final(&error) {
                 return Err(error);
             }
             self.report(&error);
@@ -218,10 +218,10 @@ impl Upkeep {
 
 /// Reports that the node is not maintained any more, when this value is dropped.
 #[derive(Debug)]
-struct EndOnDrop(Arc<NodeStatus>);
+struct EndOnDrop(Arc<NodeStatus>, Arc<str>);
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
-        self.0.end();
+        self.0.end(&self.1);
     }
 }

@@ -77,7 +77,7 @@ impl<E: SessionError> Interruption<E> {
     /// # Errors
     /// Returns `error` if there will be no other attempt.
     pub(crate) async fn end(&mut self, error: E, report: impl FnOnce(&E)) -> Result<(), E> {
-        if !self.sessions.is_supervised() || error.is_invalid() {
+        if !self.sessions.is_supervised() || error.is_invalid() || self.sessions.is_final(&error) {
             return Err(error);
         }
         self.is_interrupted = true;

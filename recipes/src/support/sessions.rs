@@ -73,6 +73,12 @@ impl Sessions {
         self.supervised.as_ref().map_or(0, |supervised| supervised.generation)
     }
 
+    /// Returns whether `error` has ended the last session, because the supervisor is closed.
+    pub(crate) fn is_final(&self, error: &impl SessionError) -> bool {
+        let is_closed = |it: &Supervised| it.supervisor.state() == znode::State::Closed;
+        error.is_session_over() && self.supervised.as_ref().is_some_and(is_closed)
+    }
+
     pub(crate) fn is_supervised(&self) -> bool {
         self.supervised.is_some()
     }

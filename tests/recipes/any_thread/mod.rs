@@ -1,6 +1,7 @@
 //! Clients, recipes and servers on threads without a tokio runtime, and clients with a thread of
 //! their own. These tests run only on our server.
 
+mod ended;
 mod own_thread;
 mod servers;
 mod uses;
