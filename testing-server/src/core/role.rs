@@ -64,7 +64,7 @@ impl ServerCore {
     }
 
     /// Returns whether the server accepts only read-only clients, because it has no leader.
-    pub(super) fn is_read_only(&self) -> bool {
+    pub(crate) fn is_read_only(&self) -> bool {
         self.peer.as_deref().is_some_and(QuorumPeer::is_read_only)
     }
 

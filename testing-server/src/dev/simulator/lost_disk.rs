@@ -11,13 +11,13 @@ use crate::core::injected_bugs::Bug;
 const LAYOUT: Layout = Layout { clients: 1, ..Layout::voters(3) };
 
 impl World {
-    fn pass(&mut self, seconds: u64) {
+    pub(super) fn pass(&mut self, seconds: u64) {
         let end = self.now + Duration::from_secs(seconds);
         while self.step(end) {}
     }
 
     /// Lets the client write until this number of further transactions is committed.
-    fn write_transactions(&mut self, count: usize) {
+    pub(super) fn write_transactions(&mut self, count: usize) {
         let wanted = self.oracle.len() + count;
         self.at(Duration::ZERO, Event::Client(0));
         while self.oracle.len() < wanted {

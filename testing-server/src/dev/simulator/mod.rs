@@ -15,9 +15,9 @@
 //! | [`limits`] | tests of requests that are too large for the protocol between servers |
 //! | [`elections`] | tests of servers that end before they follow the new leader |
 //! | [`idle_leader`] | tests of leaders that accept no clients |
+//! | [`read_only`] | tests of servers that leave the read-only mode |
 //! | [`moved_sessions`] | tests of sessions that move while their requests are in progress |
 //! | [`oracle`], [`judge`] | the rules that must always hold, and the checks after each step |
-//! | [`random`](crate::testing::random) | the random numbers, all derived from one seed |
 //!
 //! The servers run their real state machines. Only sockets, files and clocks are simulated. A seed
 //! determines the whole run, so every run can be repeated exactly.
@@ -34,6 +34,7 @@ mod lost_disk;
 mod moved_sessions;
 mod network;
 mod oracle;
+mod read_only;
 mod reconfigurations;
 mod requests;
 mod scenarios;

@@ -96,7 +96,7 @@ pub(super) struct World {
     pub(super) recovered_at: Moment,
     committed_log: usize,
     pub(super) local_sessions: LocalSessions,
-    read_only_after: Option<Duration>,
+    pub(super) read_only_after: Option<Duration>,
     disk_us: u64,
     /// A hash of all events.
     pub(super) trace: u64,

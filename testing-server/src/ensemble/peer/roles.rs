@@ -156,6 +156,7 @@ impl QuorumPeer {
         if self.is_read_only() {
             replica.disconnect_clients(out);
         }
+        self.state.read_only = ReadOnlyMode::From(Moment::NEVER);
         self.state.count_election(replica);
         if leader == self.state.me {
             self.lead(replica, out);
