@@ -189,7 +189,7 @@ impl<R> Session<R> {
         for (op, body) in replay::requests(&self.watches, self.last_zxid, kinds, &self.limits) {
             self.send(now, op, &body, WatchEffect::None, None, out);
         }
-        self.modes_restored();
+        self.modes_restored(now, out);
     }
 
     /// Notifies persistent watchers of a gap: their watches are restored, but changes in the

@@ -60,6 +60,11 @@ impl<R> Session<R> {
     /// Requests one-shot watches at a path from the server. The server reports at once if the node
     /// has changed in the meantime.
     pub(super) fn arm(&mut self, path: &str, kinds: &[WatchKind]) {
+        self.outgoing.push_own(OpCode::SetWatches, self.arming(path, kinds), None);
+    }
+
+    /// Returns the record of the request that [`arm`](Self::arm) queues.
+    pub(super) fn arming(&self, path: &str, kinds: &[WatchKind]) -> Box<[u8]> {
         let list = |kind| match kinds.contains(&kind) {
             true => vec![Cow::Borrowed(path)],
             false => vec![],
@@ -71,7 +76,7 @@ impl<R> Session<R> {
             exist: list(WatchKind::Exist),
             child: list(WatchKind::Child),
         });
-        self.outgoing.push_own(OpCode::SetWatches, body.into(), None);
+        body.into()
     }
 
     /// Handles the answer with `code` to a request that was to set a watch. If a persistent watch

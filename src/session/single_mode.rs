@@ -17,12 +17,13 @@
 use std::borrow::Cow;
 
 use super::fallback::Create2;
-use super::input::{Registration, Want};
+use super::input::{Registration, Want, WatchEffect};
 use super::machine::Session;
 use super::output::{Notice, Outbox, Output};
 use super::watched_path::WatchKind::{self, Child, Persistent, PersistentRecursive};
 use crate::proto::requests::{SetWatches2Request, WatchesRequest};
 use crate::proto::{Decoder, EventType, JutePut, OpCode, WatcherType};
+use crate::types::moment::Moment;
 use crate::types::path;
 
 impl<R> Session<R> {
@@ -44,10 +45,14 @@ impl<R> Session<R> {
     }
 
     /// Sets the watches of children again that the restored recursive watches have replaced.
-    pub(super) fn modes_restored(&mut self) {
+    ///
+    /// The requests are sent before all queued ones. Behind a read that sets a new watch, they
+    /// would trigger it with a change that the read has already shown.
+    pub(super) fn modes_restored(&mut self, now: Moment, out: &mut Outbox<R>) {
         let paths = self.watches.paths(PersistentRecursive);
-        for path in paths.map(str::to_owned).collect::<Vec<_>>() {
-            self.restore_children(&path);
+        let paths = paths.filter(|path| self.needs_child_watch(path));
+        for body in paths.map(|path| self.arming(path, &[Child])).collect::<Vec<_>>() {
+            self.send(now, OpCode::SetWatches, &body, WatchEffect::None, None, out);
         }
     }
 
@@ -100,11 +105,16 @@ impl<R> Session<R> {
         }
     }
 
-    /// Sets the watch of children at a path again, unless a persistent watch shadows it.
+    /// Sets the watch of children at a path again, if the server needs one.
     fn restore_children(&mut self, path: &str) {
-        if self.has(path, Child) && !self.has(path, Persistent) {
+        if self.needs_child_watch(path) {
             self.arm(path, &[Child]);
         }
+    }
+
+    /// Returns whether a path has a watch of children that no persistent watch shadows.
+    fn needs_child_watch(&self, path: &str) -> bool {
+        self.has(path, Child) && !self.has(path, Persistent)
     }
 
     /// Returns the mode that serves all persistent watchers at a path, if there are any.

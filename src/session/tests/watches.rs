@@ -221,6 +221,22 @@ fn removal_of_a_persistent_watch_keeps_one_shot_watches() {
     assert_eq!(pair.log(), ["watcher 2 NodeDeleted /a", "watcher 3 NodeDeleted /a"]);
 }
 
+/// Otherwise the server would trigger the watch of the read with a change from before the read.
+#[test]
+fn child_watch_beside_a_recursive_watch_is_restored_before_queued_reads() {
+    let mut pair = Pair::connected();
+    pair.watch(1, "/a", Want::PersistentRecursive, "r");
+    pair.answer(1, 5, ErrorCode::Ok);
+    pair.watch(2, "/a", Want::Children, "s");
+    pair.answer(2, 5, ErrorCode::Ok);
+    pair.step(Input::Broken);
+    pair.watch(3, "/a", Want::Children, "t");
+    pair.shake_hands(7);
+    let sent: Vec<_> = pair.requests().into_iter().map(|(_, op)| op).collect();
+    assert_eq!(sent.len(), 3, "{sent:?}");
+    assert_eq!(sent[..2], [OpCode::SetWatches2, OpCode::SetWatches]);
+}
+
 /// The persistent watch is removed before the queued read is sent.
 #[test]
 fn queued_read_keeps_its_watch_without_the_persistent_watch() {
