@@ -95,7 +95,8 @@ pub struct Current {
 /// contain control characters, which some servers accept. The node is then
 /// [unreadable](Self::unreadable_paths). The cache logs one warning about it, and reports it as
 /// deleted if there was a copy. The cache tries to read the node again after each event of the
-/// watch, and after each reconnect.
+/// watch, and after each reconnect. Data that cannot be decompressed hides only its own node, and
+/// not the nodes below.
 ///
 /// A change of an access control list alone causes no event. Besides, servers since 3.9.2 send no
 /// events for a node that the session has no permission to read. So the cache finds a node that has

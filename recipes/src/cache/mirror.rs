@@ -216,11 +216,14 @@ impl Mirror {
                     None => self.remove(&path, out),
                 }
             }
-            ReadOutcome::Refused(error) => {
+            ReadOutcome::Refused { error, children } => {
                 let slot = self.slot(&path);
                 slot.confirm_at(confirmed_at);
                 if let Some(node) = slot.refuse(&path, error) {
                     self.report(CacheChange::Deleted(node), out);
+                }
+                if let Some(children) = children {
+                    self.compare_children(&path, &children);
                 }
             }
             ReadOutcome::Node { stat, data, children } => {

@@ -215,7 +215,7 @@ fn next(
 
 fn apply_reads(shared: &Shared, looked: Vec<FinishedRead>) -> Result<(), RecipeError> {
     for FinishedRead { job: Job { path, .. }, seen, .. } in &looked {
-        let ReadOutcome::Refused(error) = seen else { continue };
+        let ReadOutcome::Refused { error, .. } = seen else { continue };
         if **path == *shared.path {
             return Err(RecipeError::client(path, error.clone()));
         }

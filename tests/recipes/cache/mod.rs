@@ -569,8 +569,9 @@ async fn a_cache_omits_nodes_whose_data_cannot_be_decompressed() {
     make(&client, &[ROOT, "/cached/a"]).await;
     let plain = fixture.connect().await;
     make(&plain, &["/cached/b"]).await;
+    make(&client, &["/cached/b/c"]).await;
     let cache = start(Cache::tree(&client, ROOT)).await;
-    assert_eq!(paths(&cache), [ROOT, "/cached/a"]);
+    assert_eq!(paths(&cache), [ROOT, "/cached/a", "/cached/b/c"]);
     assert_eq!(cache.unreadable_paths(), [Arc::from("/cached/b")]);
     let error = soon(cache.get_at_least("/cached/b", Zxid(1))).await.unwrap_err();
     assert_eq!(error.client_error().map(znode::Error::kind), Some(ErrorKind::InvalidData));

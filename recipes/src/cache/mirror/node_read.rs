@@ -1,9 +1,9 @@
-//! `NodeRead`: reads the metadata, the data and the children of one node, with up to three requests one
-//! after the other.
+//! `NodeRead`: reads the metadata, the data and the children of one node, with up to three requests
+//! one after the other.
 
 use std::sync::Arc;
 
-use znode::{Error, Stat, Zxid};
+use znode::{Error, ErrorKind, Stat, Zxid};
 
 use super::{created, written};
 
@@ -43,8 +43,12 @@ pub(in crate::cache) enum Answer {
 #[derive(Debug, Clone)]
 pub(in crate::cache) enum ReadOutcome {
     Missing,
-    /// The node exists, but cannot be read.
-    Refused(Error),
+    /// The node exists, but cannot be read. The children are `None` if they cannot be listed
+    /// either, or if they were not requested.
+    Refused {
+        error: Error,
+        children: Option<Vec<String>>,
+    },
     /// The node has not changed since the present copy.
     Same,
     /// The node exists, with this metadata. The data is `None` if it has not changed. The children
@@ -72,21 +76,24 @@ pub(super) struct NodeRead {
     /// The metadata in the newest answer that has contained some.
     stat: Option<Stat>,
     data: Option<Box<[u8]>>,
+    /// Why the data cannot be decompressed. The nodes below may be readable all the same.
+    invalid_data: Option<Error>,
 }
 
 impl NodeRead {
     /// Begins to read a node. Returns the first request.
     pub(super) fn new(job: &Job) -> (Self, Ask) {
         let Job { known, with_data, with_children, .. } = *job;
-        let look = Self { known, with_data, with_children, stat: None, data: None };
-        (look, if with_data && known.is_none() { Ask::Data } else { Ask::Exists })
+        let read =
+            Self { known, with_data, with_children, stat: None, data: None, invalid_data: None };
+        (read, if with_data && known.is_none() { Ask::Data } else { Ask::Exists })
     }
 
     /// Processes the answer to a request. Returns the next request, or the result.
     pub(super) fn answered(&mut self, answer: Answer) -> ReadStep {
         let stat = match answer {
             Answer::Missing => return ReadStep::Done(ReadOutcome::Missing),
-            Answer::Refused(error) => return ReadStep::Done(ReadOutcome::Refused(error)),
+            Answer::Refused(error) => return self.refused(error),
             Answer::Children(children) => return ReadStep::Done(self.seen(Some(children))),
             Answer::Exists(stat) => stat,
             Answer::Data(data, stat) => {
@@ -120,7 +127,21 @@ impl NodeRead {
         self.stat.or(self.known)
     }
 
+    fn refused(&mut self, error: Error) -> ReadStep {
+        if self.with_children
+            && error.kind() == ErrorKind::InvalidData
+            && self.invalid_data.is_none()
+        {
+            self.invalid_data = Some(error);
+            return ReadStep::Ask(Ask::Children);
+        }
+        ReadStep::Done(ReadOutcome::Refused { error, children: None })
+    }
+
     fn seen(&mut self, children: Option<Vec<String>>) -> ReadOutcome {
+        if let Some(error) = self.invalid_data.take() {
+            return ReadOutcome::Refused { error, children };
+        }
         match self.stat {
             Some(stat) if self.data.is_some() || children.is_some() => {
                 ReadOutcome::Node { stat, data: self.data.take(), children }
@@ -136,7 +157,7 @@ impl ReadOutcome {
     pub(super) fn newest(&self) -> Zxid {
         match self {
             Self::Node { stat, .. } => stat.czxid.max(stat.mzxid).max(stat.pzxid),
-            Self::Missing | Self::Refused(_) | Self::Same => Zxid::ZERO,
+            Self::Missing | Self::Refused { .. } | Self::Same => Zxid::ZERO,
         }
     }
 }
