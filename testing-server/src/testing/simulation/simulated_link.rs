@@ -221,14 +221,20 @@ impl SimulatedLink {
             at += count;
         }
         self.arrived(direction, pieces, &bytes[..at]);
+        self.note_session(direction, pieces, &bytes[..at]);
     }
 
-    /// Records data that has arrived, and the session id in a connect response.
-    fn arrived(&self, direction: Direction, pieces: &mut Pieces, bytes: &[u8]) {
+    /// Records data that has arrived.
+    fn arrived(&self, direction: Direction, pieces: &Pieces, bytes: &[u8]) {
         self.journal.note(self.client, direction, bytes);
         if let Some(recorded) = &pieces.recorded {
             recorded.arrived(direction, bytes.len());
         }
+    }
+
+    /// Records the session id in a connect response. `bytes` must have reached their receiver: a
+    /// session that a slow server confirms on an abandoned connection is not the client's.
+    fn note_session(&self, direction: Direction, pieces: &mut Pieces, bytes: &[u8]) {
         let is_told = direction == Direction::ToClient;
         if let Some(session) = pieces.greeting.push_bytes(bytes).filter(|_| is_told) {
             let sessions = &mut self.lock().sessions;
@@ -266,6 +272,7 @@ impl SimulatedLink {
                     if to.write_all(&bytes).await.is_err() {
                         return;
                     }
+                    self.note_session(direction, pieces, &bytes);
                     if pieces.is_cut && pieces.under_way.is_empty() {
                         // `connect` waits for the cut and then drops this future.
                         self.cut();
