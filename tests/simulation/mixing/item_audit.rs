@@ -47,7 +47,8 @@ pub(super) fn audit(run: &Run, history: &History) {
     }
     let audit = Audit { run, history, notes, nodes };
     for (item, noted) in notes.items.iter().enumerate() {
-        noted.effect.check(audit.all(noted.queue, item).len(), "a call that puts an item");
+        let effect = noted.source.map_or(noted.effect, |source| audit.proven(source, noted.effect));
+        effect.check(audit.all(noted.queue, item).len(), "a call that puts an item");
         audit.check_put(item, noted);
         if let Some(life) = audit.node(item).filter(|_| matches!(noted.queue, QUEUE | SHARDED)) {
             audit.check_removal(item, noted, life);
@@ -59,6 +60,11 @@ pub(super) fn audit(run: &Run, history: &History) {
     let shards = history.children(&rooted(SHARDED));
     let most = counts(&shards, Zxid::ZERO, Zxid(i64::MAX)).max().unwrap();
     assert!(most <= SHARDS_MAX || audit.is_damaged(SHARDED), "a queue has too many shards");
+}
+
+/// Returns the path of the claims to an item, which is Curator's lock path.
+fn claim_path(queue: &str, item: Life<'_>) -> String {
+    item.node.path.replacen(queue, &format!("{queue}-locks"), 1)
 }
 
 impl<'a> Audit<'a> {
@@ -75,9 +81,9 @@ impl<'a> Audit<'a> {
         self.nodes.range((queue, 0)..(queue, usize::MAX)).map(|(key, lives)| (key.1, lives[0]))
     }
 
-    /// Returns the claims to an item, which are at Curator's lock path.
+    /// Returns the claims to an item.
     fn claims(&self, queue: &str, item: Life<'_>) -> Vec<Life<'a>> {
-        let path = item.node.path.replacen(queue, &format!("{queue}-locks"), 1);
+        let path = claim_path(queue, item);
         let mut claims = self.history.lives(&path);
         claims.retain(|claim| claim.node.path == path);
         claims
@@ -85,6 +91,14 @@ impl<'a> Audit<'a> {
 
     fn is_damaged(&self, queue: &str) -> bool {
         self.run.facts.is_deleted(&rooted(queue))
+    }
+
+    /// Returns what an acknowledgement of an item proves. After a lost reply, a worker takes the
+    /// absence of its claim and of the item for its own work, so no other client may delete claims.
+    fn proven(&self, item: usize, effect: Effect) -> Effect {
+        let claim = self.node(item).map(|life| claim_path(self.notes.items[item].queue, life));
+        let is_doubtful = claim.is_some_and(|claim| self.run.facts.is_deleted(&claim));
+        if is_doubtful && effect == Effect::Done { Effect::Unknown } else { effect }
     }
 
     fn has_one_worker(&self, queue: &str) -> bool {
@@ -119,27 +133,28 @@ impl<'a> Audit<'a> {
     }
 
     fn check_removal(&self, item: usize, noted: &Noted, life: Life<'_>) {
+        // If the operator has deleted the queue, another item can have the same name.
+        let removes = |zxid| {
+            let mut of_name = self.history.writes(&life.node.path).iter();
+            Some(zxid) == life.deleted
+                || self.run.facts.is_deleted(&life.node.path)
+                    && of_name.any(|it| it.zxid == zxid && it.node.is_none())
+        };
         let (mut may_be_acknowledged, mut acknowledged) = (false, 0);
         for (index, delivered) in noted.deliveries.iter().enumerate() {
             let State::Acknowledged { effect, has_receipt } = delivered.state else { continue };
+            let effect = self.proven(item, effect);
             may_be_acknowledged |= effect != Effect::Refused;
             acknowledged += usize::from(effect == Effect::Done);
             if has_receipt {
                 let writes = self.history.writes(&rooted(&receipt(item, index)));
                 effect.check(writes.iter().filter(|it| it.node.is_some()).count(), "ack_with");
-                // If the operator has deleted the queue, another item can have the same name.
-                let removes = |zxid| {
-                    let mut of_name = self.history.writes(&life.node.path).iter();
-                    Some(zxid) == life.deleted
-                        || self.run.facts.is_deleted(&life.node.path)
-                            && of_name.any(|it| it.zxid == zxid && it.node.is_none())
-                };
                 let is_together = writes.first().is_none_or(|it| removes(it.zxid));
                 assert!(is_together, "ack_with has written, and not removed its item");
             }
         }
         let letters = self.all(DEAD, item);
-        let is_moved = letters.iter().all(|letter| Some(letter.created()) == life.deleted);
+        let is_moved = letters.iter().all(|letter| removes(letter.created()));
         assert!(is_moved, "a dead letter was not moved in one transaction");
         let removals = usize::from(life.deleted.is_some());
         assert!(
