@@ -184,7 +184,7 @@ async fn closing_the_supervisor_ends_the_membership_of_a_partitioner() {
     soon(supervisor.close()).await.unwrap();
     assert!(soon(share.next()).await.unwrap().unwrap_err().is_session_over());
     assert!(soon(share.next()).await.is_none());
-    assert!(interrupted(&mut events).await.is_session_over());
+    // `Interrupted` would announce that the member joins again.
     assert!(matches!(soon(events.next()).await, Some(ShareEvent::Failed(_))));
     assert!(matches!(soon(share.events().next()).await, Some(ShareEvent::Failed(_))));
     assert!(soon(share.leave()).await.unwrap_err().is_session_over());
