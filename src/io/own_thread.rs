@@ -6,6 +6,7 @@
 //! [`Owner`], and the handles of such tasks have none.
 
 use std::io;
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread::{self, ThreadId};
 
@@ -22,7 +23,8 @@ pub(crate) struct OwnThread {
     /// The number of sessions that run on the thread.
     sessions: Mutex<usize>,
     session_ended: Condvar,
-    _stop: oneshot::Sender<()>,
+    /// Only ever dropped, so it must not keep public handles from being unwind safe.
+    _stop: AssertUnwindSafe<oneshot::Sender<()>>,
 }
 
 /// Counts a session as running, and keeps its thread alive.
@@ -56,7 +58,7 @@ impl OwnThread {
             id: thread.thread().id(),
             sessions: Mutex::new(0),
             session_ended: Condvar::new(),
-            _stop: stop,
+            _stop: AssertUnwindSafe(stop),
         }))
     }
 
@@ -92,4 +94,17 @@ impl Drop for Owner {
             drop(thread.session_ended.wait_timeout_while(thread.sessions(), WAIT_MAX, are_running));
         }
     }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::panic::{RefUnwindSafe, UnwindSafe};
+
+    use crate::{HostListUpdater, SupervisedEphemeral, SupervisedWatcher, Supervisor};
+
+    const fn is_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
+
+    // Released programs may use these handles in `catch_unwind`.
+    const _: () =
+        is_unwind_safe::<(Supervisor, SupervisedWatcher, SupervisedEphemeral, HostListUpdater)>();
 }
