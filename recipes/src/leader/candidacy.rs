@@ -57,6 +57,7 @@ use crate::support::sessions::Sessions;
 /// # }
 /// ```
 pub struct Candidacy {
+    /// Dropped before the task, which thereby knows that the program has dropped this handle.
     shared: Arc<Shared>,
     /// An aborted task drops its node or its guard, which deletes the node in the background.
     task: AbortOnDrop<Result<(), LockError>>,
