@@ -49,7 +49,7 @@ pub struct RecipeError {
     path: Box<str>,
     cause: Cause,
     /// Whether a request that was sent before the failure may have taken effect.
-    may_be_done: bool,
+    pub(crate) may_be_done: bool,
 }
 
 /// The kind of a [`RecipeError`]. A caller can handle all errors of one kind in the same way.

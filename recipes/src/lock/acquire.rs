@@ -10,8 +10,8 @@ use znode::{Client, ErrorKind, OneshotWatcher, Path, Version};
 
 use super::ignored;
 use super::place::Place;
+use super::wait::Departure;
 pub(crate) use super::wait::Wait;
-use super::wait::{Departure, within};
 use crate::error::LockError;
 use crate::guard::lock_order::{self, HeldLock};
 use crate::guard::renewal::renew;
@@ -22,6 +22,7 @@ use crate::node::candidate_nodes::CandidateNodes;
 use crate::node::owner::belongs_to_session;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{ContenderNode, Naming, Predecessors, QueuePosition};
+use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::runtime::now;
 
@@ -115,12 +116,6 @@ impl LockQueue {
     pub(crate) async fn acquire(&self) -> Result<Guard, LockError> {
         let guard = self.acquire_with(Wait::UntilAcquired, |_| {}).await?;
         Ok(guard.expect("without a limit the wait ends with a guard or an error"))
-    }
-
-    /// Waits for the lock as [`Mutex::lock_within`](crate::Mutex::lock_within) does.
-    pub(super) async fn acquire_within(&self, limit: Duration) -> Result<Guard, LockError> {
-        let request = |wait| self.acquire_with(wait, |_| {});
-        within(self.client.runtime(), &self.path, limit, request).await
     }
 
     /// Creates a queue node, and waits as long as `wait` allows until the lock is acquired. Calls
@@ -390,5 +385,21 @@ impl LockQueue {
 
     pub(crate) fn client_error(&self, error: znode::Error) -> LockError {
         LockError::client(&self.path, error)
+    }
+}
+
+impl SessionState for LockQueue {
+    type Error = LockError;
+
+    fn client(&self) -> &Client {
+        &self.client
+    }
+
+    fn path(&self) -> &str {
+        &self.path
+    }
+
+    fn in_session(&self, client: &Client) -> Self {
+        self.in_session(client)
     }
 }

@@ -10,6 +10,7 @@ mod mutex;
 mod permits;
 mod place;
 mod read_write;
+mod read_write_guards;
 mod semaphore;
 mod wait;
 
@@ -17,5 +18,6 @@ pub use multi_lock::{MultiGuard, MultiLock};
 pub use mutex::Mutex;
 pub use permits::Permits;
 pub use place::{Place, Progress, Waiting};
-pub use read_write::{ReadGuard, ReadWriteLock, Upgrade, WriteGuard};
+pub use read_write::ReadWriteLock;
+pub use read_write_guards::{ReadGuard, Upgrade, WriteGuard};
 pub use semaphore::Semaphore;

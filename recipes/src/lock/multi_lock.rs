@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::ops::Deref;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{Either, FutureExt, select, select_all};
@@ -11,10 +12,11 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use super::acquire::LockQueue;
 use super::mutex::Mutex;
 use super::read_write::ReadWriteLock;
-use super::wait::{Wait, dropped_after, within};
+use super::wait::{Wait, dropped_after, granted, request, within};
 use crate::error::{LockError, LockErrorKind};
 use crate::guard::{Guard, GuardedClient, LostReason};
 use crate::node::Mode;
+use crate::support::per_session::PerSession;
 
 /// Several locks that are acquired together: all of them, or none.
 ///
@@ -23,6 +25,9 @@ use crate::node::Mode;
 /// be acquired, the locks that were already acquired are released in reverse order, and the
 /// remaining ones are not requested. (Curator's multi-lock still requests the remaining locks after
 /// an error, and its timeout applies to each lock separately.)
+///
+/// If all locks are [supervised](Mutex::supervised) by one supervisor, a call that waits begins
+/// again at the first lock in the next session. Otherwise it can fail when a session ends.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
@@ -57,7 +62,7 @@ use crate::node::Mode;
 /// ```
 #[derive(Debug, Clone, Default)]
 pub struct MultiLock {
-    queues: Vec<LockQueue>,
+    queues: Vec<PerSession<LockQueue>>,
 }
 
 /// The guards of several locks, in the order in which the locks were acquired. Dropping this value
@@ -98,7 +103,7 @@ impl MultiLock {
     /// Adds a mutex to the locks that are acquired together.
     #[must_use]
     pub fn mutex(self, mutex: &Mutex) -> Self {
-        self.with(mutex.lock_queue().clone())
+        self.with(mutex.queue.clone())
     }
 
     /// Adds a read-write lock to the locks that are acquired together. The `MultiLock` acquires it
@@ -115,7 +120,7 @@ impl MultiLock {
         self.with(lock.lock_queue(Mode::Exclusive))
     }
 
-    fn with(mut self, queue: LockQueue) -> Self {
+    fn with(mut self, queue: PerSession<LockQueue>) -> Self {
         self.queues.push(queue);
         self
     }
@@ -135,11 +140,7 @@ impl MultiLock {
     /// If the future is dropped, the locks that were already acquired are released in the
     /// background, in reverse order.
     pub fn lock(&self) -> impl Future<Output = Result<MultiGuard, LockError>> + Send + use<> {
-        let queues = self.queues.clone();
-        async move {
-            let guard = take(queues, Wait::UntilAcquired).await?;
-            Ok(guard.expect("a wait without a limit ends with a guard"))
-        }
+        self.clone().request(Wait::UntilAcquired).map(|acquired| acquired.map(granted))
     }
 
     /// Acquires all locks if each of them is free and has no waiters. Otherwise releases the locks
@@ -153,7 +154,7 @@ impl MultiLock {
     pub fn try_lock(
         &self,
     ) -> impl Future<Output = Result<Option<MultiGuard>, LockError>> + Send + use<> {
-        take(self.queues.clone(), Wait::Never)
+        self.clone().request(Wait::Never)
     }
 
     /// Acquires all locks, with one limit. The limit ends the wait for other clients, as with
@@ -170,12 +171,12 @@ impl MultiLock {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<MultiGuard, LockError>> + Send + use<> {
-        let queues = self.queues.clone();
+        let locks = self.clone();
         async move {
-            let Some(first) = queues.first().cloned() else {
+            let Some(first) = locks.queues.first() else {
                 return Ok(MultiGuard { guards: AcquiredLocks::default() });
             };
-            within(first.client.runtime(), &first.path, limit, |wait| take(queues, wait)).await
+            within(first, limit, |first, wait| locks.attempt(first, wait)).await?
         }
     }
 
@@ -192,13 +193,37 @@ impl MultiLock {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<MultiGuard>, LockError>> + Send + use<> {
-        let runtime = self.queues.first().map(|queue| queue.client.runtime().clone());
+        let runtime = self.queues.first().map(|queue| queue.settings().client.runtime().clone());
         let (wait, once) = (self.lock(), self.try_lock());
         async move {
             match runtime {
                 Some(runtime) => dropped_after(runtime, limit, wait, once).await,
                 None => once.await,
             }
+        }
+    }
+
+    async fn request(self, wait: Wait) -> Result<Option<MultiGuard>, LockError> {
+        let Some(first) = self.queues.first() else { return take(Vec::new(), wait).await };
+        request(first, wait, |first, wait| self.attempt(first, wait)).await?.transpose()
+    }
+
+    /// Acquires the locks in their present sessions. If these differ, an error is returned as the
+    /// inner result, because the next session of `first` may never come.
+    async fn attempt(
+        &self,
+        first: Arc<LockQueue>,
+        wait: Wait,
+    ) -> Result<Option<Result<MultiGuard, LockError>>, LockError> {
+        let client = first.client.clone();
+        let mut queues = vec![first];
+        for queue in self.queues.iter().skip(1) {
+            queues.push(queue.current().await?);
+        }
+        let has_one_session = queues.iter().all(|it| it.client.session_id() == client.session_id());
+        match take(queues, wait).await {
+            Err(error) if has_one_session || client.state().is_terminal() => Err(error),
+            taken => Ok(taken.transpose()),
         }
     }
 }
@@ -208,8 +233,11 @@ fn key(queue: &LockQueue) -> String {
     znode::path::join(queue.client.chroot().as_str(), &queue.path)
 }
 
-async fn take(mut queues: Vec<LockQueue>, wait: Wait) -> Result<Option<MultiGuard>, LockError> {
-    queues.sort_by_key(key);
+async fn take(
+    mut queues: Vec<Arc<LockQueue>>,
+    wait: Wait,
+) -> Result<Option<MultiGuard>, LockError> {
+    queues.sort_by_key(|queue| key(queue));
     if let Some(pair) = queues.windows(2).find(|pair| key(&pair[0]) == key(&pair[1])) {
         return Err(LockError::duplicate(&pair[1].path));
     }

@@ -4,15 +4,16 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use znode::Client;
+use znode::{Client, Supervisor};
 
 use super::acquire::LockQueue;
 use super::place::Waiting;
-use super::wait::{Wait, dropped_after};
+use super::wait::{Wait, dropped_after, granted, request, within};
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
 use crate::node::Mode;
 use crate::node::sequence::Naming;
+use crate::support::per_session::PerSession;
 
 /// A distributed exclusive lock at a path of the ensemble. It is fair: clients get the lock in the
 /// order in which they have requested it.
@@ -79,25 +80,33 @@ use crate::node::sequence::Naming;
 /// While the connection is down, a contender keeps waiting, and keeps its place in the queue if the
 /// session survives. If the answer to a create request was lost, the client searches for the node
 /// by its GUID, and uses the node only if this session owns it (CURATOR-79, CURATOR-498,
-/// CURATOR-604). No request is retried in another session.
+/// CURATOR-604). Only a [supervised](Self::supervised) lock continues in another session.
 #[derive(Debug, Clone)]
 pub struct Mutex {
-    /// Shared with the future of each request, which would otherwise need a copy.
-    queue: Arc<LockQueue>,
+    pub(super) queue: PerSession<LockQueue>,
 }
 
 impl Mutex {
     /// Returns the lock at `path`. An invalid path is reported by the first request for the lock.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
         let queue = LockQueue::new(client, path.into(), Naming::LOCK, Mode::Exclusive);
-        Self { queue: Arc::new(queue) }
+        Self { queue: PerSession::new(queue) }
+    }
+
+    /// Returns the lock at `path`, for all sessions of a supervisor. A service can keep this handle.
+    ///
+    /// Each call uses the session that is current when it begins. A call that waits for the lock
+    /// begins again in the next session, within its own limit. Other calls, such as
+    /// [`try_lock`](Self::try_lock), wait for a session for at most one session timeout, and then
+    /// fail with the client's `Timeout`. A guard ends with its session.
+    pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self { queue: Self::new(&supervisor.client(), path).queue.supervised(supervisor) }
     }
 
     /// Sets the options of the lock.
     #[must_use]
-    pub fn with_options(mut self, options: LockOptions) -> Self {
-        Arc::make_mut(&mut self.queue).options = options;
-        self
+    pub fn with_options(self, options: LockOptions) -> Self {
+        Self { queue: self.queue.with(|queue| queue.options = options) }
     }
 
     /// Sets a lock-delay: how long the next holder should wait if this holder dies without
@@ -129,18 +138,13 @@ impl Mutex {
     /// # }
     /// ```
     #[must_use]
-    pub fn with_lock_delay(mut self, delay: Duration) -> Self {
-        Arc::make_mut(&mut self.queue).lock_delay = Some(delay);
-        self
-    }
-
-    pub(super) fn lock_queue(&self) -> &LockQueue {
-        &self.queue
+    pub fn with_lock_delay(self, delay: Duration) -> Self {
+        Self { queue: self.queue.with(|queue| queue.lock_delay = Some(delay)) }
     }
 
     /// Returns the path of the lock.
     pub fn path(&self) -> &str {
-        &self.queue.path
+        &self.queue.settings().path
     }
 
     /// Waits until the lock is acquired.
@@ -159,8 +163,8 @@ impl Mutex {
     /// background, even if the node is still being created (kazoo#732, CURATOR-79). The contenders
     /// behind it keep their places, and only the next contender is notified.
     pub fn lock(&self) -> impl Future<Output = Result<Guard, LockError>> + Send + use<> {
-        let queue = Arc::clone(&self.queue);
-        async move { queue.acquire().await }
+        let queue = self.queue.clone();
+        async move { request(&queue, Wait::UntilAcquired, acquire).await.map(granted) }
     }
 
     /// Acquires the lock if no other client holds it or waits for it. Otherwise returns `None`, and
@@ -182,8 +186,8 @@ impl Mutex {
     pub fn try_lock(
         &self,
     ) -> impl Future<Output = Result<Option<Guard>, LockError>> + Send + use<> {
-        let queue = Arc::clone(&self.queue);
-        async move { queue.acquire_with(Wait::Never, |_| {}).await }
+        let queue = self.queue.clone();
+        async move { request(&queue, Wait::Never, acquire).await }
     }
 
     /// Waits for the lock, and fails if other clients still have it after `limit`.
@@ -204,8 +208,8 @@ impl Mutex {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Guard, LockError>> + Send + use<> {
-        let queue = Arc::clone(&self.queue);
-        async move { queue.acquire_within(limit).await }
+        let queue = self.queue.clone();
+        async move { within(&queue, limit, acquire).await }
     }
 
     /// Waits for the lock for at most `limit`. Returns `None` if it was not acquired by then.
@@ -228,7 +232,12 @@ impl Mutex {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<Guard>, LockError>> + Send + use<> {
-        dropped_after(self.queue.client.runtime().clone(), limit, self.lock(), self.try_lock())
+        dropped_after(
+            self.queue.settings().client.runtime().clone(),
+            limit,
+            self.lock(),
+            self.try_lock(),
+        )
     }
 
     /// Returns a stream that waits for the lock, and reports each new position in the queue.
@@ -257,7 +266,7 @@ impl Mutex {
     /// ```
     pub fn queue(&self, interval: Option<Duration>) -> Waiting {
         let wait = interval.map_or(Wait::UntilAcquired, Wait::Polling);
-        Waiting::new(LockQueue::clone(&self.queue), wait)
+        Waiting::new(self.queue.clone(), wait)
     }
 
     /// Returns the paths of all contenders' nodes, in the order of the queue. The first contender
@@ -269,7 +278,7 @@ impl Mutex {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn participants(&self) -> Result<Vec<String>, LockError> {
-        self.queue.contenders(|_, path| path).await
+        self.queue.current().await?.contenders(|_, path| path).await
     }
 
     /// Asks the holder to release the lock, by writing `__REVOKE__` into the holder's node. Returns
@@ -283,9 +292,14 @@ impl Mutex {
     /// # Cancel safety
     /// If the future is dropped, a request that was already submitted is still executed.
     pub async fn revoke(&self) -> Result<bool, LockError> {
-        match self.participants().await?.first() {
-            Some(holder) => self.queue.revoke(holder).await,
+        let queue = self.queue.current().await?;
+        match queue.contenders(|_, path| path).await?.first() {
+            Some(holder) => queue.revoke(holder).await,
             None => Ok(false),
         }
     }
+}
+
+async fn acquire(queue: Arc<LockQueue>, wait: Wait) -> Result<Option<Guard>, LockError> {
+    queue.acquire_with(wait, |_| {}).await
 }

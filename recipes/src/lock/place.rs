@@ -8,9 +8,11 @@ use std::task::{Context, Poll};
 use futures::future::BoxFuture;
 use futures::stream::{Stream, StreamExt};
 
-use super::acquire::{LockQueue, Wait};
+use super::acquire::LockQueue;
+use super::wait::{Wait, granted, request};
 use crate::error::LockError;
 use crate::guard::Guard;
+use crate::support::per_session::PerSession;
 
 /// The position of a request in the queue of a lock.
 ///
@@ -105,13 +107,15 @@ impl Waiting {
         self.next().await
     }
 
-    pub(super) fn new(queue: LockQueue, wait: Wait) -> Self {
+    pub(super) fn new(queue: PerSession<LockQueue>, wait: Wait) -> Self {
         let place = Arc::default();
         let unseen = Arc::clone(&place);
         let request = Box::pin(async move {
-            let on_place = move |place: &Place| *lock(&unseen) = Some(place.clone());
-            let guard = queue.acquire_with(wait, on_place).await?;
-            Ok(guard.expect("a wait without a limit ends with a guard"))
+            let on_place = |place: &Place| *lock(&unseen) = Some(place.clone());
+            let acquire = |queue: Arc<LockQueue>, wait| async move {
+                queue.acquire_with(wait, on_place).await
+            };
+            request(&queue, wait, acquire).await.map(granted)
         });
         Self { request: Some(request), end: None, place, last: None }
     }

@@ -6,17 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use znode::{Client, ErrorKind, Path};
+use znode::{Client, ErrorKind, Path, Supervisor};
 
 use super::acquire::LockQueue;
 use super::leases::Leases;
 use super::limit::Limit;
 use super::permits::Permits;
-use super::wait::{Wait, dropped_after, within};
+use super::wait::{Wait, dropped_after, granted, request, within};
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
 use crate::node::sequence::{self, LEASES, LOCKS, Naming};
 use crate::node::{Layout, Mode};
+use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
 
 /// A distributed counting semaphore at a path of the ensemble. It limits how many permits are held
@@ -85,7 +86,11 @@ use crate::support::recipe_span::RecipeSpan;
 /// sends no other request. If enough are free, it sends one request more than
 /// [`acquire`](Self::acquire).
 #[derive(Debug, Clone)]
-pub struct Semaphore {
+pub struct Semaphore(PerSession<SessionSemaphore>);
+
+/// A semaphore in one session.
+#[derive(Debug, Clone)]
+struct SessionSemaphore {
     client: Client,
     path: String,
     limit: Limit,
@@ -114,22 +119,40 @@ impl Semaphore {
         Self::with_limit(client, path.into(), limit)
     }
 
+    /// Returns a semaphore as [`new`](Self::new) does, for all sessions of a supervisor; see
+    /// [`Mutex::supervised`](crate::Mutex::supervised).
+    pub fn supervised(supervisor: &Supervisor, path: impl Into<String>, permits: u32) -> Self {
+        Self(Self::new(&supervisor.client(), path, permits).0.supervised(supervisor))
+    }
+
+    /// Returns a semaphore as [`with_shared_limit`](Self::with_shared_limit) does, for all sessions
+    /// of a supervisor; see [`Mutex::supervised`](crate::Mutex::supervised).
+    pub fn supervised_with_shared_limit(
+        supervisor: &Supervisor,
+        path: impl Into<String>,
+        count_path: impl Into<String>,
+        seed: u32,
+    ) -> Self {
+        let plain = Self::with_shared_limit(&supervisor.client(), path, count_path, seed);
+        Self(plain.0.supervised(supervisor))
+    }
+
     fn with_limit(client: &Client, path: String, limit: Limit) -> Self {
         let (client, options) = (client.clone(), LockOptions::new());
-        Self { client, path, limit, options, is_ours: Arc::default() }
+        let is_ours = Arc::default();
+        Self(PerSession::new(SessionSemaphore { client, path, limit, options, is_ours }))
     }
 
     /// Sets the lock options for the permits, since each permit is a [`Guard`]. The option
     /// [layout](LockOptions::layout) has no effect: the nodes always have Curator's names.
     #[must_use]
-    pub fn with_options(mut self, options: LockOptions) -> Self {
-        self.options = options;
-        self
+    pub fn with_options(self, options: LockOptions) -> Self {
+        Self(self.0.with(|semaphore| semaphore.options = options))
     }
 
     /// Returns the path of the semaphore.
     pub fn path(&self) -> &str {
-        &self.path
+        &self.0.settings().path
     }
 
     /// Waits for one permit.
@@ -153,7 +176,7 @@ impl Semaphore {
         let semaphore = self.clone();
         async move {
             let permits = semaphore.take(1, Wait::UntilAcquired).await?;
-            Ok(only(permits).expect("a wait without a limit ends with permits"))
+            Ok(granted(only(permits)))
         }
     }
 
@@ -171,7 +194,7 @@ impl Semaphore {
         let semaphore = self.clone();
         async move {
             let permits = semaphore.take(count, Wait::UntilAcquired).await?;
-            Ok(permits.expect("a wait without a limit ends with permits"))
+            Ok(granted(permits))
         }
     }
 
@@ -228,10 +251,7 @@ impl Semaphore {
         limit: Duration,
     ) -> impl Future<Output = Result<Permits, LockError>> + Send + use<> {
         let semaphore = self.clone();
-        async move {
-            let request = |wait| semaphore.take(count, wait);
-            within(semaphore.client.runtime(), &semaphore.path, limit, request).await
-        }
+        async move { within(&semaphore.0, limit, |it, wait| it.take(count, wait)).await }
     }
 
     /// Waits for at most `limit` to acquire `count` permits together. Returns `None` if they were
@@ -249,7 +269,7 @@ impl Semaphore {
         count: u32,
         limit: Duration,
     ) -> impl Future<Output = Result<Option<Permits>, LockError>> + Send + use<> {
-        let runtime = self.client.runtime().clone();
+        let runtime = self.0.settings().client.runtime().clone();
         dropped_after(runtime, limit, self.acquire_many(count), self.try_acquire_many(count))
     }
 
@@ -266,7 +286,8 @@ impl Semaphore {
     /// # Cancel safety
     /// If the future is dropped, a request that was already submitted is still executed.
     pub async fn set_permits(&self, permits: u32) -> Result<bool, LockError> {
-        self.limit.write(&self.own_client(), permits).await
+        let semaphore = self.0.current().await?;
+        semaphore.limit.write(&semaphore.own_client(), permits).await
     }
 
     /// Returns the paths of the nodes of all permits that are held, in the order in which they were
@@ -278,12 +299,19 @@ impl Semaphore {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn participants(&self) -> Result<Vec<String>, LockError> {
-        let leases = znode::path::join(&self.path, LEASES);
-        let queue = LockQueue::new(&self.client, leases, Naming::LEASE, Mode::Shared);
+        let semaphore = self.0.current().await?;
+        let leases = znode::path::join(self.path(), LEASES);
+        let queue = LockQueue::new(&semaphore.client, leases, Naming::LEASE, Mode::Shared);
         queue.contenders(|_, path| path).await
     }
 
     async fn take(&self, count: u32, wait: Wait) -> Result<Option<Permits>, LockError> {
+        request(&self.0, wait, |it, wait| it.take(count, wait)).await
+    }
+}
+
+impl SessionSemaphore {
+    async fn take(self: Arc<Self>, count: u32, wait: Wait) -> Result<Option<Permits>, LockError> {
         RecipeSpan::begin("acquire", &self.path).run(pin!(self.take_permits(count, wait))).await
     }
 
@@ -313,9 +341,7 @@ impl Semaphore {
         let leases = Arc::new(Leases { semaphore, queue, parent: leases, limit, options });
         Ok(leases.acquire(count, wait).await?.map(Permits::new))
     }
-}
 
-impl Semaphore {
     /// Returns the client for the semaphore's own nodes.
     fn own_client(&self) -> Client {
         self.client.without_deadline().without_compression()
@@ -338,6 +364,22 @@ impl Semaphore {
         }
         self.is_ours.store(true, Ordering::Relaxed);
         Ok(())
+    }
+}
+
+impl SessionState for SessionSemaphore {
+    type Error = LockError;
+
+    fn client(&self) -> &Client {
+        &self.client
+    }
+
+    fn path(&self) -> &str {
+        &self.path
+    }
+
+    fn in_session(&self, client: &Client) -> Self {
+        Self { client: client.clone(), is_ours: Arc::default(), ..self.clone() }
     }
 }
 

@@ -1,11 +1,13 @@
 //! How long a request for a lock waits, and when it gives up.
 
 use std::future::pending;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::error::LockError;
+use crate::support::per_session::{PerSession, SessionState};
 use crate::support::runtime::{Runtime, now};
 
 /// How long a timed request may take beyond its limit, for the round trips of its own grant.
@@ -101,21 +103,49 @@ impl Departure {
     }
 }
 
-/// Runs a request for the lock at `path` that waits for other clients for at most `limit`.
-pub(super) async fn within<T, F: Future<Output = Result<Option<T>, LockError>>>(
-    runtime: &Runtime,
-    path: &str,
+/// Runs a request for a lock in the present session. A request that waits for other clients begins
+/// again in each later session.
+pub(super) async fn request<L: SessionState, T, F: Future<Output = Result<Option<T>, L::Error>>>(
+    lock: &PerSession<L>,
+    wait: Wait,
+    acquire: impl Fn(Arc<L>, Wait) -> F,
+) -> Result<Option<T>, L::Error> {
+    let deadline = match wait {
+        Wait::Never | Wait::WhileItMoves { .. } => {
+            let current = lock.current().await?;
+            return acquire(current, wait).await;
+        }
+        Wait::Until(end) => Some(end),
+        Wait::UntilAcquired | Wait::Polling(_) => None,
+    };
+    Ok(lock.wait_until(deadline, |current| acquire(current, wait)).await?.flatten())
+}
+
+/// Returns the guard from the result of a request without a limit.
+pub(super) fn granted<T>(acquired: Option<T>) -> T {
+    acquired.expect("a wait without a limit ends with a guard or an error")
+}
+
+/// Runs a [`request`] that waits for other clients for at most `limit`.
+pub(super) async fn within<L, T, F>(
+    lock: &PerSession<L>,
     limit: Duration,
-    request: impl FnOnce(Wait) -> F,
-) -> Result<T, LockError> {
+    acquire: impl Fn(Arc<L>, Wait) -> F,
+) -> Result<T, LockError>
+where
+    L: SessionState<Error = LockError>,
+    F: Future<Output = Result<Option<T>, LockError>>,
+{
     let total = limit.saturating_add(GRANT_MAX);
     let wait = match now().checked_add(total) {
         _ if limit.is_zero() => Wait::Never,
         Some(end) => Wait::Until(end - GRANT_MAX),
         None => Wait::UntilAcquired,
     };
-    let acquired = runtime.timeout(total, request(wait)).await.unwrap_or(Ok(None))?;
-    acquired.ok_or_else(|| LockError::timeout(path, limit))
+    let runtime = lock.settings().client().runtime();
+    let acquired =
+        runtime.timeout(total, request(lock, wait, acquire)).await.unwrap_or(Ok(None))?;
+    acquired.ok_or_else(|| LockError::timeout(lock.settings().path(), limit))
 }
 
 /// Waits for a lock for at most `limit`. Returns `None` if it was not acquired by then. If the

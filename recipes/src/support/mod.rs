@@ -4,6 +4,7 @@
 pub(crate) mod catch_up;
 pub(crate) mod interruption;
 pub(crate) mod observed;
+pub(crate) mod per_session;
 pub(crate) mod recipe_span;
 pub(crate) mod retry;
 pub(crate) mod runtime;

@@ -34,6 +34,12 @@ pub(crate) trait SessionError {
     /// Returns whether every attempt will fail in this way, because the path or an argument is
     /// invalid.
     fn is_invalid(&self) -> bool;
+
+    /// Returns whether a write that outlasts the session, and must not be repeated, may have
+    /// happened. A recipe marks such an error with [`RecipeError::but_unknown`].
+    fn may_have_written(&self) -> bool {
+        false
+    }
 }
 
 impl Sessions {
@@ -261,5 +267,9 @@ impl SessionError for RecipeError {
 
     fn is_invalid(&self) -> bool {
         matches!(self.kind(), RecipeErrorKind::InvalidPath | RecipeErrorKind::InvalidArgument)
+    }
+
+    fn may_have_written(&self) -> bool {
+        self.may_be_done
     }
 }
