@@ -115,6 +115,7 @@ pub(super) async fn leader_latch(client: Client, path: String) -> Begun {
     let leader = latch.join();
     leader.until_leader().await?;
     let successor = latch.join();
+    assert!(latch.leader().await?.is_some());
     finish_with(async {
         successor.leave(CloseMode::Silent).await?;
         leader.leave(CloseMode::Silent).await

@@ -95,9 +95,12 @@ fn returned_items_cost_eight_workers_linearly() {
     check(LINEAR_TRAFFIC, Items::Returned, 8);
 }
 
+/// The workers list the queue more often until they have read all delays. So the bytes for each item
+/// grow a little with the length, as the manual says.
 #[test]
-fn items_whose_delays_end_one_by_one_cost_eight_workers_linearly() {
-    check(LINEAR_TRAFFIC, Items::Trickling, 8);
+fn item_whose_delay_ends_costs_eight_workers_less_than_25_kilobytes() {
+    let bytes = Growth::AtMost(25_000 * u64::from(10 * scaled(ITEMS)));
+    check(Needs { bytes, ..LINEAR_TRAFFIC }, Items::Trickling, 8);
 }
 
 /// The items of kazoo have priorities.
