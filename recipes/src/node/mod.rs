@@ -3,6 +3,7 @@
 
 pub(crate) mod candidate_nodes;
 pub(crate) mod exhaustion;
+pub(crate) mod identity;
 mod layout;
 mod mode;
 pub(crate) mod owned_node;

@@ -10,6 +10,7 @@ use znode::{
     Version, Zxid,
 };
 
+use super::identity::NodeIdentity;
 use super::read_after_sync::{find_own, read_after_sync};
 use crate::support::retry::is_unreadable;
 use crate::support::runtime::task_result;
@@ -32,6 +33,10 @@ pub(crate) struct OwnedNode {
     is_disruptive: bool,
     was_resent: bool,
 }
+
+/// An operation that accompanies the deletion, and the node that it is about. The operation is left
+/// out if that node no longer exists.
+pub(crate) type Companion = Option<(Op, NodeIdentity)>;
 
 /// Which other clients can create a node at the same path.
 #[derive(Debug)]
@@ -238,19 +243,20 @@ impl OwnedNode {
     /// # Cancel safety
     /// If the future is dropped, the deletion continues in the background.
     pub(crate) async fn leave(&mut self) -> Result<bool, Error> {
-        self.leave_with(Vec::new()).await
+        self.leave_with(None).await
     }
 
-    /// Deletes the node as [`leave`](Self::leave) does, in one transaction with the operations
-    /// `others`. If one of these is refused, deletes the node without them, and logs a warning.
+    /// Deletes the node as [`leave`](Self::leave) does, in one transaction with `companion`. If
+    /// that is refused, deletes the node without it, and logs a warning. Also returns `false` if
+    /// the node of `companion` no longer exists.
     ///
     /// # Errors
     /// As [`leave`](Self::leave).
     ///
     /// # Cancel safety
     /// As [`leave`](Self::leave).
-    pub(crate) async fn leave_with(&mut self, others: Vec<Op>) -> Result<bool, Error> {
-        let Some(leaving) = self.departure(others) else { return Ok(false) };
+    pub(crate) async fn leave_with(&mut self, companion: Companion) -> Result<bool, Error> {
+        let Some(leaving) = self.departure(companion) else { return Ok(false) };
         match task_result(self.client.runtime().spawn(leaving).await) {
             Some(left) => left,
             // The client's runtime has stopped, and so has the session. So this request fails.
@@ -258,23 +264,22 @@ impl OwnedNode {
         }
     }
 
-    /// Deletes the node in the background, in one transaction with the operations `others`. Does
-    /// nothing if this handle has no node.
-    pub(crate) fn abandon(&mut self, others: Vec<Op>) {
-        self.abandon_then(others, |_| {});
+    /// Deletes the node in the background. Does nothing if this handle has no node.
+    pub(crate) fn abandon(&mut self) {
+        self.abandon_then(None, |_| {});
     }
 
-    /// Deletes the node as [`abandon`](Self::abandon) does, and calls `then` when that is done.
+    /// Deletes the node and executes `companion` in the background, and then calls `then`.
     /// Its argument says whether the node is known to have existed until then.
     pub(crate) fn abandon_then(
         &mut self,
-        others: Vec<Op>,
+        companion: Companion,
         then: impl FnOnce(bool) + Send + 'static,
     ) {
         if self.client.state().is_terminal() {
             return;
         }
-        if let Some(leaving) = self.departure(others) {
+        if let Some(leaving) = self.departure(companion) {
             let (path, session_id) = (mem::take(&mut self.path), self.client.session_id());
             drop(self.client.runtime().spawn(async move {
                 match leaving.await {
@@ -294,7 +299,7 @@ impl OwnedNode {
     /// `None` if this handle has no node.
     fn departure(
         &mut self,
-        others: Vec<Op>,
+        companion: Companion,
     ) -> Option<impl Future<Output = Result<bool, Error>> + Send + use<>> {
         let state = mem::replace(&mut self.state, State::Absent);
         if let State::Absent = state {
@@ -306,14 +311,14 @@ impl OwnedNode {
         };
         let is_certain =
             matches!((&self.whose, state), (PathSharing::Ours, State::QueuePosition(_)))
-                && others.is_empty();
+                && companion.is_none();
         let (client, path) = (self.client.for_background(), self.path.clone());
         // `delete_guaranteed` queues its first request when it is called.
         let deleting = is_certain.then(|| client.delete_guaranteed(&path));
         let reservation = mem::take(&mut self.reservation);
         let departure = async move {
             let Some(deleting) = deleting else {
-                return delete_ours(&client, &path, state, mark.as_deref(), &others).await;
+                return delete_ours(&client, &path, state, mark.as_deref(), companion).await;
             };
             match deleting.await {
                 Err(error) if error.kind() == ErrorKind::NoNode => Ok(false),
@@ -384,14 +389,13 @@ async fn find_marked(client: &Client, path: &str, mark: &str) -> Result<Found, E
 }
 
 /// Deletes the node if it belongs to this handle. Does not delete another client's node at this
-/// path. Returns `false` if the node did not exist. The operations `others` are executed in the
-/// same transaction.
+/// path. Returns `false` if the node, or that of `companion`, did not exist.
 async fn delete_ours(
     client: &Client,
     path: &str,
     state: State,
     mark: Option<&str>,
-    others: &[Op],
+    companion: Companion,
 ) -> Result<bool, Error> {
     let may_be_done = AtomicBool::new(false);
     let delete = || async {
@@ -405,7 +409,11 @@ async fn delete_ours(
         if !found.is_some_and(|czxid| state.is_of(czxid)) {
             return Ok(may_be_done.load(Ordering::Relaxed));
         }
-        match delete_with(client, path, others).await {
+        let other = match &companion {
+            Some((op, about)) => about.is_current(client).await?.then_some(op),
+            None => None,
+        };
+        match delete_with(client, path, other).await {
             Err(error) if error.kind() == ErrorKind::NoNode => {
                 Ok(may_be_done.load(Ordering::Relaxed))
             }
@@ -413,18 +421,17 @@ async fn delete_ours(
                 may_be_done.fetch_or(error.outcome() == Outcome::Unknown, Ordering::Relaxed);
                 Err(error)
             }
-            Ok(()) => Ok(true),
+            Ok(()) => Ok(other.is_some() == companion.is_some()),
         }
     };
     client.retry_idempotent_write(delete).await
 }
 
-/// Deletes a node in one transaction with the operations `others`. If one of these is refused,
-/// deletes only the node.
-async fn delete_with(client: &Client, path: &str, others: &[Op]) -> Result<(), Error> {
-    if !others.is_empty() {
-        let ops = once(Op::delete(path, Version::ANY)).chain(others.iter().cloned());
-        match client.multi(ops).await {
+/// Deletes a node in one transaction with the operation `other`. If that is refused, deletes only
+/// the node.
+async fn delete_with(client: &Client, path: &str, other: Option<&Op>) -> Result<(), Error> {
+    if let Some(other) = other {
+        match client.multi([Op::delete(path, Version::ANY), other.clone()]).await {
             Err(error) if !is_of_node(&error) => {
                 // Only queues add operations: they store the delay of an item that returns.
                 let what = "an item returns to its queue without a delay, because the node that \
@@ -456,6 +463,6 @@ impl State {
 
 impl Drop for OwnedNode {
     fn drop(&mut self) {
-        self.abandon(Vec::new());
+        self.abandon();
     }
 }

@@ -21,9 +21,10 @@ mod verdict;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
-use tokio::sync::{Notify, oneshot};
-use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome};
+use tokio::sync::{Notify, mpsc, oneshot};
+use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome, Reply, Stat};
 
 use self::chain::{Chain, Transaction};
 use crate::error::RecipeError;
@@ -51,6 +52,9 @@ struct Shared {
 pub(crate) type MakeParents =
     Box<dyn Fn() -> BoxFuture<'static, Result<(), RecipeError>> + Send + Sync>;
 
+/// The reply to a read of a node.
+pub(crate) type Read = Reply<(Bytes, Stat)>;
+
 /// Tells a witness apart from the earlier and later ones of its handle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WitnessId(u64);
@@ -65,7 +69,8 @@ pub(crate) enum Committed {
     Answered(Vec<OpResult>),
     /// The transaction was executed, but its reply was lost.
     Unheard,
-    /// The transaction was not executed, because its required witness was deleted or changed.
+    /// The transaction was not executed, because its required witness was deleted or changed, or
+    /// because it must not be repeated.
     NoWitness,
 }
 
@@ -101,12 +106,36 @@ impl Witnesses {
         required: Option<WitnessId>,
     ) -> Result<Committed, RecipeError> {
         let (caller, result) = oneshot::channel();
-        let transaction = Transaction::new(ops, required, caller);
+        self.push(Transaction::new(ops, required, caller));
+        self.shared.result(result).await
+    }
+
+    /// Executes a transaction as [`commit`](Self::commit) does, and returns a read of `path` that
+    /// was sent directly before it. Returns `None` if a lost connection has prevented the
+    /// transaction. It is not repeated then, because the node may have been replaced since.
+    pub(crate) async fn commit_after_read(
+        &self,
+        path: &str,
+        ops: Vec<Op>,
+    ) -> Result<Option<Read>, RecipeError> {
+        let (caller, result) = oneshot::channel();
+        let (sent, mut reads) = mpsc::unbounded_channel();
+        let mut transaction = Transaction::new(ops, None, caller);
+        transaction.read = Some((path.to_owned(), sent));
+        self.push(transaction);
+        Ok(match self.shared.result(result).await? {
+            Committed::Answered(_) | Committed::Unheard => {
+                std::iter::from_fn(|| reads.try_recv().ok()).last()
+            }
+            Committed::NoWitness => None,
+        })
+    }
+
+    fn push(&self, transaction: Transaction) {
         let needs_task = self.shared.change(|chain| chain.push(&self.shared, transaction));
         if needs_task {
             drop(self.client.runtime().spawn(task::run(Arc::clone(&self.shared))));
         }
-        result.await.unwrap_or_else(|_| Err(self.shared.runtime_ended(Outcome::Unknown)))
     }
 
     /// Returns the witness that exists now, as far as this client knows.
@@ -178,6 +207,13 @@ impl Shared {
         let result = change(&mut self.chain());
         self.changed.notify_one();
         result
+    }
+
+    async fn result(
+        &self,
+        result: oneshot::Receiver<Result<Committed, RecipeError>>,
+    ) -> Result<Committed, RecipeError> {
+        result.await.unwrap_or_else(|_| Err(self.runtime_ended(Outcome::Unknown)))
     }
 
     fn failed(&self, error: Error) -> RecipeError {

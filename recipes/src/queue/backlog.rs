@@ -40,6 +40,8 @@ const WINDOW_MAX: usize = 4_096;
 pub(super) struct Backlog {
     order: Order,
     list: Option<List>,
+    /// The `czxid` of the queue's node. In a new node, the same names belong to other items.
+    czxid: Zxid,
     /// The items that this handle has not tried or skipped, and that have no known running delay.
     ready: BTreeMap<ItemPosition, Delay>,
     /// The items with a running delay, by its end, and the `czxid` of the delay if it was read.
@@ -107,6 +109,7 @@ impl Backlog {
         Self {
             order,
             list: None,
+            czxid: Zxid::ZERO,
             ready: BTreeMap::new(),
             delayed: BTreeMap::new(),
             own: BTreeMap::new(),
@@ -276,6 +279,9 @@ impl Backlog {
 
     fn replace_list(&mut self, listing: Listing, now: Duration) {
         let Listing { mut items, claims, puts, versions, .. } = listing;
+        if std::mem::replace(&mut self.czxid, puts.0) != puts.0 {
+            (self.unreadable, self.own, self.delayed) = Default::default();
+        }
         let names = items.len() + claims.len();
         let listed: BTreeSet<&str> = items.iter().map(|place| &*place.name).collect();
         self.unreadable.retain(|name| listed.contains(&**name));

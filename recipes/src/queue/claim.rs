@@ -1,18 +1,22 @@
 //! Claims items: only the client that has the claim to an item delivers it.
 
+use std::sync::OnceLock;
+
 use bytes::Bytes;
+use tokio::time::Instant;
 use znode::{Client, CreateMode, Error, ErrorKind, Op, Outcome, Parents, Stat, Version};
 
 use super::backlog::{Candidate, Delay};
 use super::consumer::Consumer;
 use super::delivery::Delivery;
 use super::names::ItemPosition;
-use super::ordered::Queue;
 use super::paths::QueuePaths;
 use super::payload;
+use super::session_queue::SessionQueue;
 use crate::error::{RecipeError, RecipeErrorKind};
 use crate::node::owned_node::OwnedNode;
 use crate::support::retry::{is_retryable, is_unreadable};
+use crate::support::runtime::now;
 
 /// How often a client tries to claim an item if the parent node of the claims is missing each time.
 /// After that, the call fails.
@@ -28,6 +32,7 @@ struct UndeliveredClaim {
     paths: QueuePaths,
     consumer: Consumer,
     node: OwnedNode,
+    begun_at: Instant,
     /// Whether the transaction of the claim fails if the item has a delay.
     excludes_delay: bool,
     /// Whether the transaction of the claim counts an attempt.
@@ -45,7 +50,7 @@ enum ClaimResult {
     Delayed,
 }
 
-impl Queue {
+impl SessionQueue {
     /// Claims an item for this worker, so that no other worker takes it. Returns `None` if another
     /// worker was faster, if the item has a new delay, if the node cannot be read as an item, or if
     /// the item was delivered too often and was therefore moved to the queue for dead letters.
@@ -60,7 +65,11 @@ impl Queue {
         }
         match delivery.bury().await {
             Ok(()) => Ok(None),
-            Err(error) if error.is_session_over() => Err(error),
+            // The next session can take an item, whether or not this one was moved.
+            Err(mut error) if error.is_session_over() => {
+                error.may_be_done = false;
+                Err(error)
+            }
             Err(error) => {
                 // The item returns to the queue after a delay. Until then, other items can be
                 // processed.
@@ -145,6 +154,10 @@ impl Queue {
             }
             read => read,
         };
+        // The replies may be old, because the caller may not have polled this future.
+        if client.state().is_terminal() {
+            client.sync("/").await?;
+        }
         let item = match read {
             Ok((data, stat)) => match payload::decode(&data) {
                 Some(items) => Ok((items, stat)),
@@ -157,7 +170,14 @@ impl Queue {
         let mut node = claim.finish();
         match item {
             Ok((items, stat)) => {
-                return Ok(Some(Delivery::new(self, place.clone(), node, items, &stat)));
+                return Ok(Some(Delivery::new(
+                    self,
+                    place.clone(),
+                    node,
+                    items,
+                    &stat,
+                    claim.begun_at,
+                )));
             }
             Err(Some(reason)) => self.consumer.skip(place, &path, reason),
             Err(None) => _ = node.leave().await?,
@@ -167,10 +187,18 @@ impl Queue {
 }
 
 impl UndeliveredClaim {
-    fn new(queue: &Queue, place: &ItemPosition) -> Self {
+    fn new(queue: &SessionQueue, place: &ItemPosition) -> Self {
         let (paths, consumer) = (queue.paths.clone(), queue.consumer.clone());
         let node = OwnedNode::claim(&paths.client.without_compression(), paths.claim(&place.name));
-        Self { paths, consumer, node, excludes_delay: false, counts: false, returns: None }
+        Self {
+            paths,
+            consumer,
+            node,
+            begun_at: now(),
+            excludes_delay: false,
+            counts: false,
+            returns: None,
+        }
     }
 
     /// Creates the claim, and reads the item. If a server refuses the check of the delay or the
@@ -250,7 +278,7 @@ impl Drop for UndeliveredClaim {
                             because the item's node cannot be written";
                 tracing::warn!(session_id = %client.session_id(), path, %error, "{what}");
             }
-            node.abandon_then(Vec::new(), move |_| consumer.put_back(place, delay));
+            node.abandon_then(None, move |_| consumer.put_back(place, delay));
         }));
     }
 }
@@ -266,11 +294,16 @@ async fn undo_attempt(client: &Client, claim: &OwnedNode, item: &str) -> Result<
     if !claim.exists().await? {
         return Ok(());
     }
-    let written = async {
-        let (data, stat) = client.retry_idempotent(|| client.get_data(item)).await?;
-        client.retry_idempotent_write(|| client.set_data(item, &data, stat.version)).await
+    let first = OnceLock::new();
+    // Each attempt reads the item, so that it never writes old data into a new item of that name.
+    let write = || async {
+        let (data, stat) = client.get_data(item).await?;
+        if *first.get_or_init(|| stat.mzxid) == stat.mzxid {
+            client.set_data(item, &data, stat.version).await?;
+        }
+        Ok(())
     };
-    match written.await {
+    match client.retry_idempotent_write(write).await {
         // `BadVersion` means that the write was executed, and its reply was lost.
         Err(error) if !matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NoNode) => {
             Err(error)

@@ -1,134 +1,95 @@
 //! Streams for workers, which take one item after the other.
 
 use std::convert::identity;
-use std::future::Future;
+use std::sync::Arc;
 
 use futures::stream::{BoxStream, StreamExt, iter, unfold};
 use znode::Supervisor;
 
-use super::item_source::{self, ItemSource};
+use super::item_source::{ItemSource, take_in_session};
 use super::ordered::Queue;
 use super::sharded::ShardedQueue;
 use super::simple::SimpleQueue;
 use super::stream::Deliveries;
 use crate::error::RecipeError;
-use crate::support::sessions::{Sessions, in_each_session};
+use crate::support::per_session::PerSession;
 
 impl Queue {
-    /// Returns a stream that [takes](Self::take) one item after the other. The stream ends after an
-    /// error.
+    /// Returns a stream that [takes](Self::take) one item after the other. It never yields an item
+    /// whose session has ended.
+    ///
+    /// The stream of a [supervised](Self::supervised) handle continues in the next session, and
+    /// yields no error for that. An item that was not acknowledged in its session returns to the
+    /// queue.
     ///
     /// ```no_run
     /// # async fn send(mail: &[u8]) {}
-    /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
+    /// # async fn example(supervisor: znode::Supervisor) {
     /// use znode_recipes::Queue;
     ///
-    /// let mut mails = Queue::new(&client, "/queues/mail").deliveries();
-    /// while let Some(mail) = mails.recv().await.transpose()? {
-    ///     send(mail.data()).await;
-    ///     mail.ack().await?;
+    /// let mut mails = Queue::supervised(&supervisor, "/queues/mail").deliveries();
+    /// while let Some(taken) = mails.recv().await {
+    ///     match taken {
+    ///         Ok(mail) => {
+    ///             send(mail.data()).await;
+    ///             if let Err(error) = mail.ack().await {
+    ///                 println!("another worker may send it again: {error}");
+    ///             }
+    ///         }
+    ///         Err(error) => println!("trying again: {error}"),
+    ///     }
     /// }
-    /// # Ok(())
     /// # }
     /// ```
     ///
     /// # Errors
-    /// As [`take`](Self::take).
+    /// The stream yields the errors of [`take`](Self::take). The stream of a supervised handle then
+    /// tries again, after a pause that grows with each error. That of another handle ends.
     ///
     /// # Cancel safety
     /// As [`take`](Self::take).
     pub fn deliveries(&self) -> Deliveries {
-        Deliveries::new(until_error(self.clone(), |queue| async move { queue.take().await }))
+        Deliveries::new(self.0.stream(until_error))
     }
 
-    /// Returns a stream that [takes](Self::take) one item after the other, in the present session
-    /// of a supervisor and in all later ones.
-    ///
-    /// When a session ends, the stream yields no error, and continues in the next session. If an
-    /// item was not acknowledged before its session ended, it returns to the queue.
+    /// Returns the [`deliveries`](Self::deliveries) of this queue in all sessions of a supervisor.
     ///
     /// The chroot, the default access control list and the compression of this queue's client hold
     /// in every session. Those that the client has not set come from `supervisor`, and so does a
     /// chroot below that of the client. The same rule applies to the queue for dead letters, and to
     /// the queue that is given to [`ack_and_put`](crate::Delivery::ack_and_put).
-    ///
-    /// ```no_run
-    /// # async fn send(mail: &[u8]) {}
-    /// # async fn example(supervisor: znode::Supervisor) {
-    /// use znode_recipes::Queue;
-    ///
-    /// let queue = Queue::new(&supervisor.client(), "/queues/mail");
-    /// let mut mails = queue.supervised_deliveries(&supervisor);
-    /// while let Some(taken) = mails.recv().await {
-    ///     match taken {
-    ///         Ok(mail) => {
-    ///             send(mail.data()).await;
-    ///             if let Err(error) = mail.ack().await {
-    ///                 println!("another worker may send it again: {error}");
-    ///             }
-    ///         }
-    ///         Err(error) => println!("trying again: {error}"),
-    ///     }
-    /// }
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// The stream yields every other error of [`take`](Self::take), and then tries to take an item
-    /// again, after a pause that grows with each error.
+    #[deprecated(since = "0.1.1", note = "use `Queue::supervised(&supervisor, path).deliveries()`")]
     pub fn supervised_deliveries(&self, supervisor: &Supervisor) -> Deliveries {
-        supervised_deliveries(self.clone(), supervisor.clone())
+        let queue = self.0.clone().with(|it| it.paths.supervisor = Some(supervisor.clone()));
+        Self(with_own_view(queue, supervisor)).deliveries()
     }
 }
 
 impl ShardedQueue {
-    /// Returns a stream that [takes](Self::take) one item after the other, in the present session
-    /// of a supervisor and in all later ones.
-    ///
-    /// When a session ends, the stream yields no error, and continues in the next session. If an
-    /// item was not acknowledged before its session ended, it returns to its shard. The settings of
-    /// this queue's client hold as with [`Queue::supervised_deliveries`].
-    ///
-    /// ```no_run
-    /// # async fn send(mail: &[u8]) {}
-    /// # async fn example(supervisor: znode::Supervisor) {
-    /// use znode_recipes::ShardedQueue;
-    ///
-    /// let queues = ShardedQueue::new(&supervisor.client(), "/queues/mail");
-    /// let mut mails = queues.supervised_deliveries(&supervisor);
-    /// while let Some(taken) = mails.recv().await {
-    ///     match taken {
-    ///         Ok(mail) => {
-    ///             send(mail.data()).await;
-    ///             if let Err(error) = mail.ack().await {
-    ///                 println!("another worker may send it again: {error}");
-    ///             }
-    ///         }
-    ///         Err(error) => println!("trying again: {error}"),
-    ///     }
-    /// }
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// The stream yields every other error of [`take`](Self::take), and then tries to take an item
-    /// again, after a pause that grows with each error.
+    /// Returns a stream that [takes](Self::take) one item after the other, as
+    /// [`Queue::deliveries`] does.
+    pub fn deliveries(&self) -> Deliveries {
+        Deliveries::new(self.0.stream(until_error))
+    }
+
+    /// Returns the [`deliveries`](Self::deliveries) of this queue in all sessions of a supervisor.
+    /// The settings of this queue's client hold as with [`Queue::supervised_deliveries`].
+    #[deprecated(
+        since = "0.1.1",
+        note = "use `ShardedQueue::supervised(&supervisor, path).deliveries()`"
+    )]
     pub fn supervised_deliveries(&self, supervisor: &Supervisor) -> Deliveries {
-        supervised_deliveries(self.clone(), supervisor.clone())
+        let queue = self.0.clone().with(|it| it.paths.supervisor = Some(supervisor.clone()));
+        Self(with_own_view(queue, supervisor)).deliveries()
     }
 }
 
 impl SimpleQueue {
-    /// Returns a stream that [takes](Self::take) one item after the other, in the present session
-    /// of a supervisor and in all later ones.
+    /// Returns a stream that [takes](Self::take) one item after the other.
     ///
-    /// The stream yields each error, including the end of a session, and then continues. If the
-    /// [outcome](RecipeError::outcome) of an error is `Unknown`, an item may have been removed
-    /// without being yielded. If that is not acceptable, use a [`Queue`]: it delivers
+    /// If the [outcome](RecipeError::outcome) of an error is `Unknown`, an item may have been
+    /// removed without being yielded. If that is not acceptable, use a [`Queue`]: it delivers
     /// unacknowledged items again.
-    ///
-    /// The stream ends when the supervisor is closed, or after `InvalidPath`. The settings of this
-    /// queue's client hold as with [`Queue::supervised_deliveries`].
     ///
     /// ```no_run
     /// # async fn send(mail: &[u8]) {}
@@ -136,8 +97,7 @@ impl SimpleQueue {
     /// use znode::Outcome;
     /// use znode_recipes::SimpleQueue;
     ///
-    /// let queue = SimpleQueue::new(&supervisor.client(), "/queues/mail");
-    /// let mut mails = queue.supervised_items(&supervisor);
+    /// let mut mails = SimpleQueue::supervised(&supervisor, "/queues/mail").items();
     /// while let Some(mail) = mails.recv().await {
     ///     match mail {
     ///         Ok(mail) => send(&mail).await,
@@ -149,50 +109,44 @@ impl SimpleQueue {
     /// ```
     ///
     /// # Errors
-    /// The stream yields each error of [`take`](Self::take), and then tries to take an item again,
-    /// after a pause that grows with each error.
+    /// The stream yields each error of [`take`](Self::take), and the end of each session. The
+    /// stream of a [supervised](Self::supervised) handle then tries again, after a pause that grows
+    /// with each error. That of another handle ends.
     ///
     /// # Cancel safety
     /// Waiting for the next item is cancel safe. If the stream is dropped while it removes an item,
     /// that item may be lost.
+    pub fn items(&self) -> Deliveries<Vec<u8>> {
+        if !self.0.sessions().is_supervised() {
+            return Deliveries::new(self.0.stream(until_error));
+        }
+        let begin = |queue| until_error(queue).flat_map(|item| iter(with_reported_end(item)));
+        Deliveries::new(self.0.stream(begin).map(|item| item.and_then(identity)).boxed())
+    }
+
+    /// Returns the [`items`](Self::items) of this queue in all sessions of a supervisor. The
+    /// settings of this queue's client hold as with [`Queue::supervised_deliveries`].
+    #[deprecated(
+        since = "0.1.1",
+        note = "use `SimpleQueue::supervised(&supervisor, path).items()`"
+    )]
     pub fn supervised_items(&self, supervisor: &Supervisor) -> Deliveries<Vec<u8>> {
-        let (queue, sessions) = (self.clone(), Sessions::of_recipe(&self.paths.client, supervisor));
-        let items = in_each_session(sessions, move |client| {
-            let items =
-                until_error(queue.in_session(client), |queue| async move { queue.take().await });
-            items.flat_map(|item| iter(with_reported_end(item))).boxed()
-        });
-        Deliveries::new(items.map(|item| item.and_then(identity)).boxed())
+        Self(with_own_view(self.0.clone(), supervisor)).items()
     }
 }
 
-fn supervised_deliveries(source: impl ItemSource, supervisor: Supervisor) -> Deliveries {
-    let sessions = Sessions::of_recipe(&source.paths().client, &supervisor);
-    Deliveries::new(in_each_session(sessions, move |client| {
-        let source = source.in_session(client, &supervisor);
-        until_error(source, |source| async move { item_source::take(&source).await })
-    }))
+/// Returns a supervised handle that keeps the settings of the queue's client.
+fn with_own_view<S: ItemSource>(queue: PerSession<S>, supervisor: &Supervisor) -> PerSession<S> {
+    let supervisor = supervisor.with_view_of(queue.settings().client());
+    queue.supervised(&supervisor)
 }
 
-/// Returns a stream of the items that `take` takes from `queue`, one after the other. It ends after
-/// an error.
-fn until_error<Q, T, F>(
-    queue: Q,
-    take: impl Fn(Q) -> F + Send + 'static,
-) -> BoxStream<'static, Result<T, RecipeError>>
-where
-    Q: Clone + Send + 'static,
-    T: Send + 'static,
-    F: Future<Output = Result<T, RecipeError>> + Send + 'static,
-{
-    let next = move |queue: Option<Q>| {
-        let taking = queue.map(|queue| (take(queue.clone()), queue));
-        async move {
-            let (taking, queue) = taking?;
-            let taken = taking.await;
-            let next = taken.is_ok().then_some(queue);
-            Some((taken, next))
-        }
+/// Returns a stream of the items of one session. It ends after an error.
+fn until_error<S: ItemSource>(queue: Arc<S>) -> BoxStream<'static, Result<S::Item, RecipeError>> {
+    let next = |queue: Option<Arc<S>>| async move {
+        let taken = take_in_session(queue.clone()?).await;
+        let next = queue.filter(|_| taken.is_ok());
+        Some((taken, next))
     };
     unfold(Some(queue), next).fuse().boxed()
 }

@@ -6,24 +6,21 @@ use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version, Zxid};
+use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version};
 
 use super::consumer::Consumer;
 use super::names::ItemPosition;
 use super::ordered::Queue;
 use super::paths::QueuePaths;
+use super::session_queue::SessionQueue;
 use super::{claim, delays};
 use crate::error::RecipeError;
-use crate::node::owned_node::OwnedNode;
-use crate::node::read_after_sync::{find_own, read_after_sync};
+use crate::node::identity::NodeIdentity;
+use crate::node::owned_node::{Companion, OwnedNode};
+use crate::node::read_after_sync::find_own;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::{ATTEMPTS_MAX, Pauses, is_retryable};
-use crate::support::runtime::now;
 use crate::support::uninterrupted::Uninterrupted;
-
-/// How long a worker assumes that the item's node, which it has read, still exists. Within this
-/// time it is very unlikely that a queue is deleted and a new one gets an item with the same name.
-const READ_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// An item that a worker has taken from a [`Queue`](crate::Queue). No other worker can take the
 /// item while this value exists and its session is alive.
@@ -63,12 +60,8 @@ pub struct Delivery {
     paths: QueuePaths,
     consumer: Consumer,
     place: ItemPosition,
-    path: String,
-    /// The transaction that has created the item's node. If the queue is deleted and created again,
-    /// another item can have the same path.
-    czxid: Zxid,
-    /// When the item's node was read.
-    read_at: Instant,
+    /// The item's node. If the queue is deleted and created again, another item can have its path.
+    node: NodeIdentity,
     claim: OwnedNode,
     items: Vec<Vec<u8>>,
     attempts: u32,
@@ -86,34 +79,33 @@ pub(super) struct DeadLetters {
 
 impl DeadLetters {
     pub(super) fn new(queue: &Queue, attempts_max: u32) -> Self {
-        Self { paths: queue.paths.clone(), attempts_max: attempts_max.max(1) }
+        Self { paths: queue.0.settings().paths.clone(), attempts_max: attempts_max.max(1) }
     }
 }
 
 impl Delivery {
     /// Creates the delivery of an item that this worker has just claimed. `stat` is the metadata of
-    /// the item's node after the claim.
+    /// the item's node after the claim, which has begun at `read_at`.
     pub(super) fn new(
-        queue: &Queue,
+        queue: &SessionQueue,
         place: ItemPosition,
         claim: OwnedNode,
         items: Vec<Vec<u8>>,
         stat: &Stat,
+        read_at: Instant,
     ) -> Self {
         let (paths, consumer) = (queue.paths.clone(), queue.consumer.clone());
         let (path, dead_letters) = (paths.item(&place.name), queue.dead_letters.clone());
-        let (czxid, read_at, attempts) = (stat.czxid, now(), claim::attempts(stat));
+
         Self {
             _hold: paths.client.hold_session(),
             paths,
             consumer,
             place,
-            path,
-            czxid,
-            read_at,
+            node: NodeIdentity { path, czxid: stat.czxid, read_at },
             claim,
             items,
-            attempts,
+            attempts: claim::attempts(stat),
             dead_letters,
         }
     }
@@ -132,7 +124,7 @@ impl Delivery {
 
     /// Returns the path of the item's node.
     pub fn path(&self) -> &str {
-        &self.path
+        &self.node.path
     }
 
     /// Returns the [id](crate::Queue::by_id) of the item, or `None` if it was put without an id.
@@ -160,8 +152,8 @@ impl Delivery {
     /// This takes one round trip, or two if the worker has had the item for more than two seconds:
     /// then the client first checks that the item still exists. If another client has deleted the
     /// queue, the items of the next queue can have the same names, and must not be removed.
-    /// ZooKeeper cannot check that in the transaction, so within these two seconds, such an item
-    /// can be removed in place of this one.
+    /// ZooKeeper cannot check that in the transaction, so such an item can be removed in place of
+    /// this one if it is put within these two seconds, or while the request is on its way.
     ///
     /// # Errors
     /// - `Lost` if another client has deleted the item, or the node that reserves it. It is
@@ -205,7 +197,7 @@ impl Delivery {
         operations: impl IntoIterator<Item = Op>,
     ) -> Result<(), RecipeError> {
         let runtime = self.paths.client.runtime().clone();
-        let span = RecipeSpan::begin("ack", &self.path);
+        let span = RecipeSpan::begin("ack", &self.node.path);
         let removing = self.remove(operations.into_iter().collect());
         // If a caller with a time limit drops this future, the item must not return to the queue,
         // because it is processed.
@@ -223,11 +215,12 @@ impl Delivery {
         client: &Client,
         operations: &[Op],
     ) -> Result<Vec<OpResult>, RecipeError> {
-        self.check_item().await?;
-        let removed = [&*self.path, self.claim.path()].map(|path| Op::delete(path, Version::ANY));
+        let removed =
+            [&*self.node.path, self.claim.path()].map(|path| Op::delete(path, Version::ANY));
         let ops: Vec<Op> = removed.into_iter().chain(operations.iter().cloned()).collect();
         let (mut attempt, mut refused) = (1, Pauses::new());
         loop {
+            self.check_item().await?;
             let failed = match client.multi(ops.iter().cloned()).await {
                 Ok(results) => {
                     self.claim.forget();
@@ -303,7 +296,7 @@ impl Delivery {
     /// # Cancel safety
     /// As [`nack`](Self::nack).
     pub async fn nack_after(mut self, delay: Duration) -> Result<(), RecipeError> {
-        let span = RecipeSpan::begin("nack", &self.path);
+        let span = RecipeSpan::begin("nack", &self.node.path);
         span.run(pin!(self.requeue(delay))).await
     }
 
@@ -325,12 +318,10 @@ impl Delivery {
     /// Returns the operation that delays the item after its return to the queue, or none if the
     /// delay is zero. The transaction that deletes this worker's claim to the item must contain
     /// this operation.
-    fn delayed(&self, delay: Duration) -> Vec<Op> {
-        if delay.is_zero() {
-            return Vec::new();
-        }
+    fn delayed(&self, delay: Duration) -> Companion {
         let path = self.paths.delay(&self.place.name);
-        vec![Op::create(path, delays::encode(delay), CreateMode::Persistent)]
+        let create = Op::create(path, delays::encode(delay), CreateMode::Persistent);
+        (!delay.is_zero()).then(|| (create, self.node.clone()))
     }
 
     /// Returns how long the item is delayed if this delivery fails.
@@ -343,13 +334,10 @@ impl Delivery {
     /// same names. The worker's claim is then deleted, because it would keep other workers from the
     /// new item. Sends no request if the item was taken a moment ago.
     async fn check_item(&mut self) -> Result<(), RecipeError> {
-        if now() - self.read_at < READ_AGE_MAX {
-            return Ok(());
-        }
-        match self.exists().await {
+        match self.node.is_current(&self.paths.client).await {
             Ok(true) => Ok(()),
             Ok(false) => {
-                self.claim.abandon(Vec::new());
+                self.claim.abandon();
                 Err(self.lost())
             }
             Err(error) => Err(self.failed(error)),
@@ -362,27 +350,19 @@ impl Delivery {
     async fn is_done(&self) -> Result<bool, Error> {
         let (client, path) = (&self.paths.client, self.claim.path());
         let claim = client.retry_idempotent_write(|| find_own(client, path)).await?;
-        Ok(claim.is_none() && !self.exists().await?)
-    }
-
-    /// Returns whether the item that this worker has taken exists, after all earlier requests of
-    /// this session were executed.
-    async fn exists(&self) -> Result<bool, Error> {
-        let (client, path) = (&self.paths.client, &*self.path);
-        let stat = client.retry_idempotent_write(|| find(client, path)).await?;
-        Ok(stat.is_some_and(|stat| stat.czxid == self.czxid))
+        Ok(claim.is_none() && !self.node.exists(client).await?)
     }
 
     fn lost(&self) -> RecipeError {
         RecipeError::lost(
-            &self.path,
+            &self.node.path,
             "another client deleted this item, or the node that reserves it for this worker; \
              another worker may process the item, too",
         )
     }
 
     fn failed(&self, error: Error) -> RecipeError {
-        RecipeError::client(&self.path, error)
+        RecipeError::client(&self.node.path, error)
     }
 }
 
@@ -404,9 +384,4 @@ impl Drop for Delivery {
             false => consumer.forget_list(),
         });
     }
-}
-
-/// Returns the metadata of a node, after all earlier requests of this session were executed.
-async fn find(client: &Client, path: &str) -> Result<Option<Stat>, Error> {
-    read_after_sync(client, path, || client.exists(path)).await
 }

@@ -6,15 +6,16 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use znode::{CreateMode, ErrorKind, Op, Parents, Resends};
 
-use super::sharded::ShardedQueue;
+use super::session_shards::SessionShards;
 use super::shards::name;
 use crate::error::RecipeError;
 use crate::lock::acquire::{LockQueue, Wait};
 use crate::node::Mode;
 use crate::node::sequence::Naming;
+use crate::support::per_session::SessionState;
 use crate::support::runtime::now;
 
-impl ShardedQueue {
+impl SessionShards {
     /// Returns whether the sizes of the shards have to be read again before an item is put.
     pub(super) fn is_to_be_checked(&self) -> bool {
         let state = self.state();

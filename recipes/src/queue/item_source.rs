@@ -1,54 +1,60 @@
-//! The calls that take an item, which are the same for a queue and for a sharded queue.
+//! The calls that take an item, which are the same for all kinds of queues.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::{Client, Supervisor};
 
-use super::delivery::Delivery;
-use super::paths::QueuePaths;
 use crate::error::RecipeError;
+use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::runtime::now;
 
 /// The result of a search for an item: `None` if no item could be taken.
-pub(super) type Taken = Result<Option<Delivery>, RecipeError>;
+pub(super) type Taken<S> = Result<Option<<S as ItemSource>::Item>, RecipeError>;
 
-/// A queue whose items are delivered under a claim.
-pub(super) trait ItemSource: Clone + Send + Sync + 'static {
-    fn paths(&self) -> &QueuePaths;
-
-    /// Returns a handle for the same queue with a client that `Sessions::of_recipe` has made.
-    fn in_session(&self, client: &Client, supervisor: &Supervisor) -> Self;
+/// A queue in one session.
+pub(super) trait ItemSource: SessionState<Error = RecipeError> {
+    type Item: Send + 'static;
 
     /// Takes an item without waiting for new ones.
-    fn take_now(&self) -> impl Future<Output = Taken> + Send;
+    fn take_now(&self) -> impl Future<Output = Taken<Self>> + Send;
 
     /// Takes an item, and waits for one until `deadline`.
-    fn take_until(&self, deadline: Option<Instant>) -> impl Future<Output = Taken> + Send;
+    fn take_until(&self, deadline: Option<Instant>) -> impl Future<Output = Taken<Self>> + Send;
 }
 
-pub(super) async fn take(source: &impl ItemSource) -> Result<Delivery, RecipeError> {
-    let span = RecipeSpan::begin("take", &source.paths().path);
+pub(super) async fn take<S: ItemSource>(queue: &PerSession<S>) -> Result<S::Item, RecipeError> {
+    queue.wait(take_in_session).await
+}
+
+pub(super) async fn take_in_session<S: ItemSource>(source: Arc<S>) -> Result<S::Item, RecipeError> {
     let taking = async {
         loop {
-            if let Some(delivery) = source.take_until(None).await? {
-                return Ok(delivery);
+            if let Some(item) = source.take_until(None).await? {
+                return Ok(item);
             }
         }
     };
-    span.run(pin!(taking)).await
+    RecipeSpan::begin("take", source.path()).run(pin!(taking)).await
 }
 
-pub(super) async fn try_take(source: &impl ItemSource) -> Taken {
-    RecipeSpan::begin("try_take", &source.paths().path).run(pin!(source.take_now())).await
+pub(super) async fn try_take<S: ItemSource>(queue: &PerSession<S>) -> Taken<S> {
+    let source = queue.current().await?;
+    RecipeSpan::begin("try_take", source.path()).run(pin!(source.take_now())).await
 }
 
-pub(super) async fn take_timeout(source: &impl ItemSource, limit: Duration) -> Taken {
+pub(super) async fn take_timeout<S: ItemSource>(
+    queue: &PerSession<S>,
+    limit: Duration,
+) -> Taken<S> {
     if limit.is_zero() {
-        return try_take(source).await;
+        return try_take(queue).await;
     }
-    let span = RecipeSpan::begin("take", &source.paths().path);
-    span.run(pin!(source.take_until(now().checked_add(limit)))).await
+    let deadline = now().checked_add(limit);
+    let take = |source: Arc<S>| async move {
+        RecipeSpan::begin("take", source.path()).run(pin!(source.take_until(deadline))).await
+    };
+    Ok(queue.wait_until(deadline, take).await?.flatten())
 }

@@ -1,20 +1,16 @@
 //! A queue that delivers items again if they are not acknowledged.
 
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::time::Instant;
 use znode::{Client, Supervisor};
 
-use super::backlog::{Candidate, Role};
-use super::consumer::Consumer;
 use super::delivery::{DeadLetters, Delivery};
-use super::item_source::{self, ItemSource, Taken};
-use super::names::{Order, as_name};
+use super::item_source;
+use super::names::Order;
 use super::paths::QueuePaths;
+use super::session_queue::SessionQueue;
 use crate::error::RecipeError;
-use crate::node::witness::Witnesses;
-use crate::support::retry::none_without_node;
+use crate::support::per_session::{PerSession, SessionState};
 
 /// A queue that delivers each item at least once. A worker takes an item and acknowledges it;
 /// without an acknowledgement, the item returns to the queue. Each item is put exactly once, even
@@ -92,15 +88,7 @@ use crate::support::retry::none_without_node;
 /// at once. If the program never gets the item, the client writes the item's data again, unchanged.
 /// So the number of deliveries is half the `cversion` of the item's node, minus its version.
 #[derive(Debug, Clone)]
-pub struct Queue {
-    pub(super) paths: QueuePaths,
-    pub(super) consumer: Consumer,
-    pub(super) capacity: Option<usize>,
-    pub(super) dead_letters: Option<DeadLetters>,
-    /// The witness nodes, which show whether an item was put if the reply is lost. Created when the
-    /// first item is put.
-    pub(super) witnesses: Arc<OnceLock<Witnesses>>,
-}
+pub struct Queue(pub(super) PerSession<SessionQueue>);
 
 impl Queue {
     /// Creates a handle for the queue at `path`, whose items are taken in the order in which they
@@ -128,21 +116,45 @@ impl Queue {
         Self::ordered(client, path.into(), Order::Id)
     }
 
-    fn ordered(client: &Client, path: String, order: Order) -> Self {
-        Self::at(QueuePaths::with_default_claims(client, path, order), None)
+    /// Creates a handle as [`new`](Self::new) does, for all sessions of a supervisor. A service can
+    /// keep this handle.
+    ///
+    /// Each call uses the session that is current when it begins, and no item that may have been
+    /// put is put again in another session. Calls that wait for an item or for
+    /// [room](Self::with_capacity) begin again in the next session, within their own limit. Other
+    /// calls wait for a session for at most one session timeout, and then fail with the client's
+    /// `Timeout`. A delivery ends with its session.
+    ///
+    /// A `put` is not fenced: it can succeed in the next session, after a lock was lost.
+    pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self(Self::new(&supervisor.client(), path).0.supervised(supervisor))
     }
 
-    pub(super) fn at(paths: QueuePaths, dead_letters: Option<DeadLetters>) -> Self {
-        let (consumer, witnesses) = (Consumer::new(paths.order), Arc::default());
-        Self { paths, consumer, capacity: None, dead_letters, witnesses }
+    /// Creates a [supervised](Self::supervised) handle as [`by_priority`](Self::by_priority) does.
+    pub fn supervised_by_priority(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self(Self::by_priority(&supervisor.client(), path).0.supervised(supervisor))
+    }
+
+    /// Creates a [supervised](Self::supervised) handle as [`delayed`](Self::delayed) does.
+    pub fn supervised_delayed(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self(Self::delayed(&supervisor.client(), path).0.supervised(supervisor))
+    }
+
+    /// Creates a [supervised](Self::supervised) handle as [`by_id`](Self::by_id) does.
+    pub fn supervised_by_id(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self(Self::by_id(&supervisor.client(), path).0.supervised(supervisor))
+    }
+
+    fn ordered(client: &Client, path: String, order: Order) -> Self {
+        let paths = QueuePaths::with_default_claims(client, path, order);
+        Self(PerSession::new(SessionQueue::at(paths, None)))
     }
 
     /// Sets the capacity: [`put`](Self::put) waits while the queue has at least this many items. If
     /// several calls of `put` run at the same time, each can exceed the capacity by one item.
     #[must_use]
-    pub fn with_capacity(mut self, items: usize) -> Self {
-        self.capacity = Some(items);
-        self
+    pub fn with_capacity(self, items: usize) -> Self {
+        Self(self.0.with(|queue| queue.capacity = Some(items)))
     }
 
     /// Sets the path below which workers create their claims. A claim is a node that reserves an
@@ -150,10 +162,12 @@ impl Queue {
     /// with the suffix `-locks`. All clients of a queue must use the same path. Two queues must not
     /// share a path, because their items can have the same names.
     #[must_use]
-    pub fn with_claims(mut self, path: impl Into<String>) -> Self {
-        self.paths.claims = path.into().into();
-        // What the handle knows belongs to the old path, such as its witness nodes.
-        Self { capacity: self.capacity, ..Self::at(self.paths, self.dead_letters) }
+    pub fn with_claims(self, path: impl Into<String>) -> Self {
+        Self(self.0.with(|queue| {
+            queue.paths.claims = path.into().into();
+            // What the handle knows belongs to the old path, such as its witness nodes.
+            *queue = queue.in_session(queue.client());
+        }))
     }
 
     /// Sets the queue for dead letters, which are items that workers could not process. An item
@@ -167,7 +181,8 @@ impl Queue {
     /// queues are [by priority](Self::by_priority), and its id if both are [with ids](Self::by_id).
     ///
     /// All workers should use the same `queue` and `attempts_max`. The clients of both queues must
-    /// have the same chroot. If `attempts_max` is zero, it counts as one.
+    /// have the same chroot. If `attempts_max` is zero, it counts as one. Put `queue` beside this
+    /// queue, because each node below a queue counts for its [size](Self::item_count) and capacity.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -181,14 +196,13 @@ impl Queue {
     /// # }
     /// ```
     #[must_use]
-    pub fn with_dead_letters(mut self, queue: &Self, attempts_max: u32) -> Self {
-        self.dead_letters = Some(DeadLetters::new(queue, attempts_max));
-        self
+    pub fn with_dead_letters(self, queue: &Self, attempts_max: u32) -> Self {
+        Self(self.0.with(|it| it.dead_letters = Some(DeadLetters::new(queue, attempts_max))))
     }
 
     /// Returns the path of the queue.
     pub fn path(&self) -> &str {
-        &self.paths.path
+        self.0.settings().path()
     }
 
     /// Returns the number of items in the queue, including those that a worker has taken and not
@@ -201,11 +215,7 @@ impl Queue {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn item_count(&self) -> Result<usize, RecipeError> {
-        self.check_paths()?;
-        let (client, path) = (&self.paths.client, &*self.paths.path);
-        let stat = client.retry_idempotent(|| client.exists(path)).await;
-        let stat = stat.map_err(|error| self.paths.failed(error))?;
-        Ok(stat.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0)))
+        self.0.current().await?.item_count().await
     }
 
     /// Takes the first item that no other worker has taken. If there is no such item, waits for
@@ -233,28 +243,7 @@ impl Queue {
     /// If the future is dropped, an item that was already taken returns to the queue in the
     /// background. That does not count as an [attempt](Delivery::attempts).
     pub async fn take(&self) -> Result<Delivery, RecipeError> {
-        item_source::take(self).await
-    }
-
-    /// Takes an item as [`take`](Self::take) does. Returns `None` if there is none and `role` does
-    /// not wait, or if there is none before `deadline`.
-    async fn take_as(
-        &self,
-        role: Role,
-        deadline: Option<Instant>,
-    ) -> Result<Option<Delivery>, RecipeError> {
-        self.check_paths()?;
-        let mut call = self.consumer.call(role);
-        loop {
-            let next = self.consumer.next(&self.paths, &mut call, deadline).await;
-            let Some(item) = next.map_err(|error| self.paths.failed(error))? else {
-                return Ok(None);
-            };
-            if let Some(delivery) = self.claim(item).await? {
-                self.consumer.won(call.had_other_waiters());
-                return Ok(Some(delivery));
-            }
-        }
+        item_source::take(&self.0).await
     }
 
     /// Takes the first item that no other worker has taken, or returns `None` if there is no such
@@ -266,7 +255,7 @@ impl Queue {
     /// # Cancel safety
     /// As [`take`](Self::take).
     pub async fn try_take(&self) -> Result<Option<Delivery>, RecipeError> {
-        item_source::try_take(self).await
+        item_source::try_take(&self.0).await
     }
 
     /// Takes an item as [`take`](Self::take) does, but waits for an item no longer than `limit`,
@@ -281,7 +270,7 @@ impl Queue {
     /// # Cancel safety
     /// As [`take`](Self::take).
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, RecipeError> {
-        item_source::take_timeout(self, limit).await
+        item_source::take_timeout(&self.0, limit).await
     }
 
     /// Removes all items with this id that no worker has taken. Returns how many were removed.
@@ -292,65 +281,6 @@ impl Queue {
     /// # Cancel safety
     /// If the future is dropped, some of the items may already be removed.
     pub async fn remove(&self, id: &str) -> Result<usize, RecipeError> {
-        self.check_paths()?;
-        self.paths.check_has_ids("Queue")?;
-        let id = as_name(id);
-        let (client, failed) = (&self.paths.client, |error| self.paths.failed(error));
-        let names = client.retry_idempotent(|| client.get_children(self.path())).await;
-        let mut names = none_without_node(names).map_err(failed)?;
-        names.retain(|name| Order::Id.id(name) == Some(&id));
-        let mut removed = 0;
-        for name in names {
-            let Some(place) = Order::Id.place(&name) else { continue };
-            if let Some(delivery) = self.claim_to_remove(&place).await.map_err(failed)? {
-                self.consumer.forget_list();
-                delivery.ack().await?;
-                drop(client.delete_guaranteed(&self.paths.delay(&name)));
-                removed += 1;
-            }
-        }
-        Ok(removed)
-    }
-}
-
-impl Queue {
-    /// Returns the next item to try, or `None` if there is none and `role` does not wait.
-    pub(super) async fn find_item(&self, role: Role) -> Result<Option<Candidate>, RecipeError> {
-        let next = self.consumer.next(&self.paths, &mut self.consumer.call(role), None).await;
-        next.map_err(|error| self.paths.failed(error))
-    }
-
-    pub(super) fn check_paths(&self) -> Result<(), RecipeError> {
-        self.paths.check()?;
-        match &self.dead_letters {
-            Some(DeadLetters { paths, .. })
-                if paths.order == Order::Id && self.paths.order != Order::Id =>
-            {
-                let what = "this dead-letter queue needs items with ids, but the items of the \
-                            original queue have no ids";
-                Err(RecipeError::invalid_argument(&paths.path, what))
-            }
-            Some(dead_letters) => self.paths.target(&dead_letters.paths).map(drop),
-            None => Ok(()),
-        }
-    }
-}
-
-impl ItemSource for Queue {
-    fn paths(&self) -> &QueuePaths {
-        &self.paths
-    }
-
-    fn in_session(&self, client: &Client, supervisor: &Supervisor) -> Self {
-        let paths = self.paths.in_session(client, supervisor);
-        Self { capacity: self.capacity, ..Self::at(paths, self.dead_letters.clone()) }
-    }
-
-    fn take_now(&self) -> impl Future<Output = Taken> + Send {
-        self.take_as(Role::Once, None)
-    }
-
-    fn take_until(&self, deadline: Option<Instant>) -> impl Future<Output = Taken> + Send {
-        self.take_as(Role::Outside, deadline)
+        self.0.current().await?.remove(id).await
     }
 }

@@ -32,7 +32,7 @@ pub(super) struct QueuePaths {
     /// only the witness nodes are here, which show whether a change was executed.
     pub(super) claims: Arc<str>,
     pub(super) order: Order,
-    /// The handle that a supervised stream was given, if these are the paths of such a stream.
+    /// The handle that `supervised_deliveries` was given, if these are the paths of its stream.
     pub(super) supervisor: Option<Supervisor>,
 }
 
@@ -45,12 +45,6 @@ impl QueuePaths {
     pub(super) fn with_default_claims(client: &Client, path: String, order: Order) -> Self {
         let claims = format!("{path}{CLAIMS}").into();
         Self::new(client.without_deadline(), path.into(), claims, order)
-    }
-
-    /// Returns the same paths for a stream of `supervisor`, with a client that
-    /// `Sessions::of_recipe` has made.
-    pub(super) fn in_session(&self, client: &Client, supervisor: &Supervisor) -> Self {
-        Self { client: client.clone(), supervisor: Some(supervisor.clone()), ..self.clone() }
     }
 
     /// Returns the paths with which this queue's session writes to `other`. They keep the settings

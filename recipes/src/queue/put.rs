@@ -10,9 +10,11 @@ use super::names::Key;
 use super::ordered::Queue;
 use super::paths::QueuePaths;
 use super::payload;
+use super::session_queue::SessionQueue;
 use crate::error::RecipeError;
 use crate::node::exhaustion;
 use crate::node::witness::{Committed, Witnesses};
+use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::runtime::wall_clock_ms;
 
@@ -87,6 +89,15 @@ impl Queue {
         RecipeSpan::begin("put_all", self.path()).run(pin!(self.put_items(&items))).await
     }
 
+    async fn put_items(&self, items: &[Item]) -> Result<(), RecipeError> {
+        if self.0.settings().capacity.is_some() {
+            return self.0.wait(|queue| async move { queue.put_items(items).await }).await;
+        }
+        self.0.current().await?.put_items(items).await
+    }
+}
+
+impl SessionQueue {
     pub(super) async fn put_items(&self, items: &[Item]) -> Result<(), RecipeError> {
         self.check_paths()?;
         let nodes = items.iter().map(|item| self.node_of(item));
@@ -126,7 +137,7 @@ impl Queue {
         Ok((path, data))
     }
 
-    /// Waits until the queue has fewer items than its [capacity](Self::with_capacity).
+    /// Waits until the queue has fewer items than its capacity.
     pub(super) async fn wait_for_room(&self) -> Result<(), RecipeError> {
         let Some(capacity) = self.capacity else { return Ok(()) };
         let (client, path) = (&self.paths.client, self.path());

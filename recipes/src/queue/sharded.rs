@@ -4,33 +4,18 @@ mod taking;
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::future::join_all;
-use tokio::time::Instant;
-use znode::Client;
+use znode::{Client, Supervisor};
 
 use super::delivery::DeadLetters;
 use super::item::Item;
 use super::names::Order;
 use super::ordered::Queue;
-use super::paths::QueuePaths;
-use super::shards::Shards;
-use super::taker::Taker;
+use super::session_shards::SessionShards;
 use crate::error::RecipeError;
+use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
-
-/// The suffix that is appended to the path of a sharded queue for the leader election. Only the
-/// leader adds shards.
-const LEADERS: &str = "-leaders";
-
-/// The default number of items at which a shard counts as full, as in Curator.
-const LIMIT: usize = 10_000;
-/// The default maximum number of shards, as in Curator.
-const SHARDS_MAX: usize = 10;
-/// The default time after which the sizes of the shards are read again, as in Curator.
-const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A queue that is split into several queues (shards). Each item goes to a random shard that is not
 /// full. When all shards are full, another shard is added.
@@ -90,27 +75,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// # }
 /// ```
 #[derive(Debug, Clone)]
-pub struct ShardedQueue {
-    /// The path of the sharded queue, and the parent path of the claims of all shards.
-    pub(super) paths: QueuePaths,
-    pub(super) leaders: Arc<str>,
-    pub(super) check_interval: Duration,
-    dead_letters: Option<DeadLetters>,
-    state: Arc<Mutex<State>>,
-    taker: Taker,
-}
-
-#[derive(Debug)]
-pub(super) struct State {
-    pub(super) shards: Shards,
-    /// The time when the sizes of the shards were last read, if ever.
-    pub(super) checked_at: Option<Instant>,
-    /// Whether another client is the leader, which has to add the next shard.
-    pub(super) is_left_to_others: bool,
-    /// One handle for each shard, by the name of the shard. All calls use these handles, and so the
-    /// same witness nodes and the same lists.
-    pub(super) queues: BTreeMap<Arc<str>, Queue>,
-}
+pub struct ShardedQueue(pub(super) PerSession<SessionShards>);
 
 impl ShardedQueue {
     /// Creates a handle for the sharded queue at `path`. The items of each shard are taken in the
@@ -137,15 +102,29 @@ impl ShardedQueue {
         Self::ordered(client, path.into(), Order::Id)
     }
 
+    /// Creates a handle as [`new`](Self::new) does, for all sessions of a supervisor; see
+    /// [`Queue::supervised`].
+    pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self(Self::new(&supervisor.client(), path).0.supervised(supervisor))
+    }
+
+    /// Creates a [supervised](Self::supervised) handle as [`by_priority`](Self::by_priority) does.
+    pub fn supervised_by_priority(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self(Self::by_priority(&supervisor.client(), path).0.supervised(supervisor))
+    }
+
+    /// Creates a [supervised](Self::supervised) handle as [`delayed`](Self::delayed) does.
+    pub fn supervised_delayed(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self(Self::delayed(&supervisor.client(), path).0.supervised(supervisor))
+    }
+
+    /// Creates a [supervised](Self::supervised) handle as [`by_id`](Self::by_id) does.
+    pub fn supervised_by_id(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self(Self::by_id(&supervisor.client(), path).0.supervised(supervisor))
+    }
+
     fn ordered(client: &Client, path: String, order: Order) -> Self {
-        let leaders = format!("{path}{LEADERS}").into();
-        let paths = QueuePaths::with_default_claims(client, path, order);
-        let shards = Shards::new(LIMIT, SHARDS_MAX);
-        let (checked_at, is_left_to_others, queues) = (None, false, BTreeMap::new());
-        let state = State { shards, checked_at, is_left_to_others, queues };
-        let taker = Taker::new(&paths.client, &paths.path);
-        let (check_interval, state) = (CHECK_INTERVAL, Arc::new(Mutex::new(state)));
-        Self { paths, leaders, check_interval, dead_letters: None, state, taker }
+        Self(PerSession::new(SessionShards::ordered(client, path, order)))
     }
 
     /// Sets the number of items at which a shard counts as full. The default is 10,000. If several
@@ -153,25 +132,22 @@ impl ShardedQueue {
     /// numbers of items in the shards only from time to time.
     #[must_use]
     pub fn with_limit(self, items: usize) -> Self {
-        self.state().shards.limit = items;
-        self
+        Self(self.0.with(|queue| queue.state().shards.limit = items))
     }
 
     /// Sets the maximum number of shards. The default is 10. When all of them are full, items go to
     /// any shard.
     #[must_use]
     pub fn with_shards_max(self, count: usize) -> Self {
-        self.state().shards.count_max = count;
-        self
+        Self(self.0.with(|queue| queue.state().shards.count_max = count))
     }
 
     /// Sets how long [`put`](Self::put) relies on the known numbers of items in the shards before
     /// it reads these numbers again. The default is 30 seconds. If all shards seem to be full,
     /// `put` reads the numbers at once.
     #[must_use]
-    pub fn with_check_interval(mut self, interval: Duration) -> Self {
-        self.check_interval = interval;
-        self
+    pub fn with_check_interval(self, interval: Duration) -> Self {
+        Self(self.0.with(|queue| queue.check_interval = interval))
     }
 
     /// Sets the path below which workers create their claims. A claim is a node that reserves an
@@ -179,9 +155,11 @@ impl ShardedQueue {
     /// is Curator's lock path for that shard. The default is the path of the sharded queue with the
     /// suffix `-locks`. The path of the claims must not be below the path of the sharded queue.
     #[must_use]
-    pub fn with_claims(mut self, path: impl Into<String>) -> Self {
-        self.paths.claims = path.into().into();
-        self.reopened()
+    pub fn with_claims(self, path: impl Into<String>) -> Self {
+        Self(self.0.with(|it| {
+            it.paths.claims = path.into().into();
+            *it = it.in_session(it.client());
+        }))
     }
 
     /// Sets the path of the leader latch. Only the client that holds this latch adds shards.
@@ -189,9 +167,8 @@ impl ShardedQueue {
     /// the suffix `-leaders`. The path of the leader latch must not be below the path of the
     /// sharded queue.
     #[must_use]
-    pub fn with_leaders(mut self, path: impl Into<String>) -> Self {
-        self.leaders = path.into().into();
-        self
+    pub fn with_leaders(self, path: impl Into<String>) -> Self {
+        Self(self.0.with(|queue| queue.leaders = path.into().into()))
     }
 
     /// Sets the queue for dead letters, which are items that workers could not process. An item
@@ -207,26 +184,16 @@ impl ShardedQueue {
     /// # }
     /// ```
     #[must_use]
-    pub fn with_dead_letters(mut self, queue: &Queue, attempts_max: u32) -> Self {
-        self.dead_letters = Some(DeadLetters::new(queue, attempts_max));
-        self.reopened()
-    }
-
-    /// Makes this handle open the shards again, with its new settings. Until then, it shares the
-    /// handles of the shards with its clones, which keep the old settings.
-    fn reopened(self) -> Self {
-        let (limit, count_max) = {
-            let state = self.state();
-            (state.shards.limit, state.shards.count_max)
-        };
-        let new = Self::ordered(&self.paths.client, self.path().to_owned(), self.paths.order);
-        let new = new.with_limit(limit).with_shards_max(count_max);
-        Self { state: new.state, taker: new.taker, ..self }
+    pub fn with_dead_letters(self, queue: &Queue, attempts_max: u32) -> Self {
+        Self(self.0.with(|it| {
+            it.dead_letters = Some(DeadLetters::new(queue, attempts_max));
+            *it = it.in_session(it.client());
+        }))
     }
 
     /// Returns the path of the sharded queue.
     pub fn path(&self) -> &str {
-        &self.paths.path
+        self.0.settings().path()
     }
 
     /// Returns the path of each shard and the number of its items, including those that a worker
@@ -238,9 +205,7 @@ impl ShardedQueue {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn shards(&self) -> Result<BTreeMap<String, usize>, RecipeError> {
-        self.check_paths()?;
-        let sizes = self.sizes().await?;
-        Ok(sizes.into_iter().map(|(name, items)| (self.below(&name), items)).collect())
+        self.0.current().await?.shards().await
     }
 
     /// Returns the number of items in all shards, including those that a worker has taken and not
@@ -301,20 +266,7 @@ impl ShardedQueue {
     }
 
     async fn put_items(&self, items: Vec<Item>) -> Result<(), RecipeError> {
-        self.check_paths()?;
-        if self.is_to_be_checked() {
-            self.check().await?;
-        }
-        let random = self.paths.client.random();
-        let Some(name) = self.state().shards.choose(random) else {
-            let what = "no item was added, because another client has deleted all shards of \
-                        this queue";
-            return Err(RecipeError::lost(self.path(), what));
-        };
-        let count = items.len();
-        self.queue(&name).put_items(&items).await?;
-        self.state().shards.note_put(&name, count);
-        Ok(())
+        self.0.current().await?.put_items(items).await
     }
 
     /// Removes from all shards the items that have this id and that no worker has taken. Returns
@@ -326,69 +278,6 @@ impl ShardedQueue {
     /// # Cancel safety
     /// If the future is dropped, some of the items may already be removed.
     pub async fn remove(&self, id: &str) -> Result<usize, RecipeError> {
-        self.check_paths()?;
-        self.paths.check_has_ids("ShardedQueue")?;
-        let mut removed = 0;
-        for name in self.names().await? {
-            removed += self.queue(&name).remove(id).await?;
-        }
-        Ok(removed)
-    }
-}
-
-impl ShardedQueue {
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Reads the number of items of each shard.
-    pub(super) async fn sizes(&self) -> Result<BTreeMap<Arc<str>, usize>, RecipeError> {
-        let names = self.names().await?;
-        let counted = names.into_iter().map(|name| async move {
-            let items = self.queue(&name).item_count().await?;
-            Ok((name, items))
-        });
-        join_all(counted).await.into_iter().collect()
-    }
-
-    /// Lists the names of the shards.
-    pub(super) async fn names(&self) -> Result<Vec<Arc<str>>, RecipeError> {
-        self.taker.names().await
-    }
-
-    pub(super) fn queue(&self, name: &Arc<str>) -> Queue {
-        self.state().queues.entry(Arc::clone(name)).or_insert_with(|| self.open(name)).clone()
-    }
-
-    fn open(&self, name: &str) -> Queue {
-        let claims = znode::path::join(&self.paths.claims, name).into();
-        let paths = QueuePaths { path: self.below(name).into(), claims, ..self.paths.clone() };
-        Queue::at(paths, self.dead_letters.clone())
-    }
-
-    pub(super) fn below(&self, name: &str) -> String {
-        znode::path::join(self.path(), name)
-    }
-
-    /// Returns an error if a path is invalid, or if the claims or the leader latch are below the
-    /// path of the sharded queue. Curator's clients treat every node there as a shard.
-    fn check_paths(&self) -> Result<(), RecipeError> {
-        if self.dead_letters.is_some() {
-            // The rules for dead letters are the same for each shard.
-            self.open("").check_paths()?;
-        }
-        znode::path::validate(self.path()).map_err(RecipeError::invalid_path)?;
-        for path in [&self.paths.claims, &self.leaders] {
-            znode::path::validate(path).map_err(RecipeError::invalid_path)?;
-            let below = path.strip_prefix(self.path());
-            if below.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
-                let what = format!(
-                    "{path:?} must not be below the path of this sharded queue, because every \
-                     node there counts as a shard"
-                );
-                return Err(RecipeError::invalid_argument(self.path(), what));
-            }
-        }
-        Ok(())
+        self.0.current().await?.remove(id).await
     }
 }

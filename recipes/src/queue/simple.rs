@@ -1,27 +1,16 @@
 //! A queue without acknowledgements: taking an item removes it.
 
 use std::pin::pin;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use tokio::time::Instant;
-use znode::{Client, Error, ErrorKind, Op, Parents};
+use znode::{Client, Supervisor};
 
-use super::backlog::{Candidate, Role};
-use super::consumer::Consumer;
-use super::names::{Key, Order};
-use super::paths::QueuePaths;
-use super::put::{commit, creations};
+use super::item_source;
+use super::session_simple::SessionSimpleQueue;
 use crate::error::RecipeError;
 use crate::node::Layout;
-use crate::node::witness::Witnesses;
+use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::{Pauses, is_unreadable};
-use crate::support::runtime::now;
-
-/// The suffix that is appended to the path of a queue for its witness nodes, which show whether a
-/// change was executed.
-const WITNESSES: &str = "-witnesses";
 
 /// A queue that delivers each item at most once. If a worker crashes after it has taken an item,
 /// the item is not delivered again.
@@ -60,45 +49,29 @@ const WITNESSES: &str = "-witnesses";
 /// # }
 /// ```
 #[derive(Debug, Clone)]
-pub struct SimpleQueue {
-    pub(super) paths: QueuePaths,
-    consumer: Consumer,
-    parents: Parents,
-    /// The witness nodes, which show whether a change was executed if the reply is lost. Created
-    /// with the first change.
-    witnesses: Arc<OnceLock<Witnesses>>,
-}
-
-/// Makes a consumer list the items again if the removal of an item is dropped or fails. The item
-/// may still be the first one.
-struct RelistOnDrop<'a>(Option<&'a Consumer>);
+pub struct SimpleQueue(pub(super) PerSession<SessionSimpleQueue>);
 
 impl SimpleQueue {
     /// Creates a handle for the queue at `path`. The path is validated when it is first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        let (client, path) = (client.without_deadline(), path.into());
-        let claims = format!("{path}{WITNESSES}").into();
-        let paths = QueuePaths::new(client, path.into(), claims, Order::Simple);
-        Self::at(paths, Parents::Container)
+        Self(PerSession::new(SessionSimpleQueue::new(client, path)))
     }
 
-    fn at(paths: QueuePaths, parents: Parents) -> Self {
-        Self { consumer: Consumer::new(paths.order), paths, parents, witnesses: Arc::default() }
+    /// Creates a handle as [`new`](Self::new) does, for all sessions of a supervisor; see
+    /// [`Queue::supervised`](crate::Queue::supervised).
+    pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self(Self::new(&supervisor.client(), path).0.supervised(supervisor))
     }
 
     /// Sets the format of the items' node names, for compatibility with other libraries.
     #[must_use]
-    pub fn with_layout(mut self, layout: Layout) -> Self {
-        self.paths.order = match layout {
-            Layout::Kazoo => Order::Kazoo,
-            Layout::Curator | Layout::GoZookeeper => Order::Simple,
-        };
-        Self::at(self.paths, layout.parents())
+    pub fn with_layout(self, layout: Layout) -> Self {
+        Self(self.0.with(|queue| *queue = queue.clone().with_layout(layout)))
     }
 
     /// Returns the path of the queue.
     pub fn path(&self) -> &str {
-        &self.paths.path
+        self.0.settings().path()
     }
 
     /// Puts an item into the queue, exactly once even if replies are lost.
@@ -145,15 +118,7 @@ impl SimpleQueue {
         &self,
         items: impl IntoIterator<Item = T>,
     ) -> Result<(), RecipeError> {
-        self.check_path()?;
-        let prefix = self.paths.order.prefix(&Key::None).expect("items of these have no keys");
-        let path = self.paths.item(&prefix);
-        let nodes: Vec<_> = items.into_iter().map(|data| (path.clone(), data)).collect();
-        if nodes.is_empty() {
-            return Ok(());
-        }
-        let ops = creations(&self.paths, nodes)?;
-        commit(&self.paths, self.witnesses(), ops).await
+        self.0.current().await?.put_items(items).await
     }
 
     /// Removes the first item from the queue, and returns its data. If the queue is empty, waits
@@ -167,44 +132,14 @@ impl SimpleQueue {
     ///
     /// # Errors
     /// As [`put`](Self::put). If the outcome is `Unknown`, an item may have been removed without
-    /// being returned. For this reason, a call is never retried in another session. For a service
-    /// that runs longer than a session, use [`supervised_items`](Self::supervised_items).
+    /// being returned. A [supervised](Self::supervised) handle returns such an error, too, instead
+    /// of beginning again in the next session.
     ///
     /// # Cancel safety
     /// If the future is dropped during the removal, the item may be lost. If that is not
     /// acceptable, use a [`Queue`](crate::Queue), where the item returns to the queue.
     pub async fn take(&self) -> Result<Vec<u8>, RecipeError> {
-        let span = RecipeSpan::begin("take", self.path());
-        let taking = async {
-            loop {
-                if let Some(data) = self.take_as(Role::Outside, None).await? {
-                    return Ok(data);
-                }
-            }
-        };
-        span.run(pin!(taking)).await
-    }
-
-    /// Takes an item as [`take`](Self::take) does. Returns `None` if there is none and `role` does
-    /// not wait, or if there is none before `deadline`.
-    async fn take_as(
-        &self,
-        role: Role,
-        deadline: Option<Instant>,
-    ) -> Result<Option<Vec<u8>>, RecipeError> {
-        self.check_path()?;
-        let mut call = self.consumer.call(role);
-        loop {
-            let next = self.consumer.next(&self.paths, &mut call, deadline).await;
-            let Some(item) = next.map_err(|error| self.failed(error))? else { return Ok(None) };
-            let mut removing = RelistOnDrop(Some(&self.consumer));
-            let removed = self.remove(&item).await?;
-            removing.0.take();
-            if removed.is_some() {
-                self.consumer.won(call.had_other_waiters());
-                return Ok(removed);
-            }
-        }
+        item_source::take(&self.0).await
     }
 
     /// Removes the first item from the queue, and returns its data, or returns `None` if the queue
@@ -216,7 +151,7 @@ impl SimpleQueue {
     /// # Cancel safety
     /// As [`take`](Self::take).
     pub async fn try_take(&self) -> Result<Option<Vec<u8>>, RecipeError> {
-        RecipeSpan::begin("try_take", self.path()).run(pin!(self.take_as(Role::Once, None))).await
+        item_source::try_take(&self.0).await
     }
 
     /// Takes an item as [`take`](Self::take) does, but waits for an item no longer than `limit`,
@@ -231,11 +166,7 @@ impl SimpleQueue {
     /// # Cancel safety
     /// As [`take`](Self::take).
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Vec<u8>>, RecipeError> {
-        if limit.is_zero() {
-            return self.try_take().await;
-        }
-        let span = RecipeSpan::begin("take", self.path());
-        span.run(pin!(self.take_as(Role::Outside, now().checked_add(limit)))).await
+        item_source::take_timeout(&self.0, limit).await
     }
 
     /// Returns the data of the first item, or `None` if the queue is empty. The item stays in the
@@ -247,113 +178,6 @@ impl SimpleQueue {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn peek(&self) -> Result<Option<Vec<u8>>, RecipeError> {
-        self.check_path()?;
-        let fresh = Consumer::new(self.paths.order);
-        loop {
-            let next = fresh.next(&self.paths, &mut fresh.call(Role::Once), None).await;
-            let Some(item) = next.map_err(|error| self.failed(error))? else { return Ok(None) };
-            let path = self.paths.item(&item.place.name);
-            let client = &self.paths.client;
-            match client.retry_idempotent(|| client.get_data(&path)).await {
-                Ok((data, _)) => return Ok(Some(data.into())),
-                Err(error) if error.kind() == ErrorKind::NoNode => {}
-                Err(error) if is_unreadable(&error) => fresh.skip(&item.place, &path, &error),
-                Err(error) => return Err(self.failed(error)),
-            }
-        }
+        self.0.current().await?.peek().await
     }
-
-    /// Returns a handle for the same queue with a client that `Sessions::of_recipe` has made.
-    pub(super) fn in_session(&self, client: &Client) -> Self {
-        Self::at(QueuePaths { client: client.clone(), ..self.paths.clone() }, self.parents)
-    }
-
-    /// Removes an item and returns its data. Returns `None` if another client has removed the item,
-    /// or if it cannot be read.
-    async fn remove(&self, item: &Candidate) -> Result<Option<Vec<u8>>, RecipeError> {
-        let (client, path) = (&self.paths.client, self.paths.item(&item.place.name));
-        let mut pauses = Pauses::new();
-        loop {
-            let (data, stat) = match client.retry_idempotent(|| client.get_data(&path)).await {
-                Err(error) if error.kind() == ErrorKind::NoNode => {
-                    self.consumer.missed(item);
-                    return Ok(None);
-                }
-                Err(error) if is_unreadable(&error) => {
-                    self.consumer.skip(&item.place, &path, &error);
-                    return Ok(None);
-                }
-                read => read.map_err(|error| self.failed(error))?,
-            };
-            match self.commit_removal(Op::delete(&path, stat.version)).await {
-                Ok(()) => return Ok(Some(data.into())),
-                Err(error) if failed_with(&error, ErrorKind::NoNode, Some(0)) => {
-                    self.consumer.missed(item);
-                    return Ok(None);
-                }
-                // No client can remove this node. It must not keep the others from the next items.
-                Err(error) if failed_with(&error, ErrorKind::NotEmpty, Some(0)) => {
-                    self.consumer.skip(&item.place, &path, &error);
-                    return Ok(None);
-                }
-                // Another client has changed the item since it was read: read it again.
-                Err(error) if failed_with(&error, ErrorKind::BadVersion, Some(0)) => {}
-                Err(error) if error.client_error().is_some_and(Error::is_safe_to_retry) => {}
-                Err(error) => return Err(error),
-            }
-            pauses.next(client).await;
-        }
-    }
-
-    /// Executes the removal of an item. If a quota leaves no room for a witness, removes the item
-    /// without one, because nothing else can make room. A lost reply then has an unknown outcome.
-    async fn commit_removal(&self, removal: Op) -> Result<(), RecipeError> {
-        match self.witnesses().commit(vec![removal.clone()], None).await {
-            Err(error) if failed_with(&error, ErrorKind::QuotaExceeded, None) => {
-                let removed = self.paths.client.multi([removal]).await;
-                removed.map(drop).map_err(|error| self.failed(error))
-            }
-            committed => committed.map(drop),
-        }
-    }
-
-    fn witnesses(&self) -> &Witnesses {
-        let parents = self.parents;
-        let make_nodes = move |paths: QueuePaths| async move {
-            for path in [&paths.path, &paths.claims] {
-                paths
-                    .client
-                    .ensure_path(path, parents)
-                    .await
-                    .map_err(|error| paths.failed(error))?;
-            }
-            Ok(())
-        };
-        self.witnesses.get_or_init(|| self.paths.witnesses(make_nodes))
-    }
-
-    /// If this path is valid, then so is that of the parent of the witnesses, which has a suffix.
-    fn check_path(&self) -> Result<(), RecipeError> {
-        znode::path::validate(self.path()).map_err(RecipeError::invalid_path)
-    }
-
-    fn failed(&self, error: Error) -> RecipeError {
-        RecipeError::client(self.path(), error)
-    }
-}
-
-impl Drop for RelistOnDrop<'_> {
-    fn drop(&mut self) {
-        if let Some(consumer) = self.0 {
-            consumer.forget_list();
-        }
-    }
-}
-
-/// Returns whether a request failed with an error of this kind. If `index` is given, the error must
-/// also belong to the operation with that index.
-fn failed_with(error: &RecipeError, kind: ErrorKind, index: Option<usize>) -> bool {
-    error.client_error().is_some_and(|error| {
-        error.kind() == kind && index.is_none_or(|at| error.op_index() == Some(at))
-    })
 }

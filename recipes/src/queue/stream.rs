@@ -10,11 +10,11 @@ use super::delivery::Delivery;
 use crate::error::RecipeError;
 
 /// A stream of the items that a worker takes from a queue, one after the other; see
-/// [`Queue::deliveries`](crate::Queue::deliveries) and
-/// [`Queue::supervised_deliveries`](crate::Queue::supervised_deliveries). For a
+/// [`Queue::deliveries`](crate::Queue::deliveries). For a
 /// [`SimpleQueue`](crate::SimpleQueue), the stream yields the data of the items.
 ///
-/// Items are taken from the queue only while the stream is polled.
+/// Items are taken from the queue only while the stream is polled. A stream that has lost in a
+/// `select!` may have claimed an item, and keeps it from other workers until it is polled or dropped.
 ///
 /// ```no_run
 /// # async fn send(mail: &[u8]) {}

@@ -15,7 +15,7 @@ use znode::{Client, Stat, Watched};
 
 use super::backlog::{Candidate, Role};
 use super::line::task_turn_delay;
-use super::ordered::Queue;
+use super::session_queue::SessionQueue;
 use super::shards::only_shards;
 use crate::error::RecipeError;
 use crate::support::retry::none_without_node;
@@ -52,7 +52,7 @@ struct Round {
 }
 
 /// A shard, the item that was found in it, and the call during which the search has begun.
-type ShardSearch = (Queue, Result<Option<Candidate>, RecipeError>, usize);
+type ShardSearch = (SessionQueue, Result<Option<Candidate>, RecipeError>, usize);
 
 impl Taker {
     pub(super) fn new(client: &Client, path: &str) -> Self {
@@ -105,8 +105,8 @@ impl Waiting<'_> {
     pub(super) async fn next(
         &self,
         deadline: Option<Instant>,
-        open: impl Fn(&Arc<str>) -> Queue,
-    ) -> Result<(Queue, Candidate), RecipeError> {
+        open: impl Fn(&Arc<str>) -> SessionQueue,
+    ) -> Result<(SessionQueue, Candidate), RecipeError> {
         let patience = task_turn_delay(self.taker.waiting.load(Ordering::Acquire), deadline);
         let mut locking = pin!(self.taker.round.lock());
         let mut round = loop {
@@ -114,7 +114,7 @@ impl Waiting<'_> {
                 break round;
             }
             let names = self.taker.names().await?;
-            let shards: Vec<Queue> = names.iter().map(&open).collect();
+            let shards: Vec<SessionQueue> = names.iter().map(&open).collect();
             if let Some(found) = Box::pin(search_shards(shards)).await? {
                 return Ok(found);
             }
@@ -142,8 +142,8 @@ impl Round {
     async fn next(
         &mut self,
         taker: &Taker,
-        open: impl Fn(&Arc<str>) -> Queue,
-    ) -> Result<(Queue, Candidate), RecipeError> {
+        open: impl Fn(&Arc<str>) -> SessionQueue,
+    ) -> Result<(SessionQueue, Candidate), RecipeError> {
         let path = &*taker.path;
         let call = self.calls.fetch_add(1, Ordering::Relaxed) + 1;
         self.names.get_or_insert_with(|| taker.client.watch_children(path));
@@ -169,8 +169,14 @@ impl Round {
                     self.find_item(queue.clone());
                     match found {
                         Some(item) if begun == call => return Ok((queue, item)),
-                        // The list may be older than this call, and lack an urgent item.
-                        Some(item) => queue.consumer.put_back(item.place, item.delay),
+                        // The list may be older than this call, and lack an urgent item. The shard
+                        // keeps its turn.
+                        Some(item) => {
+                            queue.consumer.put_back(item.place, item.delay);
+                            if let Some(item) = queue.find_item(Role::Once).await? {
+                                return Ok((queue, item));
+                            }
+                        }
                         None => {}
                     }
                 }
@@ -179,7 +185,11 @@ impl Round {
     }
 
     /// Starts to look for items in the shards with these names, and stops looking in all others.
-    fn set_searched_shards(&mut self, names: Vec<Arc<str>>, open: impl Fn(&Arc<str>) -> Queue) {
+    fn set_searched_shards(
+        &mut self,
+        names: Vec<Arc<str>>,
+        open: impl Fn(&Arc<str>) -> SessionQueue,
+    ) {
         let names = BTreeSet::from_iter(names);
         if !self.searched.is_subset(&names) {
             // Another client has deleted a shard.
@@ -192,7 +202,7 @@ impl Round {
         self.searched = names;
     }
 
-    fn find_item(&self, queue: Queue) {
+    fn find_item(&self, queue: SessionQueue) {
         let calls = Arc::clone(&self.calls);
         self.searches.push(Box::pin(async move {
             let begun = calls.load(Ordering::Relaxed);
@@ -211,7 +221,9 @@ impl fmt::Debug for Taker {
 
 /// Looks into one shard after the other. Returns the first item that probably no client has taken
 /// yet, and its shard, or `None` if there is no such item now.
-async fn search_shards(shards: Vec<Queue>) -> Result<Option<(Queue, Candidate)>, RecipeError> {
+async fn search_shards(
+    shards: Vec<SessionQueue>,
+) -> Result<Option<(SessionQueue, Candidate)>, RecipeError> {
     for shard in shards {
         if let Some(item) = shard.find_item(Role::Once).await? {
             return Ok(Some((shard, item)));

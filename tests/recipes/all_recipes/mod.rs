@@ -2,6 +2,7 @@
 
 mod auto_traits;
 mod basics;
+mod between_sessions;
 mod compressed;
 mod cuts;
 mod harsh_servers;

@@ -177,15 +177,15 @@ fn uses(supervisor: &Supervisor) -> Vec<Use> {
         Some(values.recv().await?.ok()?? == b"text")
     });
     add!("queue", |it| {
-        let mut items = Queue::new(&it.client(), "/queue").supervised_deliveries(&it);
+        let mut items = Queue::supervised(&it, "/queue").deliveries();
         Some(items.recv().await?.ok()?.ack().await.is_ok())
     });
     add!("sharded queue", |it| {
-        let mut items = ShardedQueue::new(&it.client(), "/sharded").supervised_deliveries(&it);
+        let mut items = ShardedQueue::supervised(&it, "/sharded").deliveries();
         Some(items.recv().await?.ok()?.ack().await.is_ok())
     });
     add!("simple queue", |it| {
-        let mut items = SimpleQueue::new(&it.client(), "/simple").supervised_items(&it);
+        let mut items = SimpleQueue::supervised(&it, "/simple").items();
         Some(items.recv().await?.ok()? == b"item")
     });
     uses

@@ -402,8 +402,8 @@ async fn settings_are_not_marked_as_current_while_a_newer_version_is_invalid() {
 #[tokio::test]
 async fn queue_worker_continues_to_take_items_in_the_next_session() {
     let service = Service::start().await;
-    let jobs = Queue::new(&service.supervisor.client(), "/queues/jobs");
-    let mut deliveries = pin!(jobs.supervised_deliveries(&service.supervisor));
+    let jobs = Queue::supervised(&service.supervisor, "/queues/jobs");
+    let mut deliveries = pin!(jobs.deliveries());
     soon(jobs.put("one")).await.unwrap();
     let interrupted = soon(deliveries.next()).await.unwrap().unwrap();
     service.lose_session().await;
@@ -418,8 +418,8 @@ async fn sharded_queue_worker_continues_to_take_items_in_the_next_session() {
     let service = Service::start().await;
     let other = service.fixture.connect().await;
     let theirs = ShardedQueue::new(&other, "/queues/all").with_limit(1);
-    let ours = ShardedQueue::new(&service.supervisor.client(), "/queues/all");
-    let mut deliveries = pin!(ours.supervised_deliveries(&service.supervisor));
+    let ours = ShardedQueue::supervised(&service.supervisor, "/queues/all");
+    let mut deliveries = pin!(ours.deliveries());
     soon(theirs.put("one")).await.unwrap();
     let interrupted = soon(deliveries.next()).await.unwrap().unwrap();
     service.lose_session().await;
@@ -439,8 +439,8 @@ async fn sharded_queue_worker_continues_to_take_items_in_the_next_session() {
 async fn simple_queue_worker_reports_the_end_of_its_session_and_continues() {
     let service = Service::start().await;
     let theirs = SimpleQueue::new(&service.fixture.connect().await, "/queues/mail");
-    let ours = SimpleQueue::new(&service.supervisor.client(), "/queues/mail");
-    let mut items = pin!(ours.supervised_items(&service.supervisor));
+    let ours = SimpleQueue::supervised(&service.supervisor, "/queues/mail");
+    let mut items = pin!(ours.items());
     for item in ["one", "two"] {
         soon(theirs.put(item)).await.unwrap();
         assert_eq!(soon(items.next()).await.unwrap().unwrap(), item.as_bytes());
@@ -463,8 +463,8 @@ async fn simple_queue_worker_reports_a_possibly_lost_item() {
     let service = Service::start().await;
     let theirs = SimpleQueue::new(&service.fixture.connect().await, "/queues/mail");
     soon(theirs.put("one")).await.unwrap();
-    let ours = SimpleQueue::new(&service.supervisor.client(), "/queues/mail");
-    let mut items = pin!(ours.supervised_items(&service.supervisor));
+    let ours = SimpleQueue::supervised(&service.supervisor, "/queues/mail");
+    let mut items = pin!(ours.items());
     service.wire.refuse();
     service.wire.cut_before_reply(OpCode::Multi);
     let ending = async {

@@ -1,5 +1,6 @@
 //! The chroot, the default access control list and the compression of a recipe hold in every
 //! session of a supervisor.
+#![expect(deprecated, reason = "only the older streams combine two views")]
 
 use znode::{Acl, Client, ConnectOptions, CreateMode, ErrorKind, Supervisor};
 use znode_recipes::{AtomicValue, Queue, ShardedQueue, SimpleQueue};

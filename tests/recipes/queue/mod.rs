@@ -2,6 +2,7 @@
 
 mod failures;
 mod order;
+mod past;
 mod promises;
 mod races;
 mod sharded;

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::mem;
 
 use futures::future::{BoxFuture, FutureExt};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 use tracing::Span;
 use znode::{CreateMode, Error, Op, OpResult, Outcome, Reply, Reservation, Version};
 
-use super::{Committed, Shared, WitnessId};
+use super::{Committed, Read, Shared, WitnessId};
 use crate::error::RecipeError;
 
 /// The state of a handle. Callers and the task send under its lock, so the order is certain.
@@ -44,6 +44,8 @@ pub(super) struct Witness {
 pub(super) struct Transaction {
     pub(super) ops: Vec<Op>,
     required: Option<WitnessId>,
+    /// The path that is read directly before each attempt, and the receiver of the replies.
+    pub(super) read: Option<(String, mpsc::UnboundedSender<Read>)>,
     /// How often the connection was lost, and this was the first transaction without an effect.
     pub(super) losses: usize,
     pub(super) span: Span,
@@ -124,7 +126,12 @@ impl Chain {
             match self.next_write(shared) {
                 Ok((position, write)) => {
                     let ops = transaction.ops.iter().cloned().chain([write]);
-                    let reply = transaction.span.in_scope(|| shared.client.multi(ops));
+                    let reply = transaction.span.in_scope(|| {
+                        if let Some((path, caller)) = &transaction.read {
+                            drop(caller.send(shared.client.get_data(path)));
+                        }
+                        shared.client.multi(ops)
+                    });
                     self.sent.push_back(Sent { transaction, position, reply });
                     self.credit -= 1;
                 }
@@ -156,7 +163,7 @@ impl Transaction {
         required: Option<WitnessId>,
         caller: oneshot::Sender<Result<Committed, RecipeError>>,
     ) -> Self {
-        Self { ops, required, losses: 0, span: Span::current(), caller }
+        Self { ops, required, read: None, losses: 0, span: Span::current(), caller }
     }
 
     /// Returns the result to the caller, if that still waits.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use tracing::Instrument;
-use znode::Error;
+use znode::{Error, ErrorKind};
 
 use super::chain::{Sent, Transaction};
 use super::slots::Slot;
@@ -154,6 +154,11 @@ impl Task {
                 }
                 (Verdict::Refused, None) => Err(shared.failed(error)),
                 (Verdict::Refused, Some(Err(of_parents))) => Err(of_parents.clone()),
+                (Verdict::Lost | Verdict::Repeat, _)
+                    if transaction.read.is_some() && error.kind() == ErrorKind::ConnectionLoss =>
+                {
+                    Ok(Committed::NoWitness)
+                }
                 (Verdict::Lost, _) if transaction.losses == ATTEMPTS_MAX => {
                     Err(shared.failed(error))
                 }

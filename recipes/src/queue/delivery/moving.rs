@@ -8,6 +8,7 @@ use super::Delivery;
 use crate::error::RecipeError;
 use crate::queue::paths::QueuePaths;
 use crate::queue::put::{check_numbers, or_exhausted};
+use crate::queue::session_queue::SessionQueue;
 use crate::queue::{Item, Queue, payload};
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::races;
@@ -21,8 +22,7 @@ impl Delivery {
     ///
     /// Both queues must belong to the same ensemble, and their clients must have the same chroot.
     /// The session of this delivery executes the transaction. The new item gets the access control
-    /// list and the compression of the client of `queue`. If this delivery comes from
-    /// [`Queue::supervised_deliveries`], the supervisor adds the settings that this client lacks.
+    /// list and the compression of the client of `queue`.
     ///
     /// ```no_run
     /// # async fn pack(order: &[u8]) -> Vec<u8> { Vec::new() }
@@ -53,15 +53,16 @@ impl Delivery {
         item: impl Into<Item>,
     ) -> Result<(), RecipeError> {
         let item = item.into();
-        let span = RecipeSpan::begin("ack", &self.path);
+        let span = RecipeSpan::begin("ack", &self.node.path);
         span.run(pin!(self.remove_and_put(queue, &item))).await
     }
 
     async fn remove_and_put(mut self, queue: &Queue, item: &Item) -> Result<(), RecipeError> {
+        let queue = queue.0.settings();
         let paths = self.paths.target(&queue.paths)?;
-        let queue = Queue { paths, ..queue.clone() };
+        let queue = SessionQueue { paths, ..queue.clone() };
         let (path, data) = queue.node_of(item)?;
-        if queue.path() != &*self.paths.path {
+        if queue.paths.path != self.paths.path {
             queue.wait_for_room().await?;
         }
         let runtime = self.paths.client.runtime().clone();
@@ -108,13 +109,13 @@ impl Delivery {
         })?;
         let data = payload::encode(&self.items).ok_or_else(|| {
             RecipeError::invalid_argument(
-                &self.path,
+                &self.node.path,
                 "the item is too large for the dead-letter queue",
             )
         })?;
         tracing::warn!(
             session_id = %self.paths.client.session_id(),
-            path = self.path,
+            path = self.node.path,
             attempts = self.attempts,
             queue = &*target.path,
             "item delivered too often; moving it to the dead-letter queue"

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::{Client, Supervisor};
 
 use super::ShardedQueue;
 use crate::error::RecipeError;
 use crate::queue::Delivery;
 use crate::queue::item_source::{self, ItemSource, Taken};
-use crate::queue::paths::QueuePaths;
+use crate::queue::session_shards::SessionShards;
 
 /// If another client was faster, a client pauses for a random time before it tries to take the next
 /// item. This is the upper limit of the pause after the first such failure.
@@ -40,7 +39,7 @@ impl ShardedQueue {
     /// background. The watches are removed, too, unless another task waits for an item with this
     /// handle or a clone of it.
     pub async fn take(&self) -> Result<Delivery, RecipeError> {
-        item_source::take(self).await
+        item_source::take(&self.0).await
     }
 
     /// Takes an item from any shard: the first item there that no other worker has taken. Looks
@@ -53,7 +52,7 @@ impl ShardedQueue {
     /// # Cancel safety
     /// As [`take`](Self::take).
     pub async fn try_take(&self) -> Result<Option<Delivery>, RecipeError> {
-        item_source::try_take(self).await
+        item_source::try_take(&self.0).await
     }
 
     /// Takes an item as [`take`](Self::take) does, but waits for an item no longer than `limit`,
@@ -68,21 +67,14 @@ impl ShardedQueue {
     /// # Cancel safety
     /// As [`take`](Self::take).
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, RecipeError> {
-        item_source::take_timeout(self, limit).await
+        item_source::take_timeout(&self.0, limit).await
     }
 }
 
-impl ItemSource for ShardedQueue {
-    fn paths(&self) -> &QueuePaths {
-        &self.paths
-    }
+impl ItemSource for SessionShards {
+    type Item = Delivery;
 
-    fn in_session(&self, client: &Client, supervisor: &Supervisor) -> Self {
-        let paths = self.paths.in_session(client, supervisor);
-        Self { paths, ..self.clone() }.reopened()
-    }
-
-    async fn take_now(&self) -> Taken {
+    async fn take_now(&self) -> Taken<Self> {
         self.check_paths()?;
         // A pending search may have listed the items that this call takes. It would miss them
         // later, and then leave older items to rivals that do not exist.
@@ -93,14 +85,14 @@ impl ItemSource for ShardedQueue {
             names.rotate_left(first.unwrap_or(0));
         }
         for name in names {
-            if let Some(delivery) = self.queue(&name).try_take().await? {
+            if let Some(delivery) = self.queue(&name).take_now().await? {
                 return Ok(Some(delivery));
             }
         }
         Ok(None)
     }
 
-    async fn take_until(&self, deadline: Option<Instant>) -> Taken {
+    async fn take_until(&self, deadline: Option<Instant>) -> Taken<Self> {
         self.check_paths()?;
         let waiting = self.taker.wait();
         let runtime = self.paths.client.runtime();

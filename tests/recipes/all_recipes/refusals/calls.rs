@@ -267,8 +267,8 @@ const QUEUES: &[(&str, Call)] = calls! {
     "Queue::remove" => [at, queue = Queue::by_id(&at.client, &at.path),
         _put = queue.put(Item::new("x").with_id("one")).await?] queue.remove("one").await,
     "Queue::deliveries" => [at] read(at.queue().deliveries()).await,
-    "Queue::supervised_deliveries" => [at] {
-        read(at.queue().supervised_deliveries(&at.supervisor)).await;
+    "Queue::supervised" => [at] {
+        read(Queue::supervised(&at.supervisor, &at.path).deliveries()).await;
     },
     "Delivery::ack" => [at, _put = at.queue().put("x").await?,
         delivery = at.queue().take().await?] delivery.ack().await,
@@ -282,8 +282,8 @@ const QUEUES: &[(&str, Call)] = calls! {
         waiting = begin(async move { queue.take().await }).await] waiting.await,
     "SimpleQueue::try_take" => [at] at.simple_queue().try_take().await,
     "SimpleQueue::peek" => [at] at.simple_queue().peek().await,
-    "SimpleQueue::supervised_items" => [at] {
-        read(at.simple_queue().supervised_items(&at.supervisor)).await;
+    "SimpleQueue::supervised" => [at] {
+        read(SimpleQueue::supervised(&at.supervisor, &at.path).items()).await;
     },
     "ShardedQueue::put" => [at] at.sharded_queue().put(&at.data).await,
     "ShardedQueue::take" => [at] at.sharded_queue().take().await,
@@ -294,8 +294,8 @@ const QUEUES: &[(&str, Call)] = calls! {
     },
     "ShardedQueue::shards" => [at] at.sharded_queue().shards().await,
     "ShardedQueue::item_count" => [at] at.sharded_queue().item_count().await,
-    "ShardedQueue::supervised_deliveries" => [at] {
-        read(at.sharded_queue().supervised_deliveries(&at.supervisor)).await;
+    "ShardedQueue::supervised" => [at] {
+        read(ShardedQueue::supervised(&at.supervisor, &at.path).deliveries()).await;
     },
 };
 

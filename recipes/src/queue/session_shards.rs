@@ -1,0 +1,175 @@
+//! A sharded queue in one session.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::Instant;
+use znode::Client;
+
+use super::delivery::DeadLetters;
+use super::item::Item;
+use super::names::Order;
+use super::paths::QueuePaths;
+use super::session_queue::SessionQueue;
+use super::shards::Shards;
+use super::taker::Taker;
+use crate::error::RecipeError;
+use crate::support::per_session::SessionState;
+
+/// The suffix that is appended to the path of a sharded queue for the leader election. Only the
+/// leader adds shards.
+const LEADERS: &str = "-leaders";
+
+/// The default number of items at which a shard counts as full, as in Curator.
+const LIMIT: usize = 10_000;
+/// The default maximum number of shards, as in Curator.
+const SHARDS_MAX: usize = 10;
+/// The default time after which the sizes of the shards are read again, as in Curator.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The settings of a [`ShardedQueue`](super::ShardedQueue), and what it remembers during a session.
+#[derive(Debug, Clone)]
+pub(super) struct SessionShards {
+    /// The path of the sharded queue, and the parent path of the claims of all shards.
+    pub(super) paths: QueuePaths,
+    pub(super) leaders: Arc<str>,
+    pub(super) check_interval: Duration,
+    pub(super) dead_letters: Option<DeadLetters>,
+    state: Arc<Mutex<State>>,
+    pub(super) taker: Taker,
+}
+
+#[derive(Debug)]
+pub(super) struct State {
+    pub(super) shards: Shards,
+    /// The time when the sizes of the shards were last read, if ever.
+    pub(super) checked_at: Option<Instant>,
+    /// Whether another client is the leader, which has to add the next shard.
+    pub(super) is_left_to_others: bool,
+    /// One handle for each shard, by the name of the shard. All calls use these handles, and so the
+    /// same witness nodes and the same lists.
+    pub(super) queues: BTreeMap<Arc<str>, SessionQueue>,
+}
+
+impl SessionShards {
+    pub(super) fn ordered(client: &Client, path: String, order: Order) -> Self {
+        let leaders = format!("{path}{LEADERS}").into();
+        let paths = QueuePaths::with_default_claims(client, path, order);
+        let shards = Shards::new(LIMIT, SHARDS_MAX);
+        let (checked_at, is_left_to_others, queues) = (None, false, BTreeMap::new());
+        let state = State { shards, checked_at, is_left_to_others, queues };
+        let taker = Taker::new(&paths.client, &paths.path);
+        let (check_interval, state) = (CHECK_INTERVAL, Arc::new(Mutex::new(state)));
+        Self { paths, leaders, check_interval, dead_letters: None, state, taker }
+    }
+
+    pub(super) async fn shards(&self) -> Result<BTreeMap<String, usize>, RecipeError> {
+        self.check_paths()?;
+        let sizes = self.sizes().await?;
+        Ok(sizes.into_iter().map(|(name, items)| (self.below(&name), items)).collect())
+    }
+
+    pub(super) async fn put_items(&self, items: Vec<Item>) -> Result<(), RecipeError> {
+        self.check_paths()?;
+        if self.is_to_be_checked() {
+            self.check().await?;
+        }
+        let random = self.paths.client.random();
+        let Some(name) = self.state().shards.choose(random) else {
+            let what = "no item was added, because another client has deleted all shards of \
+                        this queue";
+            return Err(RecipeError::lost(self.path(), what));
+        };
+        let count = items.len();
+        self.queue(&name).put_items(&items).await?;
+        self.state().shards.note_put(&name, count);
+        Ok(())
+    }
+
+    pub(super) async fn remove(&self, id: &str) -> Result<usize, RecipeError> {
+        self.check_paths()?;
+        self.paths.check_has_ids("ShardedQueue")?;
+        let mut removed = 0;
+        for name in self.names().await? {
+            removed += self.queue(&name).remove(id).await?;
+        }
+        Ok(removed)
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads the number of items of each shard.
+    pub(super) async fn sizes(&self) -> Result<BTreeMap<Arc<str>, usize>, RecipeError> {
+        let names = self.names().await?;
+        let counted = names.into_iter().map(|name| async move {
+            let items = self.queue(&name).item_count().await?;
+            Ok((name, items))
+        });
+        join_all(counted).await.into_iter().collect()
+    }
+
+    /// Lists the names of the shards.
+    pub(super) async fn names(&self) -> Result<Vec<Arc<str>>, RecipeError> {
+        self.taker.names().await
+    }
+
+    pub(super) fn queue(&self, name: &Arc<str>) -> SessionQueue {
+        self.state().queues.entry(Arc::clone(name)).or_insert_with(|| self.open(name)).clone()
+    }
+
+    fn open(&self, name: &str) -> SessionQueue {
+        let claims = znode::path::join(&self.paths.claims, name).into();
+        let paths = QueuePaths { path: self.below(name).into(), claims, ..self.paths.clone() };
+        SessionQueue::at(paths, self.dead_letters.clone())
+    }
+
+    pub(super) fn below(&self, name: &str) -> String {
+        znode::path::join(self.path(), name)
+    }
+
+    /// Returns an error if a path is invalid, or if the claims or the leader latch are below the
+    /// path of the sharded queue. Curator's clients treat every node there as a shard.
+    pub(super) fn check_paths(&self) -> Result<(), RecipeError> {
+        if self.dead_letters.is_some() {
+            // The rules for dead letters are the same for each shard.
+            self.open("").check_paths()?;
+        }
+        znode::path::validate(self.path()).map_err(RecipeError::invalid_path)?;
+        for path in [&self.paths.claims, &self.leaders] {
+            znode::path::validate(path).map_err(RecipeError::invalid_path)?;
+            let below = path.strip_prefix(self.path());
+            if below.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
+                let what = format!(
+                    "{path:?} must not be below the path of this sharded queue, because every \
+                     node there counts as a shard"
+                );
+                return Err(RecipeError::invalid_argument(self.path(), what));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl SessionState for SessionShards {
+    type Error = RecipeError;
+
+    fn client(&self) -> &Client {
+        &self.paths.client
+    }
+
+    fn path(&self) -> &str {
+        &self.paths.path
+    }
+
+    fn in_session(&self, client: &Client) -> Self {
+        let paths = QueuePaths { client: client.clone(), ..self.paths.clone() };
+        let new = Self::ordered(client, self.path().to_owned(), paths.order);
+        let old = self.state();
+        new.state().shards = Shards::new(old.shards.limit, old.shards.count_max);
+        Self { paths, state: new.state, taker: new.taker, ..self.clone() }
+    }
+}
