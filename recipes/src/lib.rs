@@ -8,16 +8,13 @@
 //!
 //! ```no_run
 //! use znode::Client;
-//! use znode_recipes::{LockError, Mutex};
-//! # async fn run(token: znode::Zxid) {}
+//! use znode_recipes::Mutex;
+//! # async fn bill(token: znode::Zxid) -> std::io::Result<()> { Ok(()) }
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let client = Client::connect("zk1:2181,zk2:2181").await?;
 //! let guard = Mutex::new(&client, "/locks/invoice-run").lock().await?;
-//! tokio::select! {
-//!     () = run(guard.token()) => {}
-//!     reason = guard.lost() => return Err(LockError::from(reason).into()),
-//! }
+//! guard.run(bill(guard.token())).await??; // drops the work if the lock is lost
 //! guard.release().await?;
 //! # Ok(())
 //! # }
@@ -27,8 +24,9 @@
 //! - Futures are lazy and `Send`: nothing happens before they are polled. Futures that acquire
 //!   locks or leaderships are also `'static`; the others borrow their recipe. Dropping a future at
 //!   any await leaves no node, watch or waiter behind, even if its request is still under way.
-//! - No request is repeated in another session, and no node of another session is mistaken for a
-//!   node of this client.
+//! - A handle from `new` works in one session, and one from `supervised` in all sessions of a
+//!   supervisor. No write that may have happened is repeated in another session, and no node of
+//!   another session is mistaken for a node of this client.
 //! - The holder of a lock has a [`Guard`], with a fencing token, with writes that fail once the
 //!   lock is lost, and with a report of the loss. Dropping the guard releases the lock.
 //! - If a server refuses a request, the caller gets an error: a [`LockError`] from locks and

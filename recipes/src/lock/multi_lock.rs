@@ -74,7 +74,7 @@ pub struct MultiLock {
 /// guard.run(transfer()).await?; // drops the transfer as soon as one of the locks is lost
 /// tokio::select! {
 ///     () = transfer() => guard.release().await,
-///     reason = guard.lost() => Ok(println!("a lock is lost: {reason}")),
+///     reason = guard.lost() => Err(reason.into()),
 /// }
 /// # }
 /// ```

@@ -19,7 +19,7 @@ use crate::guard::{Guard, LostReason};
 /// let permits = downloads.acquire_many(4).await?;
 /// tokio::select! {
 ///     () = download() => permits.release().await?,
-///     reason = permits.lost() => println!("a permit is lost: {reason}"),
+///     reason = permits.lost() => return Err(reason.into()),
 /// }
 ///
 /// // Releases the permits one after the other.
