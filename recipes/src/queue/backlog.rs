@@ -314,7 +314,7 @@ impl Backlog {
     fn is_trickling(&self, now: Now) -> bool {
         let Some(list) = self.list else { return false };
         let few = list.names / NAMES_PER_REQUEST;
-        let mut ready = self.ready.keys().filter(|_| self.order == Order::Due).take(few + 1);
+        let mut ready = self.ready.keys().take(if self.order == Order::Due { few + 1 } else { 0 });
         let due = ready.find(|place| place.rank > now.wall_ms);
         let is_soon = self.next_ready(due, now).is_some_and(|next| next < list.lifetime());
         is_soon && few > 0 && (due.is_some() || self.ready.len() <= few)
