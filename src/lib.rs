@@ -121,38 +121,14 @@
 //! All futures and streams work on any thread and with any executor, for example with
 //! `futures::executor::block_on`. A client that is connected in a tokio runtime runs there, and
 //! needs time and IO enabled. Elsewhere, or with [`ConnectOptions::own_thread`], the client has a
-//! thread of its own, which keeps the session alive during blocking work.
+//! thread of its own, which keeps the session alive during blocking work. The tasks and time limits
+//! of recipes use the runtime and the clock of their client, wherever they are called.
 //!
 //! # The end of a program
 //!
-//! A program may end without closing its client: by the end of `main`, by `?`, or by a panic. When
-//! the tokio runtime stops, the client writes the requests that are still queued and closes its
-//! session. If replies are outstanding, it waits for the server, for at most 200 ms. The server
-//! deletes the ephemeral nodes of the session, so that the next program gets its locks at once. A
-//! client that was [detached](Client::detach) leaves its session alive. Handles that outlive the
-//! runtime return errors.
-//!
-//! A guard, permit, candidacy that leads, or delivery of `znode-recipes` may outlive the runtime,
-//! for example in blocking work. It then reports its loss, but the session is only closed when the
-//! last of them is dropped. No pings are sent in the meantime, so the session expires after its
-//! timeout.
-//!
-//! A client with its own thread closes its session when its last handle, recipe or guard is
-//! dropped. That drop waits until the session is closed, for at most 200 ms.
-//!
-//! The session and its locks remain until the session timeout has passed:
-//!
-//! - after `std::process::exit`, after a panic with `panic = "abort"`, and when a signal kills the
-//!   process;
-//! - if the runtime, a guard, or a handle of a client with its own thread is never dropped, for
-//!   example because it is in a `static`, or if the runtime is left to stop in the background
-//!   (`shutdown_background`);
-//! - if the client has no connection at that time, or if the server takes too long;
-//! - if a guard outlives the runtime, and the connection does not use a [`TcpConnector`], with or
-//!   without TLS.
-//!
-//! [`Client::close`] waits for the server's answer. Call it if the program must know that the
-//! session is closed.
+//! A program may end without closing its client: the session is closed when the tokio runtime stops,
+//! or when the last handle is dropped, so that the next program gets its locks at once. The
+//! [manual](crate::manual::sessions#the-end-of-a-program) has the limits of this.
 //!
 //! # Logs and traces
 //!

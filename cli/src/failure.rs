@@ -199,6 +199,7 @@ fn general_advice(kind: ErrorKind) -> Option<&'static str> {
 fn code_of(kind: ErrorKind) -> u8 {
     match kind {
         ErrorKind::InvalidPath
+        | ErrorKind::InvalidConfig
         | ErrorKind::InvalidConnectString
         | ErrorKind::InvalidTtl
         | ErrorKind::InvalidAcl

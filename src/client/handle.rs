@@ -6,8 +6,7 @@ use super::Client;
 use crate::io::own_thread::Owner;
 use crate::io::runtime::Runtime;
 use crate::io::shared::Shared;
-use crate::proto::OpCode;
-use crate::session::WatchEffect;
+use crate::session::Ending;
 
 /// State shared by the clients and watchers of a session. The session is closed when its last
 /// handle is dropped. A session has only one handle, unless it runs on a thread of its own.
@@ -31,29 +30,26 @@ impl Handle {
     }
 
     pub(crate) fn close(&self) {
-        self.closer.close();
-    }
-}
-
-impl Closer {
-    /// Queues the request that closes the session. No caller waits for its answer, because the
-    /// state of the session shows when it has ended.
-    fn close(&self) {
-        let (op, none) = (OpCode::CloseSession, WatchEffect::None);
-        drop(self.0.submissions.request(op, none, None, 0, None, |_| {}));
+        self.shared.submissions.close();
     }
 }
 
 impl Drop for Closer {
     fn drop(&mut self) {
-        self.close();
+        self.0.submissions.close();
     }
 }
 
 impl Client {
-    /// Returns the runtime of the client, which provides all tasks and timers. Deletions that
-    /// continue in the background run there, because the runtime of their caller may end earlier.
-    /// Only the recipes use this method.
+    /// Returns whether the end of the client's runtime has ended the session. Only the recipes use
+    /// this method.
+    #[doc(hidden)]
+    pub fn has_runtime_ended(&self) -> bool {
+        self.shared().ending() == Some(Ending::RuntimeEnded)
+    }
+
+    /// Returns the runtime of the client, which provides all tasks and timers, and the clock. Only
+    /// the recipes use this method.
     #[doc(hidden)]
     pub fn runtime(&self) -> &Runtime {
         &self.handle.runtime

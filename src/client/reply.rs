@@ -15,7 +15,8 @@ use crate::client::compression::Compression;
 use crate::client::operation_span::OperationSpan;
 use crate::client::watcher::PendingWatcher;
 use crate::error::{Action, Error};
-use crate::io::deadline::Deadline;
+use crate::io::state_log::Purpose;
+use crate::io::timer::Timer;
 use crate::proto::{Decode, Decoder, ErrorCode};
 use crate::session::{Answer, Cause, Ending, Failure};
 use crate::types::chroot::Chroot;
@@ -52,8 +53,6 @@ use crate::types::chroot::Chroot;
 #[must_use = "the operation is under way, but its failure would go unnoticed"]
 pub struct Reply<T> {
     state: State<T>,
-    /// The time until which the caller waits for the answer. Usually `None`.
-    deadline: Option<Deadline>,
 }
 
 enum State<T> {
@@ -67,6 +66,8 @@ struct Waiting<T> {
     answer: oneshot::Receiver<Result<Answer, Failure>>,
     call: Call,
     decode: DecodeFn<T>,
+    /// Fires when the caller stops waiting for the answer. Usually it never does.
+    deadline: Timer,
 }
 
 /// Decodes the answer to an operation into its result.
@@ -89,6 +90,7 @@ pub(crate) struct Call {
     pub(crate) span: Option<Box<OperationSpan>>,
     /// The compression of the data in the answer.
     pub(crate) compression: Compression,
+    pub(crate) purpose: Purpose,
 }
 
 impl Call {
@@ -102,6 +104,7 @@ impl Call {
             op_paths: Box::default(),
             span: OperationSpan::begin(client.shared(), op, path),
             compression: client.compression,
+            purpose: client.shared().purpose,
         }
     }
 
@@ -143,9 +146,9 @@ impl Call {
         }
     }
 
-    /// Adds the path of the operation to an error.
+    /// Adds the path of the operation to an error, and the remedy if the session has ended.
     pub(crate) fn name(&self, error: Error) -> Error {
-        error.with_path(self.path.as_deref())
+        error.with_path(self.path.as_deref()).of_client(self.purpose)
     }
 
     /// Removes and returns the watcher that the operation sets. Panics if the operation sets none.
@@ -166,17 +169,16 @@ impl Call {
 
 impl<T> Reply<T> {
     pub(crate) fn refused(error: Error) -> Self {
-        Self { state: State::Refused(Some(error)), deadline: None }
+        Self { state: State::Refused(Some(error)) }
     }
 
     pub(crate) fn waiting(
         answer: oneshot::Receiver<Result<Answer, Failure>>,
         call: Call,
         decode: DecodeFn<T>,
-        deadline: Option<Deadline>,
+        deadline: Timer,
     ) -> Self {
-        let state = State::Waiting(Waiting { answer, call, decode });
-        Self { state, deadline }
+        Self { state: State::Waiting(Waiting { answer, call, decode, deadline }) }
     }
 
     /// Sets the time limit for the answer, counted from now. It replaces the time limit of the
@@ -195,8 +197,8 @@ impl<T> Reply<T> {
     /// # }
     /// ```
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        if matches!(self.state, State::Waiting(_)) {
-            self.deadline.get_or_insert_default().set(timeout);
+        if let State::Waiting(waiting) = &mut self.state {
+            waiting.deadline.reset(timeout);
         }
         self
     }
@@ -211,14 +213,13 @@ impl<T> Future for Reply<T> {
     /// # Panics
     /// If the future is polled again after it has returned its result.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { state, deadline } = &mut *self;
+        let Self { state } = &mut *self;
         let result = match state {
             State::Refused(error) => Err(error.take().expect("polled again after it was ready")),
-            State::Waiting(waiting) => match (waiting.poll_result(cx), deadline) {
-                (Poll::Ready(result), _) => result,
-                (Poll::Pending, None) => return Poll::Pending,
-                (Poll::Pending, Some(deadline)) => {
-                    ready!(deadline.poll_passed(cx));
+            State::Waiting(waiting) => match waiting.poll_result(cx) {
+                Poll::Ready(result) => result,
+                Poll::Pending => {
+                    ready!(Pin::new(&mut waiting.deadline).poll(cx));
                     Err(waiting.call.name(Error::timeout(waiting.call.op)))
                 }
             },
@@ -234,7 +235,7 @@ impl<T> Future for Reply<T> {
 
 impl<T> Waiting<T> {
     fn poll_result(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, Error>> {
-        let Self { answer, call, decode } = self;
+        let Self { answer, call, decode, .. } = self;
         // tokio limits how many results a task may take before other tasks get a turn. The channel
         // would enforce this limit with a delayed wake-up, and a `FuturesUnordered` would then poll
         // all its other futures in vain: it stops only for futures that wake themselves.
@@ -243,7 +244,7 @@ impl<T> Waiting<T> {
             return Poll::Pending;
         }
         // A runtime that shuts down drops the send task, and the answer with it.
-        let gone = Failure { cause: Cause::Ended(Ending::Closed), sent: true };
+        let gone = Failure { cause: Cause::Ended(Ending::RuntimeEnded), sent: true };
         Poll::Ready(match ready!(Pin::new(answer).poll(cx)).unwrap_or(Err(gone)) {
             Ok(answer) => decode(call, &answer),
             Err(failure) => Err(call.name(Error::failed(call.op, failure))),

@@ -140,9 +140,10 @@ impl Future for OneshotWatcher {
     type Output = Result<WatchedEvent, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let event = ready!(Pin::new(&mut self.event).poll(cx)).unwrap_or(Err(Ending::Closed));
+        let event = ready!(Pin::new(&mut self.event).poll(cx)).unwrap_or(Err(Ending::RuntimeEnded));
         self.claim.is_spent = true;
-        Poll::Ready(event.map_err(|ending| Error::ended("watch", ending)))
+        let purpose = self.claim.handle.shared.purpose;
+        Poll::Ready(event.map_err(|ending| Error::ended("watch", ending).of_client(purpose)))
     }
 }
 

@@ -233,7 +233,7 @@ impl Supervisor {
 }
 
 fn follow(client: &Client, work: impl Future<Output = ()> + Send + 'static) -> HostListUpdater {
-    HostListUpdater { _task: client.runtime().for_caller().spawn_owned(work) }
+    HostListUpdater { _task: client.runtime().spawn_owned(work) }
 }
 
 /// Looks up a host name with the client's connector, or with the system's resolver if the connector

@@ -85,7 +85,7 @@ pub enum ErrorKind {
     /// A server refused an identity, or a login by SASL failed. Every later operation of this
     /// client fails, too.
     AuthFailed,
-    /// This client has closed the session, or was detached from it.
+    /// This client has closed the session, or was detached from it, or its tokio runtime has ended.
     Closed,
     /// The server is read-only, because it is cut off from its quorum, and has refused a write.
     NotReadOnly,
@@ -142,7 +142,9 @@ impl From<Ending> for ErrorKind {
             Ending::Unreachable => Self::Unreachable,
             Ending::Expired => Self::SessionExpired,
             Ending::AuthFailed => Self::AuthFailed,
-            Ending::Closed | Ending::LeftToExpire | Ending::Detached => Self::Closed,
+            Ending::Closed | Ending::LeftToExpire | Ending::Detached | Ending::RuntimeEnded => {
+                Self::Closed
+            }
         }
     }
 }

@@ -17,6 +17,13 @@ pub(crate) enum Action {
     Read,
 }
 
+/// What a program can do about the end of a session.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Remedy {
+    NextSession,
+    OwnThread,
+}
+
 impl Action {
     /// Returns what the client's method `op` does to the node at its path, or `None` if that
     /// depends on which nodes exist.
@@ -63,6 +70,9 @@ impl Error {
     fn reason(&self) -> Option<&'static str> {
         match (self.kind, self.outcome) {
             (ErrorKind::NoAuth, Outcome::Rejected) => self.denied(),
+            _ if self.remedy == Some(Remedy::OwnThread) => {
+                Some("the tokio runtime of this client has ended, or its task has panicked")
+            }
             (ErrorKind::QuotaExceeded, Outcome::NotSent) => Some("not sent"),
             (ErrorKind::Overloaded, Outcome::NotSent) => {
                 Some("not sent: too many requests of this client are waiting; retry later")
@@ -157,7 +167,16 @@ impl fmt::Display for Error {
         if self.outcome == Outcome::Unknown && !only_reads(self.op) {
             f.write_str("; the operation may have taken effect")?;
         }
-        Ok(())
+        f.write_str(match self.remedy {
+            Some(Remedy::NextSession) => {
+                "; to use the next session, a call needs a recipe that was made with `supervised`, \
+                 or a new Supervisor::client()"
+            }
+            Some(Remedy::OwnThread) => {
+                "; with ConnectOptions::own_thread, a client outlives the runtime"
+            }
+            None => "",
+        })
     }
 }
 

@@ -15,9 +15,11 @@ use std::sync::Arc;
 
 pub use self::kind::ErrorKind;
 pub(crate) use self::message::Action;
+use self::message::Remedy;
 use crate::connect::attempt::{ConnectAttempt, NoServer};
 use crate::connect::connect_string::InvalidConnectString;
 use crate::error::tls::TlsError;
+use crate::io::state_log::Purpose;
 use crate::proto::{DecodeError, ErrorCode};
 use crate::session::{Cause, Ending, Failure};
 use crate::types::acl::InvalidAcl;
@@ -56,6 +58,7 @@ pub struct Error {
     is_parent_missing: bool,
     /// What the failed operation of a transaction does to its node.
     action: Option<Action>,
+    remedy: Option<Remedy>,
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
@@ -203,7 +206,17 @@ impl Error {
             (hooks.on_error)();
         }
         let (path, op_index, is_parent_missing, source) = (None, None, false, None);
-        Self { kind, op, path, op_index, outcome, is_parent_missing, action: None, source }
+        Self {
+            kind,
+            op,
+            path,
+            op_index,
+            outcome,
+            is_parent_missing,
+            action: None,
+            remedy: None,
+            source,
+        }
     }
 
     fn caused_by(mut self, source: impl StdError + Send + Sync + 'static) -> Self {
@@ -370,7 +383,7 @@ impl Error {
     }
 
     pub(crate) fn ended(op: &'static str, ending: Ending) -> Self {
-        Self::new(ErrorKind::from(ending), op, Outcome::NotSent)
+        Self::failed(op, Failure { cause: Cause::Ended(ending), sent: false })
     }
 
     pub(crate) fn close_unconfirmed() -> Self {
@@ -385,7 +398,22 @@ impl Error {
             Cause::Ended(ending) => ErrorKind::from(ending),
         };
         let outcome = if failure.sent { Outcome::Unknown } else { Outcome::NotSent };
-        Self::new(kind, op, outcome)
+        let has_runtime_ended = failure.cause == Cause::Ended(Ending::RuntimeEnded);
+        Self {
+            remedy: has_runtime_ended.then_some(Remedy::OwnThread),
+            ..Self::new(kind, op, outcome)
+        }
+    }
+
+    /// Adds the remedy if the session has ended, and a supervisor opens the next one.
+    pub(crate) fn of_client(mut self, purpose: Purpose) -> Self {
+        // A new session does not help a caller whose identity is refused.
+        let is_lost = self.kind == ErrorKind::SessionExpired
+            || self.kind == ErrorKind::AuthFailed && self.op != "add_auth";
+        if is_lost && purpose == Purpose::Supervised {
+            self.remedy = Some(Remedy::NextSession);
+        }
+        self
     }
 }
 

@@ -41,7 +41,7 @@ impl Client {
         let task = self.spawn_delete(path);
         async move {
             // The task ends when the client's runtime shuts down, which also ends the session.
-            let gone = |_| Err(Error::ended(NAME, Ending::Closed).but_unknown());
+            let gone = |_| Err(Error::ended(NAME, Ending::RuntimeEnded).but_unknown());
             task.await.unwrap_or_else(gone)
         }
     }

@@ -2,7 +2,7 @@
 //! crate.
 
 use std::future::Future;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use backoff::Clock;
 use backoff::backoff::Backoff;
@@ -140,11 +140,11 @@ impl RetryPolicy {
     /// the present version of a node.
     pub fn retries(&self) -> Retries {
         // A time limit counts from here. Without one the clock is not read before the first pause.
-        let backoff = self.elapsed_max.map(|_| Box::new(self.backoff()));
+        let backoff = self.elapsed_max.map(|_| Box::new(self.backoff(callers_time())));
         Retries { failed: 0, policy: self.clone(), backoff }
     }
 
-    fn backoff(&self) -> ExponentialBackoff<TokioClock> {
+    fn backoff(&self, now: Instant) -> ExponentialBackoff<ClockReading> {
         let mut backoff = ExponentialBackoff {
             current_interval: self.pause_min,
             initial_interval: self.pause_min,
@@ -152,9 +152,9 @@ impl RetryPolicy {
             randomization_factor: 0.0,
             multiplier: 1.5,
             max_interval: self.pause_max,
-            start_time: TokioClock.now(),
+            start_time: now,
             max_elapsed_time: self.elapsed_max,
-            clock: TokioClock,
+            clock: ClockReading(now),
         };
         backoff.reset();
         backoff
@@ -188,7 +188,7 @@ pub struct Retries {
     failed: u32,
     policy: RetryPolicy,
     /// Boxed, because most loops succeed before they need a pause.
-    backoff: Option<Box<ExponentialBackoff<TokioClock>>>,
+    backoff: Option<Box<ExponentialBackoff<ClockReading>>>,
 }
 
 impl Retries {
@@ -205,10 +205,19 @@ impl Retries {
         if policy.attempts_max.is_some_and(|max| self.failed >= max) {
             return Err(error);
         }
+        let now = client.runtime().now().into_std();
+        if let Some(backoff) = &mut self.backoff {
+            // Before the first pause, only the caller's clock was known.
+            if self.failed == 1 {
+                let passed = callers_time().saturating_duration_since(backoff.start_time);
+                backoff.start_time = now.checked_sub(passed).unwrap_or(now);
+            }
+            backoff.clock = ClockReading(now);
+        }
         if self.failed <= policy.at_once && !self.is_late() {
             return Ok(());
         }
-        let backoff = self.backoff.get_or_insert_with(|| Box::new(policy.backoff()));
+        let backoff = self.backoff.get_or_insert_with(|| Box::new(policy.backoff(now)));
         let Some(pause) = backoff.next_backoff() else {
             return Err(error);
         };
@@ -256,15 +265,18 @@ pub(crate) fn jittered(pause: Duration, random: u64) -> Duration {
     half + Duration::from_nanos(random.checked_rem(nanos).unwrap_or(0))
 }
 
-/// The clock of tokio, for the `backoff` crate. If a test pauses tokio's time, the pauses between
-/// retries follow it.
-#[derive(Debug, Clone, Copy)]
-struct TokioClock;
+#[expect(clippy::disallowed_methods, reason = "this is a part of the shell")]
+fn callers_time() -> Instant {
+    tokio::time::Instant::now().into_std()
+}
 
-impl Clock for TokioClock {
-    #[expect(clippy::disallowed_methods, reason = "this is a part of the shell")]
-    fn now(&self) -> std::time::Instant {
-        tokio::time::Instant::now().into_std()
+/// The time of the client's clock at the latest pause, for the `backoff` crate.
+#[derive(Debug, Clone, Copy)]
+struct ClockReading(Instant);
+
+impl Clock for ClockReading {
+    fn now(&self) -> Instant {
+        self.0
     }
 }
 

@@ -98,7 +98,7 @@ impl Client {
         };
         let committed = self.runtime().spawn_owned(commit.in_current_span()).await;
         // The task ends when the client's runtime shuts down, which also ends the session.
-        committed.unwrap_or_else(|_| Err(Error::ended(NAME, Ending::Closed).but_unknown()))
+        committed.unwrap_or_else(|_| Err(Error::ended(NAME, Ending::RuntimeEnded).but_unknown()))
     }
 
     async fn commit_with_witness(

@@ -1,6 +1,7 @@
 //! The clock of the client: it uses tokio's clock, which tests
 //! can pause.
 
+use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::types::moment::Moment;
@@ -17,11 +18,28 @@ impl Clock {
         Self { start: Instant::now() }
     }
 
+    /// Returns the present time, for a caller in the runtime of the session.
     pub(super) fn now(self) -> Moment {
-        Moment::START + Instant::now().duration_since(self.start)
+        self.moment(Instant::now())
+    }
+
+    pub(super) fn moment(self, instant: Instant) -> Moment {
+        Moment::START + instant.duration_since(self.start)
     }
 
     pub(super) fn instant(self, moment: Moment) -> Instant {
         self.start + moment.since(Moment::START)
     }
+}
+
+/// Returns the time of a runtime's clock, on any thread. Each runtime can be paused separately.
+#[expect(clippy::disallowed_methods, reason = "this is the shell's clock")]
+pub(super) fn now_in(runtime: &Handle) -> Instant {
+    let _entered = match Handle::try_current() {
+        Ok(current) if current.id() == runtime.id() => None,
+        // A thread that ends cannot enter a runtime any more.
+        Err(error) if error.is_thread_local_destroyed() => return std::time::Instant::now().into(),
+        _ => Some(runtime.enter()),
+    };
+    Instant::now()
 }

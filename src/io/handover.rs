@@ -11,11 +11,19 @@ use crate::types::secret::Secret;
 #[derive(Debug, Default)]
 pub(crate) struct Handover(Mutex<Facts>);
 
+/// An identity that has replaced all others of its scheme.
+#[derive(Debug)]
+pub(crate) struct Replacement {
+    pub(crate) auth: Secret,
+    /// The identities of that scheme that the program has added since.
+    pub(crate) added: Vec<Secret>,
+}
+
 #[derive(Debug, Default)]
 struct Facts {
     accepted: Option<Vec<(String, Secret)>>,
     refused: Option<(String, Secret)>,
-    replacements: BTreeMap<String, Secret>,
+    replacements: BTreeMap<String, Replacement>,
     is_end_confirmed: bool,
 }
 
@@ -40,11 +48,22 @@ impl Handover {
     /// Records that the program has replaced the identities of `scheme`. The session may end before
     /// it can send the new one.
     pub(crate) fn replace(&self, scheme: &str, auth: Secret) {
-        self.facts().replacements.insert(scheme.to_owned(), auth);
+        self.facts()
+            .replacements
+            .insert(scheme.to_owned(), Replacement { auth, added: Vec::new() });
+    }
+
+    /// Records that the program has added an identity, which an earlier replacement must not remove.
+    pub(crate) fn add(&self, scheme: &str, auth: Secret) {
+        if let Some(Replacement { added, .. }) = self.facts().replacements.get_mut(scheme)
+            && !added.contains(&auth)
+        {
+            added.push(auth);
+        }
     }
 
     /// Returns the newest replacement for each scheme since the last call.
-    pub(crate) fn take_replacements(&self) -> BTreeMap<String, Secret> {
+    pub(crate) fn take_replacements(&self) -> BTreeMap<String, Replacement> {
         mem::take(&mut self.facts().replacements)
     }
 

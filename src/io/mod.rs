@@ -11,7 +11,6 @@ mod abort_on_drop;
 mod attempt;
 mod batching;
 mod clock;
-pub(crate) mod deadline;
 pub mod event_queue;
 mod framing;
 mod handover;
@@ -40,6 +39,7 @@ mod system_resolver;
 pub mod task;
 pub(crate) mod tcp;
 mod threads;
+pub(crate) mod timer;
 #[cfg(feature = "__tls")]
 #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-installed-provider"))))]
 pub(crate) mod tls;

@@ -7,13 +7,18 @@
 
 use std::io;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak, mpsc};
 use std::thread::{self, ThreadId};
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
 use super::last_step::WAIT_MAX;
+use super::shared::Shared;
+
+/// The part of [`WAIT_MAX`] that is kept for writing the request that closes the session.
+const CLOSE_TIME: Duration = Duration::from_millis(50);
 
 /// A thread with a tokio runtime. It ends when this value is dropped.
 #[derive(Debug)]
@@ -31,9 +36,13 @@ pub(crate) struct OwnThread {
 pub(super) struct RunningSession(Arc<OwnThread>);
 
 /// Shared by all handles that the program can reach. Its drop waits until the sessions of the
-/// thread have ended, for at most [`WAIT_MAX`]. It closes nothing itself.
+/// thread have ended, for at most [`WAIT_MAX`].
 #[derive(Debug)]
-pub(crate) struct Owner(pub(super) Arc<OwnThread>);
+pub(crate) struct Owner {
+    thread: Arc<OwnThread>,
+    /// The first session of the thread. A supervisor closes later ones without waiting for tasks.
+    session: AssertUnwindSafe<Weak<Shared>>,
+}
 
 impl OwnThread {
     /// Starts a thread with this name.
@@ -67,6 +76,12 @@ impl OwnThread {
         thread::current().id() == self.id
     }
 
+    /// Waits until all sessions have ended, for at most `limit`. Returns whether they have.
+    fn wait_for_sessions(&self, limit: Duration) -> bool {
+        let waited = self.session_ended.wait_timeout_while(self.sessions(), limit, |it| *it > 0);
+        *waited.unwrap_or_else(PoisonError::into_inner).0 == 0
+    }
+
     fn sessions(&self) -> MutexGuard<'_, usize> {
         self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -86,13 +101,24 @@ impl Drop for RunningSession {
     }
 }
 
+impl Owner {
+    pub(super) fn new(thread: Arc<OwnThread>, session: &Arc<Shared>) -> Self {
+        Self { thread, session: AssertUnwindSafe(Arc::downgrade(session)) }
+    }
+}
+
 impl Drop for Owner {
     fn drop(&mut self) {
-        let Self(thread) = self;
-        if !thread.is_current() {
-            let are_running = |sessions: &mut usize| *sessions > 0;
-            drop(thread.session_ended.wait_timeout_while(thread.sessions(), WAIT_MAX, are_running));
+        let Self { thread, session } = self;
+        if thread.is_current() || thread.wait_for_sessions(WAIT_MAX - CLOSE_TIME) {
+            return;
         }
+        // The server is too far for the tasks that delete nodes, and the process may be about to
+        // end. The close is a task, too, so that it follows the first request of each of them.
+        if let Some(session) = session.upgrade().filter(|it| it.state().is_connected()) {
+            thread.handle.spawn(async move { session.submissions.close() });
+        }
+        thread.wait_for_sessions(CLOSE_TIME);
     }
 }
 

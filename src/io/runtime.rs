@@ -1,36 +1,44 @@
-//! Gives the client and the recipes their tasks and timers, on whatever thread they are called.
-//!
-//! | client | caller | tasks | timers |
-//! |---|---|---|---|
-//! | on its own thread | any | that thread | that thread |
-//! | on a runtime | in a runtime | the client's runtime, or [the caller's] | the caller's runtime |
-//! | on a runtime | in none | the client's runtime | a thread that all clients share |
-//!
-//! In the last row, the client's runtime cannot provide the timers: it may stop at any time, and a
-//! timer of tokio panics if it is polled after that.
-//!
-//! [the caller's]: Runtime::for_caller
+//! Gives the client and the recipes their tasks, timers and clock. All three are those of the runtime
+//! in which the session runs. The caller's runtime may be idle, paused, without timers, or missing.
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, PoisonError, RwLock};
+use std::task::Poll;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::poll_fn;
 use tokio::runtime::{EnterGuard, Handle};
 use tokio::task::JoinHandle;
+use tokio::task::coop::{has_budget_remaining, unconstrained};
 use tokio::time::Instant;
-use tokio::time::error::Elapsed;
 
 use super::abort_on_drop::AbortOnDrop;
+use super::clock::now_in;
 use super::own_thread::{OwnThread, Owner, RunningSession};
+use super::shared::Shared;
 use super::task::boxed_task;
+use super::timer::Timer;
 
-/// The runtime of a client. If that has a thread of its own, this value keeps the thread alive, and
-/// so timers borrow it.
+/// The runtime of a client. If that has a thread of its own, this value keeps the thread alive.
 #[derive(Debug, Clone)]
-pub struct Runtime {
+pub struct Runtime(Arc<Inner>);
+
+/// The error of a wait whose time limit has passed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Elapsed;
+
+#[derive(Debug)]
+struct Inner {
     handle: Handle,
-    pub(super) thread: Option<Arc<OwnThread>>,
+    thread: Option<Arc<OwnThread>>,
+    /// The number of [`LiveTask`]s.
+    live_tasks: RwLock<usize>,
 }
+
+/// A value in a task. It proves that timers work, because tokio drops all tasks of a runtime before
+/// it stops the timers.
+struct LiveTask(Runtime);
 
 impl Runtime {
     /// Returns the caller's runtime. Starts a thread instead if `own_thread` is set, or if the
@@ -39,22 +47,19 @@ impl Runtime {
     /// # Errors
     /// The operating system refuses to start the thread.
     pub fn new(own_thread: bool) -> io::Result<Self> {
-        if let Some(handle) = Handle::try_current().ok().filter(|_| !own_thread) {
-            return Ok(Self { handle, thread: None });
-        }
-        let thread = OwnThread::start("znode-client")?;
-        Ok(Self { handle: thread.handle.clone(), thread: Some(thread) })
+        let (handle, thread) = match Handle::try_current().ok().filter(|_| !own_thread) {
+            Some(handle) => (handle, None),
+            None => {
+                let thread = OwnThread::start("znode-client")?;
+                (thread.handle.clone(), Some(thread))
+            }
+        };
+        Ok(Self(Arc::new(Inner { handle, thread, live_tasks: RwLock::new(0) })))
     }
 
-    /// Returns the runtime for work that may end with the caller's runtime, such as the updates of
-    /// a cache. That is the caller's runtime, unless there is none or the client has its own
-    /// thread.
-    #[must_use]
-    pub fn for_caller(&self) -> Self {
-        match (&self.thread, Handle::try_current()) {
-            (None, Ok(handle)) => Self { handle, thread: None },
-            _ => self.clone(),
-        }
+    /// Returns the time of this runtime's clock, which tests can pause.
+    pub fn now(&self) -> Instant {
+        now_in(&self.0.handle)
     }
 
     /// Starts a task that continues if its handle is dropped. The clients that the task owns should
@@ -63,7 +68,7 @@ impl Runtime {
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        self.handle.spawn(boxed_task(task))
+        self.0.handle.spawn(boxed_task(task))
     }
 
     /// Starts a task that is aborted when its handle is dropped.
@@ -71,7 +76,7 @@ impl Runtime {
         &self,
         task: impl Future<Output = T> + Send + 'static,
     ) -> AbortOnDrop<T> {
-        AbortOnDrop::spawn(&self.handle, self.thread.as_ref(), boxed_task(task))
+        AbortOnDrop::spawn(&self.0.handle, self.0.thread.as_ref(), boxed_task(task))
     }
 
     /// Waits for a duration.
@@ -79,8 +84,7 @@ impl Runtime {
     /// # Cancel safety
     /// Cancel safe: it only waits.
     pub fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + use<'_> {
-        let _entered = self.enter_for_timer();
-        tokio::time::sleep(duration)
+        Timer::after(self, Some(duration))
     }
 
     /// Waits until an instant.
@@ -88,8 +92,7 @@ impl Runtime {
     /// # Cancel safety
     /// Cancel safe: it only waits.
     pub fn sleep_until(&self, at: Instant) -> impl Future<Output = ()> + use<'_> {
-        let _entered = self.enter_for_timer();
-        tokio::time::sleep_until(at)
+        Timer::at(self, at)
     }
 
     /// Waits for `work`, for at most `limit`.
@@ -104,8 +107,7 @@ impl Runtime {
         limit: Duration,
         work: F,
     ) -> impl Future<Output = Result<F::Output, Elapsed>> + use<'_, F> {
-        let _entered = self.enter_for_timer();
-        tokio::time::timeout(limit, work)
+        limited(work, Timer::after(self, Some(limit)))
     }
 
     /// Waits for `work`, at most until `at`.
@@ -120,24 +122,25 @@ impl Runtime {
         at: Instant,
         work: F,
     ) -> impl Future<Output = Result<F::Output, Elapsed>> + use<'_, F> {
-        let _entered = self.enter_for_timer();
-        tokio::time::timeout_at(at, work)
+        limited(work, Timer::at(self, at))
     }
 
     /// Makes this the runtime of the calling thread, until the returned value is dropped.
     pub(crate) fn enter(&self) -> EnterGuard<'_> {
-        self.handle.enter()
+        self.0.handle.enter()
     }
 
     /// Starts the task of a session.
     pub(crate) fn spawn_session(&self, task: impl Future<Output = ()> + Send + 'static) {
-        match self.thread.as_ref().map(RunningSession::on) {
-            None => self.spawn(task),
-            Some(running) => self.spawn(async move {
-                task.await;
-                drop(running);
-            }),
-        };
+        let running = self.0.thread.as_ref().map(RunningSession::on);
+        let runtime = self.clone();
+        // Otherwise the following future would have room for two copies of it.
+        let task = Box::pin(task);
+        self.spawn(async move {
+            let _live = LiveTask::new(runtime);
+            task.await;
+            drop(running);
+        });
     }
 
     /// Runs a function that may block.
@@ -145,37 +148,56 @@ impl Runtime {
         &self,
         function: impl FnOnce() -> T + Send + 'static,
     ) -> JoinHandle<T> {
-        self.handle.spawn_blocking(function)
+        self.0.handle.spawn_blocking(function)
     }
 
     /// Creates what the program's handles share, if the client has its own thread.
-    pub(crate) fn new_owner(&self) -> Option<Arc<Owner>> {
-        self.thread.clone().map(|thread| Arc::new(Owner(thread)))
+    pub(crate) fn new_owner(&self, session: &Arc<Shared>) -> Option<Arc<Owner>> {
+        self.0.thread.clone().map(|thread| Arc::new(Owner::new(thread, session)))
     }
 
-    fn enter_for_timer(&self) -> Option<EnterGuard<'_>> {
-        enter_for_timer(self.thread.as_deref()).unwrap_or_else(|_| Some(self.enter()))
+    /// Returns whether the caller is in this runtime, which includes its threads for blocking work.
+    pub(super) fn is_current(&self) -> bool {
+        Handle::try_current().is_ok_and(|current| current.id() == self.0.handle.id())
+    }
+
+    /// Calls `poll`, and keeps the timers of this runtime from stopping meanwhile. Returns `None`
+    /// if they may have stopped, or if the runtime may be idle while the caller waits.
+    pub(super) fn with_timers<T>(&self, poll: impl FnOnce() -> T) -> Option<T> {
+        let live_tasks = self.0.live_tasks.read().unwrap_or_else(PoisonError::into_inner);
+        (self.0.thread.is_some() || *live_tasks > 0 && self.is_current()).then(poll)
     }
 }
 
-/// Enters the runtime in which a timer is created. Returns `None` if that is the caller's. `thread`
-/// is the client's own thread, if it has one.
-///
-/// # Errors
-/// The operating system refuses to start the shared thread. This is logged.
-pub(super) fn enter_for_timer(thread: Option<&OwnThread>) -> io::Result<Option<EnterGuard<'_>>> {
-    static SHARED: OnceLock<Arc<OwnThread>> = OnceLock::new();
+impl LiveTask {
+    fn new(runtime: Runtime) -> Self {
+        *runtime.0.live_tasks.write().unwrap_or_else(PoisonError::into_inner) += 1;
+        Self(runtime)
+    }
+}
 
-    let thread = match (thread, SHARED.get()) {
-        (Some(own), _) => own,
-        _ if Handle::try_current().is_ok() => return Ok(None),
-        (None, Some(shared)) => shared,
-        (None, None) => {
-            let started = OwnThread::start("znode-timers").inspect_err(|error| {
-                tracing::error!(%error, "cannot start a thread for the timers of this caller");
-            })?;
-            SHARED.get_or_init(|| started)
+impl Drop for LiveTask {
+    fn drop(&mut self) {
+        let Self(runtime) = self;
+        *runtime.0.live_tasks.write().unwrap_or_else(PoisonError::into_inner) -= 1;
+    }
+}
+
+/// Waits for `work` until `timer` fires.
+fn limited<F: Future>(
+    work: F,
+    mut timer: Timer,
+) -> impl Future<Output = Result<F::Output, Elapsed>> {
+    let mut work = Box::pin(work);
+    poll_fn(move |cx| {
+        let had_budget = has_budget_remaining();
+        match work.poll_unpin(cx) {
+            Poll::Ready(output) => Poll::Ready(Ok(output)),
+            // Work that always uses up the budget of its task must not hide the timer.
+            Poll::Pending if had_budget => {
+                unconstrained(&mut timer).poll_unpin(cx).map(|()| Err(Elapsed))
+            }
+            Poll::Pending => timer.poll_unpin(cx).map(|()| Err(Elapsed)),
         }
-    };
-    Ok(Some(thread.handle.enter()))
+    })
 }

@@ -448,7 +448,7 @@ impl Drop for SendTask {
                 );
             }
         }
-        let ending = self.session.ending().unwrap_or(Ending::LeftToExpire);
+        let ending = self.session.ending().unwrap_or(Ending::RuntimeEnded);
         if self.shared.ending().is_none() {
             self.shared.enter(ending.state(), Some(ending));
         }

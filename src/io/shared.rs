@@ -10,10 +10,11 @@ use std::time::Duration;
 use std::{io, mem};
 
 use futures::StreamExt;
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::clock::Clock;
+use super::clock::{Clock, now_in};
 use super::handover::Handover;
 use super::last_step::{LastStep, SessionHold};
 use super::lifetime::Lifetime;
@@ -52,6 +53,8 @@ pub(crate) struct Shared {
     facts: Mutex<Facts>,
     /// The clock that measures the session's [`Moment`]s.
     pub(super) clock: Clock,
+    /// The runtime in which that clock was started.
+    runtime: Option<Handle>,
     /// The time until which the leader certainly keeps the session, in nanoseconds of that clock.
     valid_until: AtomicU64,
     pub(super) lifetime: Lifetime,
@@ -76,6 +79,8 @@ pub(crate) struct Shared {
     pub(crate) handover: Handover,
     /// Whether `transact` has logged its warning about a missing witness.
     pub(crate) has_warned_of_witness: AtomicBool,
+    /// Whether a session with the same options has logged the warning about ClickHouse Keeper.
+    pub(crate) has_warned_of_keeper: Arc<AtomicBool>,
     /// Whether the servers support container nodes. Empty until the client knows.
     pub(crate) has_containers: OnceLock<bool>,
     pub(crate) locals: Locals,
@@ -129,6 +134,7 @@ impl Shared {
                 events: vec![],
             }),
             clock: Clock::start(),
+            runtime: Handle::try_current().ok(),
             valid_until: AtomicU64::new(0),
             lifetime: Lifetime::new(),
             holds: watch::Sender::new(()),
@@ -143,6 +149,7 @@ impl Shared {
             purpose: Purpose::Standalone,
             handover: Handover::default(),
             has_warned_of_witness: AtomicBool::new(false),
+            has_warned_of_keeper: Arc::default(),
             has_containers: OnceLock::new(),
             locals: Locals::default(),
         }
@@ -171,7 +178,7 @@ impl Shared {
 
     /// Returns the time since the client has begun to connect.
     pub(crate) fn age(&self) -> Duration {
-        self.clock.now().since(Moment::START)
+        self.now().since(Moment::START)
     }
 
     pub(crate) fn established(&self) -> Established {
@@ -235,7 +242,7 @@ impl Shared {
     /// Returns the state of the session by the clock. The task of the session may not have run for
     /// a long time, so this can be worse than the last state that it has reported.
     pub(crate) fn state(&self) -> State {
-        let (reported, now) = (self.change().state, self.clock.now());
+        let (reported, now) = (self.change().state, self.now());
         if reported.is_terminal() {
             reported
         } else if self.lifetime.has_expired(now) {
@@ -297,7 +304,7 @@ impl Shared {
         let (sender, changes) = event_queue(Keep::Newest, |_| None);
         let mut facts = self.facts();
         // If the session has expired by the clock, its task reports this next.
-        if facts.ending.is_some() || !self.lifetime.has_expired(self.clock.now()) {
+        if facts.ending.is_some() || !self.lifetime.has_expired(self.now()) {
             sender.send(Some(facts.change));
         }
         if facts.ending.is_none() {
@@ -424,6 +431,10 @@ impl Shared {
         let readers: Vec<Waker> = facts.events.iter().filter_map(notify).collect();
         drop(facts);
         readers.into_iter().for_each(Waker::wake);
+    }
+
+    fn now(&self) -> Moment {
+        self.runtime.as_ref().map_or_else(|| self.clock.now(), |it| self.clock.moment(now_in(it)))
     }
 
     fn facts(&self) -> MutexGuard<'_, Facts> {

@@ -1,5 +1,7 @@
 //! Writes one log line for each state that a session enters.
 
+use std::sync::atomic::Ordering;
+
 use super::shared::Shared;
 use crate::connect::connect_string::HostPort;
 use crate::proto::SessionId;
@@ -31,6 +33,16 @@ pub(super) fn log_state(state: State, ending: Option<Ending>, shared: &Shared, s
             return tracing::debug!(%session_id, %server, %state, error, "{what}");
         }
     };
+    if shared.established().ends_with_connection()
+        && !shared.has_warned_of_keeper.swap(true, Ordering::Relaxed)
+    {
+        tracing::warn!(
+            %session_id,
+            %server,
+            "this server looks like ClickHouse Keeper, which is not supported; caches may stay \
+             old, and each lost connection ends the session"
+        );
+    }
     match state {
         State::Connecting => tracing::debug!(%session_id, "connecting"),
         State::Connected => {

@@ -122,6 +122,12 @@ impl Submissions {
         answer
     }
 
+    /// Queues the request that closes the session. No caller waits for its answer, because the
+    /// state of the session shows when it has ended.
+    pub(crate) fn close(&self) {
+        drop(self.request(OpCode::CloseSession, WatchEffect::None, None, 0, None, |_| {}));
+    }
+
     /// Detaches the client from its session, which stays alive.
     pub(crate) fn detach(&self) {
         self.append_unless_ended(Submission::Detach);

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 pub use super::abort_on_drop::AbortOnDrop;
-pub use super::runtime::Runtime;
+pub use super::runtime::{Elapsed, Runtime};
 use crate::{ConnectOptions, HostPort};
 
 /// The end of the names of simulated servers. No real host has such a name (RFC 6761).

@@ -43,6 +43,7 @@ impl Client {
     /// `AuthFailed` if the server does not know the scheme or refuses the identity. The session
     /// then ends for this client, and every later operation fails, too.
     pub fn add_auth(&self, scheme: &str, auth: impl AsRef<[u8]>) -> Reply<()> {
+        self.shared().handover.add(scheme, auth.as_ref().into());
         let encode = |out: &mut Vec<u8>| {
             out.put(&AuthRequest { kind: 0, scheme: scheme.into(), auth: Some(auth.as_ref()) });
         };

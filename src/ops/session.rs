@@ -73,7 +73,9 @@ impl Client {
             match shared.ending() {
                 // No server has confirmed a session, so no request was sent.
                 _ if shared.established().session_id == SessionId::NONE => Ok(()),
-                Some(Ending::LeftToExpire) => Err(Error::close_unconfirmed()),
+                Some(Ending::LeftToExpire | Ending::RuntimeEnded) => {
+                    Err(Error::close_unconfirmed())
+                }
                 Some(Ending::Expired | Ending::AuthFailed)
                     if was_open && !shared.handover.is_end_confirmed() =>
                 {

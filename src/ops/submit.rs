@@ -9,10 +9,10 @@ use crate::client::Client;
 use crate::client::reply::{Call, DecodeFn, Reply};
 use crate::client::watcher::{Claim, OneshotWatcher, PendingWatcher, PersistentWatcher};
 use crate::error::Error;
-use crate::io::deadline::Deadline;
 use crate::io::event_queue::{Keep, event_queue};
 use crate::io::observer::RequestSummary;
 use crate::io::submissions::NotQueued;
+use crate::io::timer::Timer;
 use crate::io::watchers::{SlotKind, WatcherSlot};
 use crate::proto::{Decode, OpCode, RequestHeader};
 use crate::session::{Registration, Want, WatchEffect, WatcherId};
@@ -112,7 +112,7 @@ impl Client {
         let encode = |out: &mut Vec<u8>| encode(&call, out);
         match shared.submissions.request(op, watch, slot, len_max, note, encode) {
             Ok(answer) => {
-                Reply::waiting(answer, call, decode, Deadline::new(self.runtime(), self.deadline))
+                Reply::waiting(answer, call, decode, Timer::after(self.runtime(), self.deadline))
             }
             Err(not_taken) => {
                 let error = call.name(match not_taken {

@@ -195,6 +195,9 @@ pub enum Ending {
     LeftToExpire,
     /// The client has stopped, and left the session alive.
     Detached,
+    /// The task of the session was dropped, usually with its runtime, although the program had not
+    /// closed the client. Otherwise like `LeftToExpire`.
+    RuntimeEnded,
 }
 
 impl Ending {
@@ -205,6 +208,7 @@ impl Ending {
             | Self::Unreachable
             | Self::Closed
             | Self::LeftToExpire
+            | Self::RuntimeEnded
             | Self::Detached => State::Closed,
             Self::Expired => State::Expired,
             Self::AuthFailed => State::AuthFailed,

@@ -36,7 +36,12 @@ impl<R> Session<R> {
                 out.push(Output::Leave { close, awaits_replies });
             }
         }
-        self.end(if is_detached { Ending::Detached } else { Ending::LeftToExpire }, out);
+        let ending = match self.leaving {
+            None => Ending::RuntimeEnded,
+            Some(Leaving::Detach) => Ending::Detached,
+            Some(_) => Ending::LeftToExpire,
+        };
+        self.end(ending, out);
     }
 
     fn close_frame(&mut self, now: Moment) -> Box<[u8]> {

@@ -38,11 +38,10 @@ impl Identities {
         self.refused = None;
     }
 
-    /// Replaces all identities of a scheme, unless the new identity is among them. In that case,
-    /// the session has already replaced them, and the others were added later.
-    pub(super) fn replace(&mut self, identity: Identity) {
+    /// Replaces all identities of a scheme, except those that were added later.
+    pub(super) fn replace(&mut self, identity: Identity, added_later: &[Secret]) {
+        self.all.retain(|(scheme, auth)| *scheme != identity.0 || added_later.contains(auth));
         if !self.all.contains(&identity) {
-            self.all.retain(|(scheme, _)| *scheme != identity.0);
             self.all.push(identity);
         }
     }
@@ -86,7 +85,7 @@ mod tests {
     fn replacement_gets_as_many_attempts_as_the_replaced_identity() {
         let mut identities = Identities::new(Vec::new());
         for text in ["first", "second"] {
-            identities.replace(token(text));
+            identities.replace(token(text), &[]);
             assert!((1..REFUSALS_MAX).all(|_| !identities.refuse(&token(text))));
         }
         assert!(identities.refuse(&token("second")));

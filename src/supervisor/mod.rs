@@ -237,7 +237,13 @@ struct CurrentSession {
     /// Whether the supervisor opens no further session.
     is_closed: bool,
     listeners: Vec<EventSender<SupervisorEvent>>,
+    /// Exists from [`Supervisor::start`] until the first stream of events is created.
+    missed: Option<Missed>,
 }
+
+/// The newest event about sessions, which the program has had no stream for.
+#[derive(Debug, Default)]
+struct Missed(Option<SupervisorEvent>);
 
 impl Supervisor {
     /// Opens the first session, and returns its supervisor. [`start`](Self::start) does not wait
@@ -269,8 +275,13 @@ impl Supervisor {
         let (commands, receiver) = mpsc::unbounded_channel();
         let owner = client.owner();
         let (client, view) = (client.for_background(), View::of(client));
-        let present =
-            CurrentSession { client, generation: 0, is_closed: false, listeners: Vec::new() };
+        let present = CurrentSession {
+            client,
+            generation: 0,
+            is_closed: false,
+            listeners: Vec::new(),
+            missed: None,
+        };
         let shared = Arc::new(Shared {
             present: Mutex::new(present),
             opened: Arc::default(),
@@ -298,6 +309,9 @@ impl Supervisor {
     /// Returns a stream of the supervisor's events from now on. The stream ends when the supervisor
     /// is closed.
     ///
+    /// After [`start`](Self::start), the session may open before this call. So the first stream
+    /// begins with the newest earlier `SessionOpened`, `SessionLost` or `Unreachable`, if any.
+    ///
     /// ```no_run
     /// # async fn example(supervisor: znode::Supervisor) {
     /// let mut events = supervisor.events();
@@ -312,6 +326,9 @@ impl Supervisor {
         present.listeners.retain(|listener| !listener.is_closed());
         // Dropping the sender ends the stream: a closed supervisor reports nothing.
         if !self.shared.commands.is_closed() {
+            if let Some(Missed(Some(event))) = present.missed.take() {
+                sender.send(event);
+            }
             present.listeners.push(sender);
         }
         SupervisorEvents(events)
@@ -417,7 +434,15 @@ impl Shared {
     }
 
     fn report(&self, event: &SupervisorEvent) {
-        self.present().listeners.retain(|listener| listener.send(event.clone()));
+        use SupervisorEvent::{SessionLost, SessionOpened, Unreachable};
+
+        let mut present = self.present();
+        if let Some(Missed(newest)) = &mut present.missed
+            && matches!(event, SessionOpened { .. } | SessionLost { .. } | Unreachable { .. })
+        {
+            *newest = Some(event.clone());
+        }
+        present.listeners.retain(|listener| listener.send(event.clone()));
     }
 }
 

@@ -31,8 +31,8 @@ impl NextSession {
             self.options.prepare_next(last);
         }
         self.known = last.shared().hosts().or_else(|| self.known.take());
-        for identity in last.shared().handover.take_replacements() {
-            self.identities.replace(identity);
+        for (scheme, new) in last.shared().handover.take_replacements() {
+            self.identities.replace((scheme, new.auth), &new.added);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Starts a supervisor before it has a session.
 
-use super::Supervisor;
+use super::{Missed, Supervisor};
 use crate::connect::options::ConnectOptions;
 use crate::error::Error;
 use crate::io::state_log::Purpose;
@@ -43,7 +43,7 @@ impl Supervisor {
     /// ```
     ///
     /// # Errors
-    /// - `InvalidConnectString`;
+    /// - `InvalidConnectString`, or `InvalidConfig` if a file with a secret could not be read;
     /// - `Tls(NotConfigured)`, or another error of the TLS options. This call reads their files;
     /// - `Unreachable` if the supervisor needs its [own thread](ConnectOptions::own_thread), and
     ///   the operating system refuses to start it.
@@ -55,6 +55,7 @@ impl Supervisor {
         let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
         let mut starting = options.start_in_background(&ensemble)?;
         let (supervisor, task) = Self::new(&starting.client, options, ensemble);
+        supervisor.shared.present().missed = Some(Missed::default());
         starting.client = starting.client.for_background();
         supervisor.client().runtime().spawn(task.start(starting));
         Ok(supervisor)

@@ -368,8 +368,8 @@ impl Task {
         let shared = self.shared.upgrade().ok_or(None)?;
         let mut present = shared.present();
         // Under the lock, so that `Supervisor::replace_auth` reaches one of the two clients.
-        for (scheme, auth) in last.shared().handover.take_replacements() {
-            drop(client.replace_auth(&scheme, auth));
+        for (scheme, new) in last.shared().handover.take_replacements() {
+            drop(client.replace_auth(&scheme, new.auth));
         }
         present.client = client.clone();
         present.generation += 1;

@@ -1,18 +1,21 @@
 //! Identities that expire, and their replacement. These tests run on our server only, on a paused
 //! clock.
 
+use std::future::pending;
 use std::net::IpAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
+use tokio::sync::mpsc;
 use tokio::time::sleep;
 use znode::{
     Client, ConnectOptions, ErrorKind, State, Supervisor, SupervisorEvent, SupervisorEvents,
 };
-use znode_recipes::Mutex;
+use znode_recipes::{LeaderLatch, LeaderSelector, LockOptions, Mutex};
 use znode_testing::{AuthScheme, Identity, InstanceSpec, TestingServer};
-use znode_tests::support::{Capture, Wire, reconnect, soon};
+use znode_tests::support::{Capture, Wire, reconnect, soon, spawn};
 
 use crate::fixture::reach;
 use crate::paused::now;
@@ -207,4 +210,49 @@ async fn refused_identity_does_not_free_a_lock_before_the_deadline_of_its_guard(
     wire.cut();
     let _next = Mutex::new(&server.connect().await.unwrap(), "/lock").lock().await.unwrap();
     assert!(now() >= deadline, "{:?} too early", deadline - now());
+}
+
+#[tokio::test(start_paused = true)]
+async fn known_identity_replaces_the_others_while_there_is_no_session() {
+    let (server, _tokens, wire) = start().await;
+    let options = ConnectOptions::new().auth(SCHEME, [1]).auth(SCHEME, [2]);
+    let supervisor = supervise(options, &wire).await;
+    wire.refuse();
+    server.expire(supervisor.client().session_id()).await;
+    sleep(HOUR).await;
+    supervisor.replace_auth(SCHEME, [2]);
+    sleep(HOUR).await;
+    wire.admit();
+    assert_eq!(names_after(&supervisor, 0).await, ["2"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn strict_leader_with_a_refused_token_has_no_successor_before_its_deadline() {
+    for has_term in [true, false] {
+        let (server, tokens, wire) = start().await;
+        let supervisor = supervise(ConnectOptions::new().auth(SCHEME, [1]), &wire).await;
+        let (client, strict) = (supervisor.client(), LockOptions::new().strict());
+        let _leader: Box<dyn Send> = if has_term {
+            let (sender, mut terms) = mpsc::unbounded_channel();
+            let selector = LeaderSelector::supervised(&supervisor, "/leader").with_options(strict);
+            let task = spawn(selector.run(move |term| {
+                drop(sender.send(term));
+                pending::<ControlFlow<()>>()
+            }));
+            Box::new((task, terms.recv().await.unwrap()))
+        } else {
+            let latch = LeaderLatch::supervised(&supervisor, "/leader").with_options(strict).join();
+            latch.until_leader().await.unwrap();
+            Box::new(latch)
+        };
+        let rival = server.connect().await.unwrap();
+        let (_, _, deletion) = rival.get_children_watched("/leader").await.unwrap();
+        tokens.accept_from(2);
+        wire.cut();
+        reach(&mut client.states(), State::AuthFailed).await;
+        supervisor.replace_auth(SCHEME, [2]);
+        soon(deletion).await.unwrap();
+        let deadline = client.session_valid_until() - client.session_timeout() / 100;
+        assert!(now() >= deadline, "has_term: {has_term}");
+    }
 }

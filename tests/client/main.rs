@@ -38,6 +38,7 @@ mod routes;
 mod script;
 
 mod acl;
+mod advice;
 mod batches;
 mod cancel;
 mod chroot;

@@ -234,3 +234,14 @@ async fn state_is_connecting_between_sessions_and_closed_only_at_the_end() {
     soon(supervisor.close()).await.unwrap();
     assert_eq!(supervisor.state(), State::Closed);
 }
+
+#[tokio::test(start_paused = true)]
+async fn first_stream_of_events_reports_a_session_that_is_already_open() {
+    let (_server, name) = late_server().await;
+    name.publish();
+    let supervisor = name.start(ConnectOptions::new(), "zk");
+    sleep(HOUR).await;
+    let first = soon(supervisor.events().recv()).await;
+    assert!(matches!(first, Some(SupervisorEvent::SessionOpened { generation: 0, .. })));
+    assert!(is_pending(&mut supervisor.events().next()));
+}

@@ -1,7 +1,7 @@
 //! Parses the file `ensembles.toml`, and says what is wrong with it.
 
 use toml::{Table, Value};
-use znode::config_values::{ConfigValues, Kind, SETTINGS};
+use znode::config_values::{ConfigValues, Kind, SETTINGS, shown_key};
 
 use crate::lines::{NOT_UTF_8, foreign_encoding};
 
@@ -36,16 +36,17 @@ pub(super) fn section(text: &str, name: &str) -> Result<ConfigValues, String> {
         });
     };
     if let Some((key, _)) = file.iter().find(|(_, value)| !value.is_table()) {
+        let key = shown_key(key);
         return Err(format!(
             "{key} is above the first section, where it has no effect; move it below [{name}]"
         ));
     }
     if let Some((key, _)) = section.iter().find(|(_, value)| value.is_table()) {
-        return Err(dotted(&format!("{name}.{key}")));
+        return Err(dotted(&format!("{name}.{}", shown_key(key))));
     }
     // `toml` would pass a date on as a text, in a form that may differ from the written one.
     if let Some((key, _)) = section.iter().find(|(_, value)| value.is_datetime()) {
-        return Err(format!("[{name}] {key}: expected a text in quotes"));
+        return Err(format!("[{name}] {}: expected a text in quotes", shown_key(key)));
     }
     section.clone().try_into().map_err(|error| format!("[{name}] {}", error.message()))
 }

@@ -9,6 +9,7 @@ use std::env;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use znode::config_values::{CONNECT, CONNECT_TIMEOUT, ConfigValues};
@@ -40,6 +41,10 @@ Credentials are never on the command line. They are settings in the section of t
   tls_password = \"password\"
   tls_server_name = \"zk.internal\"    (in the certificates, instead of the hosts)
   tls_common_name = true             (accepts certificates that have only a common name)
+  auth_file = \"/run/secrets/zk\"      (each secret can be in a file instead)
+  sasl_password_file = \"sasl.txt\"
+  tls_password_file = \"client.txt\"
+  tls_roots_password_file = \"ca.txt\"
   connect_timeout = \"1m\"             (as --connect-timeout)
   session_timeout = \"30s\"
   tick_time = \"2s\"                   (the tickTime of the servers)
@@ -76,6 +81,8 @@ pub(crate) struct EnsembleArgs {
 pub(crate) struct Settings {
     args: EnsembleArgs,
     config: ConnectConfig,
+    /// Made only once, because a file with a secret may be a pipe.
+    options: OnceLock<ConnectOptions>,
     /// The contents of `ensembles.toml`, if the settings come from there.
     #[cfg_attr(not(unix), expect(dead_code, reason = "only locks have a second process"))]
     file: Option<Secret>,
@@ -104,7 +111,7 @@ impl Settings {
     ) -> Result<Self, Failure> {
         let config = Self::find_config(args, &mut file)?;
         let connect_timeout = args.connect_timeout.or(config.values().duration(CONNECT_TIMEOUT));
-        Ok(Self { args: args.clone(), config, file, connect_timeout })
+        Ok(Self { args: args.clone(), config, options: OnceLock::new(), file, connect_timeout })
     }
 
     fn find_config(
@@ -195,9 +202,10 @@ impl Settings {
 
     /// Returns the options for a session, with the credentials of the ensemble.
     pub(crate) fn options(&self) -> ConnectOptions {
+        let options = self.options.get_or_init(|| self.config.options()).clone();
         match self.connect_timeout {
-            Some(timeout) => self.config.options().connect_timeout(timeout),
-            None => self.config.options().fail_fast(true),
+            Some(timeout) => options.connect_timeout(timeout),
+            None => options.fail_fast(true),
         }
     }
 

@@ -154,7 +154,7 @@ impl CacheBuilder {
         let session = Session::present(&sessions);
         let shared = Shared::new(session, is_supervised, path, reach, nodes_max, jitter);
         let shared = Arc::new(shared);
-        let runtime = sessions.client().runtime().for_caller();
+        let runtime = sessions.client().runtime().clone();
         let task = runtime.spawn_owned(task::follow(Arc::clone(&shared), sessions));
         let task = Task { shared: Arc::clone(&shared), _task: task };
         let cache = Cache { shared, _task: Arc::new(task) };

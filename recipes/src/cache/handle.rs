@@ -445,8 +445,8 @@ impl Cache {
     /// supervised cache that waits for the next session has not ended.
     ///
     /// The error is of one of the kinds that [`start`](CacheBuilder::start) lists, such as
-    /// `Exhausted` or the end of the session. If the runtime on which the cache was started has
-    /// stopped, the error is `Lost`.
+    /// `Exhausted` or the end of the session. If the tokio runtime of the client has
+    /// stopped, the error is `Lost`, unless the cache has noticed the end of the session first.
     ///
     /// ```no_run
     /// # fn example(cache: znode_recipes::Cache) {

@@ -3,7 +3,6 @@
 use znode::{Client, State};
 
 use super::mirror::{Connection, SessionAtRequest};
-use crate::support::runtime::now;
 use crate::support::sessions::Sessions;
 
 /// The session in which a cache follows its nodes.
@@ -31,7 +30,7 @@ impl Session {
     /// has answered recently.
     pub(super) fn live_connection(&self) -> Option<Connection> {
         let (change, live_until) = self.client.liveness();
-        let is_live = change.state == State::Connected && now() < live_until;
+        let is_live = change.state == State::Connected && self.client.runtime().now() < live_until;
         is_live.then(|| self.connection(change.generation))
     }
 

@@ -173,7 +173,7 @@ impl<T: Settings> Subscription<T> {
         let store = Store::new(sessions.client(), path.to_owned());
         let path = Arc::clone(&store.path);
         let follower = Follower::new(store, member, Arc::clone(&state));
-        let runtime = sessions.client().runtime().for_caller();
+        let runtime = sessions.client().runtime().clone();
         let _task = runtime.spawn_owned(follower.follow(sessions));
         Self(Arc::new(SubscriptionTask { state, path, _task }))
     }

@@ -92,7 +92,7 @@ impl Provider {
         let (client, seen) =
             (sessions.client().clone(), Arc::new(Observed::new(ProviderState::default())));
         let following = follow(sessions, Arc::clone(&path), Arc::clone(&seen));
-        let _task = client.runtime().for_caller().spawn_owned(following);
+        let _task = client.runtime().spawn_owned(following);
         Self { following: Arc::new(ProviderTask { client, path, seen, strategy, _task }) }
     }
 

@@ -1,11 +1,12 @@
 //! `LockError`: why a lock was not acquired, was lost, or refused a write.
 
 use std::error::Error as StdError;
-use std::fmt;
 use std::time::Duration;
+use std::{fmt, io};
 
 use znode::{ErrorKind, InvalidPath, Outcome};
 
+use super::RecipeError;
 use crate::guard::LostReason;
 use crate::node::sequence::Refusal;
 
@@ -298,6 +299,14 @@ impl From<LostReason> for LockError {
     }
 }
 
+/// Allows `?` in a function that returns an [`io::Result`]. The new error has the closest
+/// [`io::ErrorKind`] and the same message. [`io::Error::downcast`] returns the lock's error.
+impl From<LockError> for io::Error {
+    fn from(error: LockError) -> Self {
+        Self::new(RecipeError::of_lock(&error).closest_io_kind(), error)
+    }
+}
+
 impl fmt::Display for LockErrorKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -362,7 +371,7 @@ mod tests {
         assert_eq!(
             error.to_string(),
             "lock \"/a\": the lock or permit is no longer held: \
-             another client deleted this client's node"
+             another client deleted this client's node, or the session expired"
         );
         let error = LockError::from(LostReason::SessionExpired);
         assert_eq!(error.to_string(), "the lock or permit is no longer held: the session expired");

@@ -1,7 +1,7 @@
 //! `RecipeError`: why a recipe other than a lock failed.
 
 use std::error::Error as StdError;
-use std::fmt;
+use std::{fmt, io};
 
 use znode::{ErrorKind, InvalidPath, Outcome};
 
@@ -157,6 +157,22 @@ impl RecipeError {
         }
     }
 
+    pub(super) fn closest_io_kind(&self) -> io::ErrorKind {
+        use RecipeErrorKind::{
+            Foreign, InvalidArgument, InvalidPath, InvalidValue, Protocol, Timeout,
+        };
+
+        // A guarded write learns of the loss by `NoNode`, which must not look like missing data.
+        let is_lost = self.lock_error().is_some_and(|it| it.kind() == LockErrorKind::LockLost);
+        match (self.client_error(), self.kind) {
+            (Some(error), _) if !is_lost => io::Error::from(error.clone()).kind(),
+            (_, InvalidPath | InvalidArgument) => io::ErrorKind::InvalidInput,
+            (_, InvalidValue | Foreign | Protocol) => io::ErrorKind::InvalidData,
+            (_, Timeout) => io::ErrorKind::TimedOut,
+            _ => io::ErrorKind::Other,
+        }
+    }
+
     // ---- how errors are made ------------------------------------------------------------------
 
     fn new(kind: RecipeErrorKind, path: &str, cause: Cause) -> Self {
@@ -263,6 +279,14 @@ impl From<LockError> for RecipeError {
         };
         let path = error.path().unwrap_or_default().to_owned();
         Self::new(kind, &path, Cause::Lock(Box::new(error)))
+    }
+}
+
+/// Allows `?` in a function that returns an [`io::Result`]. The new error has the closest
+/// [`io::ErrorKind`] and the same message. [`io::Error::downcast`] returns the recipe's error.
+impl From<RecipeError> for io::Error {
+    fn from(error: RecipeError) -> Self {
+        Self::new(error.closest_io_kind(), error)
     }
 }
 

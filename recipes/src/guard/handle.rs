@@ -26,7 +26,7 @@ use crate::error::LockError;
 use crate::node::Mode;
 use crate::node::queue_node::{QueueNode, Removal};
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::runtime::{Runtime, now};
+use crate::support::runtime::Runtime;
 
 /// The guard of an acquired lock. The client holds the lock until the guard is released or dropped,
 /// or until the lock is lost.
@@ -139,7 +139,7 @@ impl Guard {
         let validity = Validity::new(&queue_node, writer, options);
         let released = Released(Arc::clone(validity.verdict()));
         let monitor = Monitor::over(validity, options);
-        let (grace, granted_at) = (options.grace, now());
+        let (grace, granted_at) = (options.grace, queue_node.runtime().now());
         Self {
             released,
             queue_node,
@@ -291,6 +291,8 @@ impl Guard {
     /// The first call of this method, or of [`states`](Self::states), [`lost`](Self::lost),
     /// [`revoked`](Self::revoked) or [`run`](Self::run), sets a watch on the lock's node, which
     /// costs one request. A [strict](LockOptions::strict) guard has this watch from the start.
+    /// Any other guard learns of an earlier deletion of its node one round trip after the first
+    /// call, and is `Held` until then. [`renew`](Self::renew) waits for the server.
     pub fn state(&self) -> GuardState {
         self.monitor.start();
         self.validity().state()
@@ -321,11 +323,13 @@ impl Guard {
     /// follower that was cut off from the leader, another client can get the lock before this
     /// future resolves. With a [strict](LockOptions::strict) guard, this cannot happen.
     ///
+    /// [`run`](Self::run) is the short form of this example:
+    ///
     /// ```no_run
-    /// # async fn work() {}
+    /// # async fn work() -> Result<(), znode_recipes::LockError> { Ok(()) }
     /// # async fn example(guard: znode_recipes::Guard) -> Result<(), znode_recipes::LockError> {
     /// tokio::select! {
-    ///     () = work() => guard.release().await,
+    ///     done = work() => done,
     ///     reason = guard.lost() => Err(reason.into()),
     /// }
     /// # }
@@ -375,7 +379,7 @@ impl Guard {
     /// After a machine was suspended, the deadline may be wrong, since the monotonic clock can stop
     /// during the suspension. Tokens and guarded writes do not depend on any clock.
     pub fn deadline(&self) -> Option<Instant> {
-        self.validity().lost_by_now().is_none().then(|| self.validity().promise())
+        self.validity().promise_if_held()
     }
 
     /// Extends the [deadline](Self::deadline), and returns the new one. This also proves that the
@@ -426,9 +430,9 @@ impl Guard {
     /// the guard until the work is complete, since dropping the guard releases the lock.
     ///
     /// ```no_run
-    /// # async fn work(token: znode::Zxid) -> u32 { 0 }
+    /// # async fn work(token: znode::Zxid) -> Result<u32, znode::Error> { Ok(0) }
     /// # async fn example(guard: znode_recipes::Guard) -> Result<(), znode_recipes::LockError> {
-    /// let done = guard.run(work(guard.token())).await?;
+    /// let done = guard.run(work(guard.token())).await??; // the loss, then the error of the work
     /// guard.release().await?;
     /// # Ok(())
     /// # }

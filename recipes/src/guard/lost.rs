@@ -3,6 +3,7 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
 
@@ -11,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use znode::{State, StateListener};
 
-use crate::support::runtime::now;
+use crate::support::runtime::Runtime;
 
 /// The reason why a guard no longer holds its lock.
 ///
@@ -31,8 +32,11 @@ pub enum LostReason {
     /// A server refused the client's authentication, which ended the session for this client.
     #[error("the session ended because a server refused this client's authentication")]
     AuthFailed,
-    /// The client was closed or detached.
-    #[error("this client was closed or detached from its session")]
+    /// The client was closed or detached, or its tokio runtime has ended.
+    #[error(
+        "this client was closed or detached from its session, or its tokio runtime has ended (see \
+         ConnectOptions::own_thread)"
+    )]
     Closed,
     /// No server has confirmed the lock in time, although the session may still exist. For a
     /// [strict](crate::LockOptions::strict) guard, its deadline has passed, and as far as the
@@ -43,8 +47,9 @@ pub enum LostReason {
     /// lock, until the guard is dropped or the session ends.
     #[error("no server confirmed the lock before its deadline; see LockOptions::strict")]
     Overdue,
-    /// Another client has deleted the lock's node.
-    #[error("another client deleted this client's node")]
+    /// Another client has deleted the lock's node. Or the session has expired, and the server has
+    /// reported the deletion first.
+    #[error("another client deleted this client's node, or the session expired")]
     Deleted,
     /// The guard was released or dropped.
     #[error("released by this client")]
@@ -65,7 +70,7 @@ pub enum LostReason {
 #[derive(Clone)]
 #[must_use = "futures do nothing unless awaited"]
 pub struct Lost {
-    verdict: Arc<LossCell>,
+    pub(super) verdict: Arc<LossCell>,
     /// Resolves once the reason is set.
     announced: Shared<BoxFuture<'static, ()>>,
 }
@@ -75,6 +80,8 @@ pub struct Lost {
 #[derive(Debug, Default)]
 pub(crate) struct LossCell {
     reason: OnceLock<LostReason>,
+    /// Whether `Closed` stands for the end of the runtime, and not for a call of the program.
+    has_runtime_ended: AtomicBool,
     /// The latest deadline that was reported to the holder before the reason was set.
     promised: Mutex<Option<Instant>>,
     /// Looks at the session and the clock, and sets the reason if the lock is lost.
@@ -104,11 +111,6 @@ impl LostReason {
         }
     }
 
-    /// Returns whether the program itself has given up the lock, as the last step of some work may.
-    pub(crate) fn is_voluntary(self) -> bool {
-        matches!(self, Self::Released | Self::Closed)
-    }
-
     /// Returns whether the lock was lost because the session has ended. Then all other locks of
     /// this client are lost, too.
     pub fn is_session_over(self) -> bool {
@@ -125,19 +127,31 @@ impl LossCell {
         self.reason.get().copied()
     }
 
+    /// Returns whether the program itself has given up the lock, as the last step of some work may.
+    pub(crate) fn is_voluntary(&self) -> bool {
+        match self.decided() {
+            Some(LostReason::Closed) => !self.has_runtime_ended.load(Ordering::Acquire),
+            reason => reason == Some(LostReason::Released),
+        }
+    }
+
+    pub(super) fn note_runtime_end(&self) {
+        self.has_runtime_ended.store(true, Ordering::Release);
+    }
+
     /// Records that the holder is about to learn a deadline, and returns what it may be told. After
     /// the loss, that is no time in the future: the guard may delete its node.
-    pub(super) fn promise(&self, deadline: Instant) -> Instant {
+    pub(super) fn promise(&self, deadline: Instant, runtime: &Runtime) -> Instant {
         let mut promised = self.promised.lock().unwrap_or_else(PoisonError::into_inner);
         if self.decided().is_some() {
-            return deadline.min(now());
+            return deadline.min(runtime.now());
         }
         *promised = (*promised).max(Some(deadline));
         deadline
     }
 
     /// Returns the latest deadline that the holder has learnt. It is final once the reason is set.
-    pub(super) fn promised(&self) -> Option<Instant> {
+    pub(crate) fn promised(&self) -> Option<Instant> {
         *self.promised.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

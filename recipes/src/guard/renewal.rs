@@ -8,7 +8,6 @@ use tokio::time::Instant;
 use znode::{Client, Error, ErrorKind, Op, Version};
 
 use super::validity::Validity;
-use crate::support::runtime::now;
 
 /// How many times in a session timeout the deadline is extended, at least.
 const RENEWALS_MIN: u32 = 6;
@@ -89,17 +88,19 @@ impl<'a> Turn<'a> {
         let client = self.validity.client();
         let delay = client.report_delay();
         if self.spare_time().is_zero() {
-            return now() + (delay / 2).max(client.session_timeout() / RENEWALS_MAX);
+            return client.runtime().now()
+                + (delay / 2).max(client.session_timeout() / RENEWALS_MAX);
         }
         client.runtime().sleep(self.spare_time()).await;
         // Any answer will do. After a lost connection, the next handshake takes its place.
         let _ = client.exists(self.validity.node()).await;
-        now() + delay
+        client.runtime().now() + delay
     }
 
     fn spare_time(&self) -> Duration {
-        let timeout = self.validity.client().session_timeout();
-        let left = self.validity.deadline().saturating_duration_since(now());
+        let client = self.validity.client();
+        let timeout = client.session_timeout();
+        let left = self.validity.deadline().saturating_duration_since(client.runtime().now());
         (left + timeout / RENEWALS_MIN).saturating_sub(timeout)
     }
 }

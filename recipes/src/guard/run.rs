@@ -52,7 +52,7 @@ impl<F: Future> Future for Run<F> {
         self.work = None;
         // The last step of the work may have blocked for a long time.
         Poll::Ready(match self.lost.poll_unpin(cx) {
-            Poll::Ready(reason) if !reason.is_voluntary() => {
+            Poll::Ready(reason) if !self.lost.verdict.is_voluntary() => {
                 Err(LockError::lost(&self.lock, reason))
             }
             _ => Ok(output),

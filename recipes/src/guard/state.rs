@@ -188,7 +188,7 @@ mod tests {
             (suspect, "connection lost; no other client can get the lock in the next 3.217s"),
             (
                 GuardState::Lost(LostReason::Deleted),
-                "lost: another client deleted this client's node",
+                "lost: another client deleted this client's node, or the session expired",
             ),
         ] {
             assert_eq!(state.to_string(), text);

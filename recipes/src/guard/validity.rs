@@ -10,7 +10,6 @@ use super::lost::{LossCell, Lost, LostReason};
 use super::options::LockOptions;
 use super::state::GuardState;
 use crate::node::queue_node::QueueNode;
-use crate::support::runtime::now;
 
 /// Knows whether a lock is still held, and until when no other client can get it. The guard of the
 /// lock shares it with everything that writes under the lock.
@@ -51,7 +50,7 @@ impl Validity {
     }
 
     /// Returns the place where the reason is stored when the lock is lost or released.
-    pub(super) fn verdict(&self) -> &Arc<LossCell> {
+    pub(crate) fn verdict(&self) -> &Arc<LossCell> {
         &self.verdict
     }
 
@@ -70,6 +69,9 @@ impl Validity {
     }
 
     pub(crate) fn decide(&self, reason: LostReason) {
+        if reason == LostReason::Closed && self.client.has_runtime_ended() {
+            self.verdict.note_runtime_end();
+        }
         self.verdict.decide(reason);
     }
 
@@ -83,7 +85,11 @@ impl Validity {
 
     /// Returns the deadline for a report to the holder, and remembers it.
     pub(crate) fn promise(&self) -> Instant {
-        self.verdict.promise(self.deadline())
+        self.verdict.promise(self.deadline(), self.client.runtime())
+    }
+
+    pub(crate) fn promise_if_held(&self) -> Option<Instant> {
+        self.lost_by_now().is_none().then(|| self.promise())
     }
 
     /// Returns the reason if the lock is lost by now. This method checks the session and the
@@ -99,7 +105,7 @@ impl Validity {
     /// Returns the reason if the session's state or the clock says that the lock is lost.
     pub(super) fn loss(&self) -> Option<LostReason> {
         // The clock is read first. If the session expires at the same time, that is the reason.
-        let is_overdue = now() >= self.overdue_at();
+        let is_overdue = self.client.runtime().now() >= self.overdue_at();
         self.session_end().or(is_overdue.then_some(LostReason::Overdue))
     }
 
@@ -138,7 +144,7 @@ impl Validity {
     /// Waits until the time of [`overdue_at`](Self::overdue_at) has passed.
     pub(super) async fn overdue(&self) {
         let mut states = self.client.states();
-        while now() < self.overdue_at() {
+        while self.client.runtime().now() < self.overdue_at() {
             tokio::select! {
                 biased;
                 // After a reconnect the deadline may be earlier, since the server can grant a

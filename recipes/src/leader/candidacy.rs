@@ -92,7 +92,8 @@ struct Shared {
 #[derive(Default)]
 struct State {
     leading: Option<Leading>,
-    /// Takes the place of the guard if the task learns of the runtime's end before it is dropped.
+    /// Takes the place of the guard while the servers still keep its session: after the end of the
+    /// runtime, or for a strict leader after a refused identity.
     hold: Option<SessionHold>,
     failed: Option<LockError>,
     has_left: bool,
@@ -175,7 +176,7 @@ impl Candidacy {
     pub(super) fn new(election: Election) -> Self {
         let shared = Arc::new(Shared { state: Mutex::default(), changed: Notify::new() });
         let (leave, left) = oneshot::channel();
-        let runtime = election.sessions().client().runtime().for_caller();
+        let runtime = election.sessions().client().runtime().clone();
         let task = runtime.spawn_owned(participate(election, EndOnDrop(Arc::clone(&shared)), left));
         Self { shared, task, leave }
     }
@@ -246,7 +247,7 @@ impl Candidacy {
     /// - `Client` with a server's refusal, with the end of the session, or with `Timeout`. The node
     ///   is then deleted when the servers end its session;
     /// - the error that had already ended the candidacy, if there is one;
-    /// - `LockLost` if the tokio runtime on which the candidacy was started has ended.
+    /// - `LockLost` if the tokio runtime of the client has ended.
     ///
     /// It is not an error if the leadership was already lost.
     ///
@@ -422,8 +423,10 @@ async fn lead(
         was_suspect = state.is_suspect();
         shared.change(Some(&event), |shared| {
             if state.is_lost() {
-                let is_closed = state == GuardState::Lost(LostReason::Closed);
-                shared.hold = is_closed.then(|| guard.queue_node().client().hold_session());
+                let is_kept = state == GuardState::Lost(LostReason::Closed)
+                    || state == GuardState::Lost(LostReason::AuthFailed)
+                        && guard.validity().is_strict();
+                shared.hold = is_kept.then(|| guard.queue_node().client().hold_session());
                 shared.leading = None;
             } else if let Some(leading) = &mut shared.leading {
                 leading.last_event = state.is_suspect().then(|| event.clone());

@@ -5,6 +5,7 @@ use std::future::{Future, pending};
 use std::ops::ControlFlow;
 
 use tokio::sync::watch::{self, Receiver};
+use tokio::time::Instant;
 use znode::{Client, Supervisor, Zxid};
 
 use super::election::Election;
@@ -12,7 +13,8 @@ use super::participant::{self, Participant};
 use super::tenure::{Claim, Leaderships, Tenure};
 use crate::error::{LockError, LockErrorKind};
 use crate::guard::lock_order;
-use crate::guard::{Guard, GuardedClient, LockOptions, Lost, LostReason, Sequencer};
+use crate::guard::validity::Validity;
+use crate::guard::{Guard, GuardState, GuardedClient, LockOptions, Lost, Sequencer};
 use crate::node::sequence::Naming;
 use crate::support::interruption::Interruption;
 
@@ -87,7 +89,7 @@ pub struct LeaderSelector {
 pub struct Term {
     client: GuardedClient,
     sequencer: Sequencer,
-    lost: Lost,
+    validity: Validity,
     stopping: StopSignal,
     _claim: Claim,
 }
@@ -100,8 +102,14 @@ type StopSignal = Option<Receiver<bool>>;
 impl Term {
     fn of(tenure: &Tenure, stopping: StopSignal) -> Self {
         let guard = tenure.guard();
-        let (client, sequencer, lost) = (guard.client(), guard.sequencer(), guard.lost());
-        Self { client, sequencer, lost, stopping, _claim: tenure.claim() }
+
+        Self {
+            client: guard.client(),
+            sequencer: guard.sequencer(),
+            validity: guard.validity().clone(),
+            stopping,
+            _claim: tenure.claim(),
+        }
     }
 
     /// Returns the epoch, which is the fencing token of this leadership. It is higher than the
@@ -125,7 +133,19 @@ impl Term {
     /// dropped, but the tasks that the work has spawned continue. Such a task can wait for this
     /// future, and end when the leadership ends.
     pub fn lost(&self) -> Lost {
-        self.lost.clone()
+        self.validity.lost()
+    }
+
+    /// Returns the present state of this leadership, as [`Guard::state`] does. Blocking work cannot
+    /// be dropped, so it should call this between its steps.
+    pub fn state(&self) -> GuardState {
+        self.validity.state()
+    }
+
+    /// Returns the time until which no other instance can lead while the work runs, as
+    /// [`Guard::deadline`] does. Returns `None` if this leadership has ended.
+    pub fn deadline(&self) -> Option<Instant> {
+        self.validity.promise_if_held()
     }
 
     /// Returns whether the work should end soon. The caller of [`LeaderSelector::run_until`] passes
@@ -403,21 +423,13 @@ where
     let work = lock_order::independent(work(Term::of(&tenure, stopping)));
     let done = tokio::select! {
         biased;
-        reason = lost => {
-            let lost = LockError::lost(tenure.guard().lock_path(), reason);
-            // If the runtime is ending, the session must stay for work on other threads.
-            if reason == LostReason::Closed {
-                return Err(lost);
-            }
-            Err(lost)
-        }
+        reason = lost => Err(LockError::lost(tenure.guard().lock_path(), reason)),
         flow = work => Ok(flow),
     };
-    let guard = tenure.end();
     match done {
         Ok(flow) => {
             let is_last = flow.is_break();
-            match guard.release().await {
+            match tenure.end().release().await {
                 // The result of the work counts, even if the leadership was lost at the time when
                 // the work returned it.
                 Err(error) if error.kind() != LockErrorKind::LockLost => Err(error),
@@ -428,7 +440,7 @@ where
         Err(lost) if lost.is_session_over() => Err(lost),
         Err(lost) => {
             let what = "leadership lost; trying to become the leader again";
-            tracing::debug!(path = guard.path(), error = %lost, "{what}");
+            tracing::debug!(path = tenure.guard().path(), error = %lost, "{what}");
             Ok(None)
         }
     }

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use znode::SessionHold;
 
-use crate::guard::Guard;
 use crate::guard::validity::Validity;
+use crate::guard::{Guard, LostReason};
 use crate::node::queue_node::QueueNode;
 use crate::support::runtime::AbortOnDrop;
 
@@ -61,7 +61,7 @@ impl Tenure {
         self.claim.clone()
     }
 
-    /// Returns the guard, after the work has finished or the leadership was lost.
+    /// Returns the guard, after the work has finished.
     pub(super) fn end(mut self) -> Guard {
         self.guard.take().expect("only `end` takes the guard")
     }
@@ -72,11 +72,18 @@ impl Drop for Tenure {
         let is_claimed = Arc::strong_count(&self.claim.0) > 1;
         let guard = self.guard.take().filter(|guard| is_claimed && guard.validity().is_strict());
         let Some(guard) = guard else { return };
-        // The guard may only report a loss because the runtime is ending, so this is not
-        // `Guard::deadline`.
-        let (deadline, runtime) = (guard.validity().deadline(), guard.runtime());
-        let hold = guard.queue_node().client().hold_session();
+        let validity = guard.validity().clone();
+        let runtime = guard.runtime();
+        let hold = validity.client().hold_session();
         let (node, _) = guard.disarm();
+        let promised = validity.verdict().promised();
+        let deadline = match validity.verdict().decided() {
+            Some(LostReason::Deleted | LostReason::SessionExpired) => None,
+            Some(LostReason::Overdue) => promised,
+            // The servers still keep the session, also after a refused identity.
+            _ => promised.max(Some(validity.deadline())),
+        };
+        let Some(deadline) = deadline else { return };
         // Locked first, because the deadline may have passed already.
         let mut kept = self.claim.0.lock().unwrap_or_else(PoisonError::into_inner);
         let claim = Arc::downgrade(&self.claim.0);

@@ -24,7 +24,6 @@ use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{ContenderNode, Naming, Predecessors, QueuePosition};
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::runtime::now;
 
 /// The maximum number of queue nodes that one request for a lock creates if other clients delete
 /// them. One deletion can have a harmless reason: the server removes an empty parent while the
@@ -171,7 +170,7 @@ impl LockQueue {
                 }
                 Attempt::NodeDeleted => queue_node.log_deletion(),
             }
-            let now = now();
+            let now = self.client.runtime().now();
             let counts = |last| now.saturating_duration_since(last) < DELETION_COUNTS_FOR;
             deletions = if last_deletion.is_some_and(counts) { deletions + 1 } else { 1 };
             last_deletion = Some(now);
@@ -260,7 +259,7 @@ impl LockQueue {
                 let contenders = self.naming.contenders(children.iter(), &self.options);
                 departure.listed(contenders.iter().flatten().min().map_or(of, |first| first.name));
             }
-            if wait.gives_up(position, stuck) {
+            if wait.gives_up(position, stuck, self.client.runtime()) {
                 if departure.is_due(self.client.random()) {
                     return Ok(Attempt::NotFirst);
                 }
@@ -314,7 +313,7 @@ impl LockQueue {
             }
         };
         let time = async {
-            match wait.interval() {
+            match wait.interval(self.client.runtime()) {
                 Some(interval) => self.client.runtime().sleep(interval).await,
                 None => pending().await,
             }

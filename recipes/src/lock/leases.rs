@@ -119,7 +119,7 @@ impl Leases {
                         return Ok(Some(leases));
                     }
                 }
-                Some(Availability::Blocked { .. }) if wait.is_over() => {
+                Some(Availability::Blocked { .. }) if wait.is_over(self.queue.client.runtime()) => {
                     head.release().await?;
                     return Ok(None);
                 }
@@ -184,7 +184,7 @@ impl Leases {
         // client creates a lease while the node of the mutex exists, and `grant` checks that node.
         let look = self.read_unwatched(count, head.queue_node().take_second_list()).await?;
         let fits = matches!(look, Availability::Fits { .. });
-        if fits || wait.is_over() || courtesy.should_yield(&look) {
+        if fits || wait.is_over(self.queue.client.runtime()) || courtesy.should_yield(&look) {
             return Ok(Some(look));
         }
         tokio::select! {

@@ -332,7 +332,9 @@ impl MultiGuard {
             Either::Right((output, _)) => {
                 // The last step of the work may have blocked for a long time.
                 for guard in self.iter() {
-                    if let Some(reason) = guard.lost_by_now().filter(|it| !it.is_voluntary()) {
+                    if let Some(reason) = guard.lost_by_now()
+                        && !guard.validity().verdict().is_voluntary()
+                    {
                         return Err(LockError::lost(guard.lock_path(), reason));
                     }
                 }

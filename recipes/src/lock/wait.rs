@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::error::LockError;
 use crate::support::per_session::{PerSession, SessionState};
-use crate::support::runtime::{Runtime, now};
+use crate::support::runtime::Runtime;
 
 /// How long a timed request may take beyond its limit, for the round trips of its own grant.
 const GRANT_MAX: Duration = Duration::from_secs(1);
@@ -41,16 +41,16 @@ pub(crate) enum Wait {
 impl Wait {
     /// Returns whether a request at this position in the queue gives up. `stuck` is the position at
     /// which it has waited for [`TURN_MAX`] without any progress.
-    pub(super) fn gives_up(self, position: usize, stuck: Option<usize>) -> bool {
+    pub(super) fn gives_up(self, position: usize, stuck: Option<usize>, runtime: &Runtime) -> bool {
         match self {
             Self::WhileItMoves { ahead_max } => position > ahead_max || Some(position) == stuck,
-            _ => self.is_over(),
+            _ => self.is_over(runtime),
         }
     }
 
     /// Returns whether the request may not wait for other clients any more.
-    pub(super) fn is_over(self) -> bool {
-        self == Self::Never || matches!(self, Self::Until(end) if now() >= end)
+    pub(super) fn is_over(self, runtime: &Runtime) -> bool {
+        self == Self::Never || matches!(self, Self::Until(end) if runtime.now() >= end)
     }
 
     /// Waits until the time limit has passed, or forever if there is none.
@@ -63,10 +63,10 @@ impl Wait {
 
     /// Returns the time after which the queue is read again, even if the node ahead has not
     /// changed.
-    pub(super) fn interval(self) -> Option<Duration> {
+    pub(super) fn interval(self, runtime: &Runtime) -> Option<Duration> {
         match self {
             Self::Polling(interval) => Some(interval),
-            Self::Until(end) => Some(end.saturating_duration_since(now())),
+            Self::Until(end) => Some(end.saturating_duration_since(runtime.now())),
             Self::WhileItMoves { .. } => Some(TURN_MAX),
             Self::UntilAcquired | Self::Never => None,
         }
@@ -136,13 +136,13 @@ where
     L: SessionState<Error = LockError>,
     F: Future<Output = Result<Option<T>, LockError>>,
 {
+    let runtime = lock.settings().client().runtime();
     let total = limit.saturating_add(GRANT_MAX);
-    let wait = match now().checked_add(total) {
+    let wait = match runtime.now().checked_add(total) {
         _ if limit.is_zero() => Wait::Never,
         Some(end) => Wait::Until(end - GRANT_MAX),
         None => Wait::UntilAcquired,
     };
-    let runtime = lock.settings().client().runtime();
     let acquired =
         runtime.timeout(total, request(lock, wait, acquire)).await.unwrap_or(Ok(None))?;
     acquired.ok_or_else(|| LockError::timeout(lock.settings().path(), limit))

@@ -184,7 +184,7 @@ impl PersistentNode {
         let path: Arc<str> = path.into();
         let status = Arc::new(NodeStatus::new(data));
         let (remove, removal) = oneshot::channel();
-        let runtime = sessions.client().runtime().for_caller();
+        let runtime = sessions.client().runtime().clone();
         let task = runtime.spawn_owned(Upkeep::new(sessions, &path, spec, &status).run(removal));
         Ok(Self { path, status, remove: Some(remove), task })
     }

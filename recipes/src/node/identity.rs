@@ -6,7 +6,6 @@ use tokio::time::Instant;
 use znode::{Client, Error, Zxid};
 
 use super::read_after_sync::read_after_sync;
-use crate::support::runtime::now;
 
 /// How long a client assumes that a node which it has read was not replaced. Within this time it is
 /// very unlikely that a queue is deleted and a new one gets an item with the same name.
@@ -26,7 +25,8 @@ impl NodeIdentity {
     /// Returns whether a write that is queued now can be expected to meet this node. Sends no
     /// request if the node was read a moment ago, and the write would not wait for a connection.
     pub(crate) async fn is_current(&self, client: &Client) -> Result<bool, Error> {
-        let is_fresh = now() - self.read_at < READ_AGE_MAX && client.state().is_connected();
+        let is_fresh =
+            client.runtime().now() - self.read_at < READ_AGE_MAX && client.state().is_connected();
         Ok(is_fresh || self.exists(client).await?)
     }
 

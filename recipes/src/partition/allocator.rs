@@ -19,7 +19,7 @@ use crate::guard::Guard;
 use crate::lock::acquire::LockQueue;
 use crate::member::{NodeState, NodeStates, PersistentNode};
 use crate::support::interruption::Refusals;
-use crate::support::runtime::{AbortOnDrop, now, task_result};
+use crate::support::runtime::{AbortOnDrop, task_result};
 use crate::support::sessions::SessionError;
 
 /// After this many times the settling time, the parts are divided even if the list of members still
@@ -183,7 +183,7 @@ impl Allocator {
             let path = znode::path::join(&self.locks.path, &part);
             let queue = LockQueue { path: path.into(), ..self.locks.clone() };
             let seek = request_locks(queue, Arc::clone(&part), self.retries());
-            let seeker = self.locks.client.runtime().for_caller().spawn_owned(seek);
+            let seeker = self.locks.client.runtime().spawn_owned(seek);
             self.seekers.insert(part, seeker.abort_handle());
             self.seeking.push(seeker);
         }
@@ -210,7 +210,7 @@ impl Allocator {
                 return Err(RecipeError::lost(party, what));
             }
         };
-        let (settling, now) = (self.member.terms.settling, now());
+        let (settling, now) = (self.member.terms.settling, self.locks.client.runtime().now());
         let since = self.undivided.as_ref().map_or(now, |undivided| undivided.since);
         let settles = settles_at(settling, since, now);
         self.undivided = Some(PendingMembers { members: Members::of(names), since, settles });

@@ -261,7 +261,7 @@ impl Partitioner {
         let runtime = client.runtime().clone();
         let participation = Participation::begin(member, sessions, &shared).await?;
         let (leave, left) = oneshot::channel();
-        let task = runtime.for_caller().spawn_owned(participation.run(left));
+        let task = runtime.spawn_owned(participation.run(left));
         Ok(Share::new(id, &self.path, &shared, leave, task))
     }
 

@@ -16,7 +16,6 @@ use super::session_queue::SessionQueue;
 use crate::error::{RecipeError, RecipeErrorKind};
 use crate::node::owned_node::OwnedNode;
 use crate::support::retry::{is_retryable, is_unreadable};
-use crate::support::runtime::now;
 
 /// How often a client tries to claim an item if the parent node of the claims is missing each time.
 /// After that, the call fails.
@@ -194,7 +193,7 @@ impl UndeliveredClaim {
             paths,
             consumer,
             node,
-            begun_at: now(),
+            begun_at: queue.paths.client.runtime().now(),
             excludes_delay: false,
             counts: false,
             returns: None,

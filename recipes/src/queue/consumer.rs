@@ -3,7 +3,7 @@
 use std::fmt;
 use std::pin::pin;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -14,9 +14,9 @@ use super::backlog::{Backlog, Candidate, Delay, Input, Now, Role, Search, Step};
 use super::delays;
 use super::line::{Turn, task_turn_delay};
 use super::listing::{self, Watches};
-use super::names::{ItemPosition, Order};
+use super::names::ItemPosition;
 use super::paths::QueuePaths;
-use crate::support::runtime::{now, wall_clock_ms};
+use crate::support::runtime::{Runtime, wall_clock_ms};
 
 /// The search for items that all clones of a queue's handle share, so that each item is tried once.
 #[derive(Debug, Clone)]
@@ -26,7 +26,8 @@ pub(super) struct Consumer(Arc<Shared>);
 struct Shared {
     backlog: Mutex<Backlog>,
     /// The time from which the backlog counts.
-    origin: OnceLock<Instant>,
+    origin: Instant,
+    runtime: Runtime,
     /// Locked by the task that searches. The other tasks find their items in its list.
     searching: tokio::sync::Mutex<()>,
     /// Each task that waits for an item has a clone of this.
@@ -45,10 +46,18 @@ pub(super) struct Call {
 }
 
 impl Consumer {
-    pub(super) fn new(order: Order) -> Self {
-        let (origin, searching, waiting, has_warned) = Default::default();
-        let backlog = Mutex::new(Backlog::new(order));
-        Self(Arc::new(Shared { backlog, origin, searching, waiting, has_warned }))
+    pub(super) fn new(paths: &QueuePaths) -> Self {
+        let (searching, waiting, has_warned) = Default::default();
+        let backlog = Mutex::new(Backlog::new(paths.order));
+        let runtime = paths.client.runtime().clone();
+        Self(Arc::new(Shared {
+            backlog,
+            origin: runtime.now(),
+            runtime,
+            searching,
+            waiting,
+            has_warned,
+        }))
     }
 
     pub(super) fn call(&self, role: Role) -> Call {
@@ -119,7 +128,7 @@ impl Consumer {
         deadline: Option<Instant>,
     ) -> Result<Option<Candidate>, Error> {
         let task = Arc::clone(&self.0.waiting);
-        let patience = task_turn_delay(Arc::strong_count(&task) - 1, deadline);
+        let patience = task_turn_delay(Arc::strong_count(&task) - 1, deadline, &self.0.runtime);
         let mut locking = pin!(self.0.searching.lock());
         let _searching = loop {
             if let Ok(searching) = paths.client.runtime().timeout(patience, &mut locking).await {
@@ -174,8 +183,7 @@ impl Consumer {
     }
 
     fn elapsed(&self) -> Duration {
-        let origin = *self.0.origin.get_or_init(now);
-        now().saturating_duration_since(origin)
+        self.0.runtime.now().saturating_duration_since(self.0.origin)
     }
 
     fn backlog(&self) -> MutexGuard<'_, Backlog> {

@@ -13,13 +13,13 @@ use crate::lock::acquire::{LockQueue, Wait};
 use crate::node::Mode;
 use crate::node::sequence::Naming;
 use crate::support::per_session::SessionState;
-use crate::support::runtime::now;
 
 impl SessionShards {
     /// Returns whether the sizes of the shards have to be read again before an item is put.
     pub(super) fn is_to_be_checked(&self) -> bool {
         let state = self.state();
-        let is_due = |due: Option<Instant>| due.is_some_and(|due| due <= now());
+        let is_due =
+            |due: Option<Instant>| due.is_some_and(|due| due <= self.paths.client.runtime().now());
         state.checked_at.is_none_or(|at| is_due(at.checked_add(self.check_interval)))
             || state.shards.needs_new_shard() && !state.is_left_to_others
     }
@@ -77,7 +77,7 @@ impl SessionShards {
     fn update_sizes(&self, sizes: &BTreeMap<Arc<str>, usize>, is_left_to_others: bool) -> bool {
         let mut state = self.state();
         state.shards.update_sizes(sizes);
-        state.checked_at = Some(now());
+        state.checked_at = Some(self.paths.client.runtime().now());
         state.is_left_to_others = is_left_to_others;
         state.queues.retain(|name, _| sizes.contains_key(name));
         state.shards.needs_new_shard()

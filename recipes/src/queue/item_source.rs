@@ -9,7 +9,6 @@ use tokio::time::Instant;
 use crate::error::RecipeError;
 use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::runtime::now;
 
 /// The result of a search for an item: `None` if no item could be taken.
 pub(super) type Taken<S> = Result<Option<<S as ItemSource>::Item>, RecipeError>;
@@ -52,7 +51,7 @@ pub(super) async fn take_timeout<S: ItemSource>(
     if limit.is_zero() {
         return try_take(queue).await;
     }
-    let deadline = now().checked_add(limit);
+    let deadline = queue.settings().client().runtime().now().checked_add(limit);
     let take = |source: Arc<S>| async move {
         RecipeSpan::begin("take", source.path()).run(pin!(source.take_until(deadline))).await
     };

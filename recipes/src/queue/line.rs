@@ -37,7 +37,7 @@ use crate::guard::LockOptions;
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{Naming, QueuePosition};
-use crate::support::runtime::now;
+use crate::support::runtime::Runtime;
 
 /// How long the second client in line leaves the queue's items to the first one. If the first one
 /// has not taken an item after this time, the second one looks at the queue, too. The clients
@@ -52,10 +52,14 @@ fn turn_delay(before: usize) -> Duration {
 /// Returns how long a task leaves the search for items to another task of the same client, given
 /// the number of tasks that wait. If the task stops waiting at `deadline`, this is at most half of
 /// the time until then, so that it can still look for an item itself.
-pub(super) fn task_turn_delay(waiting: usize, deadline: Option<Instant>) -> Duration {
+pub(super) fn task_turn_delay(
+    waiting: usize,
+    deadline: Option<Instant>,
+    runtime: &Runtime,
+) -> Duration {
     let patience = turn_delay(waiting);
     match deadline {
-        Some(deadline) => patience.min(deadline.saturating_duration_since(now()) / 2),
+        Some(deadline) => patience.min(deadline.saturating_duration_since(runtime.now()) / 2),
         None => patience,
     }
 }

@@ -30,7 +30,7 @@ pub(super) struct SessionQueue {
 
 impl SessionQueue {
     pub(super) fn at(paths: QueuePaths, dead_letters: Option<DeadLetters>) -> Self {
-        let (consumer, witnesses) = (Consumer::new(paths.order), Arc::default());
+        let (consumer, witnesses) = (Consumer::new(&paths), Arc::default());
         Self { paths, consumer, capacity: None, dead_letters, witnesses }
     }
 

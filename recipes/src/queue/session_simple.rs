@@ -46,7 +46,7 @@ impl SessionSimpleQueue {
     }
 
     fn at(paths: QueuePaths, parents: Parents) -> Self {
-        Self { consumer: Consumer::new(paths.order), paths, parents, witnesses: Arc::default() }
+        Self { consumer: Consumer::new(&paths), paths, parents, witnesses: Arc::default() }
     }
 
     pub(super) fn with_layout(mut self, layout: Layout) -> Self {
@@ -96,7 +96,7 @@ impl SessionSimpleQueue {
 
     pub(super) async fn peek(&self) -> Result<Option<Vec<u8>>, RecipeError> {
         self.check_path()?;
-        let fresh = Consumer::new(self.paths.order);
+        let fresh = Consumer::new(&self.paths);
         loop {
             let next = fresh.next(&self.paths, &mut fresh.call(Role::Once), None).await;
             let Some(item) = next.map_err(|error| self.failed(error))? else { return Ok(None) };

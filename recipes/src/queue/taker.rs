@@ -107,7 +107,11 @@ impl Waiting<'_> {
         deadline: Option<Instant>,
         open: impl Fn(&Arc<str>) -> SessionQueue,
     ) -> Result<(SessionQueue, Candidate), RecipeError> {
-        let patience = task_turn_delay(self.taker.waiting.load(Ordering::Acquire), deadline);
+        let patience = task_turn_delay(
+            self.taker.waiting.load(Ordering::Acquire),
+            deadline,
+            self.taker.client.runtime(),
+        );
         let mut locking = pin!(self.taker.round.lock());
         let mut round = loop {
             if let Ok(round) = self.taker.client.runtime().timeout(patience, &mut locking).await {

@@ -9,7 +9,6 @@ use futures::stream::{BoxStream, Stream};
 use tokio::time::Instant;
 use znode::{Client, Error, ErrorKind, Outcome, SessionId, Supervisor};
 
-use super::runtime::now;
 use super::sessions::{SessionError, Sessions, in_each_session};
 
 /// A recipe in one session: its settings, and what it remembers, such as lists and witnesses.
@@ -81,7 +80,8 @@ impl<T: SessionState> PerSession<T> {
             return Ok(state);
         }
         let limit = state.client().session_timeout();
-        let opened = Box::pin(self.opened(None, now().checked_add(limit))).await;
+        let opened =
+            Box::pin(self.opened(None, state.client().runtime().now().checked_add(limit))).await;
         opened.map(|(_, state)| state).ok_or_else(|| {
             let error = Error::new(ErrorKind::Timeout, "wait for a session", Outcome::NotSent);
             let cause = format!("the supervisor has opened no session within {limit:?}");

@@ -7,7 +7,7 @@ use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
 use super::ConnectConfig;
-use super::values::{ConfigValues, Kind, SETTINGS};
+use super::values::{ConfigValues, Kind, SETTINGS, shown_key};
 
 /// Any value of a format. It is checked only after all of it was read, so the format cannot point
 /// at the line of a password in its error.
@@ -41,7 +41,11 @@ fn read_table(table: &[(String, Raw)]) -> Result<ConfigValues, String> {
     for (key, raw) in table {
         let Some(&(setting, kind)) = SETTINGS.iter().find(|(setting, _)| setting == key) else {
             let known: Vec<&str> = SETTINGS.iter().map(|(setting, _)| *setting).collect();
-            return Err(format!("{key}: unknown setting; known: {}", known.join(", ")));
+            return Err(format!(
+                "{}: unknown setting; known: {}",
+                shown_key(key),
+                known.join(", ")
+            ));
         };
         if !seen.insert(setting) {
             return Err(format!("{key} is set twice"));
@@ -49,7 +53,8 @@ fn read_table(table: &[(String, Raw)]) -> Result<ConfigValues, String> {
         // A number is no text: a format may have changed it, for example from 007 to 7.
         let texts = match (kind, raw) {
             (_, Raw::Null) => continue,
-            (_, Raw::Text(text)) | (Kind::Duration | Kind::Bytes, Raw::Number(text)) => {
+            (_, Raw::Text(text))
+            | (Kind::Duration | Kind::Tick | Kind::Bytes, Raw::Number(text)) => {
                 Some(vec![text.as_str()])
             }
             (Kind::Flag, Raw::Flag(is_on)) => Some(vec![if *is_on { "true" } else { "false" }]),

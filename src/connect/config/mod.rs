@@ -4,10 +4,12 @@
 //! |---|---|
 //! | `values` | the table of all settings, and their values as texts |
 //! | `variables`, `deserialize` | the two sources of values: the environment, and serde |
+//! | `secret_files` | passwords and identities in files of their own |
 //! | `security` | the settings for identities and TLS, which work or are refused |
 
 #[cfg(feature = "serde")]
 mod deserialize;
+mod secret_files;
 mod security;
 pub mod values;
 mod variables;
@@ -17,13 +19,13 @@ use std::path::PathBuf;
 
 use self::security::Features;
 use self::values::{
-    CONNECT, CONNECT_TIMEOUT, CREATE_CHROOT, ConfigValues, REQUEST_LEN_MAX, SESSION_TIMEOUT,
-    TICK_TIME,
+    AUTH, CONNECT, CONNECT_TIMEOUT, CREATE_CHROOT, ConfigValues, Kind, REQUEST_LEN_MAX,
+    SESSION_TIMEOUT, TICK_TIME,
 };
 use super::connect_string::ConnectString;
 use super::options::ConnectOptions;
 use crate::client::Client;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
 
 /// The servers, options and credentials of a client, read from environment variables or, with the
 /// feature `serde`, from any format that describes itself, such as TOML, YAML or JSON. The command
@@ -54,6 +56,10 @@ use crate::error::Error;
 /// | `tls_server_name` | the name in the certificates of all servers; default: their hosts |
 /// | `tls_common_name` | `true` accepts certificates that have only a common name |
 ///
+/// Each secret can be in a file instead, which `auth_file`, `sasl_password_file`,
+/// `tls_password_file` or `tls_roots_password_file` names. The file is in UTF-8, has at most 64 KiB,
+/// and contains the password, or one identity on each line.
+///
 /// A setting is refused if it is unknown, if it would have no effect, or if it needs a feature that
 /// is off. `Debug` and errors show no passwords. But the error of a parser may quote a line of its
 /// input, as `Display` of `toml::de::Error` does.
@@ -64,6 +70,15 @@ pub struct ConnectConfig {
     values: ConfigValues,
     /// The folder to which relative paths refer.
     folder: PathBuf,
+}
+
+/// What options remember of the [`ConnectConfig`] that has made them, for the errors of `connect`.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Origin {
+    /// Why a file with a secret could not be read.
+    unreadable: Option<String>,
+    /// The name of the setting with the identities.
+    auth_setting: Option<String>,
 }
 
 impl ConnectConfig {
@@ -128,6 +143,9 @@ impl ConnectConfig {
     }
 
     /// Returns the options that the settings describe. You can change them, and add others.
+    ///
+    /// Each call reads the files with secrets. If that fails, connecting with these options fails
+    /// with `InvalidConfig`.
     pub fn options(&self) -> ConnectOptions {
         let values = &self.values;
         let mut options = ConnectOptions::new().create_chroot(values.is_on(CREATE_CHROOT));
@@ -143,13 +161,20 @@ impl ConnectConfig {
         if let Some(bytes) = values.bytes(REQUEST_LEN_MAX) {
             options = options.request_len_max(bytes);
         }
-        security::apply(options, values, &self.ensemble, &self.folder)
+        options.origin.auth_setting = values.contains(AUTH).then(|| values.name(AUTH));
+        match secret_files::read_all(values, &self.folder) {
+            Ok(values) => security::apply(options, &values, &self.ensemble, &self.folder),
+            Err(why) => {
+                options.origin.unreadable = Some(why);
+                options
+            }
+        }
     }
 
     /// Connects a client, and returns it once a server has confirmed its session.
     ///
     /// # Errors
-    /// As [`ConnectOptions::connect`]. The files for TLS are read only now.
+    /// As [`ConnectOptions::connect`]. The files for TLS and with secrets are read only now.
     ///
     /// # Cancel safety
     /// As [`ConnectOptions::connect`].
@@ -167,5 +192,25 @@ impl ConnectConfig {
     #[doc(hidden)]
     pub fn values(&self) -> &ConfigValues {
         &self.values
+    }
+}
+
+impl Origin {
+    /// Returns `InvalidConfig` if the options lack a secret.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        self.unreadable.clone().map_or(Ok(()), |why| Err(Error::invalid_config(why)))
+    }
+
+    /// Names the setting in the error of a client whose identity was refused. The client cannot
+    /// tell a missing scheme from a scheme that only the servers know.
+    pub(super) fn explain(&self, error: Error, client: &Client) -> Error {
+        let is_of_identity =
+            error.op() == "add_auth" || client.shared().handover.refused().is_some();
+        match &self.auth_setting {
+            Some(name) if is_of_identity && error.kind() == ErrorKind::AuthFailed => {
+                error.with_advice(format!("check {name}; expected {}", Kind::Identities.expected()))
+            }
+            _ => error,
+        }
     }
 }

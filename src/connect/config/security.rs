@@ -36,6 +36,12 @@ pub(super) fn check(
     features: Features,
 ) -> Result<(), String> {
     let name = |setting| values.name(setting);
+    if let Some(twice) = values.settings().find(|setting| values.file_of(setting).is_some()) {
+        return Err(format!(
+            "{} is set, and so is the secret itself; remove one of them",
+            name(twice)
+        ));
+    }
     let for_tls = values.settings().find(|it| it.starts_with("tls_") && values.is_on(it));
     let plain = ensemble.hosts().iter().find(|host| host.scheme() != Scheme::Tls);
     if let Some((setting, plain)) = for_tls.zip(plain) {
@@ -49,7 +55,7 @@ pub(super) fn check(
     if let Some((one, other)) = NEEDS.into_iter().find(is_alone) {
         return Err(format!("{} is set, but has no effect without {}", name(one), name(other)));
     }
-    if values.contains(SASL_USER) != values.password(SASL_PASSWORD).is_some() {
+    if values.contains(SASL_USER) != values.contains(SASL_PASSWORD) {
         return Err(format!(
             "set both {} and {}, or neither",
             name(SASL_USER),

@@ -1,6 +1,7 @@
 //! The table of all settings, and their values. Each value is checked here on its own.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use crate::types::secret::Secret;
@@ -30,17 +31,21 @@ pub const SETTINGS: &[(&str, Kind)] = &[
     (CONNECT, Kind::Text),
     (SESSION_TIMEOUT, Kind::Duration),
     (CONNECT_TIMEOUT, Kind::Duration),
-    (TICK_TIME, Kind::Duration),
+    (TICK_TIME, Kind::Tick),
     (CREATE_CHROOT, Kind::Flag),
     (REQUEST_LEN_MAX, Kind::Bytes),
     (AUTH, Kind::Identities),
+    ("auth_file", Kind::SecretFile),
     (SASL_USER, Kind::Text),
     (SASL_PASSWORD, Kind::Password),
+    ("sasl_password_file", Kind::SecretFile),
     (TLS_ROOTS, Kind::Text),
     (TLS_ROOTS_PASSWORD, Kind::Password),
+    ("tls_roots_password_file", Kind::SecretFile),
     (TLS_CERTIFICATE, Kind::Text),
     (TLS_KEY, Kind::Text),
     (TLS_PASSWORD, Kind::Password),
+    ("tls_password_file", Kind::SecretFile),
     (TLS_SERVER_NAME, Kind::Text),
     (TLS_COMMON_NAME, Kind::Flag),
 ];
@@ -48,6 +53,9 @@ pub const SETTINGS: &[(&str, Kind)] = &[
 /// A duration without a unit is in seconds, and must be shorter than this. A larger number was
 /// probably copied from a configuration for Java, where it means milliseconds.
 const WITHOUT_UNIT_MAX: Duration = Duration::from_secs(1000);
+
+/// The same limit for a tick. Servers have ticks of some seconds, and in tests of 20 ms or more.
+const TICK_WITHOUT_UNIT_MAX: Duration = Duration::from_secs(20);
 
 /// The longest duration. ZooKeeper counts milliseconds in 31 bits, which is nearly 25 days.
 const DURATION_MAX: Duration = Duration::from_secs(24 * 86_400);
@@ -65,6 +73,10 @@ pub enum Kind {
     Flag,
     /// A duration of at least one millisecond.
     Duration,
+    /// A duration that is the `tickTime` of servers.
+    Tick,
+    /// The path of a file with the value of the setting that has the same name without `_file`.
+    SecretFile,
     /// A positive number of bytes.
     Bytes,
 }
@@ -80,8 +92,14 @@ pub struct ConfigValues {
 #[derive(Debug, Clone)]
 enum Value {
     Text(String),
+    #[cfg_attr(
+        not(any(feature = "sasl", feature = "__tls")),
+        expect(dead_code, reason = "only SASL and TLS have passwords")
+    )]
     Password(Secret),
     Identities(Vec<(String, Secret)>),
+    /// Not shown, because a user may have written the secret in place of the path.
+    SecretFile(Secret),
     Flag(bool),
     Duration(Duration),
     Bytes(usize),
@@ -98,6 +116,11 @@ impl Kind {
                 "a duration from 1ms to 24d, such as 30s, 500ms or 1.5m; a number without a unit \
                  means seconds, and must be below 1000"
             }
+            Self::Tick => {
+                "a duration from 1ms to 24d, such as 2s or 500ms; a number without a unit means \
+                 seconds, unlike in zoo.cfg, and must be below 20"
+            }
+            Self::SecretFile => "a text in quotes: the path of a file",
             Self::Bytes => "a number of bytes above 0",
         }
     }
@@ -105,7 +128,7 @@ impl Kind {
     /// Parses a value. Only identities can consist of several texts.
     fn parse(self, texts: &[&str]) -> Option<Value> {
         let identity = |text: &&str| {
-            let (scheme, credentials) = text.split_once(':')?;
+            let (scheme, credentials) = text.trim_start().split_once(':')?;
             (!scheme.is_empty()).then(|| (scheme.to_owned(), credentials.into()))
         };
         match (self, texts) {
@@ -114,14 +137,15 @@ impl Kind {
             }
             (Self::Text, &[text]) => Some(Value::Text(text.to_owned())),
             (Self::Password, &[text]) => Some(Value::Password(text.into())),
+            (Self::SecretFile, &[text]) if !text.is_empty() => Some(Value::SecretFile(text.into())),
             (Self::Flag, [text]) => text.parse().ok().map(Value::Flag),
             (Self::Bytes, [text]) => text.parse().ok().filter(|len| *len > 0).map(Value::Bytes),
-            (Self::Duration, [text]) => {
+            (Self::Duration | Self::Tick, [text]) => {
+                let max = if self == Self::Tick { TICK_WITHOUT_UNIT_MAX } else { WITHOUT_UNIT_MAX };
                 let duration = parse_duration(text)?;
                 let has_unit = text.ends_with(char::is_alphabetic);
                 let is_in_range = (Duration::from_millis(1)..=DURATION_MAX).contains(&duration);
-                (is_in_range && (has_unit || duration < WITHOUT_UNIT_MAX))
-                    .then_some(Value::Duration(duration))
+                (is_in_range && (has_unit || duration < max)).then_some(Value::Duration(duration))
             }
             _ => None,
         }
@@ -146,7 +170,8 @@ impl ConfigValues {
         texts: &[&str],
     ) -> Result<(), String> {
         let wrong = || format!("{}: expected {}", self.name(setting), kind.expected());
-        let value = kind.parse(texts).ok_or_else(wrong)?;
+        let texts: Vec<_> = texts.iter().copied().map(without_file_marks).collect();
+        let value = kind.parse(&texts).ok_or_else(wrong)?;
         if let Value::Text(text) = &value {
             let name = self.name(setting);
             if text.is_empty() {
@@ -168,9 +193,9 @@ impl ConfigValues {
         self.values.keys().copied()
     }
 
-    /// Returns whether a setting is set.
+    /// Returns whether a setting is set, or its file is named.
     pub fn contains(&self, setting: &str) -> bool {
-        self.values.contains_key(setting)
+        self.values.contains_key(setting) || self.file_of(setting).is_some()
     }
 
     /// Returns whether a password or an identity is set.
@@ -180,7 +205,9 @@ impl ConfigValues {
 
     /// Returns the name under which the user has written a setting, or would write it.
     pub fn name(&self, setting: &str) -> String {
-        if self.are_variables { variable_of(setting) } else { setting.to_owned() }
+        let suffix = if self.file_of(setting).is_some() { "_file" } else { "" };
+        let name = format!("{setting}{suffix}");
+        if self.are_variables { variable_of(&name) } else { name }
     }
 
     /// Returns the value of a setting that is a duration.
@@ -194,6 +221,15 @@ impl ConfigValues {
         Some(text)
     }
 
+    /// Returns the path of the file with the value of a setting.
+    pub(super) fn file_of(&self, setting: &str) -> Option<&Path> {
+        let Value::SecretFile(path) = self.values.get(&*format!("{setting}_file"))? else {
+            return None;
+        };
+        str::from_utf8(path.expose()).ok().map(Path::new)
+    }
+
+    #[cfg(any(feature = "sasl", feature = "__tls"))]
     pub(super) fn password(&self, setting: &str) -> Option<&Secret> {
         let Value::Password(password) = self.values.get(setting)? else { return None };
         Some(password)
@@ -212,6 +248,20 @@ impl ConfigValues {
     /// Returns whether a setting is set, to another value than `false`.
     pub(super) fn is_on(&self, setting: &str) -> bool {
         !matches!(self.values.get(setting), None | Some(Value::Flag(false)))
+    }
+}
+
+/// Removes a byte order mark and the last line breaks, because values are often filled from files.
+pub(super) fn without_file_marks(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
+}
+
+/// Returns the first word of an unknown key, for an error. After a wrong separator, the rest of the
+/// key is its value, which may be secret.
+pub fn shown_key(key: &str) -> String {
+    match key.split_once(|c: char| !c.is_alphanumeric() && !"_-.".contains(c)) {
+        Some((word, _)) => format!("{word}…"),
+        None => key.to_owned(),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 
-use super::values::{ConfigValues, SETTINGS, variable_of};
+use super::values::{ConfigValues, SETTINGS, shown_key, variable_of, without_file_marks};
 
 /// The variable that names the file of ensembles for the command `znode`. It is not a setting.
 const CONFIG: &str = "ZNODE_CONFIG";
@@ -22,6 +22,10 @@ impl ConfigValues {
         let known: Vec<String> = names.chain([CONFIG.to_owned()]).collect();
         let mut values = Self::of_variables();
         for (name, value) in variables {
+            let text = value.as_ref().to_str().map(without_file_marks);
+            if text == Some("") {
+                continue;
+            }
             let mut name = name.as_ref().to_string_lossy().into_owned();
             // Windows ignores the case of names.
             if cfg!(windows) {
@@ -29,6 +33,7 @@ impl ConfigValues {
             }
             let Some(index) = known.iter().position(|known| *known == name) else {
                 if is_mistyped(&name, &known) {
+                    let name = shown_key(&name);
                     let known = known.join(", ");
                     return Err(format!(
                         "the environment variable {name} is unknown; known: {known}"
@@ -38,11 +43,7 @@ impl ConfigValues {
             };
             let Some(setting) = SETTINGS.get(index) else { continue };
             let not_text = || format!("the environment variable {name} is not valid UTF-8");
-            // Variables are often filled from files.
-            let text = value.as_ref().to_str().ok_or_else(not_text)?.trim_end_matches(['\r', '\n']);
-            if !text.is_empty() {
-                values.set(*setting, &[text])?;
-            }
+            values.set(*setting, &[text.ok_or_else(not_text)?])?;
         }
         Ok(values)
     }

@@ -58,6 +58,7 @@ impl ConnectOptions {
         &mut self,
         ensemble: &ConnectString,
     ) -> Result<Starting, Error> {
+        self.origin.check()?;
         self.link_if_simulated(ensemble);
         let mut connector = self.secured_connector_now().map_err(Error::tls)?;
         check_schemes(ensemble, &*connector)?;

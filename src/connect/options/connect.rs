@@ -45,6 +45,8 @@ impl ConnectOptions {
     ///
     /// # Errors
     /// - `InvalidConnectString`, before anything is sent;
+    /// - `InvalidConfig` if [`ConnectConfig::options`](crate::ConnectConfig::options) could not
+    ///   read a file with a secret, before anything is sent;
     /// - `Tls(NotConfigured)`, or another error of the TLS options, before anything is sent;
     /// - `ConnectTimeout` if no server has confirmed the session in time. If the newest attempt has
     ///   failed because of TLS, the error is `Tls` instead. For each server, the message says why
@@ -80,6 +82,7 @@ impl ConnectOptions {
 
     /// Takes the first step of [`connect`](Self::connect): returns a client that begins to connect.
     pub(crate) async fn begin(&self, ensemble: &ConnectString) -> Result<Client, Error> {
+        self.origin.check()?;
         let runtime = self.choose_runtime()?;
         let connector = self.secured_connector(&runtime).await.map_err(Error::tls)?;
         check_schemes(ensemble, &*connector)?;
@@ -93,7 +96,7 @@ impl ConnectOptions {
         ensemble: &ConnectString,
         client: &Client,
     ) -> Result<(), Error> {
-        self.authenticate(client).await?;
+        self.authenticate(client).await.map_err(|error| self.origin.explain(error, client))?;
         self.prepare(ensemble, client).await
     }
 
@@ -166,6 +169,7 @@ impl ConnectOptions {
     /// Cancel safe: it only reads.
     #[doc(hidden)]
     pub async fn server_status(&self, host: &HostPort) -> std::io::Result<String> {
+        self.origin.check()?;
         let runtime = self.choose_runtime().map_err(std::io::Error::other)?;
         let connector = self.secured_connector(&runtime).await.map_err(std::io::Error::other)?;
         let answer = crate::io::probe::ask(connector.connect(host)).await?;
@@ -226,6 +230,7 @@ impl ConnectOptions {
         shared.tick = self.tick;
         shared.fail_fast = self.fail_fast;
         shared.purpose = self.purpose;
+        shared.has_warned_of_keeper = Arc::clone(&self.has_warned_of_keeper);
         let shared = Arc::new(shared);
         let config = Config {
             hosts: self.hosts.provider(ensemble.hosts().to_vec(), seed),
@@ -242,7 +247,7 @@ impl ConnectOptions {
         let task = SendTask::new(config, Arc::clone(&shared), tap, jitter);
         runtime.spawn_session(task.run());
         // A session that shares its runtime runs in the background of another handle.
-        let owner = if self.runtime.is_some() { None } else { runtime.new_owner() };
+        let owner = if self.runtime.is_some() { None } else { runtime.new_owner(&shared) };
         Client::new(shared, runtime.clone(), owner, Chroot::new(ensemble.chroot().clone()))
     }
 }

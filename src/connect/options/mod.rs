@@ -5,10 +5,12 @@ mod connect;
 mod replace;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use crate::client::Client;
 use crate::client::session_ticket::SessionTicket;
+use crate::connect::config::Origin;
 use crate::connect::connect_string::HostPort;
 use crate::connect::hosts::HostProvider;
 use crate::io::runtime::Runtime;
@@ -110,6 +112,8 @@ pub struct ConnectOptions {
     /// The runtime of another session of the same client or supervisor, which this one shares.
     pub(crate) runtime: Option<Runtime>,
     pub(crate) purpose: Purpose,
+    pub(super) origin: Origin,
+    has_warned_of_keeper: Arc<AtomicBool>,
 }
 
 /// The wire tap that gets every frame of the session.
@@ -159,6 +163,8 @@ impl ConnectOptions {
             own_thread: false,
             runtime: None,
             purpose: Purpose::Standalone,
+            origin: Origin::default(),
+            has_warned_of_keeper: Arc::default(),
         }
     }
 

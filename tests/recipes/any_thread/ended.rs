@@ -1,11 +1,16 @@
 //! Handles whose background tasks end without them, with their runtime or their supervisor.
 
+use std::pin::pin;
+
 use futures::StreamExt;
 use futures::executor::block_on;
-use znode::{ConnectOptions, Supervisor};
-use znode_recipes::{LeaderEvent, LeaderLatch, NodeState, PersistentNode};
+use znode::{ConnectOptions, ErrorKind, RetryPolicy, Supervisor};
+use znode_recipes::{
+    LeaderEvent, LeaderLatch, LockErrorKind, MultiLock, Mutex, NodeState, PersistentNode, Queue,
+};
+use znode_tests::support::{GUARD, is_pending};
 
-use super::{on_plain_thread, runtime, start};
+use super::{MOMENT, on_plain_thread, runtime, start};
 use crate::fixture::LOCK;
 
 #[test]
@@ -48,5 +53,56 @@ fn candidacy_of_a_closed_supervisor_announces_no_retry() {
         block_on(supervisor.close()).unwrap();
         let events: Vec<_> = block_on(events.collect());
         assert!(matches!(events[..], [LeaderEvent::Failed(_)]), "{events:?}");
+    });
+}
+
+#[test]
+fn blocking_work_gets_errors_from_its_timed_calls_when_the_runtime_ends() {
+    on_plain_thread(|| {
+        let (server, runtime) = (start(), runtime());
+        let client = runtime.block_on(server.connect()).unwrap();
+        // As on a thread of `spawn_blocking`.
+        let handle = runtime.handle().clone();
+        let _entered = handle.enter();
+        let queue = Queue::new(&client, "/jobs");
+        let mut taking = pin!(queue.take_timeout(GUARD));
+        assert!(is_pending(&mut taking));
+        let mut retries = RetryPolicy::exponential(MOMENT, MOMENT).retries();
+        drop(runtime);
+        assert!(block_on(taking).unwrap_err().is_session_over());
+        assert_eq!(block_on(retries.pause(&client, ())), Ok(()));
+    });
+}
+
+#[test]
+fn request_after_the_end_of_the_runtime_names_the_cause_and_the_remedy() {
+    on_plain_thread(|| {
+        let server = start();
+        let client = runtime().block_on(server.connect()).unwrap();
+        let error = block_on(client.exists("/")).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Closed);
+        for part in ["runtime of this client has ended", "ConnectOptions::own_thread"] {
+            assert!(error.to_string().contains(part), "{error}");
+        }
+    });
+}
+
+#[test]
+fn work_that_outlives_the_runtime_has_lost_its_locks() {
+    on_plain_thread(|| {
+        for is_multi_lock in [false, true] {
+            let (server, runtime) = (start(), runtime());
+            let mutex = Mutex::new(&runtime.block_on(server.connect()).unwrap(), LOCK);
+            let work = async { drop(runtime) };
+            let done = match is_multi_lock {
+                false => block_on(block_on(mutex.lock()).unwrap().run(work)),
+                true => {
+                    block_on(block_on(MultiLock::new().mutex(&mutex).lock()).unwrap().run(work))
+                }
+            };
+            let error = done.unwrap_err();
+            assert_eq!(error.kind(), LockErrorKind::LockLost);
+            assert!(error.to_string().contains("own_thread"), "{error}");
+        }
     });
 }

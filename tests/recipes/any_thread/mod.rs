@@ -2,6 +2,7 @@
 //! their own. These tests run only on our server.
 
 mod ended;
+mod other_runtime;
 mod own_thread;
 mod servers;
 

@@ -12,20 +12,23 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use futures::executor::block_on;
 use futures::future::{Either, select};
+use znode::proto::OpCode;
 use znode::{
     AddWatchMode, ConnectOptions, Connecting, Connector, ErrorKind, HostPort, State, Supervisor,
     TcpConnector, Version, WatchUpdate,
 };
-use znode_recipes::{GuardState, LeaderLatch, LeaderSelector, LockOptions, LostReason, Mutex};
+use znode_recipes::{
+    Group, GuardState, LeaderLatch, LeaderSelector, LockOptions, LostReason, Mutex,
+};
 use znode_testing::TestingServer;
 use znode_tests::catalogue::USES;
-use znode_tests::support::in_time;
+use znode_tests::support::{Wire, in_time};
 
 use super::{MOMENT, connect, on_plain_thread, runtime, start};
 use crate::fixture::LOCK;
 
-/// How long the drop of the last handle waits at most.
-const WAIT_MAX: Duration = Duration::from_millis(200);
+/// How long the drop of the last handle waits for tasks, before it closes the session itself.
+const WAIT_MAX: Duration = Duration::from_millis(150);
 
 /// How often a test tries to close a session within that time. A busy machine can be too slow.
 const ATTEMPTS_MAX: usize = 20;
@@ -282,5 +285,20 @@ fn thread_ends_if_the_client_cannot_connect() {
         let error = block_on(options.connect(&server.connect_string())).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Unreachable);
         assert!(threads.iter().count() > 0);
+    });
+}
+
+#[test]
+fn last_drop_sends_the_close_even_if_no_reply_arrives_in_time() {
+    on_plain_thread(|| {
+        let was_sent = (0..ATTEMPTS_MAX).any(|_| {
+            let (server, wire) = (start(), Wire::tcp());
+            let client = connect(&server, ConnectOptions::new().connector(wire.clone()));
+            let member = block_on(Group::new(&client, "/workers").join("one", "")).unwrap();
+            wire.hold_replies();
+            drop((client, member));
+            wire.count(OpCode::CloseSession) == 1
+        });
+        assert!(was_sent);
     });
 }

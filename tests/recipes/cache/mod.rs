@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::{FutureExt, StreamExt};
 use tokio::runtime::{Builder, Runtime};
 use znode::proto::OpCode;
+use znode::task::{Hooks, replace_hooks};
 use znode::{
     Acl, Client, ConnectOptions, CreateMode, ErrorKind, Op, State, Version, WatcherType, Zxid,
 };
@@ -349,6 +350,9 @@ fn the_method_current_never_returns_outdated_data() {
         (fixture, client, other)
     });
     // The cache's task runs only in its own runtime, and the client's task only in the other one.
+    // Moves the task of the cache into the runtime in which it is started.
+    let wrap = |task| tokio::spawn(task).map(Result::unwrap).boxed();
+    let hooks = replace_hooks(Some(Hooks { wrap, link: |options, _| options, on_error: || {} }));
     let starting = cache_runtime.spawn(Cache::tree(&client, ROOT).start());
     let cache = loop {
         client_runtime.block_on(soon(client.sync("/"))).unwrap();
@@ -357,6 +361,7 @@ fn the_method_current_never_returns_outdated_data() {
             break cache_runtime.block_on(starting).unwrap().unwrap();
         }
     };
+    replace_hooks(hooks);
     let current = |path| cache.current(path).unwrap();
     assert_eq!(*current(ROOT).unwrap().node.unwrap().data, *ROOT.as_bytes());
     let stat = client_runtime.block_on(async {

@@ -93,28 +93,25 @@ fn now() -> Instant {
 /// Clones of a cache may be used in other runtimes.
 #[test]
 fn a_cache_fails_when_its_tokio_runtime_ends() {
-    let client_runtime =
-        Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let cache_runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-    let (fixture, client) = client_runtime.block_on(async {
-        let fixture = Fixture::start().await;
-        let client = fixture.connect().await;
-        make(&client, &[ROOT]).await;
-        (fixture, client)
-    });
-    let cache = cache_runtime.block_on(soon(Cache::node(&client, ROOT).start())).unwrap();
-    let dropped = cache_runtime.block_on(soon(Cache::node(&client, ROOT).start())).unwrap();
+    let runtime = || Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let (lasting, short) = (runtime(), runtime());
+    let fixture = lasting.block_on(Fixture::start());
+    let (client, reader) = (lasting.block_on(fixture.connect()), short.block_on(fixture.connect()));
+    short.block_on(make(&reader, &[ROOT]));
+    let cache = short.block_on(soon(Cache::node(&reader, ROOT).start())).unwrap();
+    let dropped = short.block_on(soon(Cache::node(&reader, ROOT).start())).unwrap();
     let mut changes = [cache.changes(), dropped.changes()];
     drop(dropped);
-    drop(cache_runtime);
-    client_runtime.block_on(async {
+    drop(short);
+    lasting.block_on(async {
         let stat = soon(client.set_data(ROOT, "new", Version::ANY)).await.unwrap();
         let error = soon(cache.get_at_least(ROOT, stat.mzxid)).await.unwrap_err();
-        assert_eq!((error.kind(), error.path()), (RecipeErrorKind::Lost, ROOT));
-        assert_eq!(cache.failure().unwrap().kind(), RecipeErrorKind::Lost);
-        assert_eq!(cache.current(ROOT).unwrap_err().kind(), RecipeErrorKind::Lost);
-        let reported = soon(changes[0].next()).await.unwrap();
-        assert_eq!(reported.unwrap_err().kind(), RecipeErrorKind::Lost);
+        assert_eq!(error.path(), ROOT);
+        let reported = soon(changes[0].next()).await.unwrap().unwrap_err();
+        for error in [error, reported, cache.failure().unwrap(), cache.current(ROOT).unwrap_err()] {
+            // tokio drops the task of the cache and that of the session in any order.
+            assert!(error.kind() == RecipeErrorKind::Lost || error.is_session_over(), "{error}");
+        }
         assert!(soon(changes[0].next()).await.is_none());
         // The stream of a cache that was dropped ends without an error.
         assert!(soon(changes[1].next()).await.is_none());

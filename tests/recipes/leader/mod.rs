@@ -443,3 +443,17 @@ async fn leader_is_deposed_before_the_next_leader_is_elected() {
     assert!(!successor.is_finished(), "the successor leads already");
     successor.await.unwrap().unwrap().release().await.unwrap();
 }
+
+#[tokio::test]
+async fn term_has_a_state_and_a_deadline_until_it_ends() {
+    let fixture = Fixture::start().await;
+    let client = &fixture.connect().await;
+    let leading = LeaderSelector::new(client, LOCK).run(|term| async move {
+        assert!(term.state().is_held());
+        assert!(term.deadline().unwrap() < client.session_valid_until());
+        ControlFlow::Break(term)
+    });
+    let term = soon(leading).await.unwrap();
+    assert!(term.state().is_lost());
+    assert_eq!(term.deadline(), None);
+}

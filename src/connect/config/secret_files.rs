@@ -1,0 +1,45 @@
+//! Reads passwords and identities from the files that settings name, such as mounted secrets.
+
+use std::fs::File;
+use std::path::Path;
+
+use super::values::{ConfigValues, Kind, SETTINGS};
+use crate::io::limited_file::read_at_most;
+
+/// The maximum number of bytes of a file with a secret. Large tokens have some thousand.
+const LEN_MAX: usize = 64 << 10;
+
+/// Returns `values` with the secrets of all files that they name. Relative paths refer to `folder`.
+///
+/// # Errors
+/// What is wrong with a file. The error does not contain the path, because a user may have written
+/// the secret in its place.
+pub(super) fn read_all(values: &ConfigValues, folder: &Path) -> Result<ConfigValues, String> {
+    let mut all = values.clone();
+    for &(setting, kind) in SETTINGS {
+        let Some(path) = values.file_of(setting) else { continue };
+        let wrong = |why: &str| format!("{}: {why}", values.name(setting));
+        let read = File::open(folder.join(path)).and_then(|file| read_at_most(file, LEN_MAX));
+        let bytes = read.map_err(|error| match std::path::absolute(folder.join(".")) {
+            Ok(folder) if path.is_relative() => {
+                wrong(&format!("cannot read the file, relative to {}: {error}", folder.display()))
+            }
+            _ => wrong(&format!("cannot read the file: {error}")),
+        })?;
+        all.set((setting, kind), &lines(&bytes, kind).map_err(wrong)?)?;
+    }
+    Ok(all)
+}
+
+/// Returns the lines that are not blank. Their spaces stay, because they may belong to a password.
+fn lines(bytes: &[u8], kind: Kind) -> Result<Vec<&str>, &'static str> {
+    let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    let text = text.ok_or("the file is in UTF-16 or another encoding; save it as UTF-8")?;
+    let lines = text.trim_start_matches('\u{feff}').split(['\r', '\n']);
+    let lines: Vec<_> = lines.filter(|line| !line.trim().is_empty()).collect();
+    match (lines.len(), kind) {
+        (0, _) => Err("the file is empty; write the secret into it, or remove the setting"),
+        (1, _) | (_, Kind::Identities) => Ok(lines),
+        _ => Err("the file has several lines; expected only the password"),
+    }
+}

@@ -1,0 +1,115 @@
+//! A timer that follows the clock of a client, and can be polled on any thread at any time.
+//!
+//! A timer of tokio panics if it is polled after its runtime has stopped, and never fires while its
+//! runtime is idle or blocked. So it is polled directly only while
+//! [that is safe](Runtime::with_timers), which is the usual case. Other callers wait for a task in
+//! the client's runtime, and for a thread that all clients share.
+
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::time::{Instant, Sleep, sleep, sleep_until};
+
+use super::own_thread::OwnThread;
+use super::runtime::Runtime;
+
+/// A future that resolves at an instant of the client's clock.
+#[must_use = "futures do nothing unless awaited"]
+pub(crate) struct Timer {
+    runtime: Runtime,
+    state: State,
+}
+
+enum State {
+    Never,
+    Unpolled(Instant),
+    Direct(Pin<Box<Sleep>>),
+    Indirect(Pin<Box<dyn Future<Output = ()> + Send + Sync>>),
+    Elapsed,
+}
+
+impl Timer {
+    pub(crate) fn at(runtime: &Runtime, at: Instant) -> Self {
+        Self { runtime: runtime.clone(), state: State::Unpolled(at) }
+    }
+
+    /// Returns a timer that fires after `duration`. Without one, it waits until it is reset.
+    #[inline]
+    pub(crate) fn after(runtime: &Runtime, duration: Option<Duration>) -> Self {
+        let mut timer = Self { runtime: runtime.clone(), state: State::Never };
+        if let Some(duration) = duration {
+            timer.reset(duration);
+        }
+        timer
+    }
+
+    /// Makes the timer fire after `duration` from now, or never if that is too long for the clock.
+    pub(crate) fn reset(&mut self, duration: Duration) {
+        self.state = self.runtime.now().checked_add(duration).map_or(State::Never, State::Unpolled);
+    }
+}
+
+impl Future for Timer {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let Self { runtime, state } = &mut *self;
+        loop {
+            *state = match state {
+                State::Never => return Poll::Pending,
+                State::Unpolled(at) => {
+                    let _entered = runtime.enter();
+                    State::Direct(Box::pin(sleep_until(*at)))
+                }
+                // A runtime that stops wakes the callers of all its timers.
+                State::Direct(timer) => match runtime.with_timers(|| timer.as_mut().poll(cx)) {
+                    Some(polled) => return polled,
+                    None => State::Indirect(Box::pin(indirect(runtime.clone(), timer.deadline()))),
+                },
+                State::Indirect(waiting) => {
+                    ready!(waiting.as_mut().poll(cx));
+                    State::Elapsed
+                }
+                State::Elapsed => return Poll::Ready(()),
+            };
+        }
+    }
+}
+
+/// Waits until `at`, without polling a timer of the client's runtime.
+async fn indirect(runtime: Runtime, at: Instant) {
+    let left = || at.saturating_duration_since(runtime.now());
+    // Only a task notices that a paused clock has advanced.
+    let mut task = runtime.spawn_owned(async move { sleep_until(at).await });
+    let by_thread = async { while sleep_in_real_time(left()).await && !left().is_zero() {} };
+    let has_stopped = tokio::select! {
+        biased;
+        ended = &mut task => ended.is_err(),
+        () = by_thread, if !runtime.is_current() => false,
+    };
+    if has_stopped {
+        sleep_in_real_time(left()).await;
+    }
+}
+
+/// Waits on the thread that all clients share. Returns `false` at once if the operating system
+/// refuses to start it, because a caller must not wait longer than it has allowed.
+async fn sleep_in_real_time(duration: Duration) -> bool {
+    static SHARED: OnceLock<Arc<OwnThread>> = OnceLock::new();
+
+    let thread = match SHARED.get().cloned().map_or_else(|| OwnThread::start("znode-timers"), Ok) {
+        Ok(thread) => SHARED.get_or_init(|| thread),
+        Err(error) => {
+            tracing::error!(%error, "cannot start a thread for the timers of this caller");
+            return false;
+        }
+    };
+    let timer = {
+        let _entered = thread.handle.enter();
+        sleep(duration)
+    };
+    timer.await;
+    true
+}
