@@ -224,6 +224,10 @@ pub enum InvalidConnectString {
     /// The text after the hosts is not a path.
     #[error("chroot: {0}")]
     Chroot(#[source] InvalidPath),
+    /// The chroot is a valid path, but has text that was hardly meant to belong to it.
+    #[doc(hidden)]
+    #[error("the chroot {0:?} {1}; if the node really has this name, use with_chroot")]
+    MistypedChroot(String, &'static str),
 }
 
 impl FromStr for ConnectString {
@@ -252,6 +256,9 @@ impl ConnectString {
             Some("") => "/",
             Some(shorter) => shorter,
         };
+        if let Some(mistake) = mistake_in_chroot(chroot) {
+            return Err(InvalidConnectString::MistypedChroot(chroot.to_owned(), mistake));
+        }
         let chroot = Path::parse(chroot).map_err(InvalidConnectString::Chroot)?;
         let mut scheme = Scheme::Tcp;
         let hosts = hosts
@@ -290,6 +297,22 @@ fn chroot_at(text: &str) -> Option<usize> {
         }
         from = at + "//".len();
     }
+}
+
+/// Returns what is wrong with a chroot that would separate a client from the others, and from their
+/// locks. It is refused and not corrected, because running programs may use it.
+fn mistake_in_chroot(chroot: &str) -> Option<&'static str> {
+    if chroot.ends_with(|c: char| c.is_whitespace() || c == ',') || chroot.contains(" #") {
+        return Some("ends with a space, a comma or a comment; remove that");
+    }
+    let (first, rest) = chroot.split_once(',')?;
+    let is_server = |item: &str| {
+        let (host, path) = item.split_at(chroot_at(item).unwrap_or(item.len()));
+        let is_repeated = path.trim_end_matches('/') == first.trim_end().trim_end_matches('/');
+        (is_repeated || host.contains(':')) && parse_server(host, &mut Scheme::Tcp).is_ok()
+    };
+    let mistake = "contains a server; write the chroot once, after the last server";
+    rest.split(',').map(str::trim).any(is_server).then_some(mistake)
 }
 
 /// Parses one server of a connect string. A server without a scheme gets `scheme`, the one of the

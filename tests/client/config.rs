@@ -1,5 +1,6 @@
 //! Servers, options and credentials from a configuration, and from environment variables.
 
+use std::fs;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -73,6 +74,13 @@ fn wrong_settings_are_refused_by_both_sources_without_their_values() {
         ("localhost", "session_timeout", json!("0s"), "from 1ms to 24d"),
         ("localhost", "connect_timeout", json!("25d"), "from 1ms to 24d"),
         ("localhost", "tick_time", json!("hidden"), "expected a duration"),
+        ("localhost", "tick_time", json!(500), "unlike in zoo.cfg"),
+        ("localhost", "connect", json!("localhost/app "), "ends with a space"),
+        ("localhost", "connect", json!("localhost/app # live"), "a comment"),
+        ("localhost", "connect", json!("localhost/app,localhost/app"), "write the chroot once"),
+        ("localhost", "connect", json!("localhost/app, localhost:2"), "write the chroot once"),
+        ("localhost", "sasl_password_file", json!("hidden"), "set both"),
+        ("tls://localhost", "tls_password_file", json!("hidden"), "has no effect without"),
         ("localhost", "create_chroot", json!("yes"), "expected true or false"),
         ("localhost", "request_len_max", json!(-1), "expected a number of bytes"),
         ("localhost", "auth", json!("hidden"), "expected scheme:credentials"),
@@ -102,6 +110,8 @@ fn value_of_a_wrong_type_is_refused_without_being_quoted() {
     for (text, part) in [
         (r#"{"sasl_password": 4711}"#, "sasl_password: expected a text"),
         (r#"{"auth": ["digest:a:4711", 4711]}"#, "auth: expected a text"),
+        (r#"{"sasl_password=4711": null}"#, "sasl_password…: unknown setting"),
+        (r#"{"connect": "a", "auth": "a:4711", "auth_file": "b"}"#, "remove one of them"),
         (r#"{"tls_roots": ""}"#, "tls_roots is empty"),
         (r#"{"auth": {"digest": "a:4711"}}"#, "auth: expected a text"),
         (r#"{"auth": "digest:a:4711", "auth": null}"#, "auth is set twice"),
@@ -118,6 +128,7 @@ fn empty_settings_and_foreign_variables_are_ignored() {
         ("ZNODE_CONNECT", "localhost\r\n"),
         ("ZNODE_SESSION_TIMEOUT", "\n"),
         ("ZNODE_AUTH", ""),
+        ("ZNODE_TLS", ""),
         ("ZNODE_CONFIG", "ensembles.toml"),
         ("ZNODE_LOCK_TOKEN", "7"),
         ("CONNECT", "other"),
@@ -144,4 +155,70 @@ fn debug_output_of_a_configuration_hides_its_secrets() {
     .unwrap();
     let shown = format!("{config:?} {:?}", config.options());
     assert!(shown.contains("own.p12") && !shown.contains("hidden"), "{shown}");
+}
+
+#[test]
+fn chroot_may_contain_spaces_and_commas() {
+    for connect in ["localhost:1/my app", "localhost:1/eu,us/app", "localhost:1/a#1"] {
+        assert_eq!(from_vars(&json!({ "connect": connect })).unwrap().connect_string(), connect);
+    }
+}
+
+#[tokio::test]
+async fn identity_is_the_same_however_its_text_was_saved() {
+    let fixture = Fixture::start().await;
+    let owner = fixture.connect_with(ConnectOptions::new().auth("digest", "ann:pä ss ")).await;
+    let acl = [Acl::creator_all()];
+    soon(owner.create_with_acl("/hers", "", CreateMode::Persistent, &acl)).await.unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let read_with = async |key: &str, value: &str| {
+        let settings = json!({ "connect": fixture.connect_string(), key: value });
+        for config in [from_json(&settings), from_vars(&settings)] {
+            let client = soon(config.unwrap().relative_to(folder.path()).connect()).await.unwrap();
+            soon(client.get_data("/hers")).await.unwrap();
+        }
+    };
+    for (before, after) in [("", "\n"), ("", ""), ("\u{feff}", "\r\n\r\n"), ("\n  ", "\r")] {
+        let text = format!("{before}digest:ann:pä ss {after}");
+        read_with("auth", &text).await;
+        fs::write(folder.path().join("auth"), text).unwrap();
+        read_with("auth_file", "auth").await;
+    }
+    fs::write(folder.path().join("auth"), "digest:bob:x\n \ndigest:ann:pä ss \n").unwrap();
+    read_with("auth_file", "auth").await;
+}
+
+#[tokio::test]
+async fn unusable_file_with_a_secret_is_refused_without_its_name_or_content() {
+    let fixture = Fixture::start().await;
+    let folder = tempfile::tempdir().unwrap();
+    for (key, content, part) in [
+        ("auth_file", None, "cannot read the file, relative to"),
+        ("auth_file", Some(&b"\r\n"[..]), "the file is empty"),
+        ("auth_file", Some(b"hidden"), "expected SCHEME:CREDENTIALS"),
+        ("auth_file", Some(b"\xff\xfea\0:\0b\0"), "save it as UTF-8"),
+        ("auth_file", Some(&b"a:hidden".repeat(10_000)), "more than the 65536 bytes"),
+        ("sasl_password_file", Some(b"hidden\nhidden"), "several lines"),
+    ] {
+        if let Some(content) = content {
+            fs::write(folder.path().join("hidden"), content).unwrap();
+        }
+        let user = key.starts_with("sasl").then_some("bob");
+        let settings = json!({ "connect": fixture.address(), "sasl_user": user, key: "hidden" });
+        let config = from_json(&settings).unwrap().relative_to(folder.path());
+        let started = Supervisor::start(config.options(), config.connect_string());
+        for error in [started.unwrap_err(), soon(config.connect()).await.unwrap_err()] {
+            assert_eq!(error.kind(), ErrorKind::InvalidConfig);
+            assert!(error.to_string().contains(key) && error.to_string().contains(part), "{error}");
+            assert!(!format!("{error:?} {config:?}").contains("hidden"), "{error}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn refusal_of_an_identity_without_a_scheme_names_the_setting() {
+    let fixture = Fixture::start().await;
+    let config = from_vars(&json!({ "connect": fixture.address(), "auth": "ann:hidden" }));
+    let error = soon(config.unwrap().connect()).await.unwrap_err().to_string();
+    assert!(error.contains("ZNODE_AUTH; expected SCHEME:") && !error.contains("hidden"), "{error}");
 }

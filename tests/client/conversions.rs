@@ -2,9 +2,10 @@
 
 use std::error::Error as _;
 use std::io;
+use std::time::Duration;
 
 use znode::{CreateMode, Error, ErrorKind, InvalidPath, Outcome, Zxid};
-use znode_recipes::RecipeError;
+use znode_recipes::{LockError, LockErrorKind, Mutex, Queue, RecipeError};
 
 use crate::fixture::{Fixture, soon};
 
@@ -85,4 +86,24 @@ async fn constructed_error_equals_that_of_a_server() {
     assert_eq!(format!("{made} {made:?}"), format!("{real} {real:?}"));
     let expired = Error::new(ErrorKind::SessionExpired, "create", Outcome::NotSent);
     assert!(RecipeError::from(expired).is_session_over());
+}
+
+#[tokio::test]
+async fn errors_of_recipes_convert_to_io_errors() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    let invalid = io::Error::from(soon(Queue::new(&client, "relative").put("")).await.unwrap_err());
+    assert_eq!(invalid.kind(), io::ErrorKind::InvalidInput);
+    assert_eq!(invalid.downcast::<RecipeError>().unwrap().outcome(), Outcome::NotSent);
+
+    let guard = soon(Mutex::new(&client, "/lock").lock()).await.unwrap();
+    let rival = Mutex::new(&fixture.connect().await, "/lock").lock_within(Duration::ZERO);
+    assert_eq!(io::Error::from(soon(rival).await.unwrap_err()).kind(), io::ErrorKind::TimedOut);
+    let write =
+        async || io::Error::from(soon(guard.client().delete("/none", None)).await.unwrap_err());
+    assert_eq!(write().await.kind(), io::ErrorKind::NotFound);
+    soon(client.delete(guard.path(), None)).await.unwrap();
+    let lost = write().await;
+    assert_eq!(lost.kind(), io::ErrorKind::Other);
+    assert_eq!(lost.downcast::<LockError>().unwrap().kind(), LockErrorKind::LockLost);
 }

@@ -214,3 +214,19 @@ fn users_of_digest_md5_cause_a_note_in_fips_mode() {
         assert!(notes.contains("3.9.6") && notes.contains("fips-mode=false"), "{notes}");
     }
 }
+
+#[tokio::test]
+async fn password_is_read_from_its_file_for_each_client() {
+    let server = bobs_server(&[]).await;
+    let folder = TempDir::new().unwrap();
+    let config = znode::ConnectConfig::from_vars([
+        ("ZNODE_CONNECT", &server.address[..]),
+        ("ZNODE_SASL_USER", "bob"),
+        ("ZNODE_SASL_PASSWORD_FILE", "password"),
+    ]);
+    let config = config.unwrap().relative_to(folder.path());
+    fs::write(folder.path().join("password"), "former\n").unwrap();
+    assert_eq!(soon(config.connect()).await.unwrap_err().kind(), ErrorKind::AuthFailed);
+    fs::write(folder.path().join("password"), "secret\n").unwrap();
+    soon(config.connect()).await.unwrap();
+}
