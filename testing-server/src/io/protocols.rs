@@ -12,7 +12,6 @@ use super::framing::{self, Next};
 use crate::core::admin::Word;
 use crate::core::input::{ConnId, Input};
 use crate::core::refusal::Refusal;
-use crate::core::tree::prefetch::PREFETCH_MAX;
 use crate::ensemble::election::mesh;
 use crate::ensemble::zab::stream;
 
@@ -115,13 +114,7 @@ fn client_frames<'a>(
     mut bytes: &'a [u8],
 ) -> &'a [u8] {
     let len_max = engine.core.replica.settings.rules.frame_len_max;
-    let mut prefetched = 0;
     loop {
-        if prefetched == 0 {
-            engine.core.replica.prefetch(bytes);
-            prefetched = PREFETCH_MAX;
-        }
-        prefetched -= 1;
         match framing::next(bytes, *fresh, len_max) {
             Next::Frame(frame, rest) => {
                 *fresh = false;

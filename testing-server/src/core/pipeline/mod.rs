@@ -31,7 +31,6 @@ mod intake;
 pub(crate) mod local;
 pub(crate) mod order;
 pub(crate) mod outstanding;
-mod prefetch;
 pub(crate) mod prepare;
 pub(crate) mod queue;
 pub(crate) mod read;

@@ -4,7 +4,6 @@
 //! |---|---|
 //! | [`node`] | one node, its data and its `Stat` |
 //! | [`slab`], [`index`] | nodes by number, and the index from paths to numbers |
-//! | [`prefetch`] | loads the nodes of the next requests into the processor's caches |
 //! | [`quota`] | limits and usage of subtrees |
 //! | [`ephemerals`], [`containers`] | ephemeral nodes, containers, and nodes with a time to live |
 //! | [`acl_cache`] | access control lists, each stored once |
@@ -23,7 +22,6 @@ pub(crate) mod ephemerals;
 pub(crate) mod freeze;
 pub(crate) mod index;
 pub(crate) mod node;
-pub(crate) mod prefetch;
 pub(crate) mod quota;
 pub(crate) mod restore;
 pub(crate) mod slab;

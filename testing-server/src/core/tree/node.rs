@@ -51,14 +51,6 @@ impl Image {
         &self.bytes[..self.path_len()]
     }
 
-    /// Reads the bytes at these offsets. This loads them into the processor's caches.
-    pub(super) fn touch(&self, places: [usize; 3]) -> i32 {
-        places
-            .iter()
-            .filter_map(|at| self.bytes.get(*at))
-            .fold(0, |seen, byte| seen ^ i32::from(*byte))
-    }
-
     /// Returns the data; `None` means null.
     pub(crate) fn data(&self) -> Option<&[u8]> {
         (self.path_len & NULL == 0).then(|| &self.bytes[self.path_len()..])
