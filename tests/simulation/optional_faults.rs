@@ -221,6 +221,15 @@ fn server_joins_after_all_members_that_it_knew_have_left() {
     assert_eq!(faults.len(), 8);
 }
 
+/// The paused leader has not noticed that its follower has lost its data.
+#[test]
+fn server_leaves_only_after_a_wiped_one_has_its_data_again() {
+    use Fault::{Leave, MendAll, Pause, Wipe};
+    let plan = [Pause(3), Wipe(1), Leave(3), MendAll];
+    let faults = injected(1, Faults::plan((1..).map(|step| 4 * step * SECOND).zip(plan)));
+    assert_eq!(faults.len(), 4);
+}
+
 #[test]
 fn optional_faults_shrink_and_show_in_the_timeline() {
     let plan = [

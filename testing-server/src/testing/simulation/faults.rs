@@ -104,8 +104,8 @@ pub enum Fault {
     /// Does the same as [`WipeAll`](Self::WipeAll), but the servers start with the data of the last
     /// [`Backup`](Self::Backup). Has no effect without a backup.
     Restore,
-    /// Removes a server from the configuration as soon as there is a leader, and then stops it. Has
-    /// no effect on the only voter.
+    /// Removes a server from the configuration as soon as there is a leader and most other voters
+    /// have their data, and then stops it. Has no effect on the only voter.
     Leave(u64),
     /// Starts a server that has [left](Self::Leave) without its data, and adds it to the
     /// configuration in its former role. Members change one after the other.

@@ -86,12 +86,8 @@ impl Operator {
     /// Removes the data of one server, unless the others could not give it back.
     pub(super) async fn wipe(&self, cluster: &TestingCluster, id: u64) -> io::Result<()> {
         let _servers = self.servers.lock().await;
-        let has_data = |other: &u64| {
-            let engine = cluster.server(*other).shared().lock();
-            *other != id && engine.core.peer.as_ref().is_some_and(|peer| peer.state.is_trusted)
-        };
         let voters = cluster.voters();
-        if voters.iter().copied().filter(has_data).count() * 2 <= voters.len() {
+        if others_with_data(cluster, id) * 2 <= voters.len() {
             return Ok(());
         }
         let server = cluster.server(id);
@@ -113,6 +109,9 @@ impl Operator {
 
     /// Removes a member from the configuration, and stops it.
     pub(super) async fn leave(&self, cluster: &TestingCluster, id: u64) {
+        // A configuration without a quorum of voters with data could never elect a leader.
+        let others = cluster.voters().into_iter().filter(|other| *other != id).count();
+        cluster.until(|| others == 0 || others_with_data(cluster, id) * 2 > others).await;
         let is_observer = cluster.observers().contains(&id);
         // The leader refuses to remove the only voter, or if the members must not change.
         if cluster.remove(id).await.is_ok() {
@@ -176,6 +175,15 @@ fn subtree(replica: &Replica, path: &str) -> Vec<String> {
         paths.extend((path != "/").then_some(path));
     }
     paths
+}
+
+/// Returns how many voters other than `id` have the data of the ensemble.
+fn others_with_data(cluster: &TestingCluster, id: u64) -> usize {
+    let has_data = |other: &u64| {
+        let engine = cluster.server(*other).shared().lock();
+        *other != id && engine.core.peer.as_ref().is_some_and(|peer| peer.state.is_trusted)
+    };
+    cluster.voters().into_iter().filter(has_data).count()
 }
 
 /// Returns the leader with the newest epoch that is running.
