@@ -14,7 +14,7 @@ use super::output::{Answer, Cause, Failure, Notice, Outbox, Output, Unconfirmed}
 use super::pending::Sent;
 use super::replay;
 use crate::proto::replies::{Create2Reply, PathReply};
-use crate::proto::requests::CreateRequest;
+use crate::proto::requests::{CreateRequest, WatchesRequest};
 use crate::proto::{Decoder, ErrorCode, JutePut, OpCode, SessionId, Stat, Version, Zxid};
 use crate::types::moment::Moment;
 
@@ -140,6 +140,13 @@ impl<R> Session<R> {
             }
             (OpCode::RemoveWatches, ErrorCode::MarshallingError) => {
                 self.removed_otherwise(sent, out)
+            }
+            (OpCode::RemoveWatches, ErrorCode::ThrottledOp) => {
+                let asked = sent.body.as_ref().and_then(|body| Decoder::new(body).read().ok());
+                if let Some(WatchesRequest { path, kind }) = asked {
+                    self.watches.note_throttled(&path, kind);
+                }
+                Some(sent)
             }
             // The server is closing the connection, so further requests on it would be lost.
             // ClickHouse Keeper may keep it, and would end the session with it.

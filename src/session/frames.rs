@@ -243,6 +243,16 @@ impl<R> Session<R> {
             self.validity.answered(now, sent_at);
             self.last_ping = now.since(sent_at);
         }
+        self.repeat_throttled_removal();
+    }
+
+    /// Requests one discarded removal of a watch again. That happens only after the server has
+    /// answered something else, so an overloaded server gets few of them.
+    #[inline]
+    fn repeat_throttled_removal(&mut self) {
+        if let Some(removal) = self.watches.take_throttled() {
+            self.remove_at_server(Some(removal), None);
+        }
     }
 
     pub(super) fn authenticated(&mut self, now: Moment, header: ReplyHeader, out: &mut Outbox<R>) {
@@ -289,6 +299,9 @@ impl<R> Session<R> {
         frame.advance(ReplyHeader::LEN);
         let ReplyHeader { xid, zxid, error: code } = header;
         let answer = Answer { xid, zxid, code, body: frame };
+        if code != ErrorCode::ThrottledOp {
+            self.repeat_throttled_removal();
+        }
         if sent.is_plain() && code != ErrorCode::Unimplemented {
             if let Some(reply) = sent.reply {
                 out.push(Output::Reply(reply, Ok(answer)));

@@ -39,6 +39,8 @@ pub(super) struct Watches {
     /// The one-shot watches that no watcher needs, and whose removal at the server waits for the
     /// end of a persistent watch at the same path.
     postponed: BTreeSet<(Arc<str>, Slot)>,
+    /// The watches whose removal an overloaded server has discarded.
+    throttled: Vec<(Arc<str>, Slot)>,
     /// The number of watchers whose requests have no answer yet.
     unanswered: usize,
     /// Whether there has ever been a recursive watch. If not, an event can only trigger watches at
@@ -195,6 +197,25 @@ impl Watches {
             was_postponed.then(|| self.abandoned(&path, slot)).flatten()
         };
         [Slot::Data, Slot::Child].into_iter().filter_map(removal).collect()
+    }
+
+    /// Records that an overloaded server has discarded the removal of the watches of a type.
+    pub(super) fn note_throttled(&mut self, path: &str, kind: i32) {
+        let slots = [Slot::Data, Slot::Child, Slot::Persistent, Slot::PersistentRecursive];
+        let is_meant =
+            |slot: &Slot| [slot.watcher_type().code(), WatcherType::Any.code()].contains(&kind);
+        self.throttled.extend(slots.into_iter().filter(is_meant).map(|slot| (path.into(), slot)));
+    }
+
+    /// Returns a discarded removal whose watch the client still does not need.
+    #[inline]
+    pub(super) fn take_throttled(&mut self) -> Option<Removal> {
+        loop {
+            let (path, slot) = self.throttled.pop()?;
+            if let Some(removal) = self.abandoned(&path, slot) {
+                return Some(removal);
+            }
+        }
     }
 
     /// Returns the watch to remove at the server, if the client does not need the watch `slot` at

@@ -63,6 +63,21 @@ fn old_watch_is_removed_before_a_new_watch_is_set() {
 }
 
 #[test]
+fn throttled_removal_is_repeated_unless_the_watch_is_needed_again() {
+    for (path, repeated) in [("/a", &[][..]), ("/b", &[(4, OpCode::RemoveWatches)])] {
+        let mut pair = Pair::connected();
+        pair.watch(1, "/a", Want::Data, "r");
+        pair.answer(1, 5, ErrorCode::Ok);
+        pair.step(Input::Unwatch(WatcherId(1), None));
+        pair.answer(2, 5, ErrorCode::ThrottledOp);
+        pair.watch(2, path, Want::Data, "s");
+        assert_eq!(pair.requests().len(), 3);
+        pair.answer(3, 5, ErrorCode::Ok);
+        assert_eq!(pair.requests(), repeated);
+    }
+}
+
+#[test]
 fn caller_gets_an_answer_when_the_server_has_removed_the_watch() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Persistent, "r");
