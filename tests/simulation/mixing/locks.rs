@@ -213,7 +213,12 @@ fn check_death(program: &Program, guard: &Guard, hold: &Hold<'_>) {
             let name = death.holder().path().rsplit('/').next().unwrap();
             let is_released = endings.released.contains(&format!("{ROOT}{MUTEX}/{name}"));
             let is_restored = facts.is_rebuilt_since(Duration::ZERO);
-            assert!(!is_released || is_restored, "an orderly release is reported as a death");
+            // After a lost reply, `release` takes the operator's deletion for its own.
+            let is_deleted = facts.is_deleted(&format!("{ROOT}{MUTEX}/{name}"));
+            assert!(
+                !is_released || is_restored || is_deleted,
+                "an orderly release is reported as a death"
+            );
         }
         None => assert!(
             before.is_none_or(|(_, started)| facts.is_rebuilt_since(started))

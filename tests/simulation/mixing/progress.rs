@@ -52,11 +52,13 @@ pub(super) async fn rush(program: &Program) -> Option<()> {
     };
     program.lock_call(call(0)).await?;
     world.apply(Fault::SlowLink(program.number, ROUND_TRIP / 2)).await;
+    let height = program.now() + CALLS / 2 * gap + 4 * ROUND_TRIP;
     let connection = client.liveness().0;
-    let results = join_all((0..CALLS).map(call)).await;
+    let results =
+        join_all((0..CALLS).map(async |number| (call(number).await, program.now()))).await;
     let is_connected = connection.state == State::Connected && client.liveness().0 == connection;
     world.apply(Fault::MendLink(program.number)).await;
-    let is_granted = results[results.len() / 2..].iter().any(|result| matches!(result, Ok(true)));
+    let is_granted = results.iter().any(|(result, at)| matches!(result, Ok(true)) && *at >= height);
     assert!(is_granted || !is_connected, "a free lock is granted to no call of a rush");
     program.count_use();
     Some(())
