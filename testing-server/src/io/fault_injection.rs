@@ -68,10 +68,10 @@ impl Engine {
         self.outbox.losses.cancel();
     }
 
-    /// Returns the writes that the server has applied since the previous call.
+    /// Returns the writes that the server has applied.
     #[cfg(feature = "simulation")]
-    pub(crate) fn take_writes(&mut self) -> Vec<crate::Write> {
-        self.outbox.writes.take()
+    pub(crate) fn writes(&mut self) -> &mut crate::core::writes::Writes {
+        &mut self.outbox.writes
     }
 
     /// Returns the number of lost replies.

@@ -31,7 +31,7 @@ pub(super) struct Committed<'a> {
 impl Facts {
     pub(super) fn new(world: World) -> Self {
         // Starts the recording.
-        world.take_writes();
+        world.take_writes(0);
         let (committed, history, deleted) = Default::default();
         Self { world, committed, history, deleted }
     }
@@ -44,7 +44,7 @@ impl Facts {
     /// Returns all committed writes, unless the ensemble was wiped or restored.
     pub(super) fn history(&self) -> Option<MutexGuard<'_, History>> {
         let mut history = locked(&self.history);
-        history.extend(self.world.take_writes());
+        history.extend(self.world.take_writes(0));
         (!self.is_rebuilt_since(Duration::ZERO)).then_some(history)
     }
 

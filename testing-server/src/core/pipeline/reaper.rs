@@ -78,10 +78,13 @@ impl crate::core::ServerCore {
         self.replica.now = now;
         let crate::core::role::Route::Sequence(mut sequencer) = self.route() else { return false };
         let nobody = SessionId::NONE;
+        let mut proposed = None;
         let outcome = sequencer.add_transaction(None, Xid(0), nobody, out, |sequencer, zxid| {
+            proposed = Some(zxid);
             let deleted = sequencer.preparer(nobody, zxid, &[]).delete_as_operator(path);
             deleted.unwrap_or_else(Change::Error)
         });
+        out.writes.forced.extend(proposed);
         self.step_down_if_exhausted(outcome, out);
         true
     }

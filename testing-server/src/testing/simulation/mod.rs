@@ -1,6 +1,7 @@
 //! Deterministic simulation: servers, real clients, the user's tasks and injected faults run in one
 //! thread and in virtual time, and everything follows from one seed.
 
+mod eras;
 mod exploration;
 mod faults;
 mod hooks;

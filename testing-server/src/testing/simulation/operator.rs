@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use znode::Zxid;
 
+use super::eras::Eras;
 use crate::core::Replica;
 use crate::core::log::snapshot::Snapshot;
 use crate::ensemble::quorum::Quorums;
@@ -22,6 +23,7 @@ pub(super) struct Operator {
     /// Held during a change of the members. Changes get it in the order in which they ask.
     pub(super) members: tokio::sync::Mutex<()>,
     state: Mutex<State>,
+    eras: Mutex<Eras>,
 }
 
 #[derive(Debug, Default)]
@@ -40,6 +42,10 @@ struct Backup {
 impl Operator {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn eras(&self) -> MutexGuard<'_, Eras> {
+        self.eras.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Copies the data of the server that has applied the most transactions.
@@ -77,6 +83,7 @@ impl Operator {
             };
             server.replace_data(replica, None);
         }
+        self.eras().begin(cluster);
         for server in running {
             server.restart().await?;
         }
@@ -166,7 +173,7 @@ pub(super) fn delete(cluster: &TestingCluster, path: &str) -> Vec<String> {
 
 /// Returns the paths of a node and its descendants, each before its children, except for the root
 /// and ZooKeeper's own nodes.
-fn subtree(replica: &Replica, path: &str) -> Vec<String> {
+pub(super) fn subtree(replica: &Replica, path: &str) -> Vec<String> {
     let (mut paths, mut next) = (Vec::new(), vec![path.to_owned()]);
     while let Some(path) = next.pop() {
         let is_own = path.split('/').nth(1) == Some("zookeeper");

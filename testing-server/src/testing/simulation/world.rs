@@ -16,6 +16,7 @@ use znode::Random;
 use znode::task::boxed_task;
 use znode::{Client, ConnectOptions, HostPort, Zxid};
 
+use super::eras::EraConnector;
 use super::exploration::{Explorer, split_host};
 use super::faults::Fault;
 use super::journal::Journal;
@@ -65,8 +66,6 @@ struct State {
     injected: Vec<(Duration, Fault)>,
     /// The planned faults injected so far.
     happened: Vec<(Duration, Fault)>,
-    /// The newest transaction that [`World::take_writes`] has returned.
-    last_write: Zxid,
     is_over: bool,
 }
 
@@ -100,7 +99,6 @@ impl World {
             member_changes: Vec::new(),
             injected: Vec::new(),
             happened: Vec::new(),
-            last_write: Zxid::ZERO,
             is_over: false,
         };
         let (journal, state) = (Arc::new(Journal::new(recording, explorer)), Mutex::new(state));
@@ -415,29 +413,33 @@ impl World {
         self.lock().injected.clone()
     }
 
-    /// Returns the writes that the ensemble has committed since the previous call, in order. The
-    /// first call starts the recording. After [`Fault::WipeAll`] or [`Fault::Restore`], writes are
-    /// missing, because zxids repeat.
+    /// Returns the writes that the ensemble has committed in an era since the previous call, in
+    /// order. The first call starts the recording. Each [`Fault::WipeAll`] or [`Fault::Restore`]
+    /// begins a new era, in which zxids repeat.
     ///
     /// This method is for the project's own tests, and outside semver.
     #[doc(hidden)]
-    pub fn take_writes(&self) -> Vec<Write> {
-        let (cluster, mut all) = (self.cluster(), Vec::<(Zxid, u64, Write)>::new());
-        for id in cluster.ids() {
-            let writes = cluster.server(id).shared().lock().take_writes();
-            all.extend(writes.into_iter().map(|write| (write.zxid, id, write)));
-        }
-        // A server that has received a snapshot lacks some transactions. Each one is taken from the
-        // first server that has applied it.
-        all.sort_by_key(|(zxid, id, _)| (*zxid, *id));
-        let (mut state, mut source) = (self.lock(), None);
-        let new = all.into_iter().filter(|(zxid, id, _)| {
-            if *zxid > state.last_write {
-                (state.last_write, source) = (*zxid, Some((*zxid, *id)));
-            }
-            source == Some((*zxid, *id))
-        });
-        new.map(|(_, _, write)| write).collect()
+    pub fn take_writes(&self, era: usize) -> Vec<Write> {
+        self.inner.operator.eras().take(self.cluster(), era)
+    }
+
+    /// Returns the number of the present era, and the last transaction of its restored data. The
+    /// writes of the era begin with one for each restored node.
+    ///
+    /// This method is for the project's own tests, and outside semver.
+    #[doc(hidden)]
+    pub fn era(&self) -> (usize, Zxid) {
+        self.inner.operator.eras().present()
+    }
+
+    /// Returns a connector for the link of a client that reaches no server after the present era,
+    /// as if the operator had stopped its program for the restore.
+    ///
+    /// This method is for the project's own tests, and outside semver.
+    #[doc(hidden)]
+    pub fn connector_for_era(&self, client: usize) -> impl znode::Connector + use<> {
+        let link = LineConnector(Arc::clone(&self.lock().links[client]));
+        EraConnector { link, world: self.clone(), era: self.era().0 }
     }
 
     /// Makes the run fail, unless it has failed before.

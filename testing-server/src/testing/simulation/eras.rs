@@ -1,0 +1,96 @@
+//! Merges the writes of all servers into one history for each era: the time until the whole
+//! ensemble is wiped or restored.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+
+use znode::{Connecting, Connector, HostPort, Zxid};
+
+use super::operator::subtree;
+use super::simulated_link::LineConnector;
+use crate::testing::cluster::TestingCluster;
+use crate::{World, Write};
+
+#[derive(Debug, Default)]
+pub(super) struct Eras {
+    /// The writes that were not taken yet, by era. Empty until the recording starts.
+    writes: BTreeMap<usize, Vec<Write>>,
+    present: usize,
+    /// The last transaction of the data with which the present era has begun.
+    restored: Zxid,
+    /// The newest transaction that was collected.
+    last: Zxid,
+    /// The operator's transactions in the present era.
+    forced: BTreeSet<Zxid>,
+}
+
+impl Eras {
+    pub(super) fn present(&self) -> (usize, Zxid) {
+        (self.present, self.restored)
+    }
+
+    pub(super) fn take(&mut self, cluster: &TestingCluster, era: usize) -> Vec<Write> {
+        self.collect(cluster);
+        std::mem::take(self.writes.entry(era).or_default())
+    }
+
+    /// Begins the next era. All servers must be stopped, and have their new data.
+    pub(super) fn begin(&mut self, cluster: &TestingCluster) {
+        if self.writes.is_empty() {
+            return;
+        }
+        self.collect(cluster);
+        let replica = &cluster.server(cluster.ids()[0]).shared().lock().core.replica;
+        self.present += 1;
+        self.restored = replica.last_processed;
+        self.last = self.restored;
+        self.forced.clear();
+        let nodes = subtree(replica, "/").into_iter().filter_map(|path| {
+            let node = replica.node_view(&path)?;
+            Some(Write { zxid: node.stat.mzxid, path, node: Some(node), is_forced: false })
+        });
+        self.writes.insert(self.present, nodes.collect());
+    }
+
+    fn collect(&mut self, cluster: &TestingCluster) {
+        let mut all = Vec::new();
+        for id in cluster.ids() {
+            let mut engine = cluster.server(id).shared().lock();
+            self.forced.extend(engine.writes().forced.drain(..));
+            all.extend(engine.writes().take().into_iter().map(|write| (id, write)));
+        }
+        // A server that has received a snapshot lacks some transactions. Each one is taken from the
+        // first server that has applied it.
+        all.sort_by_key(|(id, write)| (write.zxid, *id));
+        let mut source = None;
+        for (id, mut write) in all {
+            if write.zxid > self.last {
+                self.last = write.zxid;
+                source = Some((write.zxid, id));
+            }
+            if source == Some((write.zxid, id)) {
+                write.is_forced = self.forced.contains(&write.zxid);
+                self.writes.entry(self.present).or_default().push(write);
+            }
+        }
+    }
+}
+
+/// The result of [`World::connector_for_era`].
+#[derive(Debug)]
+pub(super) struct EraConnector {
+    pub(super) link: LineConnector,
+    pub(super) world: World,
+    pub(super) era: usize,
+}
+
+impl Connector for EraConnector {
+    fn connect(&self, host: &HostPort) -> Connecting {
+        let connecting = self.link.connect(host);
+        let (world, era) = (self.world.clone(), self.era);
+        Box::pin(async move {
+            let stream = connecting.await?;
+            (world.era().0 == era).then_some(stream).ok_or(io::ErrorKind::ConnectionRefused.into())
+        })
+    }
+}
