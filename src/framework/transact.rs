@@ -61,7 +61,7 @@ pub struct TransactionContext {
 
 impl TransactionContext {
     /// Names the witness of this transaction, and reads it. Call this before the first
-    /// [`get`](Self::get).
+    /// [`get`](Self::get). Naming the same witness again changes nothing.
     ///
     /// A witness is a persistent node, such as the common parent of the other nodes. Its version
     /// shows whether one of these nodes was deleted and recreated. If the transaction creates or

@@ -21,7 +21,7 @@ use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::client::watcher::OneshotWatcher;
 use crate::error::{Error, ErrorKind};
-use crate::proto::{Stat, Zxid};
+use crate::proto::Stat;
 
 /// The value of a node at one moment, or `Missing` if the node did not exist; see
 /// [`Watched::next_value`].
@@ -151,8 +151,8 @@ impl Client {
     /// then all names after each change. If the node does not exist or is deleted,
     /// [`next_value`](Watched::next_value) returns [`NodeValue::Missing`].
     ///
-    /// The stream behaves like that of [`watch_data`](Self::watch_data), with `pzxid` instead of
-    /// `mzxid`.
+    /// The stream behaves like that of [`watch_data`](Self::watch_data), with `pzxid` and the
+    /// number of children instead of `mzxid`.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -172,7 +172,8 @@ impl Client {
             names.sort_unstable();
             ((names, stat), watcher)
         };
-        Watched::read(self, path, read, part, |(_, stat)| stat.pzxid)
+        // ClickHouse Keeper does not advance `pzxid` when a child is deleted.
+        Watched::read(self, path, read, part, |(names, stat)| (stat.pzxid, names.len()))
     }
 }
 
@@ -184,21 +185,20 @@ impl<T: Send + 'static> Watched<T> {
     }
 
     /// Returns a stream that reads a value and sets a watch, and reads the value again after each
-    /// change. `part` separates the value from its watcher. `changed` returns the transaction that
-    /// has changed the value last.
-    fn read<A: Send + 'static>(
+    /// change. `part` separates the value from its watcher. `changed` returns what tells the value
+    /// from the previous one.
+    fn read<A: Send + 'static, C: PartialEq + Send + 'static>(
         client: &Client,
         path: &str,
         read: fn(&Client, &str) -> Reply<A>,
         part: fn(A) -> (T, OneshotWatcher),
-        changed: fn(&T) -> Zxid,
+        changed: fn(&T) -> C,
     ) -> Self {
         // The stream has no time limit, because the limit of the handle is for single requests.
         let (client, path) = (client.without_deadline(), path.to_owned());
         Self(Box::pin(try_stream! {
-            // The transaction of the last value; zero means no node, because no transaction has
-            // that number.
-            let mut last: Option<Zxid> = None;
+            // `None` before the first value, and `Some(None)` while the node is missing.
+            let mut last = None;
             // Kept until the next read is queued, so that its watch is not removed in between.
             let mut missing: Option<OneshotWatcher> = None;
             let mut races = None;
@@ -208,7 +208,7 @@ impl<T: Send + 'static> Watched<T> {
                 let watcher = match answer.map(part) {
                     Ok((value, watcher)) => {
                         races = None;
-                        let now = Some(changed(&value));
+                        let now = Some(Some(changed(&value)));
                         if last != now {
                             last = now;
                             yield Some(value);
@@ -225,8 +225,8 @@ impl<T: Send + 'static> Watched<T> {
                             races.get_or_insert_with(new).pause(&client, error).await?;
                             continue;
                         }
-                        if last != Some(Zxid::ZERO) {
-                            last = Some(Zxid::ZERO);
+                        if last != Some(None) {
+                            last = Some(None);
                             yield None;
                         }
                         watcher

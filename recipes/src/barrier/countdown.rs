@@ -39,8 +39,9 @@ use crate::support::recipe_span::RecipeSpan;
 /// ```
 ///
 /// The remaining count is stored in the node at the latch's path, in the format of Curator's
-/// `SharedCount`. The first `count_down` creates this node. Until then, the count has its initial
-/// value. After the count has reached zero, it stays zero until a client [resets](Self::reset) the
+/// `SharedCount`. While this node is missing or empty, the count has its initial value.
+///
+/// After the count has reached zero, it stays zero until a client [resets](Self::reset) the
 /// latch or deletes the node. Do this only when no client waits any more: a client that has not yet
 /// read the zero would continue to wait. To delete the node, use [`Client::delete_all`], since the
 /// node has children: they show a client whether a request with a lost reply was executed.
@@ -156,7 +157,7 @@ impl CountdownLatch {
     /// # Cancel safety
     /// As [`Counter::add`].
     pub async fn reset(&self) -> Result<u32, RecipeError> {
-        self.left.set(self.count).await.map(as_count)
+        Ok(as_count(self.left.replace(self.count).await?.unwrap_or(self.count)))
     }
 }
 

@@ -44,6 +44,9 @@ const PARENTS_MAX: usize = 10;
 /// The barrier is compatible with Curator's `DistributedBarrier` and kazoo's `Barrier`. A waiting
 /// client passes only after a server has answered that the node does not exist. A watch event alone
 /// lets no client pass: the client then asks the server again.
+///
+/// Put no other recipe below the barrier's path. That recipe would close the barrier by creating its
+/// parent, and the servers would open it by deleting that container.
 #[derive(Debug, Clone)]
 pub struct Barrier {
     client: Client,

@@ -3,7 +3,7 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-use znode::{Path, Zxid};
+use znode::{Path, Stat, Zxid};
 
 use super::settings::{Settings, Tree};
 use super::store::Store;
@@ -87,16 +87,17 @@ impl<T: Settings> Follower<T> {
         while let Some(read) = indexes.recv().await {
             let read = read.map_err(|error| self.store.failed(error))?;
             self.refusals = Refusals::new();
-            let looked = match read {
+            let looked = match read.filter(|(data, _)| !data.is_empty()) {
                 None if !has_existed => continue,
                 None => {
+                    self.visible.forget();
                     let what = "another client deleted this configuration; the previous settings \
                                 stay in use";
                     Err(RecipeError::lost(&self.store.path, what))
                 }
                 Some((data, stat)) => {
                     has_existed = true;
-                    self.check_index(&data, stat.czxid).await
+                    self.check_index(&data, &stat).await
                 }
             };
             match looked {
@@ -126,23 +127,22 @@ impl<T: Settings> Follower<T> {
         Ok(())
     }
 
-    /// Reads the version that an index assigns to the member, if this version is new. `made` is the
-    /// transaction that has created the node of the index.
-    async fn check_index(&mut self, index: &[u8], made: Zxid) -> Result<(), RecipeError> {
+    /// Reads the version that an index assigns to the member, if this version is new.
+    async fn check_index(&mut self, index: &[u8], stat: &Stat) -> Result<(), RecipeError> {
         let index = self.store.decode(index)?;
-        let row = match self.visible.check_index(&index, made) {
+        let row = match self.visible.check_index(&index, stat.czxid) {
             Update::New(row) => row,
             Update::Nothing => {
                 self.confirm();
                 return Ok(());
             }
             Update::Other => {
-                let what = "the configuration was recreated, or restored from a backup; the \
-                            previous settings stay in use; subscribe again to get the new settings";
+                let what = "the configuration was overwritten with an older state; the previous \
+                            settings stay in use; subscribe again to get the older settings";
                 return Err(RecipeError::foreign(&self.store.path, what));
             }
         };
-        if let Some(tree) = self.store.tree(row.content).await? {
+        if let Some(tree) = self.store.tree(row.content, stat).await? {
             self.visible.record_version(row.version);
             self.parse_version(&index, row, tree);
             return Ok(());
@@ -150,7 +150,7 @@ impl<T: Settings> Follower<T> {
         // If the index has changed since, the version may have been deleted because it is old. The
         // watch reports the new index, and the member's version is then read from that one.
         match self.store.index(true).await? {
-            Some((now, _)) if now.change == index.change => {
+            Some((_, now)) if now.mzxid == stat.mzxid => {
                 self.visible.record_version(row.version);
                 // The same number may have belonged to other settings in an earlier session.
                 self.last.take_if(|last| last.version == row.version);
@@ -160,7 +160,7 @@ impl<T: Settings> Follower<T> {
         }
     }
 
-    /// Parses a version, unless an earlier session has read the same.
+    /// Parses a version, unless it has the same number and nodes as the previous one.
     fn parse_version(&mut self, index: &VersionIndex, row: Row, tree: Tree) {
         let (path, version) = (&*self.store.path, row.version);
         if let Some(last) = self.last.as_ref().filter(|last| last.version >= version) {

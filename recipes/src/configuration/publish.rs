@@ -44,7 +44,7 @@ const KEPT: usize = 10;
 /// use znode_recipes::Configuration;
 ///
 /// let mut motd = Configuration::<String>::new(&client, "/config/motd").subscribe("host-1");
-/// while let Some(change) = motd.recv().await {
+/// while let Some(stat.mzxid) = motd.recv().await {
 ///     match change {
 ///         Ok(now) => println!("version {}: {}", now.version, now.settings),
 ///         Err(error) => println!("{error}; still in use: {:?}", motd.latest()),
@@ -87,8 +87,8 @@ struct Shared {
 }
 
 impl<T: Settings> Configuration<T> {
-    /// Creates a handle for the settings at `path`. The node at this path need not exist yet. The
-    /// path is validated when it is first used.
+    /// Creates a handle for the settings at `path`. The node at this path can be missing or empty.
+    /// The path is validated when it is first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
         let store = Store::new(client, path.into());
         Self { store, kept: KEPT, shared: Arc::default(), settings: PhantomData }
@@ -289,7 +289,9 @@ impl<T: Settings> Configuration<T> {
     /// Cancel safe: it only reads.
     pub async fn rollout(&self) -> Result<Option<Rollout>, RecipeError> {
         let index = self.store.index(false).await?;
-        Ok(index.map(|(index, _)| Rollout::new(index)))
+        Ok(index
+            .filter(|(index, _)| index.newest().is_some())
+            .map(|(index, _)| Rollout::new(index)))
     }
 
     /// Returns the settings of the member with this name. Returns `None` if no settings were
@@ -305,18 +307,20 @@ impl<T: Settings> Configuration<T> {
     pub async fn get(&self, member: &str) -> Result<Option<PublishedSettings<T>>, RecipeError> {
         let mut last = None;
         loop {
-            let Some((index, _)) = self.store.index(last.is_some()).await? else { return Ok(None) };
+            let Some((index, stat)) = self.store.index(last.is_some()).await? else {
+                return Ok(None);
+            };
             let Some(row) = visible_to(&index, member) else { return Ok(None) };
-            match self.store.tree(row.content).await? {
+            match self.store.tree(row.content, &stat).await? {
                 Some(tree) => {
                     return PublishedSettings::read(self.path(), &index, row, &tree).map(Some);
                 }
                 // If the index has changed since, the version may have been deleted because it is
                 // old. Otherwise, its nodes are missing.
-                None if last == Some(index.change) => {
+                None if last == Some(stat.mzxid) => {
                     return Err(RecipeError::missing_version(self.path(), row.version));
                 }
-                None => last = Some(index.change),
+                None => last = Some(stat.mzxid),
             }
         }
     }
@@ -346,12 +350,12 @@ impl<T: Settings> Configuration<T> {
         loop {
             let index = self.store.index(true).await?;
             // If the version is not kept, the change itself reports the conflict.
-            let Some((change, row)) =
-                index.and_then(|(index, _)| Some((index.change, index.row(version)?)))
+            let Some((stat, row)) =
+                index.and_then(|(index, stat)| Some((stat, index.row(version)?)))
             else {
                 return Ok(());
             };
-            match self.store.tree(row.content).await? {
+            match self.store.tree(row.content, &stat).await? {
                 Some(tree) => {
                     let invalid = |what: T::Invalid| {
                         RecipeError::invalid_version(self.path(), version, &what)
@@ -360,10 +364,10 @@ impl<T: Settings> Configuration<T> {
                 }
                 // If the index has changed since, the version may have been deleted because it is
                 // old. Otherwise, its nodes are missing.
-                None if last == Some(change) => {
+                None if last == Some(stat.mzxid) => {
                     return Err(RecipeError::missing_version(self.path(), version));
                 }
-                None => last = Some(change),
+                None => last = Some(stat.mzxid),
             }
         }
     }
@@ -401,7 +405,8 @@ impl<T: Settings> Configuration<T> {
         let _kept = self.witnesses().keep();
         loop {
             let witness = self.witnesses().current();
-            let (before, version) = store.index(is_synced).await?.unzip();
+            let (before, stat) = store.index(is_synced).await?.unzip();
+            let version = stat.map(|stat| stat.version);
             let after = match plan(&before.unwrap_or_default()) {
                 Ok(after) if after.is_consistent() && version != Some(Version::ANY) => after,
                 Ok(_) => {
@@ -432,6 +437,9 @@ impl<T: Settings> Configuration<T> {
                     vec![made, store.make_versions()]
                 }
             };
+            if stat.is_some_and(|stat| stat.data_length == 0) && !store.has_versions().await? {
+                ops.push(store.make_versions());
+            }
             if let (Some(tree), Some(row)) = (tree, after.newest()) {
                 ops.extend(store.make_tree(row.content, tree));
             }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use znode::{Client, CreateMode, ErrorKind, Op, Version};
+use znode::{Client, CreateMode, ErrorKind, Op, Stat, Version, Zxid};
 
 use super::format::{decode_index, decode_names, encode_names};
 use super::settings::Tree;
@@ -37,8 +37,8 @@ impl Store {
         Self { client: client.without_deadline().without_compression(), path: self.path.clone() }
     }
 
-    /// Reads the version index. Returns it with the ZooKeeper version of its node, or `None` if the
-    /// node does not exist. If `is_synced` is set, the server first processes all earlier changes.
+    /// Reads the version index. Returns it with the metadata of its node, or `None` if the node
+    /// does not exist. If `is_synced` is set, the server first processes all earlier changes.
     ///
     /// # Errors
     /// Returns `InvalidPath`, `Foreign` if the node was not written by this recipe, or `Client`
@@ -46,7 +46,7 @@ impl Store {
     pub(super) async fn index(
         &self,
         is_synced: bool,
-    ) -> Result<Option<(VersionIndex, Version)>, RecipeError> {
+    ) -> Result<Option<(VersionIndex, Stat)>, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
         let look = || self.client.get_data(&self.path);
         let read = match is_synced {
@@ -54,17 +54,20 @@ impl Store {
             false => self.client.retry_idempotent(look).await,
         };
         match read {
-            Ok((data, stat)) => Ok(Some((self.decode(&data)?, stat.version))),
+            Ok((data, stat)) => Ok(Some((self.decode(&data)?, stat))),
             Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
             Err(error) => Err(self.failed(error)),
         }
     }
 
-    /// Decodes the version index from the data of its node.
+    /// Decodes the version index from the data of its node. An empty node has no versions yet.
     ///
     /// # Errors
     /// Returns `Foreign` if the data is not a version index.
     pub(super) fn decode(&self, data: &[u8]) -> Result<VersionIndex, RecipeError> {
+        if data.is_empty() {
+            return Ok(VersionIndex::default());
+        }
         decode_index(data).ok_or_else(|| {
             let what = "the node's data was not written by znode_recipes::Configuration";
             RecipeError::foreign(&self.path, what)
@@ -72,14 +75,18 @@ impl Store {
     }
 
     /// Reads the tree with the settings of version `content`, in two round trips. Returns `None` if
-    /// the tree does not exist any more.
+    /// the tree does not exist any more. `index` is the node that has named the version.
     ///
     /// # Errors
     /// Returns `Foreign` if the node was not written by this recipe, or `Client` with the client's
     /// own error.
-    pub(super) async fn tree(&self, content: u64) -> Result<Option<Tree>, RecipeError> {
+    pub(super) async fn tree(
+        &self,
+        content: u64,
+        index: &Stat,
+    ) -> Result<Option<Tree>, RecipeError> {
         let root = self.root(content);
-        let Some(names) = self.names(&root).await? else { return Ok(None) };
+        let Some((names, mut created)) = self.names(&root).await? else { return Ok(None) };
         let reads = names.into_iter().map(|name| async {
             let path = znode::path::join(&root, &name);
             let read = self.client.retry_idempotent(|| self.client.get_data(&path)).await;
@@ -88,12 +95,23 @@ impl Store {
         let mut tree = Tree::new();
         for (name, read) in join_all(reads).await {
             match read {
-                Ok((data, _)) => drop(tree.insert(name, data.to_vec())),
+                Ok((data, stat)) => {
+                    created = created.max(stat.czxid);
+                    tree.insert(name, data.to_vec());
+                }
                 Err(error) if error.kind() == ErrorKind::NoNode => return Ok(None),
                 Err(error) => return Err(self.failed(error)),
             }
         }
-        Ok(Some(tree))
+        // A node that is newer than the index was imported, or belongs to a recreated configuration.
+        let is_recreated =
+            created > index.mzxid && self.created_at(&self.path).await? != Some(index.czxid);
+        Ok((!is_recreated).then_some(tree))
+    }
+
+    /// Returns whether the parent node of the trees of all versions exists.
+    pub(super) async fn has_versions(&self) -> Result<bool, RecipeError> {
+        Ok(self.created_at(&znode::path::join(&self.path, VERSIONS)).await?.is_some())
     }
 
     /// Returns the operation that creates the parent node of the trees of all versions.
@@ -124,7 +142,7 @@ impl Store {
         let number = |name: &String| name.parse().ok().filter(|n: &u64| n.to_string() == *name);
         for content in index.unused_trees(listed.iter().filter_map(number)) {
             let root = self.root(content);
-            let Ok(Some(names)) = self.names(&root).await else { continue };
+            let Ok(Some((names, _))) = self.names(&root).await else { continue };
             // In reverse order, children are deleted before their parents.
             let below = names.iter().rev().map(|name| znode::path::join(&root, name));
             let ops = below.chain([root.clone()]).map(|path| Op::delete(path, Version::ANY));
@@ -143,10 +161,16 @@ impl Store {
         }
     }
 
-    async fn names(&self, root: &str) -> Result<Option<BTreeSet<String>>, RecipeError> {
+    async fn created_at(&self, path: &str) -> Result<Option<Zxid>, RecipeError> {
+        let stat = self.client.retry_idempotent(|| self.client.exists(path)).await;
+        Ok(stat.map_err(|error| self.failed(error))?.map(|stat| stat.czxid))
+    }
+
+    /// Returns the names of a tree's nodes, and the transaction that has created its root.
+    async fn names(&self, root: &str) -> Result<Option<(BTreeSet<String>, Zxid)>, RecipeError> {
         match self.client.retry_idempotent(|| self.client.get_data(root)).await {
-            Ok((data, _)) => match decode_names(&data) {
-                Some(names) => Ok(Some(names)),
+            Ok((data, stat)) => match decode_names(&data) {
+                Some(names) => Ok(Some((names, stat.czxid))),
                 None => {
                     let what = "the node's data does not describe a version of a configuration";
                     Err(RecipeError::foreign(root, what))

@@ -50,13 +50,16 @@ pub type Release<T> = PublishedSettings<T>;
 /// earlier one has ended. If several versions are published quickly, the stream can leave out some
 /// of them, but it always yields the newest one.
 ///
+/// If the configuration is deleted and published again, the subscription gets the new settings,
+/// even if their version number is lower.
+///
 /// A background task calls [`Settings::from_tree`] for each version that it reads, so this function
 /// should not block.
 ///
 /// After these errors the stream continues, and [`latest`](Self::latest) still returns the previous
 /// valid settings:
 /// - `InvalidValue` if this program's [`Settings::from_tree`] refuses the settings, or panics;
-/// - `Foreign` if the nodes were not written by this recipe, or were deleted and created again;
+/// - `Foreign` if the nodes were not written by this recipe, or were overwritten with older data;
 /// - `Lost` if the nodes were deleted;
 /// - `Client` if the session has no permission to read the nodes of a version. The client reads
 ///   these nodes again after the next change of the version index, which is the node that says

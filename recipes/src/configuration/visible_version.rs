@@ -26,7 +26,7 @@ pub(super) enum Update {
     /// The member has already seen the version that the index assigns to it, or the index assigns
     /// no version to it yet.
     Nothing,
-    /// The index is older than one that the member has seen, or was deleted and created again.
+    /// The node was overwritten with an index that is older than one that the member has seen.
     Other,
 }
 
@@ -39,7 +39,11 @@ impl VisibleVersion {
     /// that has created the node of the index. Returns the same new version again until
     /// [`record_version`](Self::record_version) is called for it.
     pub(super) fn check_index(&mut self, index: &VersionIndex, made: Zxid) -> Update {
-        if *self.made.get_or_insert(made) != made || index.change < self.change {
+        if self.made != Some(made) {
+            // In a recreated configuration, the same numbers belong to other settings.
+            *self = Self { made: Some(made), ..Self::new(&self.member) };
+        }
+        if index.change < self.change {
             return Update::Other;
         }
         self.change = index.change;
@@ -103,10 +107,7 @@ mod tests {
         assert!(matches!(visible.check_index(&index, Zxid(7)), Update::New(_)));
         visible.record_version(1);
         assert_eq!(visible.check_index(&index, Zxid(7)), Update::Nothing);
-        assert_eq!(visible.check_index(&index, Zxid(8)), Update::Other, "the index was recreated");
-        let further = index.publish(Some(1), 9).unwrap();
-        assert_eq!(visible.check_index(&further, Zxid(8)), Update::Other);
-        assert!(matches!(visible.check_index(&further, Zxid(7)), Update::New(_)));
+        assert!(matches!(visible.check_index(&index, Zxid(8)), Update::New(_)));
     }
 
     #[test]

@@ -24,6 +24,8 @@ const CONFLICTS_MAX: Duration = Duration::from_secs(30);
 /// How long a replacement tries again while other clients write first. After that, it writes
 /// without a condition.
 const CONDITIONAL_MAX: Duration = Duration::from_secs(1);
+/// The name of the persistent child that keeps the servers from deleting a container with its data.
+const ANCHOR: &str = "znode-anchor";
 
 /// A node whose data several clients change.
 ///
@@ -79,6 +81,8 @@ struct Reads {
     /// The last version for which a write has failed, because another client had already replaced
     /// it.
     outdated: Option<Version>,
+    /// Whether the last read has found a node that [may be a container](may_be_container).
+    needs_anchor: bool,
     contention: Contention,
 }
 
@@ -108,7 +112,12 @@ impl CellValue {
 
 impl Reads {
     fn new() -> Self {
-        Self { are_final: false, outdated: None, contention: Contention::new() }
+        Self {
+            are_final: false,
+            outdated: None,
+            needs_anchor: false,
+            contention: Contention::new(),
+        }
     }
 }
 
@@ -234,7 +243,7 @@ impl Cell {
                     continue;
                 }
                 Ok(None) => {
-                    *known = Some((seen, witness));
+                    *known = (!reads.needs_anchor).then_some((seen, witness));
                     return Ok(None);
                 }
                 Err(error) => return Err(error),
@@ -247,6 +256,9 @@ impl Cell {
                 // while the witness exists below it.
                 witnesses.ensure_exists().await?;
                 continue;
+            }
+            if std::mem::take(&mut reads.needs_anchor) {
+                self.anchor().await?;
             }
             match self.commit(&seen, &after, witness).await? {
                 Attempt::Sealed(answer) => {
@@ -280,6 +292,18 @@ impl Cell {
                     races.next(&self.client).await;
                 }
             }
+        }
+    }
+
+    /// Creates the anchor, unless it exists or the node was deleted.
+    async fn anchor(&self) -> Result<(), RecipeError> {
+        let anchor = znode::path::join(&self.path, ANCHOR);
+        let create = || self.client.create(&anchor, "", CreateMode::Persistent);
+        match self.client.retry_idempotent(create).await {
+            Err(error) if !matches!(error.kind(), ErrorKind::NodeExists | ErrorKind::NoNode) => {
+                Err(RecipeError::client(&self.path, error))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -382,6 +406,7 @@ impl Cell {
         } else {
             client.retry_idempotent(|| client.get_data(path)).await
         };
+        reads.needs_anchor = read.as_ref().is_ok_and(|(_, stat)| may_be_container(stat));
         match read {
             Ok((data, stat)) => {
                 reads.contention.read(&stat, now() - asked);
@@ -396,6 +421,13 @@ impl Cell {
         let new = || Witnesses::new(&self.client, &self.path, None);
         self.shared.witnesses.get_or_init(new)
     }
+}
+
+/// Returns whether a node looks like the parent that another recipe has created: it was never
+/// written, and has had a child other than this handle's witness. Servers do not report whether a
+/// node is a container.
+fn may_be_container(stat: &Stat) -> bool {
+    stat.data_length == 0 && stat.version == Version(0) && !matches!(stat.cversion, 0 | 1)
 }
 
 /// Returns the version of the data that was written, or `None` if it is not known.

@@ -114,6 +114,11 @@ number!(i64);
 /// changes the number, each change takes one round trip. If many clients change the number at the
 /// same moment, they try again after random pauses. Each change then takes about 15 requests,
 /// however many clients there are.
+///
+/// The node can also be the parent of other recipes. They create their parents as containers, which
+/// the servers delete after their last child. So the first write into an empty node that has or had
+/// children adds the persistent child `znode-anchor`. Delete such a node with
+/// [`Client::delete_all`]. If you create the node in advance, make it persistent.
 #[derive(Debug, Clone)]
 pub struct Counter<N> {
     cell: Cell,
@@ -122,8 +127,8 @@ pub struct Counter<N> {
 }
 
 impl<N: Number> Counter<N> {
-    /// Creates a handle to the number at `path`. If the node does not exist, the number is zero.
-    /// The path is validated when it is first used.
+    /// Creates a handle to the number at `path`. If the node is missing or empty, the number is
+    /// zero. The path is validated when it is first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
         let cell = Cell::new(client, path).plain();
         Self { cell, layout: Layout::Curator, number: PhantomData }
@@ -225,9 +230,14 @@ impl<N: Number> Counter<N> {
     /// # Cancel safety
     /// As [`add`](Self::add).
     pub async fn set(&self, number: N) -> Result<N, RecipeError> {
+        Ok(self.replace(number).await?.unwrap_or(N::ZERO))
+    }
+
+    /// Does the same as [`set`](Self::set), but returns `None` if no number was stored.
+    pub(crate) async fn replace(&self, number: N) -> Result<Option<N>, RecipeError> {
         let data = number.to_data(self.layout);
         let before = self.cell.replace(&data, |before| self.decode(before).map(drop)).await?;
-        self.decode(before.as_deref()).map_err(RecipeError::but_unknown)
+        decode(self.path(), self.layout, before.as_deref()).map_err(RecipeError::but_unknown)
     }
 
     /// Replaces the stored number by `number` if the stored number is `expected`. Returns whether
@@ -253,8 +263,7 @@ impl<N: Number> Counter<N> {
         Ok(self.update(|now| (now == expected).then_some(number)).await?.is_some())
     }
 
-    /// Creates the node with this number if the node does not exist. Returns whether the method has
-    /// created the node.
+    /// Stores this number if the node is missing or empty. Returns whether the method has stored it.
     ///
     /// ```no_run
     /// # use znode_recipes::{Counter, RecipeError};
@@ -272,7 +281,7 @@ impl<N: Number> Counter<N> {
     /// # Cancel safety
     /// As [`add`](Self::add).
     pub async fn initialize(&self, number: N) -> Result<bool, RecipeError> {
-        let changed = self.cell.change(|before| match before {
+        let changed = self.cell.change(|before| match stored(before) {
             None => Ok(Some(number.to_data(self.layout))),
             Some(_) => Ok(None),
         });
@@ -306,30 +315,29 @@ impl<N: Number> Counter<N> {
         self.update_if_any(|number| change(number.unwrap_or(N::ZERO))).await
     }
 
-    /// Does the same as [`update`](Self::update), but passes `None` to `change` if the node does
-    /// not exist.
+    /// Does the same as [`update`](Self::update), but passes `None` to `change` if no number is
+    /// stored.
     pub(crate) async fn update_if_any(
         &self,
         mut change: impl FnMut(Option<N>) -> Option<N>,
     ) -> Result<Option<N>, RecipeError> {
         let changed = self.cell.change(|before| {
-            let next = change(before.map(|data| self.decode(Some(data))).transpose()?);
+            let next = change(decode(self.path(), self.layout, before)?);
             Ok(next.map(|next| next.to_data(self.layout)))
         });
         changed.await?.map(|changed| self.decode(Some(&changed.after))).transpose()
     }
 
-    /// Does the same as [`get`](Self::get), but returns `None` if the node does not exist.
+    /// Does the same as [`get`](Self::get), but returns `None` if no number is stored.
     pub(crate) async fn get_if_any(&self) -> Result<Option<N>, RecipeError> {
-        self.cell.read().await?.map(|data| self.decode(Some(&data))).transpose()
+        decode(self.path(), self.layout, self.cell.read().await?.as_deref())
     }
 
-    /// Does the same as [`values`](Self::values), but the stream yields `None` while the node does
-    /// not exist.
+    /// Does the same as [`values`](Self::values), but the stream yields `None` while no number is
+    /// stored.
     pub(crate) fn values_if_any(&self) -> Values<Option<N>> {
         let (path, layout) = (self.path().to_owned(), self.layout);
-        let decode = move |data: &[u8]| decode(&path, layout, Some(data));
-        Values::new(self.path(), self.cell.watch(), move |data| data.map(&decode).transpose())
+        Values::new(self.path(), self.cell.watch(), move |data| decode(&path, layout, data))
     }
 
     /// Returns a stream of the number: the present number, and then the new number after each
@@ -379,7 +387,9 @@ impl<N: Number> Counter<N> {
 
     fn decoded(&self, watched: Watched<(Bytes, Stat)>) -> Values<N> {
         let (path, layout) = (self.path().to_owned(), self.layout);
-        Values::new(self.path(), watched, move |data| decode(&path, layout, data))
+        Values::new(self.path(), watched, move |data| {
+            Ok(decode(&path, layout, data)?.unwrap_or(N::ZERO))
+        })
     }
 
     async fn calculate(&self, sum: impl Fn(N) -> Option<N>) -> Result<N, RecipeError> {
@@ -401,13 +411,22 @@ impl<N: Number> Counter<N> {
     }
 
     fn decode(&self, data: Option<&[u8]>) -> Result<N, RecipeError> {
-        decode(self.path(), self.layout, data)
+        Ok(decode(self.path(), self.layout, data)?.unwrap_or(N::ZERO))
     }
 }
 
-fn decode<N: Number>(path: &str, layout: Layout, data: Option<&[u8]>) -> Result<N, RecipeError> {
-    let Some(data) = data else { return Ok(N::ZERO) };
-    N::from_data(data, layout).ok_or_else(|| {
+/// Returns `None` for an empty node, too: it was created in advance, or as a parent.
+fn stored(data: Option<&[u8]>) -> Option<&[u8]> {
+    data.filter(|data| !data.is_empty())
+}
+
+fn decode<N: Number>(
+    path: &str,
+    layout: Layout,
+    data: Option<&[u8]>,
+) -> Result<Option<N>, RecipeError> {
+    let Some(data) = stored(data) else { return Ok(None) };
+    N::from_data(data, layout).map(Some).ok_or_else(|| {
         let what = format!(
             "the node's data ({} bytes) is not a number in the format of this counter; check the \
              counter's Layout and type",

@@ -22,6 +22,9 @@ use crate::error::RecipeError;
 ///
 /// The data is compatible with Curator's `DistributedAtomicValue`. Changes work like those of a
 /// [`Counter`](crate::Counter). The data is compressed if the client compresses data.
+///
+/// An empty node contains the empty value, even if it was created in advance or as a parent. So
+/// [`initialize`](Self::initialize) does not write it.
 #[derive(Debug, Clone)]
 pub struct AtomicValue {
     cell: Cell,

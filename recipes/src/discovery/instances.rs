@@ -26,7 +26,7 @@ use crate::support::sessions::Sessions;
 /// After an outage, instances may have lost their sessions, and register again. So for 10 seconds,
 /// the lists still contain each dynamic instance from before the outage, even if its node is
 /// deleted. An outage is the end of this client's session, or at least two seconds without a
-/// connection.
+/// connection. Another outage does not extend this time for an instance that is already missing.
 ///
 /// The lists leave out instances whose nodes the client has no permission to read. If an operator
 /// grants this permission later, such an instance appears when another instance is registered or

@@ -42,8 +42,6 @@ struct Lists {
     states: BoxStream<'static, State>,
     disconnected_at: Option<Instant>,
     roster: Roster,
-    /// The time until which instances may register again.
-    expected_until: Option<Instant>,
 }
 
 /// The registered instances, and those from before an outage.
@@ -52,7 +50,13 @@ struct Roster {
     registered: Instances,
     /// The instances that have not registered again since the outage, by the names of their nodes.
     /// The node of a lost session can still exist, and is then deleted later.
-    expected: BTreeMap<String, Arc<ServiceInstance>>,
+    expected: BTreeMap<String, Expected>,
+}
+
+/// An instance from before an outage, and the time until which it may register again.
+struct Expected {
+    instance: Arc<ServiceInstance>,
+    until: Instant,
 }
 
 /// Returns a stream of the instances of the service whose node is at `path`, now and after each
@@ -73,7 +77,6 @@ pub(super) fn lists(
         states: pending().boxed(),
         disconnected_at: None,
         roster: Roster::default(),
-        expected_until: None,
     };
     unfold(lists, |mut lists| async move { Some((lists.next().await?, lists)) }).fuse().boxed()
 }
@@ -83,11 +86,15 @@ impl Lists {
         loop {
             // While the outage continues, the instances cannot register.
             let is_connected = self.client.is_some() && self.disconnected_at.is_none();
-            let until = self.expected_until.filter(|_| is_connected);
+            let until =
+                self.roster.expected.values().map(|it| it.until).min().filter(|_| is_connected);
             let timer = until.zip(self.client.as_ref().map(|client| client.runtime().clone()));
             let expired = async move {
                 match timer {
-                    Some((until, runtime)) => runtime.sleep_until(until).await,
+                    Some((until, runtime)) => {
+                        runtime.sleep_until(until).await;
+                        until
+                    }
                     None => std::future::pending().await,
                 }
             };
@@ -95,9 +102,10 @@ impl Lists {
                 biased;
                 Some(state) = self.states.next() => self.note_state(state),
                 read = self.read.next() => return Some(self.apply_read(read?)),
-                () = expired => {
-                    self.expected_until = None;
-                    if self.roster.stop_expecting() && let Some(client) = self.client.clone() {
+                until = expired => {
+                    if self.roster.stop_expecting(until)
+                        && let Some(client) = self.client.clone()
+                    {
                         return Some(Ok(self.roster.listed(client)));
                     }
                 }
@@ -130,34 +138,37 @@ impl Lists {
     }
 
     fn end_outage(&mut self) {
-        self.roster.expect_all();
-        self.expected_until = (!self.roster.expected.is_empty()).then(|| now() + REGISTERING_MAX);
+        self.roster.expect_all(now() + REGISTERING_MAX);
     }
 }
 
 impl Roster {
-    /// Records that each instance with an ephemeral node may have lost its session.
-    fn expect_all(&mut self) {
+    /// Records that each instance with an ephemeral node may have lost its session. An instance
+    /// that is already missing gets no more time.
+    fn expect_all(&mut self, until: Instant) {
         let is_dynamic = |it: &&Arc<ServiceInstance>| {
             matches!(it.service_type, ServiceType::Dynamic | ServiceType::DynamicSequential)
         };
         let dynamic = self.registered.iter().filter(is_dynamic);
-        self.expected.extend(dynamic.map(|it| (it.origin.node.clone(), Arc::clone(it))));
+        self.expected.extend(
+            dynamic
+                .map(|it| (it.origin.node.clone(), Expected { instance: Arc::clone(it), until })),
+        );
     }
 
-    /// Forgets the instances that have not registered again. Returns whether one was missing.
-    fn stop_expecting(&mut self) -> bool {
-        let was_missing = self.missing().next().is_some();
-        self.expected.clear();
-        was_missing
+    /// Forgets the instances whose time is over at `now`. Returns whether one was missing.
+    fn stop_expecting(&mut self, now: Instant) -> bool {
+        let missing = self.missing().count();
+        self.expected.retain(|_, it| it.until > now);
+        self.missing().count() < missing
     }
 
     fn update(&mut self, registered: Instances) {
         for instance in &registered {
             let node = &instance.origin.node;
             match self.expected.get_mut(node) {
-                Some(old) if old.origin.czxid == instance.origin.czxid => {
-                    *old = Arc::clone(instance);
+                Some(old) if old.instance.origin.czxid == instance.origin.czxid => {
+                    old.instance = Arc::clone(instance);
                 }
                 _ => drop(self.expected.remove(node)),
             }
@@ -168,7 +179,7 @@ impl Roster {
     fn missing(&self) -> impl Iterator<Item = &Arc<ServiceInstance>> {
         // An instance of the type `DynamicSequential` returns with its id, but another node.
         let ids: BTreeSet<_> = self.registered.iter().map(|it| &it.id).collect();
-        self.expected.values().filter(move |it| !ids.contains(&it.id))
+        self.expected.values().map(|it| &it.instance).filter(move |it| !ids.contains(&it.id))
     }
 
     fn listed(&self, client: Client) -> InstanceList {

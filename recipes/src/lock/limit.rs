@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures::TryFutureExt;
 use znode::{Client, CreateMode, Error, ErrorKind, OneshotWatcher, Parents, Version};
 
+use crate::counter::Counter;
 use crate::error::LockError;
 use crate::support::retry::{make_parent, races};
 
@@ -14,7 +17,7 @@ pub(super) enum Limit {
     /// The number is stored in a node, in the format of Curator's `SharedCount`.
     Shared {
         path: Arc<str>,
-        /// The limit that is written if the node does not exist.
+        /// The limit that is written if the node is missing or empty.
         seed: u32,
     },
 }
@@ -26,7 +29,7 @@ impl Limit {
             Self::Fixed(limit) => return Ok(*limit),
             Self::Shared { path, seed } => (path, *seed),
         };
-        let (data, _) = read_or_create(client, path, seed, || client.get_data(path)).await?;
+        let (data, _) = read_or_seed(client, path, seed, || client.get_data(path)).await?;
         parse(path, &data)
     }
 
@@ -40,8 +43,8 @@ impl Limit {
             Self::Fixed(limit) => return Ok((*limit, None)),
             Self::Shared { path, seed } => (path, *seed),
         };
-        let read = || client.get_data_watched(path);
-        let (data, _, watcher) = read_or_create(client, path, seed, read).await?;
+        let read = || client.get_data_watched(path).map_ok(|(data, _, watcher)| (data, watcher));
+        let (data, watcher) = read_or_seed(client, path, seed, read).await?;
         Ok((parse(path, &data)?, Some(watcher)))
     }
 
@@ -51,6 +54,7 @@ impl Limit {
         let data = encode(limit);
         let mut races = races();
         loop {
+            read_or_seed(client, path, limit, || client.get_data(path)).await?;
             // Writing the same limit twice is harmless.
             let write = || client.set_data(path, data, Version::ANY);
             match client.retry_idempotent(write).await {
@@ -58,7 +62,6 @@ impl Limit {
                 Err(error) if error.kind() == ErrorKind::NoNode => {
                     let error = LockError::client(path, error);
                     races.pause(client, error).await?;
-                    make(client, path, limit).await?;
                 }
                 Err(error) => return Err(LockError::client(path, error)),
             }
@@ -66,14 +69,14 @@ impl Limit {
     }
 }
 
-/// Reads the node that stores the limit by calling `look`. If the node does not exist, creates it
-/// first, with the limit `seed`.
-async fn read_or_create<T, F: Future<Output = Result<T, Error>>>(
+/// Reads the node that stores the limit by calling `look`. If the node is missing or empty, stores
+/// the limit `seed` first.
+async fn read_or_seed<T, F: Future<Output = Result<(Bytes, T), Error>>>(
     client: &Client,
     path: &str,
     seed: u32,
     mut look: impl FnMut() -> F,
-) -> Result<T, LockError> {
+) -> Result<(Bytes, T), LockError> {
     let mut races = races();
     loop {
         match client.retry_idempotent(&mut look).await {
@@ -81,9 +84,23 @@ async fn read_or_create<T, F: Future<Output = Result<T, Error>>>(
                 races.pause(client, LockError::client(path, error)).await?;
                 make(client, path, seed).await?;
             }
+            Ok((data, _)) if data.is_empty() => {
+                races.pause(client, LockError::not_a_count(path, 0)).await?;
+                Box::pin(initialize(client, path, seed)).await?;
+            }
             looked => return looked.map_err(|error| LockError::client(path, error)),
         }
     }
+}
+
+/// Stores the limit in an empty node, unless another client has stored one. A counter does that, so
+/// that the number also stays in a container.
+async fn initialize(client: &Client, path: &str, limit: u32) -> Result<(), LockError> {
+    let stored = Counter::new(client, path).initialize(i32::from_be_bytes(encode(limit))).await;
+    stored.map(drop).map_err(|error| match error.client_error() {
+        Some(error) => LockError::client(path, error.clone()),
+        None => LockError::not_a_count(path, 0),
+    })
 }
 
 /// Creates the node that stores the limit, unless another client has created it.
@@ -108,7 +125,6 @@ fn encode(limit: u32) -> [u8; 4] {
 
 fn parse(path: &str, data: &[u8]) -> Result<u32, LockError> {
     match *data {
-        [] => Ok(0),
         [a, b, c, d] => Ok(u32::try_from(i32::from_be_bytes([a, b, c, d])).unwrap_or(0)),
         _ => Err(LockError::not_a_count(path, data.len())),
     }
@@ -122,7 +138,7 @@ mod tests {
     fn semaphore_limit_is_stored_in_the_format_of_curators_shared_count() {
         assert_eq!(encode(258), [0, 0, 1, 2]);
         for (data, limit) in [
-            (&[][..], 0),
+            (&[0; 4], 0),
             (&[0, 0, 0, 7], 7),
             (&[0xff, 0xff, 0xff, 0xff], 0),
             (&[0x7f, 0xff, 0xff, 0xff], 0x7fff_ffff),

@@ -108,7 +108,7 @@ impl Semaphore {
 
     /// Returns the semaphore at `path` with the number of permits that is stored in the node at
     /// `count_path`. The number can be changed at any time; see [`set_permits`](Self::set_permits).
-    /// If the node does not exist, it is created with the number `seed`.
+    /// If the node is missing or empty, the number `seed` is stored in it.
     pub fn with_shared_limit(
         client: &Client,
         path: impl Into<String>,

@@ -131,6 +131,12 @@ impl BallotFinder {
         let mut now = i64::MIN;
         for (name, looked) in listed.0.iter().zip(looked) {
             let Some((known, ballot)) = looked? else { continue };
+            // The id was used again after the list. The next list has this transaction, and also
+            // those that were proposed before it.
+            if matches!(known, KnownTransaction::Read { czxid, .. } if czxid > listed.1.pzxid) {
+                self.known.remove(name);
+                continue;
+            }
             self.known.insert(name.clone(), known);
             if let KnownTransaction::Read { czxid, ctime } = known {
                 fresh.extend(ballot.map(|ballot| (czxid, ballot)));

@@ -102,13 +102,14 @@ impl Attempt {
     }
 
     /// Records the result of reading a witness. Returns `false` if another read has begun before,
-    /// because the witness would not show the changes between the two reads.
+    /// because the witness would not show the changes between the two reads. If the node is a
+    /// witness already, its first read stays.
     pub(super) fn record_witness(&mut self, path: &str, read: (Bytes, Stat)) -> bool {
         if self.used.is_empty() {
             self.record_read(path, Some(read));
             self.witnesses.insert(path.to_owned());
         }
-        self.used.is_empty()
+        self.witnesses.contains(path)
     }
 
     /// Records the result of a read, and returns the data as the transaction sees it: what it has

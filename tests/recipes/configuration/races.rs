@@ -38,7 +38,7 @@ async fn text(client: &Client, member: &str) -> (u64, String) {
 
 /// The node of the new version index was changed as often as the old one, or more often.
 #[tokio::test]
-async fn a_subscription_reports_an_error_if_its_configuration_was_recreated() {
+async fn a_subscription_follows_a_recreated_configuration() {
     let fixture = Fixture::start().await;
     let other = fixture.connect().await;
     for count in [1, 2] {
@@ -57,9 +57,8 @@ async fn a_subscription_reports_an_error_if_its_configuration_was_recreated() {
             seen = Some(publish(&recreated, seen, "recreated").await);
         }
         wire.admit();
-        let error = next(&mut changes).await.unwrap_err();
-        assert_eq!(error.kind(), RecipeErrorKind::Foreign, "{count}");
-        assert_eq!(changes.latest().unwrap().settings, "before");
+        assert_eq!(next(&mut changes).await.unwrap(), (count, "recreated".to_owned()));
+        assert!(changes.is_current());
         drop((recreated, changes));
         soon(other.delete_all(PATH)).await.unwrap();
     }
