@@ -14,6 +14,7 @@ use tokio::time::{sleep, timeout};
 use znode::{AddWatchMode, Client, ConnectOptions, CreateMode, Op, Reply, Version, WatchUpdate};
 use znode_recipes::{Cache, LeaderLatch, MultiLock, Mutex};
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster, TestingServer};
+use znode_tests::support::{ignore_stalls, size};
 
 struct Counting;
 
@@ -181,7 +182,7 @@ fn session_that_becomes_idle_releases_memory() {
     const KEPT_MAX: i64 = 256 * 1024;
 
     run(async |server| {
-        let options = ConnectOptions::new().session_timeout(Duration::from_secs(2));
+        let options = ConnectOptions::new().session_timeout(Duration::from_secs(6));
         let client = options.connect(&server.connect_string()).await.unwrap();
         client.exists("/").await.unwrap();
         let before = LIVE_BYTES.get();
@@ -206,6 +207,7 @@ fn session_that_becomes_idle_releases_memory() {
 fn allocations_at_the_end_of_a_session(nodes: usize) -> u64 {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
+        ignore_stalls();
         let server = TestingServer::start().await.unwrap();
         let client = connect(&server).await;
         let name = "n".repeat(4_000);
@@ -229,15 +231,14 @@ fn cost_of_closing_a_session_grows_linearly() {
 
 #[test]
 fn unread_events_of_a_watcher_use_limited_memory() {
-    const WRITES: u64 = 200_000;
-
+    let count: u64 = size(60_000, 200_000);
     run(async |server| {
         let (watcher, writer) = (connect(&server).await, connect(&server).await);
         writer.create("/a", "", CreateMode::Persistent).await.unwrap();
         let mut updates = watcher.add_watch("/a", AddWatchMode::Persistent).await.unwrap();
         let mut peak = 0;
         let before = LIVE_BYTES.get();
-        for _ in 0..WRITES / 500 {
+        for _ in 0..count / 500 {
             let writes: Vec<_> =
                 (0..500).map(|_| writer.set_data("/a", "", Version::ANY)).collect();
             for written in writes {
@@ -246,7 +247,7 @@ fn unread_events_of_a_watcher_use_limited_memory() {
             watcher.sync("/").await.unwrap();
             peak = peak.max(LIVE_BYTES.get() - before);
         }
-        println!("{} KiB for {WRITES} unread updates", peak / 1024);
+        println!("{} KiB for {count} unread updates", peak / 1024);
         assert!(peak < 2 * 1024 * 1024, "{peak} bytes");
 
         let mut delivered = 0;
@@ -259,7 +260,7 @@ fn unread_events_of_a_watcher_use_limited_memory() {
         };
         assert_eq!(
             delivered + lagged,
-            WRITES,
+            count,
             "each update is either delivered or counted as missed"
         );
     });
@@ -304,6 +305,7 @@ fn repeated_writes_of_a_large_node_use_limited_memory_in_each_server() {
 
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
+        ignore_stalls();
         // The tick is long, so that no server closes its connection to another one while they copy
         // data.
         let each = InstanceSpec::new().tick(Duration::from_secs(1)).frame_len_max(10_000_000);

@@ -117,7 +117,7 @@ async fn close_takes_effect_even_if_it_is_not_awaited() {
 
 #[tokio::test]
 async fn close_returns_even_if_no_server_can_be_reached() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     disconnect(&client, &wire).await;
     let queued = client.create("/a", "", CreateMode::Persistent);
@@ -132,7 +132,7 @@ async fn close_returns_even_if_no_server_can_be_reached() {
 
 #[tokio::test]
 async fn an_expired_client_stays_expired_after_close() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     expire(&client, &wire).await;
     let _over = soon(client.close()).await;

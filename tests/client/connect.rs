@@ -30,7 +30,7 @@ async fn the_default_session_timeout_is_ten_seconds() {
 
 #[tokio::test]
 async fn the_server_limits_the_session_timeout() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     for (asked, granted) in [
         (Duration::from_millis(1), TIMEOUT_MIN),
         (Duration::from_secs(3600), TIMEOUT_MAX),
@@ -95,7 +95,7 @@ async fn a_client_skips_dead_hosts_in_the_connect_string() {
 
 #[tokio::test]
 async fn a_client_skips_a_silent_host_in_the_connect_string() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let list = format!("{},{}", silent.local_addr().unwrap(), fixture.connect_string());
     for seed in 0..4 {

@@ -95,7 +95,7 @@ async fn a_reply_that_has_arrived_is_returned_even_after_the_deadline() {
 
 #[tokio::test]
 async fn an_operation_stops_when_one_of_its_requests_times_out() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_wired().await;
     let hasty = client.with_deadline(SOON);
     wire.hold_replies();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpListener;
 use znode::{Client, ConnectOptions, CreateMode, Error, ErrorKind, Op, Parents};
-use znode_tests::support::{Capture, reserved_address, spawn};
+use znode_tests::support::{Capture, ignore_stalls, reserved_address, spawn};
 
 use crate::fixture::{Fixture, soon};
 
@@ -48,6 +48,7 @@ async fn the_error_of_connect_says_why_every_server_failed() {
 /// `fail_fast` does not change this, because a server without a quorum closes its connections.
 #[tokio::test]
 async fn a_client_connects_again_if_the_server_closes_the_connection() {
+    ignore_stalls();
     let closing = answering(b"").await;
     let options = ConnectOptions::new().connect_timeout(Duration::from_millis(200));
     let error = soon(options.fail_fast(true).connect(&closing)).await.unwrap_err();

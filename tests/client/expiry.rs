@@ -12,7 +12,7 @@ const PERSISTENT: CreateMode = CreateMode::Persistent;
 
 #[tokio::test]
 async fn a_stalled_client_notices_that_its_session_has_expired() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     let states = client.states();
     wire.stall();
@@ -23,7 +23,7 @@ async fn a_stalled_client_notices_that_its_session_has_expired() {
 
 #[tokio::test]
 async fn a_disconnected_client_notices_that_its_session_has_expired() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     let states = client.states();
     wire.refuse();
@@ -49,7 +49,7 @@ async fn a_reconnecting_client_notices_that_its_session_has_expired() {
 
 #[tokio::test]
 async fn the_ephemeral_nodes_of_an_expired_session_are_deleted() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     let other = fixture.connect().await;
     soon(client.create("/e", "", CreateMode::Ephemeral)).await.unwrap();
@@ -64,7 +64,7 @@ async fn the_ephemeral_nodes_of_an_expired_session_are_deleted() {
 
 #[tokio::test]
 async fn a_client_does_not_replace_its_expired_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     let session = client.session_id();
     expire(&client, &wire).await;
@@ -79,7 +79,7 @@ async fn a_client_does_not_replace_its_expired_session() {
 
 #[tokio::test]
 async fn all_operations_fail_after_the_session_has_expired() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     expire(&client, &wire).await;
     wire.admit();
@@ -126,7 +126,7 @@ async fn every_operation(client: &Client) -> Vec<Error> {
 
 #[tokio::test]
 async fn watchers_report_the_end_of_the_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     let (_, watch) = soon(client.exists_watched("/a")).await.unwrap();
     let mut events = client.events();
@@ -163,7 +163,7 @@ async fn a_session_that_has_expired_cannot_be_resumed() {
 
 #[tokio::test]
 async fn a_session_in_use_does_not_expire() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     soon(client.create("/e", "", CreateMode::Ephemeral)).await.unwrap();
     // An idle session sends six pings in two session timeouts. So its pings show when that much
@@ -180,7 +180,7 @@ async fn a_session_in_use_does_not_expire() {
 
 #[tokio::test]
 async fn the_expiry_of_one_session_does_not_affect_other_sessions() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (one, wire) = fixture.connect_short().await;
     let options = ConnectOptions::new().session_timeout(Duration::from_millis(600));
     let other = fixture.connect_with(options).await;

@@ -9,6 +9,7 @@ use futures::{Stream, StreamExt};
 use znode::{Client, ClientEvent, ConnectOptions, CreateMode, Error, State, StateChange};
 use znode::{WatchUpdate, WatchedEvent};
 use znode_testing::InstanceSpec;
+use znode_tests::support::ignore_stalls;
 pub(crate) use znode_tests::support::{
     Ours, Wire, disconnect, end_session, expire, is_pending, readmit, reconnect, soon,
 };
@@ -19,7 +20,8 @@ pub(crate) const TICK: Duration = Duration::from_millis(100);
 pub(crate) const TIMEOUT_MIN: Duration = Duration::from_millis(200);
 /// The longest session timeout that both servers grant.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
-/// A session timeout so short that a test can wait for the session to expire.
+/// A session timeout so short that a test can wait for the session to expire. On a busy machine,
+/// the session only survives with [`Fixture::ignoring_stalls`].
 pub(crate) const SHORT: Duration = Duration::from_millis(400);
 /// The digest of the user `super` with the password `secret`, as both servers compute it.
 pub(crate) const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
@@ -52,6 +54,15 @@ impl Fixture {
         let root = soon(root).await.unwrap().path;
         soon(client.close()).await.unwrap();
         Self { address, root, _server: server }
+    }
+
+    /// Starts the fixture of a test whose short timeouts must not pass early: see [`ignore_stalls`].
+    /// With a server in another process, the test keeps the real time.
+    pub(crate) async fn ignoring_stalls() -> Self {
+        if env::var("ZNODE_TEST_CONNECT").is_err() {
+            ignore_stalls();
+        }
+        Self::start().await
     }
 
     /// `host:port`.

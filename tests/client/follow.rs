@@ -242,7 +242,7 @@ async fn a_slow_subscriber_gets_only_the_latest_value() {
 /// A stream for an invalid path ends, too. In both cases, the last item is an error.
 #[tokio::test]
 async fn a_stream_ends_when_its_session_expires() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     let mut values = client.watch_data("/a");
     let mut children = client.watch_children("/");

@@ -127,7 +127,7 @@ async fn unanswered_requests_have_an_unknown_outcome_when_the_connection_breaks(
 
 #[tokio::test]
 async fn queued_requests_fail_as_not_sent_when_the_session_ends() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     disconnect(&client, &wire).await;
     let queued: Vec<_> = (0..5).map(|_| client.create("/a", "", PERSISTENT)).collect();
@@ -146,7 +146,7 @@ async fn queued_requests_fail_as_not_sent_when_the_session_ends() {
 
 #[tokio::test]
 async fn a_request_in_flight_has_an_unknown_outcome_when_the_session_ends() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     let mut states = client.states();
     wire.hold_replies();
@@ -162,7 +162,7 @@ async fn a_request_in_flight_has_an_unknown_outcome_when_the_session_ends() {
 
 #[tokio::test]
 async fn nothing_is_sent_after_the_end_of_the_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     expire(&client, &wire).await;
     wire.admit();

@@ -266,7 +266,7 @@ async fn a_slow_reader_of_a_watcher_gets_the_number_of_missed_events() {
 
 #[tokio::test]
 async fn persistent_watchers_end_when_the_session_expires() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     let mut updates = soon(client.add_watch("/a", PERSISTENT)).await.unwrap();
     expire(&client, &wire).await;

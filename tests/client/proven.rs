@@ -77,7 +77,7 @@ async fn create_protected_does_not_return_a_node_of_another_session() {
 
 #[tokio::test]
 async fn create_protected_has_an_unknown_outcome_if_the_session_ends_meanwhile() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     wire.cut_before_reply(OpCode::Create2);
     wire.refuse();
@@ -90,7 +90,7 @@ async fn create_protected_has_an_unknown_outcome_if_the_session_ends_meanwhile()
 /// The reply is lost, and the client cannot read the node any more.
 #[tokio::test]
 async fn a_write_has_an_unknown_outcome_if_its_session_ends() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let other = fixture.connect().await;
     soon(other.create("/w", "", PERSISTENT)).await.unwrap();
     let stat = soon(other.create("/a", "", PERSISTENT)).await.unwrap().stat;
@@ -312,7 +312,7 @@ async fn delete_guaranteed_waits_if_the_request_queue_is_full() {
 
 #[tokio::test]
 async fn delete_guaranteed_is_not_repeated_after_a_permanent_error() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     let error = soon(client.delete_guaranteed("/a")).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::NoNode);

@@ -133,7 +133,7 @@ async fn a_client_connects_again_if_the_connection_breaks_during_the_handshake()
 
 #[tokio::test]
 async fn a_client_whose_server_is_silent_opens_another_connection() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     let mut states = client.states();
     wire.stall();
@@ -171,7 +171,7 @@ async fn requests_survive_a_short_stall_of_the_connection() {
 
 #[tokio::test]
 async fn an_idle_session_is_kept_alive() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     // A client sends a ping after each third of the timeout, so six pings take two timeouts.
     wire.until(OpCode::Ping, 6).await;

@@ -13,7 +13,7 @@ const LARGE: usize = 1_000_000;
 
 #[tokio::test]
 async fn reply_arrives_even_if_it_takes_longer_than_the_session_timeout() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let wire = Wire::tcp();
     let options = ConnectOptions::new().connector(wire.clone());
     let client = fixture.connect_with(options.session_timeout(Duration::from_secs(1))).await;

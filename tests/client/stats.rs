@@ -56,7 +56,7 @@ async fn the_method_stats_counts_watches_and_events() {
 
 #[tokio::test]
 async fn the_method_stats_counts_connections_and_expired_sessions() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     reconnect(&client, &wire).await;
     let stats = client.stats();
@@ -69,7 +69,7 @@ async fn the_method_stats_counts_connections_and_expired_sessions() {
 
 #[tokio::test]
 async fn the_method_stats_returns_the_number_and_the_latency_of_pings() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let options = ConnectOptions::new().session_timeout(SHORT);
     let client = fixture.connect_with(options).await;
     soon(async {

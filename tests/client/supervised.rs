@@ -62,7 +62,7 @@ async fn stat(client: &Client, path: &str) -> Option<Stat> {
 
 #[tokio::test]
 async fn a_supervisor_does_not_close_a_detached_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, _) = supervise(&fixture).await;
     let mut events = supervisor.events();
     let first = supervisor.client();
@@ -78,7 +78,7 @@ async fn a_supervisor_does_not_close_a_detached_session() {
 
 #[tokio::test]
 async fn a_supervisor_replaces_an_expired_session_and_reports_each_step() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture).await;
     let mut events = supervisor.events();
     let _here = supervisor.ephemeral("/here", "x").unwrap();
@@ -99,7 +99,7 @@ async fn a_supervisor_replaces_an_expired_session_and_reports_each_step() {
 /// The client gives up its session before the server does, so the old node still exists.
 #[tokio::test]
 async fn a_supervisor_replaces_the_node_of_its_previous_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture).await;
     let mut events = supervisor.events();
     let _here = supervisor.ephemeral("/here", "x").unwrap();
@@ -116,7 +116,7 @@ async fn a_supervisor_replaces_the_node_of_its_previous_session() {
 
 #[tokio::test]
 async fn a_supervisor_recreates_a_node_that_another_client_has_deleted() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, _wire) = supervise(&fixture).await;
     let mut events = supervisor.events();
     let _here = supervisor.ephemeral("/here", "x").unwrap();
@@ -129,7 +129,7 @@ async fn a_supervisor_recreates_a_node_that_another_client_has_deleted() {
 
 #[tokio::test]
 async fn a_supervisor_waits_while_another_client_owns_the_node() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, _wire) = supervise(&fixture).await;
     let other = fixture.connect().await;
     soon(other.create("/here", "", CreateMode::Ephemeral)).await.unwrap();
@@ -149,7 +149,7 @@ async fn a_supervisor_waits_while_another_client_owns_the_node() {
 
 #[tokio::test]
 async fn a_supervisor_reports_why_the_server_refused_to_create_a_node() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, _wire) = supervise(&fixture).await;
     let mut events = supervisor.events();
     let _here = supervisor.ephemeral("/no/parent", "x").unwrap();
@@ -164,7 +164,7 @@ async fn a_supervisor_reports_why_the_server_refused_to_create_a_node() {
 
 #[tokio::test]
 async fn dropping_the_handle_of_a_supervised_node_deletes_the_node() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture).await;
     let mut events = supervisor.events();
     let here = supervisor.ephemeral("/here", "x").unwrap();
@@ -182,7 +182,7 @@ async fn dropping_the_handle_of_a_supervised_node_deletes_the_node() {
 /// The watcher reports a gap, because it may have missed changes.
 #[tokio::test]
 async fn a_supervised_watch_continues_in_the_next_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture).await;
     let other = fixture.connect().await;
     let mut updates = supervisor.watch("/a", AddWatchMode::Persistent).unwrap();
@@ -224,7 +224,7 @@ async fn a_supervised_watch_continues_after_a_connection_to_an_old_server() {
 
 #[tokio::test]
 async fn a_closed_supervisor_opens_no_new_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture).await;
     let mut events = supervisor.events();
     let _here = supervisor.ephemeral("/here", "x").unwrap();
@@ -242,7 +242,7 @@ async fn a_closed_supervisor_opens_no_new_session() {
 /// A task that reads the events must end, although another task still has a handle.
 #[tokio::test]
 async fn events_end_when_the_supervisor_is_closed() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, _wire) = supervise(&fixture).await;
     let mut events = supervisor.events();
     soon(supervisor.close()).await.unwrap();
@@ -253,7 +253,7 @@ async fn events_end_when_the_supervisor_is_closed() {
 
 #[tokio::test]
 async fn dropping_a_supervisor_closes_its_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, _wire) = supervise(&fixture).await;
     let client = supervisor.client();
     let mut states = client.states();
@@ -265,7 +265,7 @@ async fn dropping_a_supervisor_closes_its_session() {
 async fn unread_events_of_a_supervisor_are_dropped_and_counted() {
     const NODES: usize = 10_500;
 
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     // Deleting all these nodes may take longer than a short session lasts.
     let options = ConnectOptions::new();
     let supervisor = soon(Supervisor::connect(options, &fixture.connect_string())).await.unwrap();

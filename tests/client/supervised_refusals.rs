@@ -35,7 +35,7 @@ async fn create_parent(client: &Client) {
 
 #[tokio::test]
 async fn next_session_uses_the_credentials_of_the_previous_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture).await;
     create_parent(&supervisor.client()).await;
     let mut events = supervisor.events();
@@ -48,7 +48,7 @@ async fn next_session_uses_the_credentials_of_the_previous_session() {
 /// The parent is deleted between two sessions.
 #[tokio::test]
 async fn deleted_parent_is_recreated_with_the_same_acl() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture).await;
     create_parent(&supervisor.client()).await;
     let (acl, _) = soon(supervisor.client().get_acl(PARENT)).await.unwrap();
@@ -72,7 +72,7 @@ async fn deleted_parent_is_recreated_with_the_same_acl() {
 /// The node is unreadable when the next session begins. Its data never changes.
 #[tokio::test]
 async fn followed_value_is_yielded_again_after_an_error() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture).await;
     let other = fixture.connect().await;
     soon(other.create("/a", "x", CreateMode::Persistent)).await.unwrap();
@@ -131,7 +131,7 @@ async fn overloaded_client_deletes_the_node_of_a_dropped_handle_later() {
 
 #[tokio::test]
 async fn next_session_uses_the_updated_list_of_servers() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let routes = Routes::to(fixture.address());
     let wire = Wire::over(routes.clone());
     let options = ConnectOptions::new().connector(wire.clone()).session_timeout(SHORT);
@@ -178,7 +178,7 @@ fn reported(events: &mut SupervisorEvents) -> Vec<ErrorKind> {
 
 #[tokio::test]
 async fn supervisor_returns_each_session_with_its_generation() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture).await;
     let is_over = Arc::new(AtomicBool::new(false));
     let reading = tokio::task::spawn_blocking({

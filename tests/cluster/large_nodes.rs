@@ -5,6 +5,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use znode::{Client, ConnectOptions, CreateMode, Version};
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster};
+use znode_tests::support::ignore_stalls;
 
 use super::{followers, soon};
 
@@ -40,6 +41,7 @@ async fn reads_everywhere(cluster: &TestingCluster, byte: u8) {
 
 #[tokio::test]
 async fn a_large_node_can_be_written_and_read_through_every_server() {
+    ignore_stalls();
     let dir = TempDir::new().unwrap();
     let spec = spec(InstanceSpec::new().data_dir(dir.path()));
     let cluster = soon(TestingCluster::start_with(spec)).await.unwrap();
@@ -63,6 +65,7 @@ async fn a_large_node_can_be_written_and_read_through_every_server() {
 /// The servers keep only a few transactions of this size in memory.
 #[tokio::test]
 async fn restarted_server_receives_a_large_node_in_a_snapshot() {
+    ignore_stalls();
     let cluster = soon(TestingCluster::start_with(spec(InstanceSpec::new()))).await.unwrap();
     let writer = connect(&cluster, soon(cluster.leader()).await).await;
     soon(writer.create("/large", "", CreateMode::Persistent)).await.unwrap();

@@ -7,6 +7,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Op, State, Version};
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster};
+use znode_tests::support::ignore_stalls;
 
 use super::{connect_to, followers, soon};
 
@@ -135,6 +136,7 @@ async fn a_local_session_of_the_leader_cannot_be_resumed_on_a_follower() {
 
 #[tokio::test]
 async fn a_local_session_expires_when_its_heartbeats_stop() {
+    ignore_stalls();
     let cluster = start(spec().local_sessions(true)).await;
     for id in cluster.ids() {
         let options = ConnectOptions::new()

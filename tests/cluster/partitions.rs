@@ -2,6 +2,7 @@
 
 use znode::{ConnectOptions, CreateMode, Error, ErrorKind, Version};
 use znode_testing::TestingCluster;
+use znode_tests::support::ignore_stalls;
 
 use super::{cluster, connect_to, followers, retry_lost, soon};
 
@@ -94,6 +95,7 @@ async fn a_paused_leader_returns_no_old_data_after_a_sync() {
 
 #[tokio::test]
 async fn clients_of_a_paused_follower_connect_to_another_server() {
+    ignore_stalls();
     let cluster = cluster(3, 0).await;
     let (_, others) = sides(&cluster).await;
     let address = cluster.server(others[0]).connect_string();
@@ -113,6 +115,7 @@ async fn clients_of_a_paused_follower_connect_to_another_server() {
 
 #[tokio::test]
 async fn a_slow_follower_does_not_delay_writes() {
+    ignore_stalls();
     let cluster = cluster(3, 0).await;
     let (leader, others) = sides(&cluster).await;
     cluster.slow_link(leader, others[0], std::time::Duration::from_millis(60));

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use znode::proto::ErrorCode;
 use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Reconfig};
 use znode_testing::{ClusterSpec, InstanceSpec, Role, TestingCluster};
-use znode_tests::support::{reserved_address, spawn};
+use znode_tests::support::{ignore_stalls, reserved_address, spawn};
 
 use super::{cluster, connect_to, create, followers, retry_lost, soon};
 
@@ -82,13 +82,16 @@ async fn write(client: Client, prefix: &str, is_over: Arc<AtomicBool>) -> Vec<St
 
 #[tokio::test]
 async fn all_servers_can_be_replaced_without_a_lost_write() {
+    ignore_stalls();
     let mut cluster = cluster(3, 0).await;
     let is_over = Arc::new(AtomicBool::new(false));
     let options = ConnectOptions::new().session_timeout(Duration::from_secs(20));
+    let mut clients = Vec::new();
     let mut writers = Vec::new();
     for prefix in ["x", "y"] {
         let options = options.clone().connector(cluster.connector());
         let client = soon(options.connect(&cluster.connect_string())).await.unwrap();
+        clients.push(client.clone());
         let follows = client.follow_config();
         let is_over = Arc::clone(&is_over);
         writers.push(spawn(async move {
@@ -98,6 +101,11 @@ async fn all_servers_can_be_replaced_without_a_lost_write() {
     }
     for old in 1..=3 {
         soon(cluster.join(Role::Participant)).await.unwrap();
+        // Only a connected client learns of the new server, and all three rounds can be shorter
+        // than its pause before a reconnect.
+        for client in &clients {
+            retry_lost(|| client.sync("/")).await;
+        }
         // The leader is replaced last.
         let leader = soon(cluster.leader()).await;
         let removed =

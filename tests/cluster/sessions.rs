@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use znode::{ConnectOptions, CreateMode, ErrorKind, SessionTicket, State, Zxid};
-use znode_tests::support::spawn;
+use znode_tests::support::{ignore_stalls, spawn};
 
 use super::{cluster, connect_to, followers, retry_lost, soon};
 
@@ -25,6 +25,7 @@ async fn a_session_continues_on_another_server_after_its_server_is_killed() {
 
 #[tokio::test]
 async fn a_session_lives_as_long_as_its_client_sends_heartbeats() {
+    ignore_stalls();
     let cluster = cluster(3, 1).await;
     let follower = followers(&cluster, 3).await[0];
     let options = ConnectOptions::new()

@@ -180,7 +180,7 @@ async fn a_reconnected_member_notices_that_the_double_barrier_has_opened() {
 /// The barrier has a child that is no member (CURATOR-43, kazoo cc8ce89).
 #[tokio::test]
 async fn foreign_nodes_do_not_count_as_members_of_a_double_barrier() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let client = fixture.connect().await;
     let barrier = double(&client, 2);
     let note = format!("{}/notes", barrier.path());
@@ -326,7 +326,7 @@ async fn a_member_enters_even_if_the_ready_node_is_deleted_right_after_its_creat
 /// Curator counts two members that have given up and one that comes later as three (CURATOR-318).
 #[tokio::test]
 async fn a_double_barrier_does_not_count_members_that_have_given_up() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_wired().await;
     let barrier = double(&client, 3);
     for is_cut in [false, true, false] {
@@ -362,7 +362,7 @@ async fn an_old_ready_node_does_not_open_a_double_barrier() {
 
 #[tokio::test]
 async fn a_leaving_member_does_not_wait_for_members_without_a_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_wired().await;
     let other = fixture.connect().await;
     let (one, two) = (enter(&client, 2).await, enter(&other, 2).await);

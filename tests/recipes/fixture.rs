@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use znode::proto::OpCode;
 use znode::{Client, ConnectOptions, CreateMode, Error, ErrorKind, SessionId, Supervisor, Version};
 use znode_testing::InstanceSpec;
+use znode_tests::support::ignore_stalls;
 pub(crate) use znode_tests::support::{
     Ours, Wire, disconnect, drop_at, end_session, expire, is_pending, reach, readmit, reconnect,
     soon, state_is,
@@ -18,7 +19,8 @@ pub(crate) use znode_tests::support::{
 
 /// The lock that the tests contend for.
 pub(crate) const LOCK: &str = "/locks/one";
-/// A session timeout so short that a test can wait for the session to expire.
+/// A session timeout so short that a test can wait for the session to expire. On a busy machine,
+/// the session only survives with [`Fixture::ignoring_stalls`].
 pub(crate) const SHORT: Duration = Duration::from_millis(400);
 
 /// How many futures are dropped, each at a later await, before the test fails. No tested future has
@@ -54,6 +56,15 @@ impl Fixture {
         let root = soon(root).await.unwrap().path;
         soon(client.close()).await.unwrap();
         Self { address, root, server }
+    }
+
+    /// Starts the fixture of a test whose short timeouts must not pass early: see [`ignore_stalls`].
+    /// With a server in another process, the test keeps the real time.
+    pub(crate) async fn ignoring_stalls() -> Self {
+        if env::var("ZNODE_TEST_CONNECT").is_err() {
+            ignore_stalls();
+        }
+        Self::start().await
     }
 
     /// `host:port/root`.

@@ -4,7 +4,6 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use znode::{
     Client, ConnectOptions, ErrorKind, KeyStore, TlsConnector, TlsError, TlsFault, TlsOptions,
@@ -25,9 +24,6 @@ MEECAQAwEwYHKoZIzj0CAQYIKoZIzj0DAQcEJzAlAgEBBCCMnWI2uX5Yr1NeIbj/
 K7rLJqHpoO57SLkBKB92HbhpCg==
 -----END PRIVATE KEY-----
 ";
-
-/// How long a client tries to connect to a server that it refuses.
-const SHORT: Duration = Duration::from_millis(500);
 
 /// The path of a file in `testdata/`.
 pub(crate) fn file(name: &str) -> PathBuf {
@@ -224,6 +220,6 @@ async fn client_uses_a_changed_key_store_for_new_connections() {
     assert_eq!(known_as(&client).await, "CN=new");
 
     files.put("trusted.pem", &Authority::new("other").pem);
-    let error = soon(options.connect_timeout(SHORT).connect(&to)).await.unwrap_err();
+    let error = soon(options.fail_fast(true).connect(&to)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Tls(TlsFault::UnknownIssuer));
 }

@@ -22,7 +22,7 @@ use znode_testing::{ClientAuth, InstanceSpec, ServerTls, TestingServer};
 
 use crate::fixture::{Fixture, refused, soon};
 use znode_tests::support::pki::{Authority, Validity};
-use znode_tests::support::{Addresses, Silent};
+use znode_tests::support::{Addresses, Silent, ignore_stalls};
 
 /// A session timeout that a test can wait for.
 const SHORT: Duration = Duration::from_millis(400);
@@ -274,6 +274,7 @@ async fn fail_fast_option_reports_a_bad_certificate_immediately() {
 
 #[tokio::test]
 async fn error_suggests_that_the_port_does_not_use_tls() {
+    ignore_stalls();
     let fixture = Fixture::start().await;
     let plain = format!("tls://{}", fixture.plain);
     // The server closes the connection. It could have another reason for that, so the client tries
@@ -372,6 +373,7 @@ async fn invalid_options_are_refused_before_the_client_connects() {
 /// The client has no TLS options, and gets the address only after it has connected.
 #[tokio::test]
 async fn plain_text_is_never_sent_to_a_tls_address() {
+    ignore_stalls();
     let fixture = Fixture::start().await;
     let options = ConnectOptions::new().session_timeout(SHORT);
     let client = soon(options.connect(&fixture.plain)).await.unwrap();

@@ -23,5 +23,12 @@ pub use ports::{reserved_address, reserved_port};
 pub use raw::Raw;
 pub use server::Ours;
 pub use span_recorder::{RecordedSpan, SpanRecorder};
-pub use waiting::{GUARD, Soon, Task, drop_at, in_time, is_pending, reach, soon, spawn};
+pub use waiting::{
+    GUARD, Soon, Task, drop_at, ignore_stalls, in_time, is_pending, reach, soon, spawn,
+};
 pub use wire::{Handshake, Wire};
+
+/// Returns `small`, or `large` if `ZNODE_TEST_LARGE` is set, as in `.ci/long`.
+pub fn size<T>(small: T, large: T) -> T {
+    if std::env::var_os("ZNODE_TEST_LARGE").is_some() { large } else { small }
+}

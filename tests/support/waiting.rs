@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, Stream, StreamExt};
+use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinError, JoinHandle};
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Sleep, advance, pause, sleep};
 use znode_recipes::{LockError, LockErrorKind};
 
 /// The limit for anything that a test waits for, so that a test fails instead of hanging. It is no
@@ -111,6 +112,30 @@ impl<T: 'static> Future for Task<T> {
         let output = ready!(Pin::new(&mut self.handle).poll(cx))?;
         Poll::Ready(Ok(*output.downcast().expect("`spawn` has boxed an output of this type")))
     }
+}
+
+/// Makes the clock of this runtime stand still whenever its thread does not get the processor. Then a
+/// busy machine lets no short timeout pass. A clock that is only paused cannot do this for tests with
+/// sockets or files, because it jumps while they wait for the operating system.
+///
+/// The runtime must have one thread. Other runtimes and processes keep the real time.
+#[expect(clippy::disallowed_methods, reason = "a thread of its own measures the real time")]
+pub fn ignore_stalls() {
+    const STEP: Duration = Duration::from_millis(2);
+
+    pause();
+    let (sender, mut steps) = mpsc::channel(1);
+    // A paused clock does not jump while a blocking task runs. This one ends with the runtime.
+    tokio::task::spawn_blocking(move || {
+        while sender.blocking_send(()).is_ok() {
+            std::thread::sleep(STEP);
+        }
+    });
+    tokio::spawn(async move {
+        while steps.recv().await.is_some() {
+            advance(STEP).await;
+        }
+    });
 }
 
 /// Polls a future once, and returns whether it is still pending.

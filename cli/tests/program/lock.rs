@@ -263,7 +263,7 @@ async fn lock_loss_ends_the_command_although_standard_error_is_stuck() {
 async fn locked_command_is_terminated_if_no_server_answers() {
     let fixture = Fixture::with_own_server().await;
     let server = fixture.server();
-    let arguments = ["lock", "--session-timeout", "2s", "/l", "--", "sh", "-c", ENDLESS];
+    let arguments = ["lock", "--session-timeout", "6s", "/l", "--", "sh", "-c", ENDLESS];
     let mut lock = Running::start(fixture.program(&arguments));
     let process = lock.line().await;
     soon(server.stop()).await;
@@ -280,7 +280,7 @@ async fn exit_code_is_125_if_znode_lock_terminates_its_command() {
     let fixture = Fixture::with_own_server().await;
     let server = fixture.server();
     let script = "trap 'exit 0' TERM; echo ready; while :; do sleep 0.01; done";
-    let arguments = ["lock", "--session-timeout", "3s", "/l", "--", "sh", "-c", script];
+    let arguments = ["lock", "--session-timeout", "6s", "/l", "--", "sh", "-c", script];
     let mut lock = Running::start(fixture.program(&arguments));
     assert_eq!(lock.line().await, "ready");
     soon(server.stop()).await;
@@ -377,7 +377,7 @@ async fn suspended_znode_lock_keeps_its_lock() {
     let fixture = Fixture::start().await;
     let client = fixture.client().await;
     let script = "read line; echo $line";
-    let arguments = ["lock", "--session-timeout", "2s", "/l", "--", "sh", "-c", script];
+    let arguments = ["lock", "--session-timeout", "6s", "/l", "--", "sh", "-c", script];
     let mut command = fixture.program(&arguments);
     command.stdin(Stdio::piped());
     let mut lock = Running::start(command);
@@ -385,7 +385,7 @@ async fn suspended_znode_lock_keeps_its_lock() {
     soon(async { while mutex.participants().await.unwrap().is_empty() {} }).await;
     lock.signal("-STOP").await;
     // Longer than the session timeout.
-    let other = soon(in_time(mutex.lock_within(Duration::from_secs(3)))).await.unwrap();
+    let other = soon(in_time(mutex.lock_within(Duration::from_secs(9)))).await.unwrap();
     assert!(other.is_none(), "the lock of a stopped process was lost");
     lock.signal("-CONT").await;
     let mut stdin = lock.child.stdin.take().unwrap();

@@ -86,7 +86,7 @@ async fn lock_is_held_for_the_worker_if_script_and_znode_are_signalled_together(
 #[tokio::test]
 async fn worker_of_a_script_is_killed_if_no_server_answers() {
     let fixture = Fixture::with_own_server().await;
-    let (lock, _, worker) = start(&fixture, &["--session-timeout", "2s"], SCRIPT).await;
+    let (lock, _, worker) = start(&fixture, &["--session-timeout", "6s"], SCRIPT).await;
     soon(fixture.server().stop()).await;
     assert_terminated(lock, &worker).await;
 }

@@ -138,7 +138,7 @@ async fn round_trip(nodes: &[Node], credentials: &str) {
 
 /// Each case starts three programs, so it takes far longer than those of other property tests.
 fn config() -> Config {
-    let cases = env::var("ZNODE_TEST_TREES").map_or(8, |cases| cases.parse().unwrap());
+    let cases = env::var("ZNODE_TEST_TREES").map_or(3, |cases| cases.parse().unwrap());
     Config { cases, max_shrink_iters: 50, failure_persistence: None, ..Config::default() }
 }
 

@@ -10,11 +10,11 @@ use znode_testing::{InstanceSpec, TestingServer};
 
 use crate::fixture::{Fixture, Running, program, soon};
 
-/// The data of the node does not fit into the pipe. The test reads it only after several session
+/// The data of the node does not fit into the pipe. The test reads it only after two session
 /// timeouts.
 #[tokio::test]
 async fn shell_keeps_its_session_while_nobody_reads_its_output() {
-    const SESSION: Duration = Duration::from_secs(1);
+    const SESSION: Duration = Duration::from_secs(4);
 
     let spec = InstanceSpec::new().session_timeout_limits(SESSION, SESSION);
     let server = soon(TestingServer::start_with(spec)).await.unwrap();
@@ -31,7 +31,7 @@ async fn shell_keeps_its_session_while_nobody_reads_its_output() {
     assert_eq!(shell.line().await, "Created /own");
     let (node, deleted) = soon(client.exists_watched("/own")).await.unwrap();
     assert!(node.is_some(), "the session of the shell has ended");
-    let deleted = timeout(3 * SESSION, deleted).await;
+    let deleted = timeout(2 * SESSION, deleted).await;
     assert!(deleted.is_err(), "the session of the shell has expired: {deleted:?}");
 
     assert_eq!(shell.line().await, data);

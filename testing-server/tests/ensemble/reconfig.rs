@@ -46,7 +46,7 @@ async fn configuration(ensemble: &mut Ensemble, number: usize) -> Vec<String> {
     assert_eq!(stat.version.0, -1);
     // Four-letter words show the same configuration.
     let address = ensemble.member(number).address.clone();
-    let reply = words::ask(&address, "conf").await.unwrap();
+    let reply = until(async || words::ask(&address, "conf").await).await;
     let membership = reply.split_once("membership: \n").unwrap().1;
     assert_eq!(membership, text, "of {number}");
     assert!(reply.contains(&format!("\nserverId={number}\n")), "{reply}");

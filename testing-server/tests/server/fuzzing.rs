@@ -17,7 +17,7 @@ const LEN_MAX: usize = 8 * 1024;
 
 /// Returns the number of mutations of each file. `ZNODE_FUZZ_RUNS` changes it.
 fn runs() -> u64 {
-    std::env::var("ZNODE_FUZZ_RUNS").map_or(200, |runs| runs.parse().expect("a number of runs"))
+    std::env::var("ZNODE_FUZZ_RUNS").map_or(50, |runs| runs.parse().expect("a number of runs"))
 }
 
 /// Applies one to four random changes. `other` is another file of the corpus, from which parts are

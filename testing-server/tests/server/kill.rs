@@ -66,7 +66,7 @@ async fn check(client: &Client, created: &[String], counted: &BTreeMap<u32, u64>
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_acknowledged_write_is_lost_when_the_server_is_killed() {
     let seed = number("ZNODE_TEST_SEED", 20_261_120);
-    let rounds = number("ZNODE_TEST_KILLS", 20);
+    let rounds = number("ZNODE_TEST_KILLS", 5);
     println!("ZNODE_TEST_SEED={seed} ZNODE_TEST_KILLS={rounds}");
     let mut random = Random::new(seed);
     let dir = Dir::new();

@@ -129,7 +129,7 @@ async fn server_serves_clients_and_stops_while_its_log_is_blocked() {
     let mut stranger = TcpStream::connect(&server.connect_string).unwrap();
     stranger.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
     stranger.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-    assert_eq!(stranger.read(&mut [0]).unwrap(), 0);
+    assert_eq!(stranger.read_to_end(&mut Vec::new()).unwrap(), 0);
 
     let client = Client::connect(&server.connect_string).await.unwrap();
     client.create("/a", b"", CreateMode::Persistent).await.unwrap();

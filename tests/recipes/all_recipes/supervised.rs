@@ -357,7 +357,7 @@ async fn is_current(latest: &Latest<String>) {
 
 #[tokio::test]
 async fn settings_are_not_marked_as_current_without_a_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture, short()).await;
     let motd = Configuration::<String>::new(&fixture.connect().await, "/config/motd");
     let mut published = Subscription::<String>::supervised(&supervisor, "/config/motd", "host-1");

@@ -66,7 +66,7 @@ fn paths(cache: &Cache) -> Vec<String> {
 /// In the next session, the cache reports the changes that it has missed.
 #[tokio::test]
 async fn cache_returns_known_nodes_while_there_is_no_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture, short()).await;
     let other = fixture.connect().await;
     for path in [ROOT, "/cached/a", "/cached/b", "/cached/c", "/cached/d"] {
@@ -154,7 +154,7 @@ async fn cache_does_not_read_unchanged_data_again_in_the_next_session() {
 /// `get_at_least` returns data that is new enough without waiting.
 #[tokio::test]
 async fn caller_can_wait_until_the_cache_has_newer_data() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture, short()).await;
     let other = fixture.connect().await;
     create(&other, ROOT, "first").await;
@@ -184,7 +184,7 @@ async fn caller_can_wait_until_the_cache_has_newer_data() {
 
 #[tokio::test]
 async fn cache_that_is_started_without_a_session_starts_in_the_next_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture, short()).await;
     let other = fixture.connect().await;
     create(&other, ROOT, "first").await;

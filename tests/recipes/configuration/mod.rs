@@ -462,7 +462,7 @@ async fn a_subscription_reports_a_version_with_missing_or_invalid_nodes() {
 
 #[tokio::test]
 async fn a_subscription_survives_lost_connections_and_ends_with_its_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let other = fixture.connect().await;
     let (client, wire) = fixture.connect_short().await;
     let publisher = shop(&other);

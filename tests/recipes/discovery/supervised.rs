@@ -47,7 +47,7 @@ async fn is_interrupted(states: &mut NodeStates) {
 
 #[tokio::test]
 async fn instance_registers_again_when_its_session_has_expired() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture, short()).await;
     let other = fixture.connect().await;
     let mut seen = Discovery::new(&other, BASE).changes("billing").unwrap();
@@ -75,7 +75,7 @@ async fn instance_registers_again_when_its_session_has_expired() {
 
 #[tokio::test]
 async fn provider_returns_the_known_instances_while_it_has_no_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture, short()).await;
     let other = fixture.connect().await;
     let theirs = Discovery::new(&other, BASE);

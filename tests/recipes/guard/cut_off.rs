@@ -36,34 +36,28 @@ async fn connect(cluster: &TestingCluster, id: u64, timeout: Duration) -> Client
 /// The deadline passes before another client gets the lock, even if the follower is cut off right
 /// after it has forwarded a write, and before it has reported that its client is alive. See
 /// CURATOR-206.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_lock_is_granted_only_after_the_deadline_of_its_previous_holder() {
     let cluster = cluster().await;
     let leader = cluster.leader().await;
     let (follower, rest): (Vec<u64>, _) =
         [1, 2, 3].into_iter().partition(|id| *id == leader % 3 + 1);
-    let mut rounds = 0;
-    while rounds < ROUNDS {
+    for round in 0..ROUNDS {
         let client = connect(&cluster, follower[0], T).await;
         let other = connect(&cluster, leader, 10 * T).await;
-        let is_strict = rounds % 2 == 0;
+        let is_strict = round % 2 == 0;
         let options = LockOptions::new();
         let options = if is_strict { options.strict() } else { options };
         let mutex = Mutex::new(&client, LOCK).with_options(options);
-        // On a busy machine, such a short session can expire too early. Then the round starts
-        // again.
-        let Ok(guard) = soon(mutex.lock()).await else { continue };
+        let guard = soon(mutex.lock()).await.unwrap();
         let next = spawn({
             let lock = Mutex::new(&other, LOCK).lock();
             async move { (lock.await.unwrap(), now()) }
         });
         children_are(&other, 2).await;
         // A client is silent for at most a third of the timeout. This is slightly less.
-        tokio::time::sleep(T / 3 - TICK / 10).await; // its clock cannot be paused
-        let Ok(mut deadline) = soon(guard.renew()).await else {
-            drop((guard, soon(next).await));
-            continue;
-        };
+        tokio::time::sleep(T / 3 - TICK / 10).await; // virtual: the clock is paused
+        let mut deadline = soon(guard.renew()).await.unwrap();
         cluster.partition(&follower, &rest);
         let lost = guard.lost();
         let lost = spawn(lost);
@@ -71,15 +65,14 @@ async fn a_lock_is_granted_only_after_the_deadline_of_its_previous_holder() {
         let believed = guard.state();
         // Replies that were in flight when the connection was cut can have extended the deadline.
         deadline = guard.deadline().unwrap_or(deadline).max(deadline);
-        assert!(deadline <= granted, "round {rounds}: {:?} too late", deadline - granted);
+        assert!(deadline <= granted, "round {round}: {:?} too late", deadline - granted);
         assert!(next.token() > guard.token());
         if is_strict {
             assert_eq!(believed, GuardState::Lost(LostReason::Overdue));
             assert_eq!(soon(lost).await.unwrap(), LostReason::Overdue);
         } else if client.state() == State::Connected {
-            println!("round {rounds}: a guard that is not strict still reports {believed:?}");
+            println!("round {round}: a guard that is not strict still reports {believed:?}");
         }
-        rounds += 1;
         cluster.heal();
         drop((guard, next));
         soon(cluster.await_converged()).await;

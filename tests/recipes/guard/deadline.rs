@@ -261,8 +261,8 @@ async fn a_strict_guard_cannot_write_after_its_deadline() {
 }
 
 /// Behaves like a process that was stopped: time has passed, and no task has run yet. This test
-/// needs real time, and has only one thread.
-#[tokio::test]
+/// has only one thread, and needs real time once the lock is held.
+#[tokio::test(start_paused = true)]
 #[allow(clippy::disallowed_methods, reason = "the test blocks the whole process on purpose")]
 async fn a_strict_guard_sends_nothing_after_a_long_pause_of_the_process() {
     const T: Duration = Duration::from_millis(200);
@@ -282,6 +282,7 @@ async fn a_strict_guard_sends_nothing_after_a_long_pause_of_the_process() {
     }));
     assert!(is_pending(&mut work));
     let sent = wire.requests();
+    tokio::time::resume();
     std::thread::sleep(T); // no task can run
     let error = at_once(&mut work).unwrap_err();
     assert_eq!(error.kind(), LockErrorKind::LockLost);

@@ -103,7 +103,7 @@ async fn a_guarded_write_with_a_grace_period_is_never_sent_twice() {
 
 #[tokio::test]
 async fn a_guarded_write_is_not_sent_after_its_grace_period() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_wired().await;
     let guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
     let writer = guard.client().with_grace(Duration::from_millis(20));

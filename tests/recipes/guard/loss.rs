@@ -34,7 +34,7 @@ async fn expired_session_releases_its_lock() {
 
 #[tokio::test]
 async fn guard_is_lost_if_no_server_replies_within_the_session_timeout() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_short().await;
     let guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
     wire.stall();

@@ -202,7 +202,8 @@ fn a_guard_can_be_dropped_outside_of_any_runtime() {
     // After a runtime has stopped, nothing can delete the lock's node, so the session expires.
     let short = runtime();
     let (guard, waiting) = short.block_on(async {
-        let (client, _) = fixture.connect_short().await;
+        let options = ConnectOptions::new().session_timeout(Duration::from_secs(4));
+        let (client, _) = fixture.connect_wired_with(options).await;
         let guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
         let waiting = Mutex::new(&client, LOCK).lock();
         (guard, waiting)

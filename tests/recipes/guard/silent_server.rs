@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use znode::{Client, ConnectOptions, NearestFirst};
 use znode_recipes::{Guard, LockOptions, Mutex};
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster, TestingServer};
-use znode_tests::support::Wire;
+use znode_tests::support::{Wire, size};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_secs(2);
@@ -15,8 +15,10 @@ const TICK: Duration = Duration::from_secs(2);
 /// How long before the deadline `znode lock` needs a later one, with its defaults.
 const NOTICE: Duration = Duration::from_millis(4_350);
 
-/// The number of moments, counted from the grant, at which the server fails.
-const MOMENTS: u32 = 100;
+/// Returns the number of moments, counted from the grant, at which the server fails.
+fn moments() -> u32 {
+    size(20, 100)
+}
 
 async fn pass(time: Duration) {
     sleep(time).await; // virtual: the clock is paused
@@ -58,12 +60,12 @@ async fn staggered_guards(
     terms: LockOptions,
 ) -> Vec<Guard> {
     let mut clients = Vec::new();
-    for (_, server) in (0..MOMENTS).zip(servers.iter().cycle()) {
+    for (_, server) in (0..moments()).zip(servers.iter().cycle()) {
         clients.push(connect_to(cluster, *server, options).await);
     }
     let mut guards = Vec::new();
     for client in clients {
-        pass(client.session_timeout() * 2 / 3 / MOMENTS).await;
+        pass(client.session_timeout() * 2 / 3 / moments()).await;
         guards.push(lock(&client, terms.clone()).await);
     }
     guards
@@ -122,11 +124,11 @@ async fn stalls_of_a_second_cost_neither_the_guard_nor_the_connection() {
     let server = TestingServer::start().await.unwrap();
     let (client, wire) = connect_wired(&server, ConnectOptions::new()).await;
     let guard = lock(&client, LockOptions::new().strict()).await;
-    for moment in 0..MOMENTS {
+    for moment in 0..moments() {
         wire.stall();
         pass(SECOND).await;
         wire.resume();
-        pass(SECOND + moment * SECOND / 50).await;
+        pass(SECOND + 2 * moment * SECOND / moments()).await;
     }
     assert!(guard.state().is_held());
     assert_eq!(wire.attempts(), 1);

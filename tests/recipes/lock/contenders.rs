@@ -159,7 +159,7 @@ async fn a_released_guard_reports_no_revocation() {
 /// The order of locks is checked in debug builds only.
 #[tokio::test]
 async fn taking_two_locks_in_opposite_orders_causes_a_warning() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let client = fixture.connect().await;
     let (capture, _recording) = Capture::start();
     let take = |first: &'static str, then: &'static str| {
@@ -189,7 +189,7 @@ async fn taking_two_locks_in_opposite_orders_causes_a_warning() {
 /// A test function does not run in a tokio task, and neither does `main`.
 #[tokio::test]
 async fn locking_a_mutex_twice_outside_of_a_tokio_task_causes_a_warning() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let client = fixture.connect().await;
     let (capture, _recording) = Capture::start();
     let mutex = Mutex::new(&client, LOCK);

@@ -14,7 +14,7 @@ use znode_recipes::{
 use znode_testing::{InstanceSpec, TestingServer};
 
 use crate::fixture::{Fixture, LOCK, children_are, drop_at, make_lock, soon};
-use znode_tests::support::{Wire, in_time, spawn};
+use znode_tests::support::{Wire, ignore_stalls, in_time, spawn};
 
 const T: Duration = Duration::from_secs(30);
 const TICK: Duration = Duration::from_secs(2);
@@ -32,11 +32,12 @@ async fn connect(server: &TestingServer, timeout: Duration) -> (Client, Wire) {
 
 /// Connections stall and break while strict guards are held. The periods in which a holder can
 /// believe that it has the lock must not overlap. All guards are for the same lock.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn two_strict_guards_are_never_held_at_the_same_time() {
     const T: Duration = Duration::from_millis(300);
     const ROUNDS: usize = 12;
 
+    ignore_stalls();
     let tick = T / 3;
     let server = TestingServer::start_with(InstanceSpec::new().tick(tick)).await.unwrap();
     let held = Arc::new(StdMutex::new(Vec::<(Instant, Instant)>::new()));
@@ -267,7 +268,7 @@ async fn futures_of_locks_and_guards_can_be_dropped_at_every_await() {
 
 #[tokio::test]
 async fn a_lock_call_that_fails_or_times_out_leaves_no_node() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, other) = (fixture.connect().await, fixture.connect().await);
     let holder = soon(Mutex::new(&other, LOCK).lock()).await.unwrap();
     let limit = Duration::from_millis(5);

@@ -45,7 +45,7 @@ async fn releasing_a_lock_deletes_the_record_of_its_holder() {
 /// The next holder can wait for the lock delay before it starts its work.
 #[tokio::test]
 async fn next_holder_learns_that_the_previous_holder_has_died() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, wire) = fixture.connect_wired().await;
     let other = fixture.connect().await;
     let dead = soon(mutex(&client).lock()).await.unwrap();
@@ -70,7 +70,7 @@ async fn next_holder_learns_that_the_previous_holder_has_died() {
 
 #[tokio::test]
 async fn deleted_lock_node_counts_as_the_death_of_its_holder() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let client = fixture.connect().await;
     let dead = soon(mutex(&client).lock()).await.unwrap();
     delete(&client, dead.path()).await.unwrap();

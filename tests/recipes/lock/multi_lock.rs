@@ -38,7 +38,7 @@ async fn all_are_free(client: &Client) {
 
 #[tokio::test]
 async fn a_multi_lock_holds_all_its_locks_or_none() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, other) = (fixture.connect().await, fixture.connect().await);
     let guard = soon(all(&client).lock()).await.unwrap();
     let paths: Vec<_> = guard.iter().map(|guard| guard.lock_path().to_owned()).collect();

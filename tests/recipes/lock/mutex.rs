@@ -220,7 +220,7 @@ async fn closed_client_cannot_acquire_a_lock() {
 
 #[tokio::test]
 async fn waiting_for_a_lock_fails_when_the_session_ends() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let holder = soon(Mutex::new(&fixture.connect().await, LOCK).lock()).await.unwrap();
     let (client, wire) = fixture.connect_short().await;
     let waiter = spawn(Mutex::new(&client, LOCK).lock());

@@ -11,7 +11,7 @@ use znode_recipes::{GuardState, LostReason, Mutex, Progress, Queue, RecipeErrorK
 use znode_testing::TestingServer;
 
 use crate::fixture::LOCK;
-use znode_tests::support::{Wire, spawn};
+use znode_tests::support::{Wire, size, spawn};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const HALF_MINUTE: Duration = Duration::from_secs(30);
@@ -58,14 +58,14 @@ async fn time_limit_of_a_lock_call_applies_even_without_replies() {
 
 /// Covers go-zookeeper 1d7be4e.
 #[tokio::test(start_paused = true)]
-async fn a_contender_can_wait_for_a_day_without_sending_requests() {
+async fn a_contender_can_wait_for_hours_without_sending_requests() {
     let server = TestingServer::start().await.unwrap();
     let (client, wire) = connect(&server).await;
     let holder = Mutex::new(&server.connect().await.unwrap(), LOCK).lock().await.unwrap();
     let waiter = spawn(Mutex::new(&client, LOCK).lock());
     wire.until(znode::proto::OpCode::GetData, 1).await;
     let before = wire.requests();
-    tokio::time::sleep(HOUR * 24).await; // virtual: the clock is paused
+    tokio::time::sleep(HOUR * size(2, 24)).await; // virtual: the clock is paused
     assert_eq!(wire.requests(), before, "pings are not counted");
     holder.release().await.unwrap();
     let guard = patiently(waiter).await.unwrap().unwrap();
@@ -143,7 +143,7 @@ async fn thousands_of_locks_leave_no_nodes_or_watches() {
     let mutex = Mutex::new(&client, LOCK);
     mutex.lock().await.unwrap().release().await.unwrap();
     let nodes = server.znode_count().await;
-    for turn in 0..20_000 {
+    for turn in 0..size(2_000, 20_000) {
         let guard = mutex.lock().await.unwrap();
         if turn % 2 == 0 {
             guard.release().await.unwrap();

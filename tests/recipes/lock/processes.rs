@@ -26,8 +26,8 @@ struct Holder {
 }
 
 impl Holder {
-    fn start(fixture: &Fixture, what: &str) -> Self {
-        let timeout_ms = SHORT.as_millis().to_string();
+    fn start(fixture: &Fixture, what: &str, timeout: Duration) -> Self {
+        let timeout_ms = timeout.as_millis().to_string();
         let mut child = Command::new(env!("CARGO_BIN_EXE_lock-holder-under-test"))
             .args([&fixture.connect_string(), &timeout_ms, what])
             .stdin(Stdio::piped())
@@ -38,6 +38,18 @@ impl Holder {
         let stdin = child.stdin.take().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap()).lines();
         Self { child, stdin, output }
+    }
+
+    /// Returns a process that has got the lock, and its token. On a busy machine, a short session
+    /// can expire before that. Then the process fails, and the next one gets a longer session.
+    async fn hold(fixture: &Fixture) -> (Self, i64) {
+        for timeout in [SHORT, 5 * SHORT, 25 * SHORT] {
+            let mut holder = Self::start(fixture, "hold", timeout);
+            if let Some(held) = soon(holder.output.next_line()).await.unwrap() {
+                return (holder, held.strip_prefix("held ").unwrap().parse().unwrap());
+            }
+        }
+        panic!("no process has got the lock");
     }
 
     async fn next_result(&mut self) -> String {
@@ -76,9 +88,7 @@ async fn resumed_process_cannot_write_after_its_session_has_expired() {
     soon(client.create("/record", "before", CreateMode::Persistent)).await.unwrap();
     let mut resource = Resource::default();
     for _ in 0..3 {
-        let mut holder = Holder::start(&fixture, "hold");
-        let held = holder.next_result().await;
-        let token: i64 = held.strip_prefix("held ").unwrap().parse().unwrap();
+        let (mut holder, token) = Holder::hold(&fixture).await;
         assert!(resource.write(token));
         signal(holder.pid(), "-STOP").await;
         // The next client gets the lock as soon as the session has ended.
@@ -137,7 +147,7 @@ async fn critical_sections_under_a_lock_lose_no_update() {
     let tally = Arc::new(Tally::default());
     let (mut holders, mut listeners, mut killed) = (Vec::new(), Vec::new(), 0);
     let mut start = |fixture: &Fixture, tally: &Arc<Tally>| {
-        let Holder { child, stdin, output } = Holder::start(fixture, "count");
+        let Holder { child, stdin, output } = Holder::start(fixture, "count", SHORT);
         listeners.push(spawn(listen(output, Arc::clone(tally))));
         (child, stdin)
     };

@@ -44,7 +44,7 @@ async fn refused(reader: ReadGuard) -> ReadGuard {
 
 #[tokio::test]
 async fn read_locks_are_shared_and_write_locks_are_exclusive() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (one, other) = (fixture.connect().await, fixture.connect().await);
     let readers =
         [soon(lock(&one).read()).await.unwrap(), soon(lock(&other).read()).await.unwrap()];

@@ -12,7 +12,7 @@ use znode_recipes::{Guard, LockErrorKind, LostReason, Mutex, Permits, Semaphore}
 use znode_testing::{ClusterSpec, Simulation, TestingServer};
 
 use crate::fixture::{Fixture, delete, drop_at, is_pending, reconnect, soon};
-use znode_tests::support::{Task, Wire, in_time, spawn};
+use znode_tests::support::{Task, Wire, in_time, size, spawn};
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -57,7 +57,7 @@ async fn nothing_left(fixture: &Fixture, client: &Client) {
 /// A semaphore never grants more permits than its limit allows.
 #[tokio::test]
 async fn semaphore_grants_permits_in_the_order_of_the_requests() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, other) = (fixture.connect().await, fixture.connect().await);
     let first = soon(semaphore(&client, 2).acquire()).await.unwrap();
     let second = soon(semaphore(&other, 2).acquire()).await.unwrap();
@@ -130,7 +130,7 @@ fn simultaneous_requests_get_all_free_permits() {
     simulation.run(|world| async move {
         let clients = join_all((0..12).map(|_| world.connect())).await;
         let clients: Vec<_> = clients.into_iter().map(Result::unwrap).collect();
-        for round in 0..100 {
+        for round in 0..size(20, 100) {
             // In some rounds, there are more clients than permits.
             let count = if round % 10 == 0 { 12 } else { 10 };
             // Each request has its own task. In a common task, each reply would wake all requests.
@@ -278,7 +278,7 @@ async fn waiting_request_survives_the_repeated_deletion_of_its_parent_nodes() {
     let waiter = spawn(shared().acquire_many(2));
     for _ in 0..20 {
         shared().acquire().await.unwrap().release().await.unwrap();
-        sleep(HOUR).await; // virtual: the clock is paused
+        sleep(size(HOUR / 6, HOUR)).await; // virtual: the clock is paused
     }
     assert!(shared().set_permits(2).await.unwrap());
     let permits = timeout(HOUR, waiter).await.expect("the limit allows two permits");

@@ -48,7 +48,7 @@ async fn lock_call_with_a_time_limit_of_zero_tries_once() {
 
 #[tokio::test]
 async fn lock_call_that_times_out_leaves_no_node() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, other) = (fixture.connect().await, fixture.connect().await);
     let guard = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
     assert!(soon(Mutex::new(&other, LOCK).lock_timeout(LIMIT)).await.unwrap().is_none());

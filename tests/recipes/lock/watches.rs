@@ -7,7 +7,7 @@ use znode::proto::OpCode;
 use znode_recipes::{Guard, LeaderLatch, Mutex};
 
 use crate::fixture::{Fixture, LOCK, children_are, contenders, is_pending, make_lock, soon};
-use znode_tests::support::{Task, Wire, spawn};
+use znode_tests::support::{Task, Wire, size, spawn};
 
 #[tokio::test]
 async fn guard_starts_a_task_only_if_its_holder_asks_for_the_state() {
@@ -99,8 +99,8 @@ async fn the_third_contender_keeps_waiting_when_the_second_contender_gives_up() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_released_lock_wakes_only_one_waiting_contender() {
     const CLIENTS: usize = 20;
-    const EACH: usize = 50;
 
+    let each = size(10, 50);
     let fixture = Fixture::start().await;
     let client = fixture.connect().await;
     let holder = soon(Mutex::new(&client, LOCK).lock()).await.unwrap();
@@ -108,11 +108,11 @@ async fn a_released_lock_wakes_only_one_waiting_contender() {
     for _ in 0..CLIENTS {
         let (client, wire) = fixture.connect_in_memory().await;
         let mutex = Mutex::new(&client, LOCK);
-        waiters.extend((0..EACH).map(|_| {
+        waiters.extend((0..each).map(|_| {
             let lock = mutex.lock();
             spawn(async move { lock.await.unwrap().release().await.unwrap() })
         }));
-        wire.until(OpCode::GetData, EACH).await;
+        wire.until(OpCode::GetData, each).await;
         wires.push(wire);
     }
     holder.release().await.unwrap();
@@ -121,12 +121,12 @@ async fn a_released_lock_wakes_only_one_waiting_contender() {
     }
     let total = |op| wires.iter().map(|wire| wire.count(op)).sum::<usize>();
     let notifications: usize = wires.iter().map(Wire::notifications).sum();
-    assert_eq!(notifications, CLIENTS * EACH, "one event for each release");
-    assert_eq!(total(OpCode::Create2), CLIENTS * EACH);
+    assert_eq!(notifications, CLIENTS * each, "one event for each release");
+    assert_eq!(total(OpCode::Create2), CLIENTS * each);
     // Each contender lists the contenders once at the beginning, and once when it is woken.
-    assert_eq!(total(OpCode::GetChildren), 2 * CLIENTS * EACH);
-    assert_eq!(total(OpCode::Delete), CLIENTS * EACH);
-    assert_eq!(total(OpCode::GetData), CLIENTS * EACH);
+    assert_eq!(total(OpCode::GetChildren), 2 * CLIENTS * each);
+    assert_eq!(total(OpCode::Delete), CLIENTS * each);
+    assert_eq!(total(OpCode::GetData), CLIENTS * each);
     fixture.nothing_left().await;
 }
 

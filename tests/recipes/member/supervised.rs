@@ -98,7 +98,7 @@ async fn maintained_nodes_are_created_again_in_the_next_session() {
 
 #[tokio::test]
 async fn deleted_parents_are_created_again_in_the_next_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture, short()).await;
     let other = fixture.connect().await;
     let node = PersistentNode::supervised(&supervisor, NODE, "").unwrap();
@@ -117,7 +117,7 @@ async fn deleted_parents_are_created_again_in_the_next_session() {
 
 #[tokio::test]
 async fn data_that_is_set_without_a_session_is_written_in_the_next_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let other = fixture.connect().await;
     for begin in KINDS {
         let (supervisor, wire) = supervise(&fixture, short()).await;

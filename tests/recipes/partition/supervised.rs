@@ -138,7 +138,7 @@ async fn refused_part_is_acquired_when_permission_is_granted() {
 /// The member is refused when it joins again in its next session.
 #[tokio::test]
 async fn refused_member_joins_when_permission_is_granted() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture, short()).await;
     let other = fixture.connect().await;
     let mut share = join_supervised(&supervisor, "1").await;
@@ -162,7 +162,7 @@ async fn refused_member_joins_when_permission_is_granted() {
 
 #[tokio::test]
 async fn member_that_has_left_does_not_join_again_in_the_next_session() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (supervisor, wire) = supervise(&fixture, short()).await;
     let share = join_supervised(&supervisor, "1").await;
     let mut events = share.events();

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use znode_recipes::Queue;
 use znode_testing::{ClusterSpec, Fault, Simulation};
+use znode_tests::support::size;
 
 const MS: Duration = Duration::from_millis(1);
 
@@ -54,11 +55,16 @@ fn only_consumer_keeps_the_order_while_it_acknowledges_in_tasks() {
     assert_eq!(displacements(1, 600, 50).last(), Some(&0));
 }
 
-/// Prints the figures of the manual.
+/// The large form prints the figures of the manual.
 #[test]
 fn several_consumers_get_each_item_of_a_backlog_once() {
+    let items = size(200, 1_000);
     for consumers in [2, 8] {
-        let places = displacements(consumers, 1_000, 1_000);
-        println!("{consumers} consumers: median {}, maximum {}", places[500], places[999]);
+        let places = displacements(consumers, items, items);
+        println!(
+            "{consumers} consumers: median {}, maximum {}",
+            places[items / 2],
+            places[items - 1]
+        );
     }
 }

@@ -362,7 +362,7 @@ async fn nothing_left(fixture: &Fixture, client: &Client) {
 
 #[tokio::test]
 async fn consumer_that_stops_waiting_removes_its_watches() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let (client, other) = (fixture.connect().await, fixture.connect().await);
     put_all(&queues(&other), 0..5).await;
     drain(&queues(&other)).await;

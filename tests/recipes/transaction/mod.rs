@@ -401,7 +401,7 @@ async fn transaction_with_all_votes_is_decided_by_the_next_client() {
 /// A transaction is also aborted if its coordinator withdraws it.
 #[tokio::test]
 async fn transaction_is_aborted_if_a_vote_is_late() {
-    let fixture = Fixture::start().await;
+    let fixture = Fixture::ignoring_stalls().await;
     let client = fixture.connect().await;
     let late = |by, missing: &[&str]| Decision::Aborted {
         by,

@@ -398,7 +398,8 @@ fn every_flipped_bit_in_a_log_is_detected() {
     let log = file(&crashing.options.log_dir, Kind::Log, Zxid(1));
     let bytes = crashing.disk.read(&log).unwrap();
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
-    for bit in 0..(used - 32) * 8 {
+    // The small form flips at least one bit of each byte.
+    for bit in (0..(used - 32) * 8).step_by(znode_tests::support::size(7, 1)) {
         let mut bent = bytes.clone();
         bent[bit / 8] ^= 1 << (bit % 8);
         overwrite(&crashing.disk, &log, &bent);

@@ -144,7 +144,7 @@ async fn events_reach_a_client_that_reads_late() {
     assert_eq!(started.elapsed(), Duration::ZERO, "some events waited for a timer");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn client_with_too_many_unread_events_is_disconnected() {
     let server = TestingServer::start().await.unwrap();
     let (mut slow, mut quick) = (Plain::pipe(&server).await, Plain::pipe(&server).await);
