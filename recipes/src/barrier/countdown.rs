@@ -3,8 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::StreamExt;
-use znode::Client;
+use znode::{Client, Supervisor};
 
 use crate::counter::Counter;
 use crate::error::RecipeError;
@@ -58,7 +57,25 @@ impl CountdownLatch {
     /// # Errors
     /// `InvalidArgument` if the count is zero, or larger than 2³¹ - 1.
     pub fn new(client: &Client, path: impl Into<String>, count: u32) -> Result<Self, RecipeError> {
-        let left = Counter::new(client, path);
+        Self::of(Counter::new(client, path), count)
+    }
+
+    /// Returns the latch at `path`, for all sessions of a supervisor.
+    ///
+    /// A wait begins again in the next session, within its own limit. Other calls choose their
+    /// session as with [`Counter::supervised`].
+    ///
+    /// # Errors
+    /// As [`new`](Self::new).
+    pub fn supervised(
+        supervisor: &Supervisor,
+        path: impl Into<String>,
+        count: u32,
+    ) -> Result<Self, RecipeError> {
+        Self::of(Counter::supervised(supervisor, path), count)
+    }
+
+    fn of(left: Counter<i32>, count: u32) -> Result<Self, RecipeError> {
         match i32::try_from(count) {
             Ok(count) if count > 0 => Ok(Self { left, count }),
             _ => {
@@ -110,18 +127,7 @@ impl CountdownLatch {
     /// # Cancel safety
     /// If the future is dropped, its watch is removed.
     pub async fn wait(&self) -> Result<(), RecipeError> {
-        RecipeSpan::begin("wait", self.left.path()).run(pin!(self.wait_for_zero())).await
-    }
-
-    async fn wait_for_zero(&self) -> Result<(), RecipeError> {
-        let mut values = self.left.values_if_any();
-        while let Some(left) = values.next().await {
-            // A deleted node does not mean that the count is zero.
-            if left?.is_some_and(|left| left <= 0) {
-                break;
-            }
-        }
-        Ok(())
+        RecipeSpan::begin("wait", self.path()).run(pin!(self.left.wait_for(|left| left <= 0))).await
     }
 
     /// Waits until the count is zero, but for at most `limit`. Returns `false` if the count was not

@@ -1,26 +1,13 @@
 //! `DoubleBarrier`: a barrier that a given number of members enter together, and leave together.
 
-use std::future::{self, pending};
-use std::pin::pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use futures::StreamExt;
-use futures::future::try_join_all;
-use znode::{
-    Client, CreateMode, ErrorKind, EventType, OneshotWatcher, Op, Parents, Stat, State,
-    StateStream, Version, Zxid,
-};
+use znode::{Client, Supervisor};
 
+use super::entrance::{Entrance, members};
 use super::inside::Inside;
 use crate::error::RecipeError;
-use crate::node::owned_node::OwnedNode;
-use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::races;
-
-/// The name of the node that a member creates once enough members are present.
-pub(super) const READY: &str = "ready";
+use crate::support::per_session::{PerSession, SessionState};
 
 /// A barrier at which members wait for each other before and after each step of their work. No
 /// member enters before enough members are present at the same time, and [`leave`](Inside::leave)
@@ -69,32 +56,7 @@ pub(super) const READY: &str = "ready";
 /// The barrier is also compatible with kazoo's `DoubleBarrier` if all members stay inside until all
 /// have entered, since kazoo's members delete the `ready` node when they begin to leave.
 #[derive(Debug, Clone)]
-pub struct DoubleBarrier {
-    pub(super) client: Client,
-    pub(super) path: Arc<str>,
-    count: usize,
-    pub(super) early: Arc<EarlyDepartures>,
-}
-
-/// Counts how often members of one handle and its clones have left while others may have been
-/// inside.
-#[derive(Debug, Default)]
-pub(super) struct EarlyDepartures {
-    all: AtomicU64,
-    /// Those after which a member has arrived and entered, so that their round is over. The entry
-    /// of a member that had arrived before proves nothing: it may belong to the same round.
-    settled: AtomicU64,
-}
-
-impl EarlyDepartures {
-    pub(super) fn add(&self) {
-        self.all.fetch_add(1, Ordering::Relaxed);
-    }
-
-    fn are_settled(&self) -> bool {
-        self.all.load(Ordering::Relaxed) <= self.settled.load(Ordering::Relaxed)
-    }
-}
+pub struct DoubleBarrier(PerSession<Entrance>);
 
 impl DoubleBarrier {
     /// Returns the barrier at `path`. Members can enter when `count` of them are present. All
@@ -111,15 +73,30 @@ impl DoubleBarrier {
             ));
         }
         let count = usize::try_from(count).unwrap_or(usize::MAX);
-        // Without compression, because the client also reads nodes of other programs. It could not
-        // decompress their data.
-        let client = client.without_deadline().without_compression();
-        Ok(Self { client, path: path.into(), count, early: Arc::default() })
+        Ok(Self(PerSession::new(Entrance::new(client, path.into(), count))))
+    }
+
+    /// Returns the barrier at `path`, for all sessions of a supervisor.
+    ///
+    /// A member that waits to enter begins again in the next session, within its own limit. The
+    /// others may have entered in the meantime, as after a crash of this member. If the member
+    /// itself may have let them enter, it fails with the [outcome](RecipeError::outcome) `Unknown`.
+    /// An [`Inside`] ends with its session. Other calls choose their session as with
+    /// [`Counter::supervised`](crate::Counter::supervised).
+    ///
+    /// # Errors
+    /// As [`new`](Self::new).
+    pub fn supervised(
+        supervisor: &Supervisor,
+        path: impl Into<String>,
+        count: u32,
+    ) -> Result<Self, RecipeError> {
+        Ok(Self(Self::new(&supervisor.client(), path, count)?.0.supervised(supervisor)))
     }
 
     /// Returns the path of the barrier.
     pub fn path(&self) -> &str {
-        &self.path
+        self.0.settings().path()
     }
 
     /// Returns the number of members that are present, inside the barrier or waiting, as known to
@@ -131,13 +108,8 @@ impl DoubleBarrier {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn members(&self) -> Result<usize, RecipeError> {
-        znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
-        let listed = self.client.retry_idempotent(|| self.client.get_children(&self.path)).await;
-        match listed {
-            Ok(children) => Ok(members(&children).len()),
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(0),
-            Err(error) => Err(self.failed(error)),
-        }
+        znode::path::validate(self.path()).map_err(RecipeError::invalid_path)?;
+        Ok(members(&self.0.current().await?.children().await?).len())
     }
 
     /// Waits until enough members are present, and enters the barrier with them.
@@ -150,39 +122,7 @@ impl DoubleBarrier {
     /// # Cancel safety
     /// If the future is dropped, the member's node is deleted in the background.
     pub async fn enter(&self) -> Result<Inside, RecipeError> {
-        znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
-        let mut owned_node = self.absent();
-        self.enter_as(&mut owned_node).await?;
-        Ok(Inside::new(self, owned_node))
-    }
-
-    /// Creates a handle for a new member, whose node does not exist yet.
-    fn absent(&self) -> OwnedNode {
-        OwnedNode::new(&self.client, znode::path::join(&self.path, &self.client.guid()))
-    }
-
-    async fn enter_as(&self, owned_node: &mut OwnedNode) -> Result<(), RecipeError> {
-        RecipeSpan::begin("enter", &self.path).run(pin!(self.enter_node(owned_node))).await
-    }
-
-    async fn enter_node(&self, owned_node: &mut OwnedNode) -> Result<(), RecipeError> {
-        let (mut races, departures) = (races(), self.early.all.load(Ordering::Relaxed));
-        loop {
-            let entered = owned_node.enter(b"", Parents::Container).await;
-            if entered.map_err(|error| self.failed(error))? && self.await_others(owned_node).await?
-            {
-                self.early.settled.fetch_max(departures, Ordering::Relaxed);
-                return Ok(());
-            }
-            // Another client has deleted this member's node, for example a clean-up job. Enter
-            // again with a new node.
-            let lost = RecipeError::lost(
-                &self.path,
-                "cannot enter the barrier: another client repeatedly deletes this member's node",
-            );
-            races.pause(&self.client, lost).await?;
-            *owned_node = self.absent();
-        }
+        self.0.wait(Entrance::enter).await
     }
 
     /// Waits for at most `limit` until enough members are present, and enters the barrier with
@@ -201,167 +141,11 @@ impl DoubleBarrier {
     /// # Cancel safety
     /// As [`enter`](Self::enter).
     pub async fn enter_timeout(&self, limit: Duration) -> Result<Option<Inside>, RecipeError> {
-        znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
-        let mut owned_node = self.absent();
-        let entered = self.client.runtime().timeout(limit, self.enter_as(&mut owned_node)).await;
-        if let Ok(entered) = entered {
-            return entered.map(|()| Some(Inside::new(self, owned_node)));
-        }
-        let left = self.client.runtime().timeout(limit, owned_node.leave()).await;
-        left.ok().transpose().map_err(|error| self.failed(error))?;
-        Ok(None)
-    }
-
-    /// Waits until enough members are present. Returns `false` if this member's node does not exist
-    /// any more.
-    async fn await_others(&self, owned_node: &OwnedNode) -> Result<bool, RecipeError> {
-        loop {
-            let mut states = self.client.states();
-            let _present = states.next().await;
-            let (ready, watcher) = self.read_ready().await?;
-            let mut watcher = pin!(watcher);
-            let opened_at = ready.as_ref().map(|stat| stat.mzxid);
-            if opened_at.is_some_and(|zxid| zxid > owned_node.czxid()) {
-                return Ok(true);
-            }
-            // List the members after setting the watch on `ready`, so that the watch reports
-            // everything that happens after the list.
-            let children = self.children().await?;
-            let members = members(&children);
-            if !members.contains(&name(owned_node.path())) {
-                return Ok(false);
-            }
-            let has_enough_members = self.has_enough_members(&members, opened_at).await?;
-            // Kazoo's members delete the `ready` node as soon as they leave, so this event can be
-            // the only sign that it was created. If that happened while the connection was down,
-            // there is no event, so check again after a reconnect.
-            let event = tokio::select! {
-                biased;
-                event = &mut watcher => event.map_err(|error| self.failed(error))?,
-                () = reconnected(&mut states) => continue,
-                // The count is valid only if `ready` has not changed since it was read.
-                () = future::ready(()), if has_enough_members => {
-                    if self.write_ready(owned_node, ready.as_ref()).await? {
-                        return Ok(true);
-                    }
-                    continue;
-                }
-            };
-            if matches!(event.kind, EventType::NodeCreated | EventType::NodeDataChanged) {
-                return Ok(true);
-            }
-        }
-    }
-
-    /// Returns whether enough of these members are present for a round. `ready` is the last
-    /// transaction that has let members enter.
-    ///
-    /// After this member has left early, older members are still inside its previous round. If it
-    /// counted them, it would stay one round ahead of them from then on.
-    async fn has_enough_members(
-        &self,
-        members: &[&str],
-        ready: Option<Zxid>,
-    ) -> Result<bool, RecipeError> {
-        let is_early = members.len() >= self.count && !self.early.are_settled();
-        let Some(ready) = ready.filter(|_| is_early) else {
-            return Ok(members.len() >= self.count);
-        };
-        let client = &self.client;
-        let paths: Vec<_> = members.iter().map(|it| znode::path::join(&self.path, it)).collect();
-        let stats = paths.iter().map(|path| client.retry_idempotent(move || client.exists(path)));
-        let stats = try_join_all(stats).await.map_err(|error| self.failed(error))?;
-        Ok(stats.iter().flatten().filter(|stat| stat.czxid > ready).count() >= self.count)
-    }
-
-    /// Returns the metadata of the `ready` node, if it exists, and a watcher for its next change.
-    async fn read_ready(&self) -> Result<(Option<Stat>, OneshotWatcher), RecipeError> {
-        let ready = znode::path::join(&self.path, READY);
-        let looked = self.client.retry_idempotent(|| self.client.exists_watched(&ready)).await;
-        looked.map_err(|error| self.failed(error))
-    }
-
-    pub(super) async fn children(&self) -> Result<Vec<String>, RecipeError> {
-        let listed = self.client.retry_idempotent(|| self.client.get_children(&self.path)).await;
-        match listed {
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(Vec::new()),
-            listed => listed.map_err(|error| self.failed(error)),
-        }
-    }
-
-    /// Reports to the other members that enough members are present: creates the `ready` node, or
-    /// writes to it if it is left from an earlier round. Returns `false` if the write may not have
-    /// taken effect. The caller must then count the members again before it tries again, since some
-    /// may have left.
-    ///
-    /// Only the first write after `seen` succeeds, and opens the round for this member, too. A
-    /// second one would let a member pass that has left since, and waits for the next round.
-    async fn write_ready(
-        &self,
-        member: &OwnedNode,
-        seen: Option<&Stat>,
-    ) -> Result<bool, RecipeError> {
-        let (client, ready) = (&self.client, znode::path::join(&self.path, READY));
-        let write = match seen {
-            Some(stat) => Op::set_data(ready, "", stat.version),
-            None => Op::create(ready, "", CreateMode::Persistent),
-        };
-        // Without this member's node, the count may be that of a barrier that was deleted since.
-        let said = client.multi([Op::check(member.path(), Version::ANY), write]).await.map(drop);
-        let written_by_another = [ErrorKind::NodeExists, ErrorKind::BadVersion];
-        let look_again = [ErrorKind::ConnectionLoss, ErrorKind::Overloaded, ErrorKind::NoNode];
-        match said {
-            Ok(()) => Ok(true),
-            Err(error) if written_by_another.contains(&error.kind()) => Ok(true),
-            // `NoNode` can also mean that all nodes of the barrier were deleted, including this
-            // member's.
-            Err(error) if look_again.contains(&error.kind()) => Ok(false),
-            Err(error) => Err(self.failed(error)),
-        }
-    }
-
-    pub(super) fn failed(&self, error: znode::Error) -> RecipeError {
-        RecipeError::client(&self.path, error)
-    }
-}
-
-/// Waits until the client is connected again. Waits forever if the session ends.
-async fn reconnected(states: &mut StateStream) {
-    while let Some(change) = states.next().await {
-        if change.state == State::Connected {
-            return;
-        }
-    }
-    // The session is over, which the watch reports.
-    pending::<()>().await;
-}
-
-/// Returns the names of those children that are members of the barrier.
-pub(super) fn members(children: &[String]) -> Vec<&str> {
-    children.iter().map(String::as_str).filter(|name| is_member(name)).collect()
-}
-
-/// Returns whether a child with this name is a member, and not the `ready` node or a foreign node.
-/// The names of members are UUIDs, in kazoo without hyphens.
-fn is_member(name: &str) -> bool {
-    let digits = name.bytes().filter(u8::is_ascii_hexdigit).count();
-    digits == 32 && matches!((name.len(), name.matches('-').count()), (32, 0) | (36, 4))
-}
-
-pub(super) fn name(path: &str) -> &str {
-    path.rsplit('/').next().unwrap_or(path)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_children_whose_name_is_a_uuid_count_as_members() {
-        assert!(is_member("0f8fad5b-d9cb-469f-a165-70867728950e"));
-        assert!(is_member("0f8fad5bd9cb469fa16570867728950e"));
-        for other in [READY, "", "notes", "0f8fad5b-d9cb-469f-a165-70867728950"] {
-            assert!(!is_member(other), "{other}");
-        }
+        let runtime = self.0.settings().client.runtime();
+        let begun = runtime.now();
+        let entered = self.0.wait_until(begun.checked_add(limit), |entrance| {
+            entrance.enter_timeout(limit.saturating_sub(runtime.now() - begun), limit)
+        });
+        Ok(entered.await?.flatten())
     }
 }

@@ -4,10 +4,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use znode::{Client, CreateMode, ErrorKind, Op, Parents, Resends, Version, Zxid};
+use znode::{
+    Client, CreateMode, ErrorKind, Op, Outcome, Parents, Resends, Supervisor, Version, Zxid,
+};
 
 use crate::error::RecipeError;
 use crate::node::read_after_sync::read_after_sync;
+use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
 
 /// How often one call tries to close the barrier if other clients delete the parent of its node
@@ -48,7 +51,11 @@ const PARENTS_MAX: usize = 10;
 /// Put no other recipe below the barrier's path. That recipe would close the barrier by creating its
 /// parent, and the servers would open it by deleting that container.
 #[derive(Debug, Clone)]
-pub struct Barrier {
+pub struct Barrier(PerSession<Gate>);
+
+/// A barrier in one session.
+#[derive(Debug)]
+struct Gate {
     client: Client,
     path: Arc<str>,
 }
@@ -56,15 +63,20 @@ pub struct Barrier {
 impl Barrier {
     /// Returns the barrier at `path`. The path is validated when it is first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        // Without compression, because the client also reads nodes of other programs. It could not
-        // decompress their data.
-        let client = client.without_deadline().without_compression();
-        Self { client, path: path.into().into() }
+        Self(PerSession::new(Gate::new(client, path.into().into())))
+    }
+
+    /// Returns the barrier at `path`, for all sessions of a supervisor.
+    ///
+    /// A wait begins again in the next session, within its own limit. Other calls choose their
+    /// session as with [`Counter::supervised`](crate::Counter::supervised).
+    pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self(Self::new(&supervisor.client(), path).0.supervised(supervisor))
     }
 
     /// Returns the path of the barrier's node.
     pub fn path(&self) -> &str {
-        &self.path
+        self.0.settings().path()
     }
 
     /// Closes the barrier exactly once, even if replies are lost. Succeeds if the barrier is
@@ -82,25 +94,8 @@ impl Barrier {
     /// # Cancel safety
     /// If the future is dropped, a request that is already queued is still executed.
     pub async fn close(&self) -> Result<(), RecipeError> {
-        RecipeSpan::begin("close", &self.path).run(pin!(self.create_node())).await
-    }
-
-    async fn create_node(&self) -> Result<(), RecipeError> {
-        let path = self.checked()?;
-        let parent = znode::path::parent(path).unwrap_or("/");
-        let close = Op::create(path, "", CreateMode::Persistent);
-        let mut attempt = 1;
-        loop {
-            match self.client.multi_proven([close.clone()], parent).await {
-                Err(error) if error.kind() == ErrorKind::NodeExists => return Ok(()),
-                Err(error) if error.kind() == ErrorKind::NoNode && attempt < PARENTS_MAX => {
-                    let made = self.client.ensure_path(parent, Parents::Container).await;
-                    made.map_err(|error| self.failed(error))?;
-                    attempt += 1;
-                }
-                closed => return closed.map(drop).map_err(|error| self.failed(error)),
-            }
-        }
+        let gate = self.0.current().await?;
+        RecipeSpan::begin("close", &gate.path).run(pin!(gate.create_node())).await
     }
 
     /// Opens the barrier exactly once, even if replies are lost. Succeeds if the barrier is already
@@ -117,30 +112,8 @@ impl Barrier {
     /// # Cancel safety
     /// If the future is dropped, a request that is already queued is still executed.
     pub async fn open(&self) -> Result<(), RecipeError> {
-        RecipeSpan::begin("open", &self.path).run(pin!(self.delete_node())).await
-    }
-
-    async fn delete_node(&self) -> Result<(), RecipeError> {
-        let path = self.checked()?;
-        let mut closed = self.closed_at(path).await?;
-        let to_be_opened = closed;
-        let mut resends = Resends::new();
-        while closed.is_some() && closed == to_be_opened {
-            match self.client.delete(path, Version::ANY).await {
-                Err(error) if error.kind() != ErrorKind::NoNode => {
-                    resends.pause(&self.client, error).await.map_err(|error| self.failed(error))?;
-                    closed = self.closed_at(path).await?;
-                }
-                _ => break,
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the transaction that has closed the barrier, or `None` if the barrier is open.
-    async fn closed_at(&self, path: &str) -> Result<Option<Zxid>, RecipeError> {
-        let stat = read_after_sync(&self.client, path, || self.client.exists(path)).await;
-        Ok(stat.map_err(|error| self.failed(error))?.map(|stat| stat.czxid))
+        let gate = self.0.current().await?;
+        RecipeSpan::begin("open", &gate.path).run(pin!(gate.delete_node())).await
     }
 
     /// Returns whether the barrier is closed, as known to the server that this client is connected
@@ -162,9 +135,10 @@ impl Barrier {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn is_closed(&self) -> Result<bool, RecipeError> {
-        let path = self.checked()?;
-        let exists = self.client.retry_idempotent(|| self.client.exists(path)).await;
-        exists.map(|stat| stat.is_some()).map_err(|error| self.failed(error))
+        let gate = self.0.current().await?;
+        let path = gate.checked()?;
+        let exists = gate.client.retry_idempotent(|| gate.client.exists(path)).await;
+        exists.map(|stat| stat.is_some()).map_err(|error| gate.failed(error))
     }
 
     /// Waits until the barrier is open, as known to the server that this client is connected to.
@@ -176,20 +150,8 @@ impl Barrier {
     /// # Cancel safety
     /// If the future is dropped, its watch is removed.
     pub async fn wait(&self) -> Result<(), RecipeError> {
-        RecipeSpan::begin("wait", &self.path).run(pin!(self.wait_for_deletion())).await
-    }
-
-    async fn wait_for_deletion(&self) -> Result<(), RecipeError> {
-        let path = self.checked()?;
-        loop {
-            // This read leaves no watch if the node does not exist, but `exists` would.
-            let read = self.client.retry_idempotent(|| self.client.get_data_watched(path)).await;
-            match read {
-                Ok((_, _, watcher)) => drop(watcher.await.map_err(|error| self.failed(error))?),
-                Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
-                Err(error) => return Err(self.failed(error)),
-            }
-        }
+        let opened = self.0.wait(|gate| async move { gate.wait_for_deletion().await });
+        RecipeSpan::begin("wait", self.path()).run(pin!(opened)).await
     }
 
     /// Waits until the barrier is open, but for at most `limit`. Returns `false` if the barrier was
@@ -216,8 +178,77 @@ impl Barrier {
         if limit.is_zero() {
             return self.is_closed().await.map(|is_closed| !is_closed);
         }
-        let waited = self.client.runtime().timeout(limit, self.wait()).await.ok().transpose()?;
+        let runtime = self.0.settings().client.runtime();
+        let waited = runtime.timeout(limit, self.wait()).await.ok().transpose()?;
         Ok(waited.is_some())
+    }
+}
+
+impl Gate {
+    fn new(client: &Client, path: Arc<str>) -> Self {
+        // Without compression, because the client also reads nodes of other programs. It could not
+        // decompress their data.
+        let client = client.without_deadline().without_compression();
+        Self { client, path }
+    }
+
+    async fn create_node(&self) -> Result<(), RecipeError> {
+        let path = self.checked()?;
+        let parent = znode::path::parent(path).unwrap_or("/");
+        let close = Op::create(path, "", CreateMode::Persistent);
+        let mut attempt = 1;
+        loop {
+            match self.client.multi_proven([close.clone()], parent).await {
+                Err(error) if error.kind() == ErrorKind::NodeExists => return Ok(()),
+                Err(error) if error.kind() == ErrorKind::NoNode && attempt < PARENTS_MAX => {
+                    let made = self.client.ensure_path(parent, Parents::Container).await;
+                    made.map_err(|error| self.failed(error))?;
+                    attempt += 1;
+                }
+                closed => return closed.map(drop).map_err(|error| self.failed(error)),
+            }
+        }
+    }
+
+    async fn delete_node(&self) -> Result<(), RecipeError> {
+        let path = self.checked()?;
+        let mut closed = self.closed_at(path).await?;
+        let to_be_opened = closed;
+        let mut resends = Resends::new();
+        let mut may_be_done = false;
+        while closed.is_some() && closed == to_be_opened {
+            match self.client.delete(path, Version::ANY).await {
+                Err(error) if error.kind() != ErrorKind::NoNode => {
+                    may_be_done |= error.outcome() == Outcome::Unknown;
+                    let read = match resends.pause(&self.client, error).await {
+                        Ok(()) => self.closed_at(path).await,
+                        Err(error) => Err(self.failed(error)),
+                    };
+                    closed = read.map_err(|it| if may_be_done { it.but_unknown() } else { it })?;
+                }
+                _ => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the transaction that has closed the barrier, or `None` if the barrier is open.
+    async fn closed_at(&self, path: &str) -> Result<Option<Zxid>, RecipeError> {
+        let stat = read_after_sync(&self.client, path, || self.client.exists(path)).await;
+        Ok(stat.map_err(|error| self.failed(error))?.map(|stat| stat.czxid))
+    }
+
+    async fn wait_for_deletion(&self) -> Result<(), RecipeError> {
+        let path = self.checked()?;
+        loop {
+            // This read leaves no watch if the node does not exist, but `exists` would.
+            let read = self.client.retry_idempotent(|| self.client.get_data_watched(path)).await;
+            match read {
+                Ok((_, _, watcher)) => drop(watcher.await.map_err(|error| self.failed(error))?),
+                Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
+                Err(error) => return Err(self.failed(error)),
+            }
+        }
     }
 
     fn checked(&self) -> Result<&str, RecipeError> {
@@ -227,5 +258,21 @@ impl Barrier {
 
     fn failed(&self, error: znode::Error) -> RecipeError {
         RecipeError::client(&self.path, error)
+    }
+}
+
+impl SessionState for Gate {
+    type Error = RecipeError;
+
+    fn client(&self) -> &Client {
+        &self.client
+    }
+
+    fn path(&self) -> &str {
+        &self.path
+    }
+
+    fn in_session(&self, client: &Client) -> Self {
+        Self::new(client, Arc::clone(&self.path))
     }
 }

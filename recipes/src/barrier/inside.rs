@@ -2,17 +2,19 @@
 //! others.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use znode::{ErrorKind, Version, Zxid};
 
-use super::double::{DoubleBarrier, READY, members, name};
+use super::entrance::{Entrance, READY, members, name};
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
 use crate::support::recipe_span::RecipeSpan;
 
-/// A member that is inside a [`DoubleBarrier`]. Dropping this value deletes the member's node,
-/// without waiting for the other members; see [`leave_timeout`](Self::leave_timeout).
+/// A member that is inside a [`DoubleBarrier`](crate::DoubleBarrier). Dropping this value deletes
+/// the member's node, without waiting for the other members; see
+/// [`leave_timeout`](Self::leave_timeout).
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -25,7 +27,7 @@ use crate::support::recipe_span::RecipeSpan;
 #[derive(Debug)]
 #[must_use = "dropping it makes the member leave"]
 pub struct Inside {
-    barrier: DoubleBarrier,
+    barrier: Arc<Entrance>,
     owned_node: OwnedNode,
     /// Whether this member knows that all members of its round have left.
     is_round_over: bool,
@@ -82,8 +84,8 @@ fn next_leave_step<'a>(members: &[&'a str], ours: &str) -> LeaveStep<'a> {
 }
 
 impl Inside {
-    pub(super) fn new(barrier: &DoubleBarrier, owned_node: OwnedNode) -> Self {
-        Self { barrier: barrier.clone(), owned_node, is_round_over: false }
+    pub(super) fn new(barrier: Arc<Entrance>, owned_node: OwnedNode) -> Self {
+        Self { barrier, owned_node, is_round_over: false }
     }
 
     /// Returns the path of the member's node.
@@ -105,7 +107,7 @@ impl Inside {
     }
 
     async fn leave_together(mut self) -> Result<(), RecipeError> {
-        let barrier = self.barrier.clone();
+        let barrier = Arc::clone(&self.barrier);
         let failed = |error| barrier.failed(error);
         let client = &barrier.client;
         // A server that lags behind does not know the members that have just entered.
@@ -148,7 +150,7 @@ impl Inside {
     /// Leaves the barrier, and waits for at most `limit` until the other members have left, too.
     /// Returns `false` if some of them were still inside after that time.
     ///
-    /// If the member then enters again through the same [`DoubleBarrier`] or a clone, it does not
+    /// If the member then enters again through the same `DoubleBarrier` or a clone, it does not
     /// count the members that are still inside. So it waits until they arrive for the next round.
     ///
     /// # Errors
@@ -171,7 +173,7 @@ impl Drop for Inside {
     }
 }
 
-impl DoubleBarrier {
+impl Entrance {
     /// Returns the last transaction that has written the `ready` node, if the node exists.
     async fn opened_at(&self) -> Result<Option<Zxid>, RecipeError> {
         let ready = znode::path::join(&self.path, READY);

@@ -3,6 +3,7 @@
 
 mod countdown;
 mod double;
+mod entrance;
 mod gate;
 mod inside;
 

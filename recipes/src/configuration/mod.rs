@@ -6,6 +6,7 @@ mod format;
 #[cfg(feature = "serde")]
 mod json;
 mod publish;
+mod publisher;
 mod rollout;
 mod settings;
 mod store;

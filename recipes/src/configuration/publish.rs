@@ -2,13 +2,10 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::pin::pin;
-use std::sync::{Arc, OnceLock};
 
-use tokio::sync::Mutex;
-use znode::{Client, CreateMode, ErrorKind, Op, Parents, Version};
+use znode::{Client, Supervisor};
 
-use super::format::encode_index;
+use super::publisher::Publisher;
 use super::rollout::Rollout;
 use super::settings::{Settings, Tree, checked};
 use super::store::Store;
@@ -16,10 +13,7 @@ use super::subscription::{PublishedSettings, Subscription};
 use super::version_index::{PERCENT_MAX, VersionIndex};
 use super::visible_version::visible_to;
 use crate::error::RecipeError;
-use crate::node::witness::{Committed, Witnesses};
-use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::Pauses;
-use crate::support::sessions::Sessions;
+use crate::support::per_session::{PerSession, SessionState};
 
 /// The number of versions of the settings that are kept by default.
 const KEPT: usize = 10;
@@ -44,7 +38,7 @@ const KEPT: usize = 10;
 /// use znode_recipes::Configuration;
 ///
 /// let mut motd = Configuration::<String>::new(&client, "/config/motd").subscribe("host-1");
-/// while let Some(stat.mzxid) = motd.recv().await {
+/// while let Some(change) = motd.recv().await {
 ///     match change {
 ///         Ok(now) => println!("version {}: {}", now.version, now.settings),
 ///         Err(error) => println!("{error}; still in use: {:?}", motd.latest()),
@@ -71,27 +65,26 @@ const KEPT: usize = 10;
 /// the index. If the reply to a change is lost, the witness node shows whether the change was
 /// executed.
 pub struct Configuration<T> {
-    store: Store,
+    publisher: PerSession<Publisher>,
     kept: usize,
-    shared: Arc<Shared>,
     settings: PhantomData<fn() -> T>,
-}
-
-#[derive(Debug, Default)]
-struct Shared {
-    /// The witness node, which shows whether a change was executed. Created with the first change.
-    witnesses: OnceLock<Witnesses>,
-    /// Locked during a change, so that changes through one handle and its clones are made one after
-    /// the other.
-    turn: Mutex<()>,
 }
 
 impl<T: Settings> Configuration<T> {
     /// Creates a handle for the settings at `path`. The node at this path can be missing or empty.
     /// The path is validated when it is first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        let store = Store::new(client, path.into());
-        Self { store, kept: KEPT, shared: Arc::default(), settings: PhantomData }
+        let publisher = PerSession::new(Publisher::new(Store::new(client, path.into())));
+        Self { publisher, kept: KEPT, settings: PhantomData }
+    }
+
+    /// Creates a handle for the settings at `path`, for all sessions of a supervisor.
+    ///
+    /// Its subscriptions continue as with [`Subscription::supervised`]. Other calls choose their
+    /// session as with [`Counter::supervised`](crate::Counter::supervised).
+    pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        let plain = Self::new(&supervisor.client(), path);
+        Self { publisher: plain.publisher.supervised(supervisor), ..plain }
     }
 
     /// Sets the number of versions that are kept. The default is 10. When settings are published,
@@ -114,7 +107,7 @@ impl<T: Settings> Configuration<T> {
 
     /// Returns the path of the settings. The node at this path contains the version index.
     pub fn path(&self) -> &str {
-        &self.store.path
+        self.publisher.settings().path()
     }
 
     /// Publishes new settings for all members. Returns the version number of the new settings.
@@ -260,8 +253,9 @@ impl<T: Settings> Configuration<T> {
     /// # Cancel safety
     /// As [`publish`](Self::publish).
     pub async fn roll_back(&self, from: u64, to: u64) -> Result<u64, RecipeError> {
-        self.check_kept(to).await?;
-        self.change(None, |index| index.roll_back(from, to, self.kept)).await
+        let publisher = self.publisher.current().await?;
+        self.check_kept(&publisher.store, to).await?;
+        publisher.change(None, |index| index.roll_back(from, to, self.kept)).await
     }
 
     /// Returns which versions exist, which version is in force, and which version is staged.
@@ -288,7 +282,7 @@ impl<T: Settings> Configuration<T> {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn rollout(&self) -> Result<Option<Rollout>, RecipeError> {
-        let index = self.store.index(false).await?;
+        let index = self.publisher.current().await?.store.index(false).await?;
         Ok(index
             .filter(|(index, _)| index.newest().is_some())
             .map(|(index, _)| Rollout::new(index)))
@@ -305,13 +299,14 @@ impl<T: Settings> Configuration<T> {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn get(&self, member: &str) -> Result<Option<PublishedSettings<T>>, RecipeError> {
+        let store = &self.publisher.current().await?.store;
         let mut last = None;
         loop {
-            let Some((index, stat)) = self.store.index(last.is_some()).await? else {
+            let Some((index, stat)) = store.index(last.is_some()).await? else {
                 return Ok(None);
             };
             let Some(row) = visible_to(&index, member) else { return Ok(None) };
-            match self.store.tree(row.content, &stat).await? {
+            match store.tree(row.content, &stat).await? {
                 Some(tree) => {
                     return PublishedSettings::read(self.path(), &index, row, &tree).map(Some);
                 }
@@ -334,9 +329,17 @@ impl<T: Settings> Configuration<T> {
     /// sent, and the stream yields `InvalidPath` and ends.
     ///
     /// The subscription ends with the session of the client, and then still returns the latest
-    /// settings. A program that runs longer should use [`Subscription::supervised`].
+    /// settings. A program that runs longer should use a [supervised](Self::supervised) handle.
     pub fn subscribe(&self, member: &str) -> Subscription<T> {
-        Subscription::start(Sessions::of_client(&self.store.client), self.path(), member)
+        Subscription::start(self.publisher.sessions(), self.path(), member)
+    }
+
+    async fn change(
+        &self,
+        tree: Option<&Tree>,
+        plan: impl Fn(&VersionIndex) -> Result<VersionIndex, String>,
+    ) -> Result<u64, RecipeError> {
+        self.publisher.current().await?.change(tree, plan).await
     }
 
     fn checked(&self, settings: &T) -> Result<Tree, RecipeError> {
@@ -345,17 +348,17 @@ impl<T: Settings> Configuration<T> {
 
     /// Returns an error if [`Settings::from_tree`] refuses the settings of this version. Returns
     /// `Ok` if the version is not kept any more.
-    async fn check_kept(&self, version: u64) -> Result<(), RecipeError> {
+    async fn check_kept(&self, store: &Store, version: u64) -> Result<(), RecipeError> {
         let mut last = None;
         loop {
-            let index = self.store.index(true).await?;
+            let index = store.index(true).await?;
             // If the version is not kept, the change itself reports the conflict.
             let Some((stat, row)) =
                 index.and_then(|(index, stat)| Some((stat, index.row(version)?)))
             else {
                 return Ok(());
             };
-            match self.store.tree(row.content, &stat).await? {
+            match store.tree(row.content, &stat).await? {
                 Some(tree) => {
                     let invalid = |what: T::Invalid| {
                         RecipeError::invalid_version(self.path(), version, &what)
@@ -381,115 +384,17 @@ impl<T: Settings> Configuration<T> {
         }
         Ok(())
     }
-
-    /// Changes the version index exactly once, as `plan` says. If the change adds a version with
-    /// new settings, `tree` contains them, and the same transaction creates their nodes. Returns
-    /// the number of the newest version.
-    async fn change(
-        &self,
-        tree: Option<&Tree>,
-        plan: impl Fn(&VersionIndex) -> Result<VersionIndex, String>,
-    ) -> Result<u64, RecipeError> {
-        RecipeSpan::begin("publish", self.path()).run(pin!(self.commit_change(tree, plan))).await
-    }
-
-    async fn commit_change(
-        &self,
-        tree: Option<&Tree>,
-        plan: impl Fn(&VersionIndex) -> Result<VersionIndex, String>,
-    ) -> Result<u64, RecipeError> {
-        let (path, store) = (self.path(), &self.store);
-        let _turn = self.shared.turn.lock().await;
-        let mut is_synced = false;
-        let mut races = Pauses::new();
-        let _kept = self.witnesses().keep();
-        loop {
-            let witness = self.witnesses().current();
-            let (before, stat) = store.index(is_synced).await?.unzip();
-            let version = stat.map(|stat| stat.version);
-            let after = match plan(&before.unwrap_or_default()) {
-                Ok(after) if after.is_consistent() && version != Some(Version::ANY) => after,
-                Ok(_) => {
-                    return Err(RecipeError::exhausted(
-                        path,
-                        "the largest version number is in use, so no new version can be published",
-                    ));
-                }
-                Err(what) if is_synced => return Err(RecipeError::conflict(path, what)),
-                // The server may be behind, so the conflict counts only after a `sync`.
-                Err(_) => {
-                    is_synced = true;
-                    continue;
-                }
-            };
-            if version.is_some() && witness.is_none() {
-                // The version of the node does not show whether the index was recreated since it
-                // was read. So the witness node is created below the index first, and then the
-                // index is read again: it cannot be deleted while it has a child.
-                self.witnesses().ensure_exists().await?;
-                continue;
-            }
-            let index = encode_index(&after);
-            let mut ops = match version {
-                Some(version) => vec![Op::set_data(path, index, version)],
-                None => {
-                    let made = Op::create(path, index, CreateMode::Persistent);
-                    vec![made, store.make_versions()]
-                }
-            };
-            if stat.is_some_and(|stat| stat.data_length == 0) && !store.has_versions().await? {
-                ops.push(store.make_versions());
-            }
-            if let (Some(tree), Some(row)) = (tree, after.newest()) {
-                ops.extend(store.make_tree(row.content, tree));
-            }
-            match self.witnesses().commit(ops, witness).await {
-                // Without a witness node, the index may have been recreated since it was read. So
-                // it is read again.
-                Ok(Committed::NoWitness) => {}
-                Ok(Committed::Answered(_) | Committed::Unheard) => {
-                    store.clean(&after, self.witnesses()).await;
-                    return Ok(after.next - 1);
-                }
-                Err(error) => self.check_retryable(error, version.is_none()).await?,
-            }
-            races.next(&store.client).await;
-            is_synced = true;
-        }
-    }
-
-    /// Returns `Ok` if a failed change can be retried: another client has changed the index first,
-    /// or the parent node was missing and was created now. Otherwise returns the error.
-    async fn check_retryable(&self, error: RecipeError, is_first: bool) -> Result<(), RecipeError> {
-        let failed = error.client_error().filter(|error| error.op_index() == Some(0));
-        match failed.map(znode::Error::kind) {
-            Some(ErrorKind::NoNode) if is_first => {
-                let parent = znode::path::parent(self.path()).filter(|parent| *parent != "/");
-                // The parent is the root: it is missing only if the client's chroot does not exist.
-                let Some(parent) = parent else { return Err(error) };
-                let made = self.store.client.ensure_path(parent, Parents::Container).await;
-                made.map_err(|error| self.store.failed(error))
-            }
-            Some(ErrorKind::BadVersion | ErrorKind::NoNode | ErrorKind::NodeExists) => Ok(()),
-            _ => Err(error),
-        }
-    }
-
-    fn witnesses(&self) -> &Witnesses {
-        let new = || Witnesses::new(&self.store.client, &self.store.path, None);
-        self.shared.witnesses.get_or_init(new)
-    }
 }
 
 impl<T> Clone for Configuration<T> {
     fn clone(&self) -> Self {
-        let (store, shared) = (self.store.clone(), Arc::clone(&self.shared));
-        Self { store, kept: self.kept, shared, settings: PhantomData }
+        Self { publisher: self.publisher.clone(), ..*self }
     }
 }
 
 impl<T> fmt::Debug for Configuration<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Configuration").field("path", &self.store.path).finish_non_exhaustive()
+        let path = self.publisher.settings().path();
+        f.debug_struct("Configuration").field("path", &path).finish_non_exhaustive()
     }
 }

@@ -35,7 +35,9 @@ pub struct CachedCounter<N> {
 }
 
 impl<N: Number> CachedCounter<N> {
-    /// Creates a handle that reserves `block` numbers of `counter` at a time.
+    /// Creates a handle that reserves `block` numbers of `counter` at a time. With a
+    /// [supervised](Counter::supervised) counter, it works in all sessions. Numbers that are already
+    /// reserved need no session.
     ///
     /// # Errors
     /// `InvalidArgument` if `block` is less than one.
@@ -61,17 +63,24 @@ impl<N: Number> CachedCounter<N> {
     /// If the future is dropped while it reserves a new block, it can happen that no client gets
     /// the numbers of this block.
     pub async fn next(&self) -> Result<N, RecipeError> {
+        if let Some(next) = take(&mut *self.left.lock().await) {
+            return Ok(next);
+        }
+        // Without the lock, so that concurrent calls wait for a session side by side.
+        let counter = self.counter.in_current_session().await?;
         let mut left = self.left.lock().await;
-        let (before, last) = match *left {
-            Some((before, last)) if before < last => (before, last),
-            _ => {
-                let last = self.counter.add(self.block).await?;
-                let before = last.minus(self.block).expect("`last` is the sum of both");
-                (before, last)
-            }
-        };
-        let next = before.successor().expect("the block has a larger number");
-        *left = Some((next, last));
-        Ok(next)
+        if let Some(next) = take(&mut left) {
+            return Ok(next);
+        }
+        let last = counter.add(self.block).await?;
+        *left = Some((last.minus(self.block).expect("`last` is the sum of both"), last));
+        Ok(take(&mut left).expect("a block has at least one number"))
     }
+}
+
+/// Takes the next number of a block, unless the block is used up.
+fn take<N: Number>(block: &mut Option<(N, N)>) -> Option<N> {
+    let (taken, last) = block.as_mut()?;
+    *taken = taken.successor().filter(|next| *next <= *last)?;
+    Some(*taken)
 }

@@ -15,9 +15,9 @@ use super::contention::Contention;
 use crate::error::RecipeError;
 use crate::node::read_after_sync::read_after_sync;
 use crate::node::witness::{Committed, WitnessId, Witnesses};
+use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::{Pauses, make_parent};
-use crate::support::runtime::now;
 
 /// How long a change tries again while other clients write first. After that, it fails.
 const CONFLICTS_MAX: Duration = Duration::from_secs(30);
@@ -137,27 +137,16 @@ impl Cell {
     }
 
     /// Sets as which kind of node missing parents are created.
-    pub(super) fn with_parents(mut self, parents: Parents) -> Self {
+    pub(super) fn set_parents(&mut self, parents: Parents) {
         self.parents = parents;
-        self
     }
 
-    pub(super) fn client(&self) -> &Client {
-        &self.client
-    }
-
-    pub(super) fn path(&self) -> &str {
-        &self.path
-    }
-
-    /// Returns a stream of the data in the session of this client.
-    pub(super) fn watch(&self) -> Watched<(Bytes, Stat)> {
-        self.client.watch_data(&self.path)
-    }
-
-    /// Returns a stream of the data in each session of a supervisor.
-    pub(super) fn watch_supervised(&self, supervisor: &Supervisor) -> Watched<(Bytes, Stat)> {
-        supervisor.with_view_of(&self.client).watch_data(&self.path)
+    /// Returns a stream of the data in each session of a supervisor, or else in this session.
+    pub(super) fn watch(&self, supervisor: Option<&Supervisor>) -> Watched<(Bytes, Stat)> {
+        match supervisor {
+            Some(supervisor) => supervisor.with_view_of(&self.client).watch_data(&self.path),
+            None => self.client.watch_data(&self.path),
+        }
     }
 
     /// Returns the data of the node, or `None` if the node does not exist.
@@ -400,7 +389,7 @@ impl Cell {
 
     async fn read_once(&self, reads: &mut Reads) -> Result<CellValue, RecipeError> {
         let (client, path) = (&self.client, &*self.path);
-        let asked = now();
+        let asked = client.runtime().now();
         let read = if reads.are_final {
             read_after_sync(client, path, || client.get_data(path)).await
         } else {
@@ -409,7 +398,7 @@ impl Cell {
         reads.needs_anchor = read.as_ref().is_ok_and(|(_, stat)| may_be_container(stat));
         match read {
             Ok((data, stat)) => {
-                reads.contention.read(&stat, now() - asked);
+                reads.contention.read(&stat, client.runtime().now() - asked);
                 Ok(CellValue::Data(data.to_vec(), stat.version))
             }
             Err(error) if error.kind() == ErrorKind::NoNode => Ok(CellValue::Nothing),
@@ -420,6 +409,26 @@ impl Cell {
     fn witnesses(&self) -> &Witnesses {
         let new = || Witnesses::new(&self.client, &self.path, None);
         self.shared.witnesses.get_or_init(new)
+    }
+}
+
+impl SessionState for Cell {
+    type Error = RecipeError;
+
+    fn client(&self) -> &Client {
+        &self.client
+    }
+
+    fn path(&self) -> &str {
+        &self.path
+    }
+
+    fn in_session(&self, client: &Client) -> Self {
+        Self {
+            client: self.client.in_session_of(client).without_deadline(),
+            shared: Arc::default(),
+            ..self.clone()
+        }
     }
 }
 

@@ -1,15 +1,16 @@
 //! `UniqueIds`: unique numbers that grow with time. Each process reserves them in blocks.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use znode::Client;
+use znode::{Client, Supervisor};
 
 use super::number::Counter;
 use crate::error::RecipeError;
-use crate::support::runtime::{now, wall_clock};
+use crate::support::runtime::wall_clock;
 
 /// The number of low bits of an id that distinguish the ids of one millisecond. The other bits are
 /// the milliseconds since 1970. All 63 bits last until 2248.
@@ -51,16 +52,34 @@ pub struct UniqueIds {
 /// A block of ids that this process has reserved.
 #[derive(Debug)]
 struct Lease {
-    next: i64,
-    end: i64,
+    ids: Range<i64>,
     until: Option<Instant>,
+}
+
+impl Lease {
+    /// Takes the next id, unless the block is used up or too old.
+    fn take(&mut self, now: Instant) -> Option<i64> {
+        self.ids.next().filter(|_| self.until.is_none_or(|until| now < until))
+    }
 }
 
 impl UniqueIds {
     /// Creates a handle that reserves ids with the node at `path`. The path is validated when it is
     /// first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        let counter = Counter::new(client, path);
+        Self::of(Counter::new(client, path))
+    }
+
+    /// Creates a handle that reserves ids with the node at `path`, for all sessions of a
+    /// supervisor.
+    ///
+    /// Ids that are already reserved need no session. Calls that reserve a block choose their
+    /// session as with [`Counter::supervised`].
+    pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self::of(Counter::supervised(supervisor, path))
+    }
+
+    fn of(counter: Counter<i64>) -> Self {
         Self { counter, block: BLOCK.into(), age_max: AGE_MAX, lease: Arc::default() }
     }
 
@@ -110,25 +129,28 @@ impl UniqueIds {
     /// If the future is dropped while it reserves a new block, it can happen that no process gets
     /// the ids of this block.
     pub async fn next(&self) -> Result<i64, RecipeError> {
+        let runtime = self.counter.client().runtime();
+        let take = |lease: &mut Option<Lease>| lease.as_mut()?.take(runtime.now());
+        if let Some(id) = take(&mut *self.lease.lock().await) {
+            return Ok(id);
+        }
+        // Without the lock, so that concurrent calls wait for a session side by side.
+        let counter = self.counter.in_current_session().await?;
         let mut lease = self.lease.lock().await;
-        let is_good = |lease: &&mut Lease| {
-            lease.next < lease.end && lease.until.is_none_or(|until| now() < until)
-        };
-        if let Some(lease) = lease.as_mut().filter(is_good) {
-            lease.next += 1;
-            return Ok(lease.next - 1);
+        if let Some(id) = take(&mut lease) {
+            return Ok(id);
         }
         // The time is taken before the request, so that the block is not used for longer.
-        let until = now().checked_add(self.age_max);
+        let until = runtime.now().checked_add(self.age_max);
         let first = first_at(wall_clock());
         let block = self.block;
-        let next = self.counter.update(|end| end.max(first).checked_add(block));
+        let next = counter.update(|end| end.max(first).checked_add(block));
         let Some(end) = next.await? else {
             let what = "the largest possible id is in use, so no ids are left";
             return Err(RecipeError::exhausted(self.counter.path(), what));
         };
         let id = end - block;
-        *lease = Some(Lease { next: id + 1, end, until });
+        *lease = Some(Lease { ids: id + 1..end, until });
         Ok(id)
     }
 

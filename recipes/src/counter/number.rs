@@ -10,6 +10,7 @@ use super::cell::Cell;
 use super::values::Values;
 use crate::error::RecipeError;
 use crate::node::Layout;
+use crate::support::per_session::{PerSession, SessionState};
 
 /// A private trait that keeps other crates from implementing [`Number`]. Only the types that other
 /// libraries write, too, can be stored in a counter.
@@ -121,7 +122,7 @@ number!(i64);
 /// [`Client::delete_all`]. If you create the node in advance, make it persistent.
 #[derive(Debug, Clone)]
 pub struct Counter<N> {
-    cell: Cell,
+    cell: PerSession<Cell>,
     layout: Layout,
     number: PhantomData<fn() -> N>,
 }
@@ -130,8 +131,21 @@ impl<N: Number> Counter<N> {
     /// Creates a handle to the number at `path`. If the node is missing or empty, the number is
     /// zero. The path is validated when it is first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        let cell = Cell::new(client, path).plain();
+        let cell = PerSession::new(Cell::new(client, path).plain());
         Self { cell, layout: Layout::Curator, number: PhantomData }
+    }
+
+    /// Creates a handle to the number at `path`, for all sessions of a supervisor.
+    ///
+    /// Each call uses the session that is current when it begins. Between two sessions, it waits
+    /// for at most one session timeout, and then fails with the client's `Timeout`. If the session
+    /// ends during a change, the call fails, and its [outcome](RecipeError::outcome) says whether
+    /// the change may have happened. The stream of [`Values`] continues in each session.
+    ///
+    /// A change is not fenced: it can succeed in the next session, after a lock was lost.
+    pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        let plain = Self::new(&supervisor.client(), path);
+        Self { cell: plain.cell.supervised(supervisor), ..plain }
     }
 
     /// Sets in which library's format the number is stored. Kazoo writes numbers as decimal text,
@@ -149,18 +163,18 @@ impl<N: Number> Counter<N> {
     /// ```
     #[must_use]
     pub fn with_layout(mut self, layout: Layout) -> Self {
-        self.cell = self.cell.with_parents(layout.parents());
+        self.cell = self.cell.with(|cell| cell.set_parents(layout.parents()));
         self.layout = layout;
         self
     }
 
     /// Returns the path of the counter's node.
     pub fn path(&self) -> &str {
-        self.cell.path()
+        self.cell.settings().path()
     }
 
     pub(crate) fn client(&self) -> &Client {
-        self.cell.client()
+        self.cell.settings().client()
     }
 
     /// Returns the number, as known to the server that this client is connected to. To get the
@@ -174,7 +188,7 @@ impl<N: Number> Counter<N> {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn get(&self) -> Result<N, RecipeError> {
-        self.decode(self.cell.read().await?.as_deref())
+        self.decode(self.cell.current().await?.read().await?.as_deref())
     }
 
     /// Adds `delta` to the number, and returns the sum.
@@ -236,7 +250,8 @@ impl<N: Number> Counter<N> {
     /// Does the same as [`set`](Self::set), but returns `None` if no number was stored.
     pub(crate) async fn replace(&self, number: N) -> Result<Option<N>, RecipeError> {
         let data = number.to_data(self.layout);
-        let before = self.cell.replace(&data, |before| self.decode(before).map(drop)).await?;
+        let cell = self.cell.current().await?;
+        let before = cell.replace(&data, |before| self.decode(before).map(drop)).await?;
         decode(self.path(), self.layout, before.as_deref()).map_err(RecipeError::but_unknown)
     }
 
@@ -281,7 +296,8 @@ impl<N: Number> Counter<N> {
     /// # Cancel safety
     /// As [`add`](Self::add).
     pub async fn initialize(&self, number: N) -> Result<bool, RecipeError> {
-        let changed = self.cell.change(|before| match stored(before) {
+        let cell = self.cell.current().await?;
+        let changed = cell.change(|before| match stored(before) {
             None => Ok(Some(number.to_data(self.layout))),
             Some(_) => Ok(None),
         });
@@ -321,7 +337,8 @@ impl<N: Number> Counter<N> {
         &self,
         mut change: impl FnMut(Option<N>) -> Option<N>,
     ) -> Result<Option<N>, RecipeError> {
-        let changed = self.cell.change(|before| {
+        let cell = self.cell.current().await?;
+        let changed = cell.change(|before| {
             let next = change(decode(self.path(), self.layout, before)?);
             Ok(next.map(|next| next.to_data(self.layout)))
         });
@@ -330,14 +347,29 @@ impl<N: Number> Counter<N> {
 
     /// Does the same as [`get`](Self::get), but returns `None` if no number is stored.
     pub(crate) async fn get_if_any(&self) -> Result<Option<N>, RecipeError> {
-        decode(self.path(), self.layout, self.cell.read().await?.as_deref())
+        decode(self.path(), self.layout, self.cell.current().await?.read().await?.as_deref())
     }
 
-    /// Does the same as [`values`](Self::values), but the stream yields `None` while no number is
-    /// stored.
-    pub(crate) fn values_if_any(&self) -> Values<Option<N>> {
-        let (path, layout) = (self.path().to_owned(), self.layout);
-        Values::new(self.path(), self.cell.watch(), move |data| decode(&path, layout, data))
+    /// Waits until a number is stored that `is_reached` accepts.
+    pub(crate) async fn wait_for(&self, is_reached: fn(N) -> bool) -> Result<(), RecipeError> {
+        let waiting = self.cell.wait(|cell| async move {
+            let (path, layout) = (self.path().to_owned(), self.layout);
+            let mut numbers =
+                Values::new(self.path(), cell.watch(None), move |data| decode(&path, layout, data));
+            while let Some(number) = numbers.recv().await {
+                if number?.is_some_and(is_reached) {
+                    break;
+                }
+            }
+            Ok(())
+        });
+        waiting.await
+    }
+
+    /// Waits for a session as each call does, and returns a handle for that session alone.
+    pub(super) async fn in_current_session(&self) -> Result<Self, RecipeError> {
+        let cell = self.cell.current().await?;
+        Ok(Self { cell: PerSession::new(Cell::clone(&cell)), ..*self })
     }
 
     /// Returns a stream of the number: the present number, and then the new number after each
@@ -357,32 +389,14 @@ impl<N: Number> Counter<N> {
     /// # }
     /// ```
     pub fn values(&self) -> Values<N> {
-        self.decoded(self.cell.watch())
+        self.decoded(self.cell.settings().watch(self.cell.supervisor()))
     }
 
-    /// Returns the same stream as [`values`](Self::values), but it continues in each session of a
-    /// supervisor. In a new session, it yields the number again only if the node has changed.
-    ///
-    /// If a server refuses to return the data, for example with `NoAuth`, the stream yields this
-    /// error once, and then tries again after growing pauses. The stream ends when the supervisor
-    /// is closed, or after `InvalidPath`. The path is relative to the chroot of `supervisor`.
-    ///
-    /// ```no_run
-    /// # async fn example(supervisor: znode::Supervisor) {
-    /// use znode_recipes::Counter;
-    ///
-    /// let workers = Counter::<i32>::new(&supervisor.client(), "/limits/workers");
-    /// let mut limits = workers.supervised_values(&supervisor);
-    /// while let Some(limit) = limits.recv().await {
-    ///     match limit {
-    ///         Ok(limit) => println!("{limit} workers are allowed"),
-    ///         Err(error) => println!("the last limit stays: {error}"),
-    ///     }
-    /// }
-    /// # }
-    /// ```
+    /// Returns the [`values`](Self::values) in all sessions of a supervisor. The settings of this
+    /// handle's client hold in every session. Those that it has not set come from `supervisor`.
+    #[deprecated(since = "0.1.1", note = "use `Counter::supervised(&supervisor, path).values()`")]
     pub fn supervised_values(&self, supervisor: &Supervisor) -> Values<N> {
-        self.decoded(self.cell.watch_supervised(supervisor))
+        self.decoded(self.cell.settings().watch(Some(supervisor)))
     }
 
     fn decoded(&self, watched: Watched<(Bytes, Stat)>) -> Values<N> {
@@ -393,7 +407,8 @@ impl<N: Number> Counter<N> {
     }
 
     async fn calculate(&self, sum: impl Fn(N) -> Option<N>) -> Result<N, RecipeError> {
-        let changed = self.cell.change(|before| {
+        let cell = self.cell.current().await?;
+        let changed = cell.change(|before| {
             let number = self.decode(before)?;
             match sum(number) {
                 Some(next) => Ok(Some(next.to_data(self.layout))),

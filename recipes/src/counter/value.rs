@@ -5,6 +5,7 @@ use znode::{Client, Supervisor};
 use super::cell::Cell;
 use super::values::Values;
 use crate::error::RecipeError;
+use crate::support::per_session::{PerSession, SessionState};
 
 /// The data of a node that several clients change. Each change takes effect exactly once, even if
 /// replies are lost.
@@ -27,19 +28,27 @@ use crate::error::RecipeError;
 /// [`initialize`](Self::initialize) does not write it.
 #[derive(Debug, Clone)]
 pub struct AtomicValue {
-    cell: Cell,
+    cell: PerSession<Cell>,
 }
 
 impl AtomicValue {
     /// Creates a handle to the value at `path`. The node need not exist yet. The path is validated
     /// when it is first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        Self { cell: Cell::new(client, path) }
+        Self { cell: PerSession::new(Cell::new(client, path)) }
+    }
+
+    /// Creates a handle to the value at `path`, for all sessions of a supervisor.
+    ///
+    /// The stream of [`Values`] continues in each session. Calls choose their session as with
+    /// [`Counter::supervised`](crate::Counter::supervised).
+    pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self { cell: Self::new(&supervisor.client(), path).cell.supervised(supervisor) }
     }
 
     /// Returns the path of the value's node.
     pub fn path(&self) -> &str {
-        self.cell.path()
+        self.cell.settings().path()
     }
 
     /// Returns the value, as known to the server that this client is connected to. Returns `None`
@@ -52,7 +61,7 @@ impl AtomicValue {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn get(&self) -> Result<Option<Vec<u8>>, RecipeError> {
-        self.cell.read().await
+        self.cell.current().await?.read().await
     }
 
     /// Replaces the value, whatever it is. Returns the previous value, or `None` if the node did
@@ -82,7 +91,7 @@ impl AtomicValue {
     /// # Cancel safety
     /// If the future is dropped, a change that is already queued takes effect.
     pub async fn set(&self, value: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, RecipeError> {
-        self.cell.replace(value.as_ref(), |_| Ok(())).await
+        self.cell.current().await?.replace(value.as_ref(), |_| Ok(())).await
     }
 
     /// Replaces the stored value by `value` if the stored value is `expected`. Returns whether the
@@ -108,8 +117,8 @@ impl AtomicValue {
         expected: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
     ) -> Result<bool, RecipeError> {
-        let changed = self
-            .cell
+        let cell = self.cell.current().await?;
+        let changed = cell
             .change(|now| Ok((now == Some(expected.as_ref())).then(|| value.as_ref().to_vec())));
         Ok(changed.await?.is_some())
     }
@@ -133,8 +142,8 @@ impl AtomicValue {
     /// # Cancel safety
     /// As [`set`](Self::set).
     pub async fn initialize(&self, value: impl AsRef<[u8]>) -> Result<bool, RecipeError> {
-        let changed =
-            self.cell.change(|now| Ok(now.is_none().then(|| value.as_ref().to_vec()))).await?;
+        let cell = self.cell.current().await?;
+        let changed = cell.change(|now| Ok(now.is_none().then(|| value.as_ref().to_vec()))).await?;
         Ok(changed.is_some())
     }
 
@@ -152,7 +161,8 @@ impl AtomicValue {
         &self,
         mut change: impl FnMut(&[u8]) -> Option<Vec<u8>>,
     ) -> Result<Option<Vec<u8>>, RecipeError> {
-        let changed = self.cell.change(|now| Ok(change(now.unwrap_or_default()))).await?;
+        let cell = self.cell.current().await?;
+        let changed = cell.change(|now| Ok(change(now.unwrap_or_default()))).await?;
         Ok(changed.map(|changed| changed.after))
     }
 
@@ -172,33 +182,17 @@ impl AtomicValue {
     /// # }
     /// ```
     pub fn values(&self) -> Values<Option<Vec<u8>>> {
-        Values::new(self.path(), self.cell.watch(), copy)
+        Values::new(self.path(), self.cell.settings().watch(self.cell.supervisor()), copy)
     }
 
-    /// Returns the same stream as [`values`](Self::values), but it continues in each session of a
-    /// supervisor. In a new session, it yields the value again only if the node has changed.
-    ///
-    /// If a server refuses to return the data, for example with `NoAuth`, the stream yields this
-    /// error once, and then tries again after growing pauses. The stream ends when the supervisor
-    /// is closed, or after `InvalidPath`. The path is relative to the chroot of `supervisor`. The
-    /// options of `supervisor` also determine whether the data is compressed.
-    ///
-    /// ```no_run
-    /// # async fn example(supervisor: znode::Supervisor) {
-    /// use znode_recipes::AtomicValue;
-    ///
-    /// let hosts = AtomicValue::new(&supervisor.client(), "/values/hosts");
-    /// let mut values = hosts.supervised_values(&supervisor);
-    /// while let Some(hosts) = values.recv().await {
-    ///     match hosts {
-    ///         Ok(hosts) => println!("{hosts:?}"),
-    ///         Err(error) => println!("the last value stays: {error}"),
-    ///     }
-    /// }
-    /// # }
-    /// ```
+    /// Returns the [`values`](Self::values) in all sessions of a supervisor. The settings of this
+    /// handle's client hold in every session. Those that it has not set come from `supervisor`.
+    #[deprecated(
+        since = "0.1.1",
+        note = "use `AtomicValue::supervised(&supervisor, path).values()`"
+    )]
     pub fn supervised_values(&self, supervisor: &Supervisor) -> Values<Option<Vec<u8>>> {
-        Values::new(self.path(), self.cell.watch_supervised(supervisor), copy)
+        Values::new(self.path(), self.cell.settings().watch(Some(supervisor)), copy)
     }
 }
 

@@ -15,8 +15,12 @@ use crate::error::RecipeError;
 /// [`AtomicValue::values`](crate::AtomicValue::values).
 ///
 /// If the value changes several times before the next read, the stream yields only the newest
-/// value. The stream ends after an error of the client, unless it was created by
-/// [`supervised_values`](crate::Counter::supervised_values).
+/// value. The stream ends after an error of the client, unless its handle is
+/// [supervised](crate::Counter::supervised).
+///
+/// In a new session, a supervised stream yields the value again only if the node has changed. If a
+/// server refuses to return the data, for example with `NoAuth`, it yields this error once, and then
+/// tries again after growing pauses. It ends when the supervisor is closed, or after `InvalidPath`.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {

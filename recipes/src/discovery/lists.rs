@@ -12,7 +12,6 @@ use super::instance::{ServiceInstance, ServiceType};
 use super::instances::{Reader, plain};
 use crate::error::RecipeError;
 use crate::member::member_updates;
-use crate::support::runtime::now;
 use crate::support::sessions::{Sessions, in_each_session};
 
 /// How long the instances of a service may take to register again after they have lost their
@@ -38,8 +37,8 @@ struct Lists {
     read: BoxStream<'static, Result<(Instances, Client), RecipeError>>,
     /// The client that has read the most recent list, unless an error has followed.
     client: Option<Client>,
-    /// The states of this client.
-    states: BoxStream<'static, State>,
+    /// The states of this client, each with the time at which it was read.
+    states: BoxStream<'static, (State, Instant)>,
     disconnected_at: Option<Instant>,
     roster: Roster,
 }
@@ -100,7 +99,7 @@ impl Lists {
             };
             tokio::select! {
                 biased;
-                Some(state) = self.states.next() => self.note_state(state),
+                Some((state, now)) = self.states.next() => self.note_state(state, now),
                 read = self.read.next() => return Some(self.apply_read(read?)),
                 until = expired => {
                     if self.roster.stop_expecting(until)
@@ -113,11 +112,11 @@ impl Lists {
         }
     }
 
-    fn note_state(&mut self, state: State) {
+    fn note_state(&mut self, state: State, now: Instant) {
         if state != State::Connected {
-            self.disconnected_at.get_or_insert_with(now);
-        } else if self.disconnected_at.take().is_some_and(|since| now() - since >= OUTAGE_MIN) {
-            self.end_outage();
+            self.disconnected_at.get_or_insert(now);
+        } else if self.disconnected_at.take().is_some_and(|since| now - since >= OUTAGE_MIN) {
+            self.end_outage(now);
         }
     }
 
@@ -128,17 +127,22 @@ impl Lists {
         let before = self.client.take();
         let (instances, client) = read?;
         if before.is_none_or(|before| before.state().is_terminal()) {
-            self.states = client.states().map(|change| change.state).chain(pending()).boxed();
+            let runtime = client.runtime().clone();
+            self.states = client
+                .states()
+                .map(move |change| (change.state, runtime.now()))
+                .chain(pending())
+                .boxed();
             self.disconnected_at = None;
-            self.end_outage();
+            self.end_outage(client.runtime().now());
         }
         self.client = Some(client.clone());
         self.roster.update(instances);
         Ok(self.roster.listed(client))
     }
 
-    fn end_outage(&mut self) {
-        self.roster.expect_all(now() + REGISTERING_MAX);
+    fn end_outage(&mut self, now: Instant) {
+        self.roster.expect_all(now + REGISTERING_MAX);
     }
 }
 

@@ -138,6 +138,10 @@ impl<T: SessionState> PerSession<T> {
         in_each_session(self.sessions(), move |_| begin(handle.present().1))
     }
 
+    pub(crate) fn supervisor(&self) -> Option<&Supervisor> {
+        self.supervised.as_ref().map(|supervised| &supervised.supervisor)
+    }
+
     /// Returns the sessions of this handle, beginning with the present one.
     pub(crate) fn sessions(&self) -> Sessions {
         match &self.supervised {

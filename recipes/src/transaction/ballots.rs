@@ -29,6 +29,10 @@ use crate::support::retry::is_unreadable;
 /// or the end of the session. A new stream in the next session yields the unfinished transactions
 /// again.
 ///
+/// The stream of a [supervised](crate::TwoPhaseCommit::supervised) handle begins again by itself,
+/// with the unfinished transactions: in each new session, and with a growing pause after an error.
+/// It ends when the supervisor is closed, or after `InvalidPath`.
+///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
 /// use znode_recipes::{Ballots, TwoPhaseCommit, Vote};
@@ -43,7 +47,7 @@ use crate::support::retry::is_unreadable;
 /// # }
 /// ```
 #[must_use = "streams do nothing unless polled"]
-pub struct Ballots(BoxStream<'static, Result<Ballot, RecipeError>>);
+pub struct Ballots(pub(super) BoxStream<'static, Result<Ballot, RecipeError>>);
 
 /// The sorted names of all transactions, and the metadata of their parent node.
 type Names = (Vec<String>, Stat);
@@ -77,7 +81,7 @@ enum KnownTransaction {
 
 impl Ballots {
     /// Waits for the next transaction that the participant has to vote on, or whose decision it has
-    /// to apply. Every error ends the stream, so the next call after an error returns `None`.
+    /// to apply. Returns `None` once the stream has ended.
     ///
     /// # Errors
     /// `InvalidPath`, or `Client` with the client's own error, such as `NoAuth` or the end of the
@@ -89,11 +93,11 @@ impl Ballots {
         self.next().await
     }
 
-    pub(super) fn new(client: &Client, path: &Arc<str>, participant: String) -> Self {
+    pub(super) fn new(client: &Client, path: &str, participant: String) -> Self {
         if let Err(invalid) = Path::parse(path) {
             return Self(once(ready(Err(RecipeError::invalid_path(invalid)))).boxed());
         }
-        let (client, path, names) = (client.clone(), Arc::clone(path), client.watch_children(path));
+        let (client, path, names) = (client.clone(), path.into(), client.watch_children(path));
         let (listed, known, checks) = Default::default();
         let clerk = BallotFinder { client, path, participant, listed, known, checks };
         let desks = BallotSources { names, clerk, next: VecDeque::new() };
@@ -104,7 +108,10 @@ impl Ballots {
 impl BallotSources {
     async fn next(mut self) -> Result<Option<(Ballot, Self)>, RecipeError> {
         loop {
-            if let Some(ballot) = self.next.pop_front() {
+            // A ballot of an ended session is useless, and the next list reports that end.
+            if !self.clerk.client.state().is_terminal()
+                && let Some(ballot) = self.next.pop_front()
+            {
                 return Ok(Some((ballot, self)));
             }
             let path = Arc::clone(&self.clerk.path);

@@ -1,32 +1,17 @@
-//! Two-phase commit: proposes transactions, lists them, and continues them after a crash of the
-//! coordinator.
+//! `TwoPhaseCommit`: the handle with which coordinators and participants reach their transactions.
 
-use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
-use znode::{Client, CreateMode, Error, ErrorKind, Op, Outcome, Parents, Version};
+use znode::{Client, Supervisor};
 
 use super::ballots::Ballots;
-use super::coordinator_node::CoordinatorNode;
-use super::decision::TransactionRole;
-use super::limits::check;
-use super::participant_io::{LOSSES_MAX, ParticipantIo, commit, decode, found, sync};
+use super::coordinator::Coordinator;
 use super::proposal::Proposal;
-use super::record::{Header, Record, decode_vote, encode_vote};
-use super::retention;
 use super::state::Transaction;
 use crate::error::RecipeError;
-use crate::member::child;
+use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::{Pauses, is_unreadable, races};
-
-/// The default timeout for a decision.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// The default time for which a decision is kept that no coordinator has seen.
-const RETENTION: Duration = Duration::from_secs(60 * 60);
 
 /// A two-phase commit among several participants: either all of them apply a transaction, or none.
 /// Each participant votes once, and the transaction is committed if all have voted yes.
@@ -92,21 +77,25 @@ const RETENTION: Duration = Duration::from_secs(60 * 60);
 /// # }
 /// ```
 #[derive(Debug, Clone)]
-pub struct TwoPhaseCommit {
-    client: Client,
-    path: Arc<str>,
-    patience: Duration,
-    retention: Duration,
-}
+pub struct TwoPhaseCommit(PerSession<Coordinator>);
 
 impl TwoPhaseCommit {
     /// Creates a handle for the transactions below `path`. The path is validated when it is first
     /// used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        // Without compression, so that clients with and without compression can read each other's
-        // data.
-        let client = client.without_deadline().without_compression();
-        Self { client, path: path.into().into(), patience: PATIENCE, retention: RETENTION }
+        Self(PerSession::new(Coordinator::new(client, path.into().into())))
+    }
+
+    /// Creates a handle for the transactions below `path`, for all sessions of a supervisor.
+    ///
+    /// The stream of [`Ballots`] continues in each session. Other calls choose their session as
+    /// with [`Counter::supervised`](crate::Counter::supervised).
+    ///
+    /// A [`Proposal`] and a [`Ballot`](crate::Ballot) end with their session. A coordinator then
+    /// calls [`recover`](Self::recover). A participant continues to read its stream, which yields
+    /// the unfinished transactions again.
+    pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
+        Self(Self::new(&supervisor.client(), path).0.supervised(supervisor))
     }
 
     /// Sets the patience (timeout) of the transactions that the returned handle proposes. If a
@@ -127,10 +116,9 @@ impl TwoPhaseCommit {
     /// # }
     /// ```
     #[must_use]
-    pub fn with_patience(mut self, patience: Duration) -> Self {
+    pub fn with_patience(self, patience: Duration) -> Self {
         let ms = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
-        self.patience = Duration::from_millis(ms);
-        self
+        Self(self.0.with(|it| it.patience = Duration::from_millis(ms)))
     }
 
     /// Sets how long a decision is kept if no coordinator has seen it, for the transactions that
@@ -142,14 +130,13 @@ impl TwoPhaseCommit {
     /// [stream](Self::ballots) gets a later one. Participants list all transactions that are kept.
     /// So use zero if coordinators do not ask for the outcome.
     #[must_use]
-    pub fn with_retention(mut self, retention: Duration) -> Self {
-        self.retention = retention;
-        self
+    pub fn with_retention(self, retention: Duration) -> Self {
+        Self(self.0.with(|it| it.retention = retention))
     }
 
     /// Returns the path of the parent node of the transactions.
     pub fn path(&self) -> &str {
-        &self.path
+        self.0.settings().path()
     }
 
     /// Proposes a transaction. Even if replies are lost, the transaction is created exactly once.
@@ -184,52 +171,9 @@ impl TwoPhaseCommit {
         participants: impl IntoIterator<Item = N>,
         payload: impl AsRef<[u8]>,
     ) -> Result<Proposal, RecipeError> {
-        RecipeSpan::begin("propose", &self.path)
-            .run(pin!(self.create_transaction(id, participants, payload)))
-            .await
-    }
-
-    async fn create_transaction<N: Into<String>>(
-        &self,
-        id: &str,
-        participants: impl IntoIterator<Item = N>,
-        payload: impl AsRef<[u8]>,
-    ) -> Result<Proposal, RecipeError> {
-        let path = child(&self.path, id)?;
-        let participants = participants.into_iter().map(Into::into).collect();
-        let header = Header {
-            guid: self.client.guid(),
-            patience: self.patience,
-            participants,
-            payload: payload.as_ref().to_vec(),
-        };
-        check(self.client.chroot().as_str().len() + path.len(), &path, &header)?;
-        let nodes = header.participants.iter();
-        let nodes: Vec<_> =
-            nodes.map(|name| znode::path::join(&path, &header.node_of(name))).collect();
-        let record = Record { header, decision: None };
-        let coordinator = CoordinatorNode::new(&self.client, &path);
-        let coordinator = coordinator.map_err(|error| RecipeError::client(&path, error))?;
-        // As a container, the node is deleted by the server when it is empty, even if all clients
-        // that should have deleted it have failed.
-        let ops = |mode| {
-            let mut ops = vec![Op::create(&path, record.encode(), mode)];
-            let none = encode_vote(None);
-            ops.extend(nodes.iter().map(|node| Op::create(node, none, CreateMode::Persistent)));
-            ops.push(Op::create(coordinator.path(), "", CreateMode::Ephemeral));
-            ops.extend(retention::mark(&path, &record.header.guid, self.retention));
-            ops
-        };
-        self.make(&path, ops, &coordinator).await?;
-        let own = coordinator.path().to_owned();
-        let io = ParticipantIo::new(
-            &self.client,
-            &path,
-            Arc::new(record.header),
-            TransactionRole::Coordinator,
-            own,
-        );
-        Ok(Proposal::new(io, coordinator))
+        let coordinator = self.0.current().await?;
+        let proposed = pin!(coordinator.propose(id, participants, payload));
+        RecipeSpan::begin("propose", self.path()).run(proposed).await
     }
 
     /// Makes this client a coordinator of an existing transaction. Other coordinators can exist at
@@ -264,33 +208,7 @@ impl TwoPhaseCommit {
     /// This method creates an ephemeral node for the new coordinator. If the future is dropped,
     /// this node is deleted in the background.
     pub async fn recover(&self, id: &str) -> Result<Option<Proposal>, RecipeError> {
-        let path = child(&self.path, id)?;
-        let client = &self.client;
-        let failed = |error| RecipeError::client(&path, error);
-        // Read first: nothing must be created below a node that is not a transaction.
-        if self.read(&path).await?.is_none() {
-            // The connected server may be behind and not have the transaction yet.
-            sync(client, &path).await.map_err(failed)?;
-            if self.read(&path).await?.is_none() {
-                return Ok(None);
-            }
-        }
-        let mut coordinator = CoordinatorNode::unproven(client, &path).map_err(failed)?;
-        match client.create_proven(coordinator.path(), "", CreateMode::Ephemeral).await {
-            Ok(_) => {}
-            Err(error) if error.kind() == ErrorKind::NoNode => {
-                coordinator.forget();
-                return Ok(None);
-            }
-            Err(error) => return Err(failed(error)),
-        }
-        // The transaction cannot be deleted while this client's node exists below it, so what is
-        // read now stays valid.
-        let Some((record, _)) = self.read(&path).await? else { return Ok(None) };
-        coordinator.prove();
-        let (header, own) = (Arc::new(record.header), coordinator.path().to_owned());
-        let io = ParticipantIo::new(client, &path, header, TransactionRole::Coordinator, own);
-        Ok(Some(Proposal::new(io, coordinator)))
+        self.0.current().await?.recover(id).await
     }
 
     /// Returns the transactions that are not finished, sorted by id: those without a decision, and
@@ -304,36 +222,13 @@ impl TwoPhaseCommit {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn transactions(&self) -> Result<Vec<Transaction>, RecipeError> {
-        znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
-        let failed = |error| RecipeError::client(&self.path, error);
-        let listed = self.client.retry_idempotent(|| self.client.get_children(&self.path)).await;
-        let mut ids = match listed {
-            Err(error) if error.kind() == ErrorKind::NoNode => Vec::new(),
-            listed => listed.map_err(failed)?,
-        };
-        ids.sort_unstable();
-        let read = ids.into_iter().map(|id| self.transaction(id));
-        let mut all = Vec::new();
-        for transaction in join_all(read).await {
-            match transaction {
-                // A transaction that all participants have applied is finished, even if its node
-                // still exists.
-                Ok(found) => all.extend(found.filter(|it| !it.is_over())),
-                Err(error) if is_fatal(&error) => return Err(error),
-                Err(error) => tracing::warn!(
-                    session_id = %self.client.session_id(),
-                    path = error.path(),
-                    %error,
-                    "cannot read a two-phase-commit transaction; ignoring it"
-                ),
-            }
-        }
-        Ok(all)
+        self.0.current().await?.transactions().await
     }
 
     /// Returns a stream of the transactions that `participant` still has to vote on, or whose
     /// decision it still has to apply. After these, the stream yields each new transaction of this
-    /// participant when it is proposed. The stream yields no transaction twice.
+    /// participant when it is proposed. The stream yields no transaction twice, unless it is
+    /// [supervised](Self::supervised) and begins again.
     ///
     /// The stream uses one watch. Whenever a transaction is created or deleted, the client lists
     /// all transactions again. Then it sends two reads, one after the other, for each new
@@ -345,114 +240,7 @@ impl TwoPhaseCommit {
     /// node again when the next transaction is created or deleted. If the path is invalid, nothing
     /// is sent, and the stream yields `InvalidPath`.
     pub fn ballots(&self, participant: impl Into<String>) -> Ballots {
-        Ballots::new(&self.client, &self.path, participant.into())
+        let participant = participant.into();
+        Ballots(self.0.stream(move |it| Ballots::new(it.client(), it.path(), participant.clone())))
     }
-
-    async fn make(
-        &self,
-        path: &str,
-        ops: impl Fn(CreateMode) -> Vec<Op>,
-        coordinator: &CoordinatorNode,
-    ) -> Result<(), RecipeError> {
-        let client = &self.client;
-        let failed = |error| RecipeError::client(path, error);
-        let mut losses = 0;
-        let (mut races, mut unsent) = (races(), Pauses::new());
-        loop {
-            let committed = client.with_container_mode(|mode| {
-                let ops = ops(mode);
-                async move { commit(client, &ops).await }
-            });
-            let Err(error) = committed.await else { return Ok(()) };
-            match (error.kind(), error.op_index()) {
-                (ErrorKind::ConnectionLoss, _) if error.outcome() == Outcome::NotSent => {
-                    unsent.next(client).await;
-                }
-                (ErrorKind::ConnectionLoss, _) => {
-                    let looked = coordinator.is_taken().await;
-                    if looked.map_err(|error| failed(error).but_unknown())? {
-                        return Ok(());
-                    }
-                    losses += 1;
-                    if losses == LOSSES_MAX {
-                        return Err(failed(error));
-                    }
-                }
-                (ErrorKind::NoNode, Some(0)) if &*self.path != "/" => {
-                    races.pause(client, failed(error)).await?;
-                    let make = || client.ensure_path(&self.path, Parents::Container);
-                    client.retry_idempotent(make).await.map_err(failed)?;
-                }
-                (ErrorKind::NodeExists, Some(0)) => {
-                    if let Err(error) = self.clear(path).await {
-                        coordinator.forget();
-                        return Err(error);
-                    }
-                    races.pause(client, failed(error)).await?;
-                }
-                _ => {
-                    if error.outcome() != Outcome::Unknown {
-                        coordinator.forget();
-                    }
-                    return Err(failed(error));
-                }
-            }
-        }
-    }
-
-    /// Deletes the node of a transaction that all participants have applied, if the coordinator
-    /// crashed before it could delete the node.
-    async fn clear(&self, path: &str) -> Result<(), RecipeError> {
-        let stands = || RecipeError::conflict(path, "a transaction with this id already exists");
-        let Some((record, version)) = self.read(path).await? else { return Ok(()) };
-        if record.decision.is_none() {
-            return Err(stands());
-        }
-        match self.client.retry_idempotent(|| self.client.delete(path, version)).await {
-            Err(error) if error.kind() == ErrorKind::NotEmpty => Err(stands()),
-            // Another client has deleted the node, and may have proposed a new transaction with
-            // this id.
-            Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::BadVersion) => {
-                Ok(())
-            }
-            cleared => cleared.map(drop).map_err(|error| RecipeError::client(path, error)),
-        }
-    }
-
-    /// Reads the data of a transaction's node, and the version of the node. Returns `None` if the
-    /// node does not exist.
-    async fn read(&self, path: &str) -> Result<Option<(Record, Version)>, RecipeError> {
-        let read = self.client.retry_idempotent(|| self.client.get_data(path)).await;
-        let read = found(read).map_err(|error| RecipeError::client(path, error))?;
-        let record = read.map(|(data, stat)| Ok((decode(path, &data, &stat)?, stat.version)));
-        record.transpose()
-    }
-
-    /// Reads the state of the transaction with this id. Returns `None` if the node does not exist.
-    async fn transaction(&self, id: String) -> Result<Option<Transaction>, RecipeError> {
-        let path = znode::path::join(&self.path, &id);
-        let Some((record, _)) = self.read(&path).await? else { return Ok(None) };
-        let nodes = record.header.participants.iter().map(|name| async {
-            let node = znode::path::join(&path, &record.header.node_of(name));
-            let read = self.client.retry_idempotent(|| self.client.get_data(&node)).await;
-            Ok::<_, Error>((name.clone(), found(read)?))
-        });
-        let mut votes = BTreeMap::new();
-        for node in join_all(nodes).await {
-            let (name, node) = node.map_err(|error| RecipeError::client(&path, error))?;
-            let Some((data, _)) = node else { continue };
-            let vote = decode_vote(&data);
-            let what =
-                || format!("the node of participant {name:?} contains neither a yes nor a no vote");
-            let foreign = || RecipeError::foreign(&path, what());
-            votes.insert(name.clone(), vote.ok_or_else(foreign)?);
-        }
-        Ok(Some(Transaction { id, record, votes }))
-    }
-}
-
-/// Returns whether an error that occurred with one transaction affects all others, too. An
-/// unreadable node does not: it may belong to another application.
-fn is_fatal(error: &RecipeError) -> bool {
-    error.client_error().is_some_and(|error| !is_unreadable(error))
 }

@@ -4,6 +4,7 @@
 mod ballot;
 mod ballots;
 mod commit;
+mod coordinator;
 mod coordinator_node;
 mod decision;
 mod limits;

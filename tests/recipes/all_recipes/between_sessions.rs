@@ -1,6 +1,8 @@
 //! Calls of supervised locks and queues while a session ends, and while there is none. The clock is
 //! paused, so the tests run only on our server.
 
+mod values;
+
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};

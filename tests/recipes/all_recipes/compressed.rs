@@ -59,12 +59,12 @@ async fn a_compressing_client_does_not_compress_the_limit_of_a_semaphore() {
 async fn compressing_supervisor_can_read_counters_and_atomic_values() {
     let fixture = Fixture::start().await;
     let (supervisor, _wire) = supervise(&fixture, ConnectOptions::new()).await;
-    let (plain, packed) = (supervisor.client(), supervisor.with_compression());
-    soon(Counter::<i32>::new(&packed.client(), "/limit").add(7)).await.unwrap();
-    soon(AtomicValue::new(&packed.client(), "/motto").set("festina lente")).await.unwrap();
-    let mut limits = Counter::<i32>::new(&plain, "/limit").supervised_values(&packed);
+    let packed = supervisor.with_compression();
+    soon(Counter::<i32>::supervised(&packed, "/limit").add(7)).await.unwrap();
+    soon(AtomicValue::supervised(&packed, "/motto").set("festina lente")).await.unwrap();
+    let mut limits = Counter::<i32>::supervised(&packed, "/limit").values();
     assert_eq!(soon(limits.next()).await.unwrap().unwrap(), 7);
-    let mut mottoes = AtomicValue::new(&plain, "/motto").supervised_values(&packed);
+    let mut mottoes = AtomicValue::supervised(&packed, "/motto").values();
     let motto = soon(mottoes.next()).await.unwrap().unwrap();
     assert_eq!(motto.as_deref(), Some(&b"festina lente"[..]));
 }

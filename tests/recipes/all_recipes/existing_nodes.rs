@@ -159,6 +159,16 @@ async fn subscription_continues_after_its_configuration_was_deleted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn settings_are_published_after_all_versions_were_deleted() {
+    let (_server, client) = start(&[]).await;
+    let motd = Configuration::<String>::new(&client, "/motd");
+    motd.publish(None, &"first".into()).await.unwrap();
+    client.delete_all("/motd/versions").await.unwrap();
+    motd.publish(Some(1), &"second".into()).await.unwrap();
+    assert_eq!(motd.get("host").await.unwrap().unwrap().settings, "second");
+}
+
+#[tokio::test(start_paused = true)]
 async fn old_index_gives_no_version_of_a_recreated_configuration() {
     let (server, other) = start(&[]).await;
     let (client, wire) = connect_wired(&server).await;

@@ -169,11 +169,11 @@ fn uses(supervisor: &Supervisor) -> Vec<Use> {
         Some(motd.recv().await?.ok()?.settings == "hello")
     });
     add!("counter", |it| {
-        let mut values = Counter::<i64>::new(&it.client(), "/counter").supervised_values(&it);
+        let mut values = Counter::<i64>::supervised(&it, "/counter").values();
         Some(values.recv().await?.ok()? == 7)
     });
     add!("value", |it| {
-        let mut values = AtomicValue::new(&it.client(), "/value").supervised_values(&it);
+        let mut values = AtomicValue::supervised(&it, "/value").values();
         Some(values.recv().await?.ok()?? == b"text")
     });
     add!("queue", |it| {

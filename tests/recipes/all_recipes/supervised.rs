@@ -275,11 +275,11 @@ async fn stream_of_data_yields_a_change_that_happened_between_two_sessions() {
 #[tokio::test]
 async fn streams_of_counters_and_atomic_values_continue_in_the_next_session() {
     let service = Service::start().await;
-    let (ours, other) = (service.supervisor.client(), service.fixture.connect().await);
+    let other = service.fixture.connect().await;
     let limit = Counter::<i32>::new(&other, "/limit");
     let motto = AtomicValue::new(&other, "/motto");
-    let mut limits = Counter::<i32>::new(&ours, "/limit").supervised_values(&service.supervisor);
-    let mut mottoes = AtomicValue::new(&ours, "/motto").supervised_values(&service.supervisor);
+    let mut limits = Counter::<i32>::supervised(&service.supervisor, "/limit").values();
+    let mut mottoes = AtomicValue::supervised(&service.supervisor, "/motto").values();
     assert_eq!(soon(limits.next()).await.unwrap().unwrap(), 0);
     assert_eq!(soon(mottoes.next()).await.unwrap().unwrap(), None);
     for number in 1..=2 {

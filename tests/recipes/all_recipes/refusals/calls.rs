@@ -308,8 +308,8 @@ const NUMBERS: &[(&str, Call)] = calls! {
     "Counter::initialize" => [at] at.counter().initialize(1).await,
     "Counter::compare_and_set" => [at] at.counter().compare_and_set(0, 1).await,
     "Counter::values" => [at] read(at.counter().values()).await,
-    "Counter::supervised_values" => [at] {
-        read(at.counter().supervised_values(&at.supervisor)).await;
+    "Counter::supervised" => [at] {
+        read(Counter::<i64>::supervised(&at.supervisor, &at.path).values()).await;
     },
     "CachedCounter::next" => [at, numbers = CachedCounter::new(at.counter(), 10)?] {
         numbers.next().await
