@@ -7,7 +7,7 @@ use tracing::{Instrument, info_span};
 use znode::{Client, ErrorKind};
 use znode_recipes::Mutex;
 use znode_testing::TestingServer;
-use znode_tests::support::{RecordedSpan, SpanRecorder, soon};
+use znode_tests::support::{Capture, RecordedSpan, soon};
 
 async fn connect() -> (TestingServer, Client) {
     let server = TestingServer::start().await.unwrap();
@@ -23,7 +23,7 @@ fn named<'a>(spans: &'a [RecordedSpan], name: &str) -> &'a RecordedSpan {
 #[tokio::test]
 async fn span_of_a_read_is_a_child_of_the_span_of_its_caller() {
     let (server, client) = connect().await;
-    let (recorder, _guard) = SpanRecorder::start(LevelFilter::DEBUG);
+    let (recorder, _guard) = Capture::up_to(LevelFilter::DEBUG);
     let read = async { client.get_data("/missing").await };
     soon(read.instrument(info_span!("handle_request"))).await.unwrap_err();
     let spans = recorder.spans();
@@ -55,7 +55,7 @@ fn to_owned((host, port): (&str, &str)) -> (String, String) {
 #[tokio::test]
 async fn span_of_an_operation_begins_with_its_call_and_ends_with_its_reply() {
     let (_server, client) = connect().await;
-    let (recorder, _guard) = SpanRecorder::start(LevelFilter::DEBUG);
+    let (recorder, _guard) = Capture::up_to(LevelFilter::DEBUG);
     let called = info_span!("called").in_scope(|| client.exists("/"));
     assert!(!named(&recorder.spans(), "exists").has_ended);
     soon(called.instrument(info_span!("polled"))).await.unwrap();
@@ -71,7 +71,7 @@ async fn span_of_an_operation_begins_with_its_call_and_ends_with_its_reply() {
 async fn timeout_is_recorded_in_the_span_of_its_request() {
     let (server, client) = connect().await;
     server.delay_replies(Duration::from_secs(3600));
-    let (recorder, _guard) = SpanRecorder::start(LevelFilter::DEBUG);
+    let (recorder, _guard) = Capture::up_to(LevelFilter::DEBUG);
     let read = client.get_data("/a").timeout(Duration::from_millis(1));
     assert_eq!(soon(read).await.unwrap_err().kind(), ErrorKind::Timeout);
     assert_eq!(named(&recorder.spans(), "get_data").fields["error.type"], "Timeout");
@@ -80,7 +80,7 @@ async fn timeout_is_recorded_in_the_span_of_its_request() {
 #[tokio::test]
 async fn spans_of_requests_are_children_of_the_span_of_their_lock_call() {
     let (_server, client) = connect().await;
-    let (recorder, _guard) = SpanRecorder::start(LevelFilter::DEBUG);
+    let (recorder, _guard) = Capture::up_to(LevelFilter::DEBUG);
     let work = async { Mutex::new(&client, "/lock").lock().await.unwrap().release().await };
     soon(work.instrument(info_span!("handle_request"))).await.unwrap();
     let spans = recorder.spans();
@@ -96,7 +96,7 @@ async fn spans_of_requests_are_children_of_the_span_of_their_lock_call() {
 #[tokio::test]
 async fn operations_create_no_spans_at_the_info_level() {
     let (_server, client) = connect().await;
-    let (recorder, _guard) = SpanRecorder::start(LevelFilter::INFO);
+    let (recorder, _guard) = Capture::up_to(LevelFilter::INFO);
     let work = async {
         client.exists("/").await.unwrap();
         Mutex::new(&client, "/lock").lock().await.unwrap().release().await

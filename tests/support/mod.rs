@@ -11,18 +11,16 @@ mod raw;
 mod server;
 pub mod service;
 pub mod short_programs;
-mod span_recorder;
 mod waiting;
 mod wire;
 
 pub use addresses::{Addresses, Silent};
 pub use apache::{Apache, zookeeper_script};
-pub use capture::Capture;
+pub use capture::{Capture, RecordedSpan};
 pub use link::{disconnect, end_session, expire, readmit, reconnect, state_is};
 pub use ports::{reserved_address, reserved_port};
 pub use raw::Raw;
 pub use server::Ours;
-pub use span_recorder::{RecordedSpan, SpanRecorder};
 pub use waiting::{
     GUARD, Soon, Task, drop_at, ignore_stalls, in_time, is_pending, reach, soon, spawn,
 };

@@ -5,9 +5,11 @@ use std::io::{self, Write as _};
 use std::sync::OnceLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use tracing::field::{Field, Visit};
-use tracing::span::{Attributes, Id, Record};
-use tracing::{Event, Level, Metadata, Subscriber};
+use tracing::field::Field;
+use tracing::level_filters::LevelFilter;
+use tracing::{Event, Level};
+use tracing_subscriber::Registry;
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
 use super::log_output::LogOutput;
 
@@ -29,7 +31,8 @@ pub(super) fn to_standard_error() -> io::Result<()> {
         let output = LogOutput::start(io::stderr(), LINE_WAIT, lost_lines)?;
         // Only the main thread calls this function, so both succeed.
         let _ = OUTPUT.set(output);
-        let _ = tracing::subscriber::set_global_default(StandardError);
+        let subscriber = Registry::default().with(StandardError).with(LevelFilter::INFO);
+        let _ = tracing::subscriber::set_global_default(subscriber);
     }
     Ok(())
 }
@@ -50,31 +53,19 @@ pub(super) fn finish() {
     }
 }
 
-/// A subscriber that ignores spans, since the server creates none.
+/// Writes each event as a line: first its message, then its fields.
 struct StandardError;
 
-impl Subscriber for StandardError {
-    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= Level::INFO
+impl Layer<Registry> for StandardError {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, Registry>) {
+        let mut text = String::new();
+        event.record(&mut |field: &Field, value: &dyn fmt::Debug| match field.name() {
+            "message" => text.insert_str(0, &format!("{value:?}")),
+            // Writing into a string cannot fail.
+            name => _ = write!(text, " {name}={value:?}"),
+        });
+        write(&line(*event.metadata().level(), &text));
     }
-
-    fn new_span(&self, _: &Attributes<'_>) -> Id {
-        Id::from_u64(1)
-    }
-
-    fn record(&self, _: &Id, _: &Record<'_>) {}
-
-    fn record_follows_from(&self, _: &Id, _: &Id) {}
-
-    fn event(&self, event: &Event<'_>) {
-        let mut text = Text::default();
-        event.record(&mut text);
-        write(&line(*event.metadata().level(), &(text.message + &text.fields)));
-    }
-
-    fn enter(&self, _: &Id) {}
-
-    fn exit(&self, _: &Id) {}
 }
 
 /// Returns the line that replaces a number of lines that were lost.
@@ -101,20 +92,4 @@ pub(super) fn escape(text: &str) -> String {
         }
     }
     escaped
-}
-
-#[derive(Default)]
-struct Text {
-    message: String,
-    fields: String,
-}
-
-impl Visit for Text {
-    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        // Writing into a string cannot fail.
-        let _ = match field.name() {
-            "message" => write!(self.message, "{value:?}"),
-            name => write!(self.fields, " {name}={value:?}"),
-        };
-    }
 }
