@@ -1,5 +1,5 @@
 //! The fixture of the recipe tests: a server, a node of the test's own that is the clients' chroot,
-//! and a client that checks what is left over.
+//! and a client that checks what is left over. The client tests use it, too.
 
 use std::env;
 use std::fmt;
@@ -23,6 +23,9 @@ pub(crate) const LOCK: &str = "/locks/one";
 /// the session only survives with [`Fixture::ignoring_stalls`].
 pub(crate) const SHORT: Duration = Duration::from_millis(400);
 
+/// The digest of the user `super` with the password `secret`, as both servers compute it.
+pub(crate) const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+
 /// How many futures are dropped, each at a later await, before the test fails. No tested future has
 /// this many awaits.
 const DROPS_MAX: usize = 200;
@@ -34,9 +37,9 @@ pub(crate) const CUTS: [Cut; 2] = [Wire::cut_before_reply, Wire::cut_before_arri
 /// A server, and a node of the test's own on it.
 pub(crate) struct Fixture {
     /// `host:port`.
-    address: String,
+    pub(super) address: String,
     /// The path of the test's own node.
-    root: String,
+    pub(super) root: String,
     /// Our server, unless `ZNODE_TEST_CONNECT` names another. It stops when it is dropped.
     server: Option<Ours>,
 }
@@ -47,7 +50,8 @@ impl Fixture {
             Ok(address) => (address, None),
             Err(_) => {
                 let tick = Duration::from_millis(100);
-                let ours = Ours::start(InstanceSpec::new().tick(tick)).await;
+                let ours =
+                    Ours::start(InstanceSpec::new().tick(tick).super_digest(SUPER_DIGEST)).await;
                 (ours.server().connect_string(), Some(ours))
             }
         };
