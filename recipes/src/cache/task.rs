@@ -58,11 +58,7 @@ struct EndOnDrop(Arc<Shared>);
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
         let Self(shared) = self;
-        shared.end(RecipeError::lost(
-            &shared.path,
-            "the cache is no longer updated, because the tokio runtime has ended or a task of the \
-             cache has panicked",
-        ));
+        shared.end(RecipeError::task_dropped(&shared.path));
     }
 }
 

@@ -220,3 +220,12 @@ impl<T: Settings> Follower<T> {
         tracing::warn!(%session_id, path = &*self.store.path, %error, "{what}");
     }
 }
+
+/// Ends the stream if the task is dropped with its runtime, or if the decoder of the user panics.
+impl<T> Drop for Follower<T> {
+    fn drop(&mut self) {
+        if !self.state.is_over() {
+            self.state.end(Some(RecipeError::task_dropped(&self.store.path)));
+        }
+    }
+}

@@ -69,6 +69,10 @@ impl<T> SubscriptionState<T> {
         });
     }
 
+    pub(super) fn is_over(&self) -> bool {
+        self.state().is_over
+    }
+
     /// Returns the newest valid settings.
     pub(super) fn latest(&self) -> Option<Arc<PublishedSettings<T>>> {
         self.state().latest.clone()

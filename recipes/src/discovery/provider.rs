@@ -13,7 +13,7 @@ use super::lists::{InstanceList, lists};
 use super::strategy::{Strategy, StrategyState};
 use crate::error::RecipeError;
 use crate::support::observed::Observed;
-use crate::support::runtime::{AbortOnDrop, now};
+use crate::support::runtime::AbortOnDrop;
 use crate::support::sessions::Sessions;
 
 /// Chooses an instance of a service for each request; see
@@ -91,7 +91,9 @@ impl Provider {
     pub(super) fn new(sessions: Sessions, path: Arc<str>, strategy: Strategy) -> Self {
         let (client, seen) =
             (sessions.client().clone(), Arc::new(Observed::new(ProviderState::default())));
-        let following = follow(sessions, Arc::clone(&path), Arc::clone(&seen));
+        let is_supervised = sessions.is_supervised();
+        let end = EndOnDrop { path: Arc::clone(&path), seen: Arc::clone(&seen), is_supervised };
+        let following = follow(sessions, end);
         let _task = client.runtime().spawn_owned(following);
         Self { following: Arc::new(ProviderTask { client, path, seen, strategy, _task }) }
     }
@@ -155,14 +157,15 @@ impl Provider {
         let instances = seen.until(|seen| seen.instances.clone()).await?;
         {
             let ProviderState { down, memory, .. } = &mut *seen.lock();
-            let is_usable = |it: &ServiceInstance| it.enabled && !down.is_down(it, now());
+            let is_usable =
+                |it: &ServiceInstance| it.enabled && !down.is_down(it, client.runtime().now());
             let chosen = strategy.choose_directly(memory, &instances, client.random(), is_usable);
             if chosen.is_some() {
                 return Ok(chosen);
             }
         }
         let weighed: Vec<_> = instances.iter().map(|it| (it, strategy.weight(it))).collect();
-        let (drawn, now) = (client.random(), now());
+        let (drawn, now) = (client.random(), client.runtime().now());
         let ProviderState { down, memory, .. } = &mut *seen.lock();
         let enabled = weighed.into_iter().filter(|(it, weight)| it.enabled && *weight > 0);
         let candidates = down.candidates(enabled, now);
@@ -222,25 +225,25 @@ impl Provider {
             }
             _ => None,
         };
-        seen.down.note(listed.map_or(instance, Arc::as_ref), now());
+        seen.down.note(listed.map_or(instance, Arc::as_ref), self.following.client.runtime().now());
     }
 }
 
 /// Keeps the list of instances up to date, in one session after the other, until no new session
 /// begins.
-async fn follow(sessions: Sessions, path: Arc<str>, seen: Arc<Observed<ProviderState>>) {
-    let is_supervised = sessions.is_supervised();
+async fn follow(sessions: Sessions, end: EndOnDrop) {
+    let EndOnDrop { ref path, ref seen, is_supervised } = end;
     let mut was_refused = false;
     // The session that has read the last list.
     let mut read_in = None;
-    let mut lists = lists(sessions, &path);
+    let mut lists = lists(sessions, path);
     while let Some(listed) = lists.next().await {
         if let Err(error) = &listed
             && is_supervised
             && !was_refused
         {
             tracing::warn!(
-                path = &*path,
+                path = &**path,
                 %error,
                 "cannot update the list of a service's instances; retrying"
             );
@@ -250,7 +253,7 @@ async fn follow(sessions: Sessions, path: Arc<str>, seen: Arc<Observed<ProviderS
             let is_new = read_in.replace(session_id).is_some_and(|last| last != session_id);
             if is_new || was_refused {
                 let what = "the list of a service's instances is current again";
-                tracing::info!(%session_id, path = &*path, "{what}");
+                tracing::info!(%session_id, path = &**path, "{what}");
             }
         }
         // The recovery is logged with the first exact list.
@@ -259,8 +262,25 @@ async fn follow(sessions: Sessions, path: Arc<str>, seen: Arc<Observed<ProviderS
     }
     if is_supervised {
         let what = "the list of instances is no longer updated: this program closed the Supervisor";
-        let closed = RecipeError::lost(&path, what);
+        let closed = RecipeError::lost(path, what);
         seen.change(|seen| seen.update(Err(closed), is_supervised));
+    }
+}
+
+/// Reports the end of a provider's task, also if that is dropped with its runtime.
+struct EndOnDrop {
+    path: Arc<str>,
+    seen: Arc<Observed<ProviderState>>,
+    is_supervised: bool,
+}
+
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        self.seen.change(|seen| {
+            if !matches!(seen.instances, Some(Err(_))) {
+                seen.update(Err(RecipeError::task_dropped(&self.path)), self.is_supervised);
+            }
+        });
     }
 }
 

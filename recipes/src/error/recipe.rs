@@ -226,6 +226,13 @@ impl RecipeError {
         Self::with_text(RecipeErrorKind::Lost, path, what)
     }
 
+    /// Creates the error for a recipe whose task was dropped before its end.
+    pub(crate) fn task_dropped(path: &str) -> Self {
+        let what = "no longer updated, because the tokio runtime of the client has ended (see \
+                    ConnectOptions::own_thread), or a task has panicked";
+        Self::lost(path, what)
+    }
+
     fn with_text(kind: RecipeErrorKind, path: &str, what: impl Into<String>) -> Self {
         Self::new(kind, path, Cause::Text(Text(what.into())))
     }

@@ -229,7 +229,7 @@ impl PersistentNode {
     ///   the connection was lost each time. It is possible that the data exceeds the size limit of
     ///   the server, which then closes the connection;
     /// - `Foreign` if this node is ephemeral, and a node that is not ephemeral exists at its path;
-    /// - `Lost` if the tokio runtime on which the task was started has ended.
+    /// - `Lost` if the tokio runtime of the client has ended.
     ///
     /// # Cancel safety
     /// Cancel safe: the node is still maintained.
@@ -277,7 +277,7 @@ impl PersistentNode {
     /// # Errors
     /// - `Client` with a server's refusal, with the end of the session, or with `Timeout`;
     /// - the earlier error that had already ended the background task;
-    /// - `Lost` if the tokio runtime on which the task was started has ended.
+    /// - `Lost` if the tokio runtime of the client has ended.
     ///
     /// After an error, the node is not created again. An ephemeral node is deleted when the servers
     /// end its session, and a persistent node may remain.

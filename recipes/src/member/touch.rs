@@ -10,7 +10,6 @@ use crate::error::RecipeError;
 use crate::node::owner::belongs_to_session;
 use crate::node::read_after_sync::read_after_sync;
 use crate::support::retry::races;
-use crate::support::runtime::now;
 
 /// The name of the child that is written to keep its parent from expiring. Curator uses the same
 /// name.
@@ -52,7 +51,7 @@ impl Touch {
                 }
             };
             match touched {
-                Ok(()) => *due = Some(now() + self.ttl / TOUCHES),
+                Ok(()) => *due = Some(self.client.runtime().now() + self.ttl / TOUCHES),
                 Err(error) => return error,
             }
         }

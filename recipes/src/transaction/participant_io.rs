@@ -14,7 +14,6 @@ use super::rules::{Intent, Plan, Step, StoredVote, View, next};
 use crate::error::RecipeError;
 use crate::node::read_after_sync::read_after_sync;
 use crate::support::retry::Pauses;
-use crate::support::runtime::now;
 
 /// How often the connection may be lost during one write before the caller gets an error. The write
 /// itself may be the reason: a server closes the connection if the data exceeds the server's limit.
@@ -83,7 +82,7 @@ impl ParticipantIo {
     /// # Errors
     /// As [`settle`](Self::settle).
     pub(super) async fn decision(&self, patience: Duration) -> Result<Decision, RecipeError> {
-        let until = now().checked_add(patience);
+        let until = self.client.runtime().now().checked_add(patience);
         // All votes can be yes without a decision: if the last participants voted at the same time,
         // and crashed before they counted the votes.
         if let Some(decision) = self.settle(Intent::Await).await?.decision {

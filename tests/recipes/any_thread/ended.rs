@@ -4,9 +4,11 @@ use std::pin::pin;
 
 use futures::StreamExt;
 use futures::executor::block_on;
+use tokio::runtime::Builder;
 use znode::{ConnectOptions, ErrorKind, RetryPolicy, Supervisor};
 use znode_recipes::{
-    LeaderEvent, LeaderLatch, LockErrorKind, MultiLock, Mutex, NodeState, PersistentNode, Queue,
+    Configuration, Discovery, LeaderEvent, LeaderLatch, LockErrorKind, MultiLock, Mutex, NodeState,
+    PersistentNode, Queue, Strategy,
 };
 use znode_tests::support::{GUARD, is_pending};
 
@@ -103,6 +105,26 @@ fn work_that_outlives_the_runtime_has_lost_its_locks() {
             let error = done.unwrap_err();
             assert_eq!(error.kind(), LockErrorKind::LockLost);
             assert!(error.to_string().contains("own_thread"), "{error}");
+        }
+    });
+}
+
+#[test]
+fn subscriptions_and_providers_report_the_end_of_their_runtime() {
+    on_plain_thread(|| {
+        let server = start();
+        let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+        let client = runtime.block_on(server.connect()).unwrap();
+        let subscribe = || Configuration::<String>::new(&client, "/settings").subscribe("host");
+        let provide = || {
+            Discovery::new(&client, "/services").provider("api", Strategy::round_robin()).unwrap()
+        };
+        let early = (subscribe(), provide());
+        runtime.block_on(early.1.instance()).unwrap();
+        drop(runtime);
+        for (subscription, provider) in [early, (subscribe(), provide())] {
+            assert!(matches!(block_on(subscription.collect::<Vec<_>>())[..], [Err(_)]));
+            assert!(block_on(provider.instance()).is_err());
         }
     });
 }
