@@ -126,8 +126,8 @@
 //!
 //! # The end of a program
 //!
-//! A program may end without closing its client: the session is closed when the tokio runtime stops,
-//! or when the last handle is dropped, so that the next program gets its locks at once. The
+//! A program may end without closing its client: the session is closed when the tokio runtime
+//! stops, or when the last handle is dropped, so that the next program gets its locks at once. The
 //! [manual](crate::manual::sessions#the-end-of-a-program) has the limits of this.
 //!
 //! # Logs and traces

@@ -53,7 +53,8 @@ impl Handover {
             .insert(scheme.to_owned(), Replacement { auth, added: Vec::new() });
     }
 
-    /// Records that the program has added an identity, which an earlier replacement must not remove.
+    /// Records that the program has added an identity, which an earlier replacement must not
+    /// remove.
     pub(crate) fn add(&self, scheme: &str, auth: Secret) {
         if let Some(Replacement { added, .. }) = self.facts().replacements.get_mut(scheme)
             && !added.contains(&auth)

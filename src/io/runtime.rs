@@ -1,5 +1,6 @@
-//! Gives the client and the recipes their tasks, timers and clock. All three are those of the runtime
-//! in which the session runs. The caller's runtime may be idle, paused, without timers, or missing.
+//! Gives the client and the recipes their tasks, timers and clock. All three are those of the
+//! runtime in which the session runs. The caller's runtime may be idle, paused, without timers, or
+//! missing.
 
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};

@@ -1,4 +1,5 @@
-//! The fixture of the client tests, which is that of the recipe tests, and helpers for their streams.
+//! The fixture of the client tests, which is that of the recipe tests, and helpers for their
+//! streams.
 
 #[path = "../recipes/fixture.rs"]
 #[expect(dead_code, unused_imports, reason = "only the recipe tests need the helpers for locks")]

@@ -35,6 +35,8 @@ pub(crate) struct Check {
 impl Check {
     pub(crate) async fn run(&self, settings: &Settings, out: &mut Output) -> Result<(), Failure> {
         let (ensemble, options) = (settings.ensemble(), settings.options());
+        // No server is to blame for that.
+        options.check_secrets()?;
         let all = examine(ensemble, &options, self.patience, self.requests).await;
         for report in &all {
             out.line(&for_users(&to_text(report)), &to_json(report));

@@ -272,3 +272,13 @@ async fn options_of_the_client_are_settings_that_the_command_line_overrides() {
         assert_eq!(lock.code().await, 0);
     }
 }
+
+#[tokio::test]
+async fn missing_file_with_a_secret_is_no_fault_of_a_server() {
+    let fixture = Fixture::start().await;
+    for name in ["ls", "check"] {
+        let mut command = fixture.program(&[name]);
+        command.env("ZNODE_AUTH_FILE", "/nonexistent/auth");
+        run(command, b"").await.failed(2, "ZNODE_AUTH_FILE: cannot read the file");
+    }
+}

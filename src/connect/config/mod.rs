@@ -57,8 +57,8 @@ use crate::error::{Error, ErrorKind};
 /// | `tls_common_name` | `true` accepts certificates that have only a common name |
 ///
 /// Each secret can be in a file instead, which `auth_file`, `sasl_password_file`,
-/// `tls_password_file` or `tls_roots_password_file` names. The file is in UTF-8, has at most 64 KiB,
-/// and contains the password, or one identity on each line.
+/// `tls_password_file` or `tls_roots_password_file` names. The file is in UTF-8, has at most 64
+/// KiB, and contains the password, or one identity on each line.
 ///
 /// A setting is refused if it is unknown, if it would have no effect, or if it needs a feature that
 /// is off. `Debug` and errors show no passwords. But the error of a parser may quote a line of its

@@ -176,6 +176,15 @@ impl ConnectOptions {
         Ok(String::from_utf8_lossy(&answer).into_owned())
     }
 
+    /// Checks that all files with secrets were read, for `znode check`.
+    ///
+    /// # Errors
+    /// `InvalidConfig`.
+    #[doc(hidden)]
+    pub fn check_secrets(&self) -> Result<(), Error> {
+        self.origin.check()
+    }
+
     /// Returns the runtime for a session with these options, and starts its thread if it needs one.
     pub(super) fn choose_runtime(&self) -> Result<Runtime, Error> {
         match &self.runtime {
