@@ -7,6 +7,7 @@
 //! | `task` | the task that opens one session after the other |
 //! | `start` | a supervisor that has no session yet |
 //! | `session` | a session and its generation |
+//! | `events` | what a supervisor reports |
 //! | `next_session` | the options, servers and identities for the next session |
 //! | `identities` pure | which identities are replaced, or given up after refusals |
 //! | `keep` | the loop that keeps a registration in one session |
@@ -17,6 +18,7 @@
 
 mod ancestors;
 mod ephemeral;
+mod events;
 mod identities;
 mod keep;
 mod next_session;
@@ -27,32 +29,27 @@ mod view;
 mod watch;
 mod watched;
 
-use std::fmt;
-use std::pin::Pin;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll};
 
-use futures::{Stream, StreamExt};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::client::Client;
 use crate::connect::connect_string::ConnectString;
 use crate::connect::options::ConnectOptions;
 use crate::error::Error;
-use crate::io::event_queue::{EventReceiver, EventSender, Keep, event_queue};
+use crate::io::event_queue::{EventSender, Keep, event_queue};
 use crate::io::own_thread::Owner;
 use crate::io::state_log::Purpose;
 use crate::ops::AddWatchMode;
-use crate::proto::{SessionId, Zxid};
 use crate::types::path::Path;
-use crate::types::state::State;
 use ancestors::Ancestors;
 use next_session::NextSession;
 use task::{Command, Task, confirm_end};
 use view::View;
 
 pub use ephemeral::SupervisedEphemeral;
+pub use events::{SupervisorEvent, SupervisorEvents};
 pub use session::SupervisedSession;
 pub use watch::SupervisedWatcher;
 
@@ -102,115 +99,6 @@ pub struct Supervisor {
     /// the task has closed the session.
     owner: Option<Arc<Owner>>,
 }
-
-/// An event of a [`Supervisor`].
-///
-/// ```no_run
-/// # async fn example(supervisor: znode::Supervisor) {
-/// use znode::SupervisorEvent;
-///
-/// let mut events = supervisor.events();
-/// while let Some(event) = events.recv().await {
-///     match event {
-///         SupervisorEvent::SessionLost { .. } => println!("all locks are lost"),
-///         other => println!("{other}"),
-///     }
-/// }
-/// # }
-/// ```
-#[derive(Debug, Clone)]
-#[non_exhaustive]
-pub enum SupervisorEvent {
-    /// The session has ended. The servers have deleted its ephemeral nodes and locks, or will do so
-    /// at the latest when the session timeout has passed.
-    SessionLost {
-        /// The generation of the session.
-        generation: u64,
-        /// The state in which the session has ended.
-        state: State,
-    },
-    /// A new session was opened.
-    SessionOpened {
-        /// The generation of the session: the number of sessions before it.
-        generation: u64,
-        /// The id of the session.
-        session_id: SessionId,
-    },
-    /// A registered ephemeral node exists in the present session.
-    EphemeralStands {
-        /// The path of the node.
-        path: String,
-        /// The transaction that has created the node.
-        czxid: Zxid,
-        /// The generation of the session that owns the node.
-        generation: u64,
-    },
-    /// A registered ephemeral node cannot be created, because another session's node, or a node
-    /// that is not ephemeral, exists at its path. The supervisor creates it when the existing node
-    /// is deleted.
-    EphemeralTaken {
-        /// The path of the node.
-        path: String,
-        /// The session that owns the existing node, or [`SessionId::NONE`] if that node is not
-        /// ephemeral.
-        owner: SessionId,
-    },
-    /// A server has refused a request for a registered ephemeral node: to create it, or to delete
-    /// it after its handle was dropped. The supervisor repeats the request in this session, after
-    /// growing pauses, until it succeeds. Until then, each kind of refusal is reported once.
-    EphemeralRefused {
-        /// The path of the node.
-        path: String,
-        /// The reason. `NoNode` means that the parent has never existed, as far as the client
-        /// knows. `ConnectionLoss` means that the server closes the connection because of this
-        /// request, for example because its data is longer than the `jute.maxbuffer`.
-        error: Error,
-    },
-    /// A server has refused a registered watch. The supervisor requests it again, after growing
-    /// pauses.
-    WatchRefused {
-        /// The path of the watch.
-        path: String,
-        /// The reason of the refusal.
-        error: Error,
-    },
-    /// The supervisor cannot open a new session at the moment. It tries again, after growing
-    /// pauses. Until a session is open, each kind of failure is reported only once.
-    Unreachable {
-        /// The reason of the newest failure.
-        error: Error,
-    },
-    /// Servers refuse an identity that they had accepted, and the supervisor has given it up. Later
-    /// sessions may lack permissions; see [`Supervisor::replace_auth`].
-    IdentityDropped {
-        /// The scheme of the identity.
-        scheme: String,
-    },
-    /// The stream was read too slowly, and this many events were dropped at this point. The events
-    /// that follow are the newest ones.
-    Lagged(u64),
-}
-
-/// A stream of the events of a supervisor since the call of [`Supervisor::events`].
-///
-/// The stream keeps up to 10,000 events that were not read yet. If there are more, the oldest ones
-/// are dropped, and [`SupervisorEvent::Lagged`] takes their place.
-///
-/// ```no_run
-/// # async fn example(supervisor: znode::Supervisor) {
-/// use znode::{SupervisorEvent, SupervisorEvents};
-///
-/// let mut events: SupervisorEvents = supervisor.events();
-/// while let Some(event) = events.recv().await {
-///     if let SupervisorEvent::EphemeralStands { path, czxid, .. } = event {
-///         println!("{path} exists since {czxid}");
-///     }
-/// }
-/// # }
-/// ```
-#[derive(Debug)]
-#[must_use = "streams do nothing unless polled"]
-pub struct SupervisorEvents(EventReceiver<SupervisorEvent>);
 
 #[derive(Debug)]
 struct Shared {
@@ -443,64 +331,5 @@ impl Shared {
             *newest = Some(event.clone());
         }
         present.listeners.retain(|listener| listener.send(event.clone()));
-    }
-}
-
-impl SupervisorEvents {
-    /// Waits for the next event. Returns `None` once the supervisor is closed.
-    ///
-    /// # Cancel safety
-    /// Nothing is lost if the future is dropped.
-    pub async fn recv(&mut self) -> Option<SupervisorEvent> {
-        self.next().await
-    }
-}
-
-impl Stream for SupervisorEvents {
-    type Item = SupervisorEvent;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<SupervisorEvent>> {
-        self.0.poll_next_unpin(cx)
-    }
-}
-
-impl fmt::Display for SupervisorEvent {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::SessionLost { generation, state } => {
-                write!(f, "the session (generation {generation}) has ended: {state}")
-            }
-            Self::SessionOpened { generation, session_id } => {
-                write!(f, "session {session_id} was opened (generation {generation})")
-            }
-            Self::EphemeralStands { path, czxid, generation } => {
-                write!(
-                    f,
-                    "{path} exists since transaction {czxid} (session generation {generation})"
-                )
-            }
-            Self::EphemeralTaken { path, owner: SessionId(0) } => {
-                write!(f, "{path} cannot be created: a node that is not ephemeral exists there")
-            }
-            Self::EphemeralTaken { path, owner } => {
-                write!(f, "{path} cannot be created yet: session {owner} has a node there")
-            }
-            Self::EphemeralRefused { path, error } => {
-                write!(f, "a request for the ephemeral node {path} was refused: {error}; retrying")
-            }
-            Self::WatchRefused { path, error } => {
-                write!(f, "the watch on {path} was refused: {error}; retrying")
-            }
-            Self::Unreachable { error } => {
-                write!(f, "cannot open a new session: {error}; retrying")
-            }
-            Self::IdentityDropped { scheme } => {
-                write!(
-                    f,
-                    "servers refuse an identity of the scheme {scheme}; continuing without it"
-                )
-            }
-            Self::Lagged(count) => write!(f, "{count} events were dropped: the reader is too slow"),
-        }
     }
 }
