@@ -1,8 +1,6 @@
-//! The clocks that all recipes use, and their tasks. Tasks and timers come from the [`Runtime`] of
-//! the client, so that a recipe works on any thread.
-//!
-//! No other file of the recipes reads a clock. The two clocks are that of tokio, which tests can
-//! pause, and the wall clock, which a simulation replaces.
+//! The clocks that all recipes use, and their tasks. Tasks, timers and the time come from the
+//! [`Runtime`] of the client, so that a recipe works on any thread. A simulation replaces the wall
+//! clock.
 
 use std::panic::resume_unwind;
 use std::time::UNIX_EPOCH;
@@ -11,6 +9,8 @@ use tokio::task::JoinError;
 use tokio::time::Instant;
 pub(crate) use znode::task::{AbortOnDrop, Runtime, wall_clock};
 
+/// Returns the time of the caller's clock, for texts that have no client. It may differ from
+/// [`Runtime::now`], so no decision or timer may use it.
 #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
 pub(crate) fn now() -> Instant {
     Instant::now()
