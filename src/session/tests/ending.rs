@@ -80,7 +80,7 @@ fn shutdown_sends_all_queued_requests() {
     );
     let log = pair.log();
     assert_eq!(log[..3], ["leave and wait", "disconnect", "state Closed"]);
-    assert_eq!(log[7], "e failed sent Ended(LeftToExpire)", "{log:?}");
+    assert_eq!(log[7], "e failed sent Ended(RuntimeEnded)", "{log:?}");
     pair.step(Input::Shutdown);
     assert!(pair.log().is_empty() && pair.inbox.is_empty());
 }
@@ -123,7 +123,7 @@ fn shutdown_closes_a_session_that_is_being_resumed() {
     pair.log();
     pair.step(Input::Shutdown);
     assert_eq!(pair.requests(), [(1, OpCode::CloseSession)]);
-    assert!(pair.log().contains(&"a failed unsent Ended(LeftToExpire)".to_owned()));
+    assert!(pair.log().contains(&"a failed unsent Ended(RuntimeEnded)".to_owned()));
 }
 
 #[test]
@@ -135,5 +135,5 @@ fn shutdown_without_a_connection_answers_all_callers() {
     pair.step(Input::Shutdown);
     assert!(pair.inbox.is_empty());
     let log = pair.log();
-    assert_eq!(log, ["disconnect", "state Closed", "a failed unsent Ended(LeftToExpire)"]);
+    assert_eq!(log, ["disconnect", "state Closed", "a failed unsent Ended(RuntimeEnded)"]);
 }
