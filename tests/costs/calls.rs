@@ -328,3 +328,34 @@ fn calls_of_members_and_caches_cost_what_the_manual_says() {
         drop(calls.count("`start` for one node", Cache::node(client, "/home").start()).await);
     });
 }
+
+#[test]
+fn calls_of_supervised_handles_cost_as_much_as_those_of_plain_ones() {
+    simulate(async |meter| {
+        meter.round_trip.set(ROUND_TRIP);
+        let supervisor = &meter.supervisor().await;
+        let client = &supervisor.client();
+        let calls = Calls { meter, figures: RefCell::default() };
+        let figures = async |mutex: Mutex, queue: Queue, counter: Counter<i64>| {
+            for _ in 0..3 {
+                drop(calls.count("lock", mutex.lock()).await);
+                calls.count("put", queue.put("x")).await;
+                calls.count("add", counter.add(1)).await;
+            }
+            calls.figures.take()
+        };
+        let plain = figures(
+            Mutex::new(client, "/home/a"),
+            Queue::new(client, "/home/b"),
+            Counter::new(client, "/home/c"),
+        )
+        .await;
+        assert_eq!(plain[6..], ["lock 1 (2)", "put 1 (1)", "add 1 (1)"]);
+        let supervised = figures(
+            Mutex::supervised(supervisor, "/home/d"),
+            Queue::supervised(supervisor, "/home/e"),
+            Counter::supervised(supervisor, "/home/f"),
+        );
+        meter.measure(async { assert_eq!(supervised.await, plain) }).await
+    });
+}

@@ -74,6 +74,19 @@ impl Meter {
     /// Connects a client whose costs are counted.
     pub(crate) async fn client(&self) -> Client {
         let client = self.world.connect().await.unwrap();
+        self.add(client).await
+    }
+
+    /// Connects a supervisor, whose first session is measured.
+    pub(crate) async fn supervisor(&self) -> znode::Supervisor {
+        let options = self.world.linked(znode::ConnectOptions::new());
+        let servers = self.world.cluster().connect_string();
+        let supervisor = znode::Supervisor::connect(options, &servers).await.unwrap();
+        self.add(supervisor.client()).await;
+        supervisor
+    }
+
+    async fn add(&self, client: Client) -> Client {
         self.clients.borrow_mut().push(client.clone());
         let number = self.clients.borrow().len();
         self.world.apply(Fault::SlowLink(number, self.round_trip.get() / 2)).await;

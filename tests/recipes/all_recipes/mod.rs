@@ -7,6 +7,7 @@ mod compressed;
 mod cuts;
 mod existing_nodes;
 mod harsh_servers;
+mod kept_handles;
 mod leaving;
 mod listings;
 mod missing_chroot;
