@@ -46,6 +46,9 @@ pub(super) struct Transaction {
     required: Option<WitnessId>,
     /// The path that is read directly before each attempt, and the receiver of the replies.
     pub(super) read: Option<(String, mpsc::UnboundedSender<Read>)>,
+    /// Whether the client's queue had no room for the previous attempt. It may never have room for
+    /// two requests, so the read of that attempt has to do.
+    pub(super) lacked_room: bool,
     /// How often the connection was lost, and this was the first transaction without an effect.
     pub(super) losses: usize,
     pub(super) span: Span,
@@ -127,7 +130,9 @@ impl Chain {
                 Ok((position, write)) => {
                     let ops = transaction.ops.iter().cloned().chain([write]);
                     let reply = transaction.span.in_scope(|| {
-                        if let Some((path, caller)) = &transaction.read {
+                        if let Some((path, caller)) = &transaction.read
+                            && !transaction.lacked_room
+                        {
                             drop(caller.send(shared.client.get_data(path)));
                         }
                         shared.client.multi(ops)
@@ -163,7 +168,15 @@ impl Transaction {
         required: Option<WitnessId>,
         caller: oneshot::Sender<Result<Committed, RecipeError>>,
     ) -> Self {
-        Self { ops, required, read: None, losses: 0, span: Span::current(), caller }
+        Self {
+            ops,
+            required,
+            read: None,
+            lacked_room: false,
+            losses: 0,
+            span: Span::current(),
+            caller,
+        }
     }
 
     /// Returns the result to the caller, if that still waits.

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use tracing::Instrument;
-use znode::{Error, ErrorKind};
+use znode::{Error, ErrorKind, Outcome};
 
 use super::chain::{Sent, Transaction};
 use super::slots::Slot;
@@ -147,6 +147,8 @@ impl Task {
         let mut repeated = Vec::new();
         for (Failed { mut transaction, error, .. }, verdict) in failed.into_iter().zip(verdicts) {
             transaction.losses += usize::from(verdict == Verdict::Lost);
+            transaction.lacked_room =
+                error.kind() == ErrorKind::Overloaded && error.outcome() == Outcome::NotSent;
             let result = match (verdict, parents.as_ref().filter(|_| error.is_parent_missing())) {
                 (Verdict::Executed, _) => Ok(Committed::Unheard),
                 (Verdict::Unknown, _) => {
