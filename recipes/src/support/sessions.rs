@@ -55,12 +55,6 @@ impl Sessions {
         Self { client: session.client, supervised: Some(Supervised { supervisor, generation }) }
     }
 
-    /// Creates a source of all sessions of a supervisor, for a recipe that was made with `client`.
-    /// The client of each session has the chroot and the other settings of that one.
-    pub(crate) fn of_recipe(client: &Client, supervisor: &Supervisor) -> Self {
-        Self::of_supervisor(&supervisor.with_view_of(client))
-    }
-
     /// Returns the same source of sessions, beginning with the present session.
     pub(crate) fn at_current_session(&self) -> Self {
         match &self.supervised {
