@@ -11,6 +11,10 @@ readonly TOOLS=$TARGET/tools
 # Runs the named steps, or all of them, and prints what each took. Ends at the first failure.
 run_steps() {
     local all=("${STEPS[@]%% *}") name started times=()
+    if [ "$*" = --list ]; then
+        printf '%s\n' "${all[@]}"
+        return
+    fi
     for name in "$@"; do
         if [[ " ${all[*]} " != *" $name "* ]]; then
             [ "$name" = --help ] || echo "There is no step '$name'." >&2
@@ -18,6 +22,7 @@ run_steps() {
         fi
     done
     [ $# -gt 0 ] || set -- "${all[@]}"
+    command -v cargo >/dev/null || missing "Rust is missing: install it with rustup."
     rustc --version
     cargo fetch --locked --quiet
     for name in "$@"; do
@@ -38,14 +43,24 @@ usage() {
     exit 2
 }
 
-# Installs Debian's packages if a program is missing: `need PROGRAM PACKAGE…`.
-need() {
-    command -v "$1" >/dev/null || apt_install "${@:2}"
+# Prints what the user has to provide, and exits.
+missing() {
+    echo "$1" >&2
+    exit 1
 }
 
+# Installs Debian's packages if a program is missing: `need PROGRAM PACKAGE…`.
+need() {
+    command -v "$1" >/dev/null || apt_install "$@"
+}
+
+# Installs Debian's packages, or names them if it cannot: `apt_install WHAT PACKAGE…`.
 apt_install() {
+    if [ "$EUID" != 0 ] || ! command -v apt-get >/dev/null; then
+        missing "$1 is missing. On Debian: sudo apt-get install ${*:2}"
+    fi
     apt-get update -q
-    DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "$@"
+    DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "${@:2}"
 }
 
 need_java() {
@@ -53,8 +68,13 @@ need_java() {
     need mvn maven
 }
 
+need_history() {
+    [ "$(git rev-parse --is-shallow-repository)" = false ] ||
+        missing "The released revisions are missing in a shallow clone: git fetch --unshallow"
+}
+
 need_python() {
-    python3 -c 'import ensurepip' 2>/dev/null || apt_install python3-venv
+    python3 -c 'import ensurepip' 2>/dev/null || apt_install "Python with venv" python3-venv
 }
 
 # Runs a command while Apache ZooKeeper runs, whose address it gets in ZNODE_TEST_CONNECT.

@@ -69,7 +69,7 @@ POM
     mvn --batch-mode --quiet -Dstyle.color=never --file "$work/pom.xml" \
         "$DEPENDENCY_PLUGIN:copy-dependencies" \
         -DincludeScope=runtime -DoutputDirectory="$work/lib" >&2
-    rm -rf "$home/lib"
+    rm -rf "${home:?}/lib"
     mv "$work/lib" "$home/lib"
     rm -rf "$work"
 }

@@ -11,6 +11,7 @@
 set -euo pipefail
 
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
+# shellcheck source=tests/interop/venv.sh
 . "$here/venv.sh"
 
 if [ $# -eq 0 ]; then

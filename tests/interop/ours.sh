@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Runs our server as a program. The scripts here source this file in the root of the repository.
 #
 #   start_ours DIR [zoo.cfg line…]   start a server with new data in DIR, and set `ours` to its host:port
@@ -29,11 +30,12 @@ start_ours() {
 }
 
 launch_ours() {
-    local dir="$1" waited
+    local dir="$1"
     "${CARGO_TARGET_DIR:-target}/debug/znode-server" "$dir/zoo.cfg" >"$dir/out" 2>"$dir/err" &
     OURS_PID=$!
-    for waited in $(seq 200); do
+    for _ in $(seq 200); do
         if grep -q . "$dir/out"; then
+            # shellcheck disable=SC2034 # the calling script reads it
             ours="$(head -n1 "$dir/out")"
             return 0
         fi

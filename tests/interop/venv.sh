@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Creates a virtual environment with kazoo. The scripts here source this file, and `make_venv` sets `venv`.
 #
 # It is created at the first use in `${CARGO_TARGET_DIR:-target}/interop/venv`, and again when a version

@@ -332,14 +332,14 @@ ensemble() {
 
 # Writes the files with which the servers of an ensemble start, without data.
 prepare() {
-    local dir="$1" count="$2" number role chosen members=() ports=()
+    local dir="$1" count="$2" number role members=() ports=()
     shift 2
     mkdir -p "$dir"
     dir="$(cd "$dir" && pwd)"
     for ((number = 1; number <= count; number++)); do
         role=participant
         ((number <= count - ${ZK_OBSERVERS:-0})) || role=observer
-        for chosen in client quorum election; do
+        for _ in client quorum election; do
             ports+=("$(free_port "${ports[@]}")")
         done
         members+=("server.$number=127.0.0.1:${ports[-2]}:${ports[-1]}:$role;127.0.0.1:${ports[-3]}")

@@ -1,0 +1,62 @@
+name: Weekly
+
+on:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: 0
+
+jobs:
+  list:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - id: list
+        run: echo "names=$(.ci/long --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+
+  # One job for each step, so that a failure hides no other one, and the builds fit on the disk.
+  long:
+    needs: list
+    strategy:
+      fail-fast: false
+      matrix:
+        step: ${{ fromJSON(needs.list.outputs.names) }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    # The steps install Debian's packages, as root. `--init` reaps the processes that tests kill.
+    container:
+      image: rust:1.95.0-bookworm
+      options: --init --shm-size 4g
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Prepare the container
+        run: |
+          git config --global --add safe.directory '*'
+          rustup component add clippy rustfmt
+      - run: .ci/long "$STEP"
+        env:
+          STEP: ${{ matrix.step }}
+
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Install the cargo-deny of .ci/long
+        run: cargo install cargo-deny --locked --version "$(sed -n 's/^readonly CARGO_DENY_VERSION=//p' .ci/long)"
+      - run: cargo deny --locked check advisories
