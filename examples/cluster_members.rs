@@ -56,8 +56,8 @@ async fn main() -> Result<(), Error> {
     while let Some(command) = left.try_take().await? {
         let text = String::from_utf8(command.data().to_vec())?;
         timeline.say("controller", format!("host-2 has left, and host-3 gets its command: {text}"));
-        controller.command("host-3", &text).await?;
-        command.ack().await?;
+        // One transaction, so that a failure cannot leave the command in both queues.
+        command.ack_and_put(&Queue::new(&controller.client, "/commands/host-3"), text).await?;
     }
     let instead =
         |seen: &BTreeMap<_, _>| seen.get("host-3").is_some_and(|it| it == "has done work 5");

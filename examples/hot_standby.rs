@@ -129,8 +129,13 @@ impl Instance {
     async fn copy(self, shift: Shift) -> ControlFlow<()> {
         let number = |data: &[u8]| std::str::from_utf8(data).ok()?.parse::<u64>().ok();
         let table = znode::path::name(shift.path()).to_owned();
-        let wanted = self.client.get_data(shift.path()).await.ok();
-        let rows = wanted.and_then(|(rows, _)| number(&rows)).unwrap_or(0);
+        let wanted = self.client.retry_idempotent(|| self.client.get_data(shift.path())).await;
+        let Some(rows) = wanted.ok().and_then(|(rows, _)| number(&rows)) else {
+            self.timeline.say(&self.name, format!("cannot read the size of {table}"));
+            // The table is not complete, so an instance has to try again.
+            sleep(Duration::from_secs(1)).await;
+            return ControlFlow::Continue(());
+        };
         let from = shift.checkpoint().and_then(number).unwrap_or(0);
         for row in from..rows {
             if row == from {

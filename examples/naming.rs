@@ -1,7 +1,8 @@
 //! Unique ids for many processes: `cargo run --example naming`.
 //!
 //! Each process gets blocks of ids that grow with time, and invoice numbers without gaps from a
-//! counter. Runs on an embedded server, or on the ensemble at
+//! counter. A process that fails before it has used its number does leave a gap. Runs on an
+//! embedded server, or on the ensemble at
 //! `ZNODE_CONNECT=host:port[,…][/chroot]`.
 
 use std::collections::BTreeSet;

@@ -98,12 +98,12 @@ async fn advance(client: &Client, guard: &WriteGuard) -> Result<usize, Error> {
     Ok(next)
 }
 
-/// Reads both nodes, which no writer changes while the guard exists.
-async fn compare(client: &Client, _guard: &ReadGuard) -> Result<String, Error> {
+/// Reads both nodes, which no writer changes while the lock is held.
+async fn compare(client: &Client, guard: &ReadGuard) -> Result<String, Error> {
     // A server that is behind could return values from before the lock was acquired.
     client.sync("/index").await?;
-    let (index, _) = client.get_data("/index").await?;
-    let (backup, _) = client.get_data("/backup").await?;
+    let both = async { tokio::try_join!(client.get_data("/index"), client.get_data("/backup")) };
+    let ((index, _), (backup, _)) = guard.run(both).await??;
     if index != backup {
         return Err(format!("the nodes differ: {index:?} and {backup:?}").into());
     }

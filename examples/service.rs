@@ -4,11 +4,10 @@
 //!
 //! `cargo run --example service -- zk1:2181,zk2:2181 host-1`
 
-use std::error::Error;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use tokio::sync::watch::{self, Receiver};
+use futures::future::{BoxFuture, FutureExt, Shared};
 use tokio::time::{sleep, timeout};
 use znode::{ConnectOptions, NodeValue, Supervisor};
 use znode_recipes::{Group, LeaderSelector, Queue, Term};
@@ -17,8 +16,13 @@ use znode_recipes::{Group, LeaderSelector, Queue, Term};
 /// it after some time: Kubernetes after 30 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// Resolves when the service should stop. Each part then finishes what it has begun.
+type Stop = Shared<BoxFuture<'static, ()>>;
+
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn main() -> Result<(), Error> {
     let mut arguments = std::env::args().skip(1);
     let servers = arguments.next().unwrap_or_else(|| "127.0.0.1:2181".to_owned());
     let id = arguments.next().unwrap_or_else(|| format!("host-{}", std::process::id()));
@@ -27,11 +31,23 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     let mut terminated = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
     #[cfg(windows)]
     let mut terminated = tokio::signal::windows::ctrl_shutdown()?; // how a container is stopped
+    let signal = async move {
+        tokio::select! {
+            _ = terminated.recv() => {}
+            Ok(()) = tokio::signal::ctrl_c() => {}
+        }
+    };
+    serve(&servers, &id, signal.boxed().shared()).await
+}
+
+/// Runs the service until it is stopped, or until one of its parts fails for good. It uses neither
+/// signals nor arguments, so a test can run it under exploration.
+pub(crate) async fn serve(servers: &str, id: &str, stop: Stop) -> Result<(), Error> {
     // Servers need more than 10 s to replace a silent leader, and the session must outlast that.
     let options = ConnectOptions::new()
         .session_timeout(Duration::from_secs(30))
         .tick_time(Duration::from_secs(2));
-    let supervisor = Supervisor::connect(options, &servers).await?;
+    let supervisor = Supervisor::start(options, servers)?;
     let _servers = supervisor.follow_config(); // members of the ensemble may be replaced
     let mut events = supervisor.events();
     tokio::spawn(async move {
@@ -40,76 +56,77 @@ async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
         }
     });
 
-    // Each part finishes what it has begun when `stop` becomes true.
-    let (stop, stopping) = watch::channel(false);
-    let leading = tokio::spawn(lead(supervisor.clone(), id.clone(), stopping.clone()));
-    let working = tokio::spawn(work(supervisor.clone(), stopping));
-    let following = tokio::spawn(follow_configuration(supervisor.clone()));
-    // This is the last step, so that other hosts find the service once it can answer.
-    let membership = Group::supervised(&supervisor, "/billing/hosts").join(&id, "ready").await?;
-    println!("{id} is registered");
-
+    let parts = async {
+        tokio::try_join!(
+            stay_registered(&supervisor, id, &stop),
+            lead(&supervisor, id, &stop),
+            work(&supervisor, &stop).map(Ok),
+        )
+    };
+    let overdue = async {
+        stop.clone().await;
+        sleep(STOP_TIMEOUT).await;
+    };
     tokio::select! {
-        _ = terminated.recv() => {}
-        pressed = tokio::signal::ctrl_c() => pressed?,
+        biased;
+        ended = parts => _ = ended?,
+        () = follow_configuration(&supervisor) => {}
+        () = overdue => println!("some work was not finished; another host will repeat it"),
     }
-    println!("{id} is stopping");
-    let unregister = async {
-        if let Err(error) = membership.leave().await {
-            println!("the registration ends with the session: {error}");
-        }
-    };
-    // The registration is deleted first, so that other hosts send no new requests. Without a
-    // connection, that takes a while, and the work does not wait for it.
-    let finish = async {
-        tokio::join!(unregister, async {
-            stop.send_replace(true);
-            let _ = tokio::join!(leading, working);
-        });
-    };
-    if timeout(STOP_TIMEOUT, finish).await.is_err() {
-        println!("some work was not finished; its lock is released, and its item comes back");
-    }
-    following.abort();
     // This deletes everything that the session still owns.
-    timeout(Duration::from_secs(5), supervisor.close()).await??;
+    if !matches!(timeout(Duration::from_secs(5), supervisor.close()).await, Ok(Ok(()))) {
+        println!("no server has confirmed the end of the session; it will expire");
+    }
+    Ok(())
+}
+
+/// Registers this host, and unregisters it at the stop, so that other hosts send no new requests.
+async fn stay_registered(supervisor: &Supervisor, id: &str, stop: &Stop) -> Result<(), Error> {
+    let hosts = Group::supervised(supervisor, "/billing/hosts");
+    // After a crash, `join` waits until the session of the last run has expired.
+    let membership = tokio::select! {
+        biased;
+        () = stop.clone() => return Ok(()),
+        joined = hosts.join(id, "ready") => joined?,
+    };
+    println!("{id} is registered");
+    stop.clone().await;
+    if let Err(error) = membership.leave().await {
+        println!("the registration ends with the session: {error}");
+    }
     Ok(())
 }
 
 /// Does work that only one host at a time is allowed to do.
-async fn lead(supervisor: Supervisor, id: String, mut stopping: Receiver<bool>) {
-    let selector = LeaderSelector::supervised(&supervisor, "/billing/leader").with_id(&id);
-    let stop = async move { drop(stopping.wait_for(|stop| *stop).await) };
-    let turn = |term: Term| {
+async fn lead(supervisor: &Supervisor, id: &str, stop: &Stop) -> Result<(), Error> {
+    let selector = LeaderSelector::supervised(supervisor, "/billing/leader").with_id(id);
+    let turn = |term: Term| async move {
         println!("{id} leads, epoch {}", term.epoch());
-        async move {
-            // This is the work. It is dropped at once if the leadership is lost, but not at a stop.
-            // A job with several steps checks `term.is_stopping()` between them.
-            term.until_stopping().await;
-            ControlFlow::<()>::Continue(())
-        }
+        // This is the work. It writes through `term.client()`, or passes on the epoch. It is dropped
+        // if the leadership is lost, but not at a stop: check `term.is_stopping()` between steps.
+        term.until_stopping().await;
+        ControlFlow::<()>::Continue(())
     };
-    if let Err(error) = selector.run_until(stop, turn).await {
-        println!("cannot take part in the election any more: {error}");
-    }
+    selector.run_until(stop.clone(), turn).await?;
+    Ok(())
 }
 
 /// Works on a queue, one item at a time. If its worker fails, an item is delivered again.
-async fn work(supervisor: Supervisor, mut stopping: Receiver<bool>) {
-    let invoices = Queue::new(&supervisor.client(), "/billing/invoices");
-    let mut deliveries = invoices.supervised_deliveries(&supervisor);
+async fn work(supervisor: &Supervisor, stop: &Stop) {
+    let mut deliveries = Queue::supervised(supervisor, "/billing/invoices").deliveries();
     loop {
         let delivery = tokio::select! {
             biased;
-            _ = stopping.wait_for(|stop| *stop) => return,
+            () = stop.clone() => return,
             delivery = deliveries.recv() => delivery,
         };
         match delivery {
             Some(Ok(invoice)) => {
-                println!("sending {}", String::from_utf8_lossy(invoice.data()));
-                sleep(Duration::from_millis(10)).await; // the work
-                if let Err(error) = invoice.ack().await {
-                    println!("another host will send it again: {error}");
+                // Dropping the delivery returns the item to the queue.
+                if let Err(error) = send(invoice.data()).await {
+                    println!("cannot send an invoice for now: {error}");
+                } else if let Err(error) = invoice.ack().await {
+                    println!("an invoice may be sent again: {error}");
                 }
             }
             Some(Err(error)) => println!("cannot take invoices for now: {error}"),
@@ -118,8 +135,15 @@ async fn work(supervisor: Supervisor, mut stopping: Receiver<bool>) {
     }
 }
 
+/// Stands for work that can fail, and that does no harm if it is repeated.
+async fn send(invoice: &[u8]) -> Result<(), Error> {
+    println!("sending {}", str::from_utf8(invoice)?);
+    sleep(Duration::from_millis(10)).await;
+    Ok(())
+}
+
 /// Applies each change of a value. While ZooKeeper cannot be reached, the last value stays valid.
-async fn follow_configuration(supervisor: Supervisor) {
+async fn follow_configuration(supervisor: &Supervisor) {
     let mut rates = supervisor.watch_data("/billing/rate");
     loop {
         match rates.next_value().await {

@@ -28,9 +28,13 @@ fn main() -> Result<(), Error> {
     let guard = block_on(Mutex::new(&client, "/synchronous-example").lock())?;
     timeline.say("main", format!("holds the lock, token {}", guard.token()));
 
-    work(Duration::from_secs(seconds));
-    if let GuardState::Lost(reason) = guard.state() {
-        return Err(format!("the lock was lost during the work: {reason}").into());
+    let mut left = Duration::from_secs(seconds);
+    while !left.is_zero() {
+        work(STEP);
+        left = left.saturating_sub(STEP);
+        if let GuardState::Lost(reason) = guard.state() {
+            return Err(format!("the lock was lost during the work: {reason}").into());
+        }
     }
     timeline.say("main", format!("still holds the lock after {seconds} s of blocking work"));
 

@@ -6,15 +6,15 @@ use znode_recipes::Mutex;
 async fn invoice_run(zookeeper: &str) -> Result<(), Box<dyn std::error::Error>> {
     let client = Client::connect(zookeeper).await?; // "zk1:2181,zk2:2181/billing"
     let guard = Mutex::new(&client, "/locks/invoice-run").lock().await?;
-    tokio::select! {
-        () = send_invoices(guard.token().0) => guard.release().await?,
-        reason = guard.lost() => eprintln!("stopped: the lock is lost: {reason}"),
-    }
-    Ok(())
+    // Fails if the lock is lost, which stops the work, or if the work fails.
+    guard.run(send_invoices(guard.token().0)).await??;
+    Ok(()) // dropping the guard releases the lock
 }
 
 // The mail server can refuse a former holder, whose token is lower.
-async fn send_invoices(_token: i64) {}
+async fn send_invoices(_token: i64) -> std::io::Result<()> {
+    Ok(())
+}
 
 #[tokio::test]
 async fn example_of_a_lock_in_the_readme_runs() {

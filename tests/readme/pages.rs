@@ -8,9 +8,10 @@ use std::process::Command;
 use znode_testing::Config;
 
 /// The pages outside of `docs/`.
-const GUIDES: [&str; 9] = [
+const GUIDES: [&str; 10] = [
     "ARCHITECTURE.md",
     "BENCHMARKS.md",
+    "CHANGELOG.md",
     "CONTRIBUTING.md",
     "README.md",
     "cli/README.md",
@@ -136,6 +137,13 @@ fn rust_code_of_every_page_is_tested() {
             assert!(is_tested, "{name} has code that no test contains:\n{block}");
         }
     }
+}
+
+#[test]
+fn explored_lock_is_that_of_the_readme() {
+    let readme = page("README.md").text;
+    let function = readme.split("\n\n").find(|text| text.starts_with("async fn invoice_run"));
+    assert!(page("tests/readme/lock_under_faults.rs").text.contains(function.unwrap()));
 }
 
 #[test]

@@ -1,12 +1,13 @@
 //! A web service with several replicas, as a template for your own. Each replica registers itself,
-//! calls the others through a balanced client, and runs a job while it leads. It starts without
-//! ZooKeeper, keeps serving through outages, and stops cleanly at SIGTERM or Ctrl+C.
+//! calls the others through a balanced client, changes carts under locks, and runs a job while it
+//! leads. It starts without ZooKeeper, survives outages, and stops cleanly at SIGTERM or Ctrl+C.
 //!
 //! `cargo run -p znode-web-service -- 127.0.0.1:2181 127.0.0.1:8081`
 
 mod job;
 mod replicas;
 mod routes;
+mod shop;
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -23,6 +25,7 @@ use znode::{ConnectOptions, Supervisor};
 use znode_recipes::{Discovery, LeaderSelector, ServiceInstance};
 
 use replicas::Replicas;
+use shop::Shop;
 
 /// The name under which all replicas register.
 const SERVICE: &str = "web";
@@ -41,6 +44,7 @@ struct App {
     supervisor: Supervisor,
     selector: LeaderSelector,
     replicas: Replicas,
+    shop: Shop,
     is_ready: AtomicBool,
 }
 
@@ -87,6 +91,7 @@ async fn run() -> Result<(), BoxError> {
         selector: LeaderSelector::supervised(&supervisor, "/web/leader")
             .with_id(address.to_string()),
         replicas: Replicas::new(discovery.changes(SERVICE)?),
+        shop: Shop::new(&supervisor),
         is_ready: AtomicBool::new(false),
     });
 
@@ -102,6 +107,7 @@ async fn run() -> Result<(), BoxError> {
                 stay_registered(&app, &discovery, &stop).await
             },
             job::run_while_leading(&app, &stop),
+            app.shop.send_mails(&stop).map(Ok),
         )
     };
     let overdue = async {

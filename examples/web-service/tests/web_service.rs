@@ -2,13 +2,16 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::process::Stdio;
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::interval;
+use znode_recipes::Counter;
 use znode_testing::{InstanceSpec, TestingServer};
 use znode_tests::support::{reserved_address, reserved_port, soon};
 
@@ -36,10 +39,14 @@ impl Replica {
         Self { process, address }
     }
 
-    /// Returns the status code and the body of the answer.
     async fn get(&self, path: &str) -> (u16, String) {
+        self.request("GET", path).await
+    }
+
+    /// Returns the status code and the body of the answer.
+    async fn request(&self, method: &str, path: &str) -> (u16, String) {
         let mut stream = soon(TcpStream::connect(&self.address)).await.unwrap();
-        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+        stream.write_all(format!("{method} {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
         let mut answer = String::new();
         soon(stream.read_to_string(&mut answer)).await.unwrap();
         let (head, body) = answer.split_once("\r\n\r\n").unwrap();
@@ -106,6 +113,26 @@ async fn all_work(server: &TestingServer, replicas: &[Replica]) -> usize {
     leaders[0]
 }
 
+/// Adds articles to one cart through all replicas at once, and checks the cart, the counter and the
+/// queue. The cart already has all lower articles.
+async fn fill_cart(server: &TestingServer, replicas: &[Replica], articles: Range<u16>) {
+    let requests = articles.clone().zip(replicas.iter().cycle()).map(async |(article, replica)| {
+        let path = format!("/carts/7/{article}");
+        until(async || replica.request("PUT", &path).await.0 == 200).await;
+    });
+    join_all(requests).await;
+    let cart = server.node("/web/carts/7").await.unwrap().data.unwrap();
+    let cart = str::from_utf8(&cart).unwrap().lines().map(|line| line.parse().unwrap());
+    assert_eq!(cart.collect::<BTreeSet<u16>>(), (0..articles.end).collect());
+
+    // Requests that have failed on a busy machine can count, too.
+    let counter = Counter::<i64>::new(&server.connect().await.unwrap(), "/web/requests");
+    assert!(soon(counter.get()).await.unwrap() >= i64::from(articles.end));
+    let mails = async || server.node("/web/mails").await.unwrap().stat;
+    until(async || mails().await.num_children == 0).await;
+    assert!(mails().await.cversion >= 2 * i32::from(articles.end), "each mail is put and removed");
+}
+
 #[tokio::test]
 async fn three_replicas_start_before_zookeeper_and_serve_through_an_outage() {
     let port = reserved_port();
@@ -121,6 +148,8 @@ async fn three_replicas_start_before_zookeeper_and_serve_through_an_outage() {
     let spec = spec.session_timeout_limits(SESSION_TIMEOUT, SESSION_TIMEOUT);
     let server = TestingServer::start_with(spec).await.unwrap();
     all_work(&server, &replicas).await;
+    fill_cart(&server, &replicas, 0..9).await;
+    assert_eq!(replicas[0].request("PUT", "/carts/a%2Fb/1").await.0, 400);
 
     server.stop().await;
     for replica in &replicas {
@@ -134,8 +163,11 @@ async fn three_replicas_start_before_zookeeper_and_serve_through_an_outage() {
         replica.reaches(&replicas).await;
     }
 
+    assert_eq!(replicas[0].request("PUT", "/carts/7/99").await.0, 503);
+
     server.restart().await.unwrap();
     let leader = all_work(&server, &replicas).await;
+    fill_cart(&server, &replicas, 9..18).await;
 
     // The leader crashes, and stays listed until its session expires.
     replicas.remove(leader).process.kill().await.unwrap();

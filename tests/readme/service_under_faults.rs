@@ -1,0 +1,48 @@
+//! Exploration of `examples/service.rs`, from its start to its stop.
+
+#[path = "../../examples/service.rs"]
+#[expect(dead_code, reason = "the test takes the place of `main`")]
+mod service;
+
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::channel::oneshot;
+use tokio::time::sleep;
+use znode_recipes::{Group, LeaderSelector, Queue};
+use znode_testing::Simulation;
+
+/// Longer than a fault that ends the service's session, and the recovery from it.
+const RECOVERY: Duration = Duration::from_secs(50);
+
+#[test]
+fn example_service_works_after_each_fault_and_stops_cleanly() {
+    let seeds = std::env::var("ZNODE_SIM_SEEDS").map_or(10, |seeds| seeds.parse().unwrap());
+    Simulation::new(1).run_limit(4 * seeds).explore(async |world| {
+        let client = world.connect().await?;
+        let hosts = Group::new(&client, "/billing/hosts");
+        let election = LeaderSelector::new(&client, "/billing/leader");
+        let invoices = Queue::new(&client, "/billing/invoices");
+        invoices.put("invoice").await?;
+
+        let (stop, stopped) = oneshot::channel::<()>();
+        let stopped = stopped.map(drop).boxed().shared();
+        let running = world
+            .program(|servers| async move { service::serve(&servers, "host-1", stopped).await });
+        sleep(RECOVERY).await;
+        let has_crashed = running.is_finished();
+        if !has_crashed {
+            assert_eq!(hosts.members().await?.len(), 1);
+            assert_eq!(election.participants().await?.len(), 1);
+            assert_eq!(invoices.item_count().await?, 0);
+        }
+
+        drop(stop);
+        if let Some(ended) = running.await {
+            assert!(ended.is_ok() && !has_crashed, "{ended:?}");
+        }
+        world.after_faults().await;
+        assert!(hosts.members().await?.is_empty() && election.participants().await?.is_empty());
+        Ok(())
+    });
+}
