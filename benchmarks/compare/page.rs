@@ -86,13 +86,16 @@ pub(crate) fn readme(old: &str, results: &Results) -> Result<String, Error> {
     let after = rest.find("\n## ").map_or("", |next| &rest[next..]);
     let mut text = format!(
         "{before}{FIGURES}\n[BENCHMARKS.md](BENCHMARKS.md) has all figures, their ranges and the \
-         machine.\n\n| workload | znode | the best other |\n|---|---|---|\n"
+         machine. Locks and counters run on Apache\nZooKeeper, with a delay as their round trip. \
+         The reads go to `znode-server`. By default, servers write to tmpfs.\n\n\
+         | workload | znode | the best other |\n|---|---|---|\n"
     );
     for row in [
+        Row { workload: Workload::FreeLock, delay: Some(DELAYS[1]) },
         Row { workload: Workload::HandOver, delay: Some(DELAYS[1]) },
+        Row { workload: Workload::Counter, delay: Some(DELAYS[1]) },
         Row::direct(Workload::Reads { tasks: 64 }),
         Row::direct(Workload::Start),
-        Row::direct(Workload::ServerWrites),
     ] {
         if let Some((ours, other, best)) = contest(results, row) {
             let (title, unit, name) = (row.title(), row.workload.unit().0, other.name());
