@@ -13,11 +13,17 @@ pub mod manual {
     #[doc = include_str!("../docs/features.md")]
     pub struct Features;
 
+    #[doc = include_str!("../docs/first-steps.md")]
+    pub struct FirstSteps;
+
     #[doc = include_str!("../docs/locks.md")]
     pub struct Locks;
 
     #[doc = include_str!("../docs/logs.md")]
     pub struct Logs;
+
+    #[doc = include_str!("../docs/production.md")]
+    pub struct Production;
 
     #[doc = include_str!("../docs/queues.md")]
     pub struct Queues;

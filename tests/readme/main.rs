@@ -16,5 +16,4 @@ mod pages;
 mod paused;
 mod proxy;
 mod service_under_faults;
-mod simulated;
 mod unit_test;
