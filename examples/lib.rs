@@ -10,9 +10,9 @@ use znode_testing::TestingServer;
 
 pub use cable::Cable;
 
-/// The session timeout of the examples, which is short, so that sessions soon end without their
-/// connection.
-const SESSION: std::time::Duration = std::time::Duration::from_millis(500);
+/// The session timeout of the examples. It is the shortest one that Apache's servers grant with
+/// their sample configuration, so that sessions soon end without their connection.
+const SESSION: std::time::Duration = std::time::Duration::from_secs(4);
 
 /// Any error of an example.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;

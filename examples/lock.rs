@@ -6,8 +6,6 @@
 //! two contenders have held the lock at the same time, or if a fencing token was lower than an
 //! earlier one.
 
-use std::time::Duration;
-
 use tokio::task::JoinSet;
 use znode::{Client, ConnectOptions, CreateMode, Version, Zxid};
 use znode_examples::{Cable, Ensemble, Error, Timeline};
@@ -30,10 +28,7 @@ async fn main() -> Result<(), Error> {
     let mut contenders = JoinSet::new();
     for number in 1..=CONTENDERS {
         let cable = Cable::default();
-        let options = ConnectOptions::new()
-            .session_timeout(Duration::from_millis(500))
-            .connector(cable.clone());
-        let client = ensemble.connect(options).await?.with_chroot(&home)?;
+        let client = ensemble.connect_at(&home, &cable).await?;
         // One contender loses its session.
         let cable = (number == 2).then_some(cable);
         contenders.spawn(contend(client, format!("contender {number}"), cable, timeline));

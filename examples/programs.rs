@@ -95,7 +95,7 @@ fn queue_pipeline_example_succeeds() {
 fn two_phase_commit_example_succeeds() {
     let decided = ["committed by", "voted no", "votes yes on order-3, and dies"];
     let found =
-        ["has already voted yes on order-3", "books order-3", "no vote in time from \"courier\""];
+        ["has already voted yes on order-3", "books order-3", "no vote in time from", "courier"];
     let done = ["order-5 is committed", "3 orders were booked by all services, and 2 by none"];
     says("two_phase_commit", &[], &[&decided[..], &found, &done].concat());
 }

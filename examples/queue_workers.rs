@@ -56,17 +56,14 @@ async fn main() -> Result<(), Error> {
 
 async fn work(client: Client, who: String, timeline: Timeline) -> Result<(), Error> {
     let orders = Queue::by_priority(&client, "/orders");
-    // This is longer than a session lives without its connection.
-    let wait = Duration::from_secs(3);
-    while let Some(order) = orders.take_timeout(wait).await? {
+    // An order that another worker has taken still counts, and returns if that worker fails.
+    while orders.item_count().await? > 0 {
+        let Some(order) = orders.take_timeout(Duration::from_millis(500)).await? else { continue };
         let name = String::from_utf8(order.data().to_vec())?;
         timeline.say(&who, format!("takes {name}"));
         let booked = Op::create(format!("/booked/{name}"), &who, CreateMode::Persistent);
         order.ack_with([booked]).await?;
         timeline.say(&who, format!("has booked {name}"));
-        if orders.item_count().await? == 0 {
-            break;
-        }
     }
     Ok(())
 }
