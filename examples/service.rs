@@ -69,7 +69,7 @@ pub(crate) async fn serve(servers: &str, id: &str, stop: Stop) -> Result<(), Err
     };
     tokio::select! {
         biased;
-        ended = parts => _ = ended?,
+        ended = parts => ended.map(drop)?,
         () = follow_configuration(&supervisor) => {}
         () = overdue => println!("some work was not finished; another host will repeat it"),
     }
