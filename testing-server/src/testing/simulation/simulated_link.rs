@@ -152,10 +152,10 @@ impl SimulatedLink {
         self.lock().frames[direction as usize]
     }
 
-    /// Returns the newest session of the client, even if it has ended. The newest is the one opened
-    /// last, since a client may resume an older session only to close it.
-    pub(super) fn session(&self) -> Option<SessionId> {
-        self.lock().sessions.last().copied()
+    /// Returns all sessions of the client in the order in which they were opened, also those that
+    /// have ended. The last one may be a short one, with which the client has tried new servers.
+    pub(super) fn sessions(&self) -> Vec<SessionId> {
+        self.lock().sessions.clone()
     }
 
     /// Ends all faults on this link.

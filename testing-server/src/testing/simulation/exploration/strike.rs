@@ -159,7 +159,7 @@ impl Strike<'_> {
     }
 
     async fn isolate(&self) {
-        self.await_expiry(Vec::from_iter(self.link.session())).await;
+        self.await_expiry(self.link.sessions()).await;
         sleep(AFTER_EXPIRY).await;
         self.link.repair_after_loss();
     }
@@ -172,7 +172,7 @@ impl Strike<'_> {
             let what = &self.place.what;
             self.describe(format!("the program was paused just after it got the reply to {what}"));
         }
-        self.await_expiry(self.program_links().filter_map(|link| link.session()).collect()).await;
+        self.await_expiry(self.program_links().flat_map(|link| link.sessions()).collect()).await;
         sleep(AFTER_EXPIRY).await;
         self.world.resume(&self.link.program);
     }
@@ -181,7 +181,7 @@ impl Strike<'_> {
         // Earlier requests have left the process, and still arrive.
         sleep(HANDLED).await;
         self.program_links().for_each(|link| link.cut());
-        self.await_expiry(self.program_links().filter_map(|link| link.session()).collect()).await;
+        self.await_expiry(self.program_links().flat_map(|link| link.sessions()).collect()).await;
     }
 
     async fn await_expiry(&self, sessions: Vec<SessionId>) {

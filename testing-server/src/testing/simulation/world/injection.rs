@@ -162,14 +162,16 @@ impl World {
     /// Runs in its own task, since there may be no leader for a while and other faults must not
     /// wait for one.
     fn expire(&self, client: usize) {
-        let session = self.lock().links.get(client).and_then(|link| link.session());
-        if let Some(session) = session {
+        let sessions = self.lock().links.get(client).map(|link| link.sessions());
+        if let Some(sessions) = sessions.filter(|sessions| !sessions.is_empty()) {
             let world = self.clone();
             let expiring = tokio::spawn(
                 async move {
                     // An expiry that is lost with its leader is a fault that should be tested, too.
                     let cluster = world.cluster();
-                    cluster.server(cluster.leader().await).begin_expiry(session)
+                    let leader = cluster.server(cluster.leader().await);
+                    let newest = sessions.into_iter().rfind(|id| leader.has_session(*id));
+                    newest.is_some_and(|session| leader.begin_expiry(session))
                 }
                 .boxed(),
             );
