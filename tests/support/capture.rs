@@ -69,7 +69,7 @@ impl Capture {
         let mut text = self.text.lock().unwrap();
         write!(text, "{} {}:", metadata.level(), metadata.target()).unwrap();
         fields.record(&mut |field: &Field, value: &dyn Debug| {
-            write!(text, " {field}={value:?}").unwrap()
+            write!(text, " {field}={value:?}").unwrap();
         });
         text.push('\n');
     }

@@ -105,7 +105,7 @@ impl Publisher {
                     return Ok(after.next - 1);
                 }
                 Err(error) if lacks_versions(&error) && !may_lack_versions => {
-                    may_lack_versions = true
+                    may_lack_versions = true;
                 }
                 Err(error) => self.check_retryable(error, version.is_none()).await?,
             }

@@ -1,5 +1,6 @@
 //! Calls of supervised locks and queues while a session ends, and while there is none. The clock is
 //! paused, so the tests run only on our server.
+#![expect(clippy::disallowed_methods, reason = "the tests read the paused clock")]
 
 mod values;
 

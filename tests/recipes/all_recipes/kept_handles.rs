@@ -106,7 +106,7 @@ fn coordination(it: &Supervisor) -> Vec<(&'static str, Call)> {
     handles! {
         "Barrier": barrier = Barrier::supervised(it, "/barrier") => {
             tokio::try_join!(barrier.wait(), barrier.open())?;
-            barrier.close().await?
+            barrier.close().await?;
         },
         "DoubleBarrier": barrier = DoubleBarrier::supervised(it, "/double", 1).unwrap() =>
             barrier.enter().await?.leave().await?,
