@@ -131,7 +131,7 @@ impl CountdownLatch {
     }
 
     /// Waits until the count is zero, but for at most `limit`. Returns `false` if the count was not
-    /// zero by then. If `limit` is zero, the method checks once and does not wait.
+    /// zero by then. If `limit` is zero, the method waits only for one answer of a server.
     ///
     /// # Errors
     /// As [`count`](Self::count) and [`wait`](Self::wait).

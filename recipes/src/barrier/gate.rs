@@ -155,7 +155,7 @@ impl Barrier {
     }
 
     /// Waits until the barrier is open, but for at most `limit`. Returns `false` if the barrier was
-    /// still closed by then. If `limit` is zero, the method checks once and does not wait.
+    /// still closed by then. If `limit` is zero, the method waits only for one answer of a server.
     ///
     /// ```no_run
     /// # use znode_recipes::{Barrier, RecipeError};

@@ -52,9 +52,9 @@ impl<N: Number> CachedCounter<N> {
     }
 
     /// Returns the next unique number, which is larger than all numbers that this handle has
-    /// returned before. The very first number is the value of the counter plus one. If this handle
-    /// has no reserved numbers left, the method first reserves a new block of numbers, with one
-    /// request.
+    /// returned before, unless the counter was deleted or lowered. The very first number is the
+    /// value of the counter plus one. If this handle has no reserved numbers left, the method first
+    /// reserves a new block of numbers, with one request.
     ///
     /// # Errors
     /// As [`Counter::add`].

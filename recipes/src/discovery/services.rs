@@ -161,7 +161,7 @@ impl Discovery {
     /// Cancel safe: it only reads.
     pub async fn names(&self) -> Result<Vec<String>, RecipeError> {
         znode::path::validate(&self.base).map_err(RecipeError::invalid_path)?;
-        let client = self.client();
+        let client = self.client().await;
         let listed = client.retry_idempotent(|| client.get_children(&self.base)).await;
         match listed {
             Ok(mut names) => {
@@ -188,7 +188,7 @@ impl Discovery {
     /// Cancel safe: it only reads.
     pub async fn instances(&self, name: &str) -> Result<Vec<Arc<ServiceInstance>>, RecipeError> {
         let path = self.service(name)?;
-        let read = read_children(&self.client(), &path).await;
+        let read = read_children(&self.client().await, &path).await;
         let children = read.map_err(|error| RecipeError::client(&path, error))?;
         let updates = children.into_iter().map(|(name, child)| (name, Some(child)));
         Ok(Reader::default().read(&path, updates.collect()))
@@ -209,7 +209,7 @@ impl Discovery {
         id: &str,
     ) -> Result<Option<ServiceInstance>, RecipeError> {
         let path = child(&self.service(name)?, id)?;
-        let client = self.client();
+        let client = self.client().await;
         match client.retry_idempotent(|| client.get_data(&path)).await {
             Ok((data, stat)) => match ServiceInstance::from_node(id, &data, stat.czxid) {
                 Ok(instance) => Ok(Some(instance)),
@@ -254,8 +254,8 @@ impl Discovery {
     }
 
     /// Returns the client of the present session.
-    fn client(&self) -> Client {
-        plain(self.sessions.at_current_session().client())
+    async fn client(&self) -> Client {
+        plain(&self.sessions.reader().await)
     }
 
     fn service(&self, name: &str) -> Result<String, RecipeError> {

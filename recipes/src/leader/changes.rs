@@ -70,7 +70,7 @@ impl LeaderChanges {
     }
 
     pub(super) fn new(election: &Election) -> Self {
-        let queue = election.queue();
+        let queue = election.queue_in(&election.sessions());
         let begin = move |client: &Client| Self::in_one_session(queue.in_session(client)).0;
         Self(in_each_session(election.sessions(), begin))
     }

@@ -53,9 +53,9 @@ impl Election {
         self.sessions.at_current_session()
     }
 
-    /// Returns the queue of the election, for requests in the present session.
-    pub(super) fn queue(&self) -> LockQueue {
-        self.queue_in(&self.sessions())
+    /// Returns the queue of the election, for a call that [only reads](Sessions::reader).
+    pub(super) async fn queue(&self) -> LockQueue {
+        self.queue.in_session(&self.sessions.reader().await)
     }
 
     pub(super) fn queue_in(&self, sessions: &Sessions) -> LockQueue {

@@ -159,7 +159,7 @@ impl LeaderLatch {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn participants(&self) -> Result<Vec<Participant>, LockError> {
-        participant::all(&self.election.queue()).await
+        participant::all(&self.election.queue().await).await
     }
 
     /// Returns the leader of the election, if there is one.
@@ -170,7 +170,7 @@ impl LeaderLatch {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn leader(&self) -> Result<Option<Participant>, LockError> {
-        participant::leader(&self.election.queue()).await
+        participant::leader(&self.election.queue().await).await
     }
 
     /// Returns a stream of the present leader and each later leader. Use it in clients that need to

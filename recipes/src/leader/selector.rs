@@ -353,7 +353,7 @@ impl LeaderSelector {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn participants(&self) -> Result<Vec<Participant>, LockError> {
-        participant::all(&self.election.queue()).await
+        participant::all(&self.election.queue().await).await
     }
 
     /// Returns the leader of the election, if there is one.
@@ -364,7 +364,7 @@ impl LeaderSelector {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn leader(&self) -> Result<Option<Participant>, LockError> {
-        participant::leader(&self.election.queue()).await
+        participant::leader(&self.election.queue().await).await
     }
 }
 

@@ -235,7 +235,7 @@ impl HotStandby {
     /// The method only reads, so its future can be dropped at any time.
     pub async fn checkpoint(&self) -> Result<Option<Vec<u8>>, LockError> {
         let path = znode::path::join(&self.path, CHECKPOINT);
-        let client = self.selector.election().sessions().client().without_deadline();
+        let client = self.selector.election().sessions().reader().await.without_deadline();
         match client.retry_idempotent(|| client.get_data(&path)).await {
             Ok((data, _)) => Ok(Some(data.to_vec())),
             Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
@@ -252,7 +252,7 @@ impl HotStandby {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn instances(&self) -> Result<Vec<Participant>, LockError> {
-        participant::all(&self.selector.election().queue()).await
+        participant::all(&self.selector.election().queue().await).await
     }
 
     /// Runs the work under the leadership `term`, with the newest checkpoint. This instance has
@@ -281,7 +281,7 @@ impl HotStandby {
     /// if it does not exist: a job that another client is deleting must not be created again.
     /// Returns an error if the checkpoint cannot be read.
     pub(super) async fn take(&self, client: &Client) -> Result<Option<Guard>, LockError> {
-        let queue = self.selector.election().queue();
+        let queue = self.selector.election().queue().await;
         // List the instances first. Creating a queue node to find out would make all other waiting
         // instances read the jobs again.
         if !queue.contenders(|_, _| ()).await?.is_empty() {

@@ -17,6 +17,7 @@ use crate::error::{LockError, LockErrorKind};
 use crate::guard::{Guard, GuardedClient, LostReason};
 use crate::node::Mode;
 use crate::support::per_session::PerSession;
+use crate::support::retry::Pauses;
 
 /// Several locks that are acquired together: all of them, or none.
 ///
@@ -27,7 +28,7 @@ use crate::support::per_session::PerSession;
 /// an error, and its timeout applies to each lock separately.)
 ///
 /// If all locks are [supervised](Mutex::supervised) by one supervisor, a call that waits begins
-/// again at the first lock in the next session. Otherwise it can fail when a session ends.
+/// again at the first lock if it loses a lock or its session. Otherwise it can fail then.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
@@ -130,7 +131,8 @@ impl MultiLock {
     /// # Errors
     /// - `Duplicate`, before anything is sent, if a lock was added twice. A client that requests
     ///   the same lock twice waits for itself forever;
-    /// - `LockLost` if a lock that was already acquired is lost while the client waits for others;
+    /// - `LockLost` if a lock that was already acquired is lost while the client waits for others,
+    ///   unless all locks are supervised;
     /// - the errors of [`Mutex::lock`], for the first lock that cannot be acquired.
     ///
     /// Before the error is returned, the locks that were already acquired are released in reverse
@@ -221,7 +223,23 @@ impl MultiLock {
             queues.push(queue.current().await?);
         }
         let has_one_session = queues.iter().all(|it| it.client.session_id() == client.session_id());
-        match take(queues, wait).await {
+        let is_supervised = self.queues.iter().all(|it| it.supervisor().is_some());
+        let mut pauses = Pauses::new();
+        let taken = loop {
+            match take(queues.clone(), wait).await {
+                // A strict lock is lost before its session, and the deletion of a node can be
+                // reported before the expiry that has caused it.
+                Err(error)
+                    if is_supervised
+                        && error.kind() == LockErrorKind::LockLost
+                        && !wait.is_over(client.runtime()) =>
+                {
+                    pauses.next(&client).await
+                }
+                taken => break taken,
+            }
+        };
+        match taken {
             Err(error) if has_one_session || client.state().is_terminal() => Err(error),
             taken => Ok(taken.transpose()),
         }

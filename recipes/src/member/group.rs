@@ -218,7 +218,7 @@ impl Group {
     /// Cancel safe: it only reads.
     pub async fn members(&self) -> Result<BTreeMap<String, Vec<u8>>, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
-        let client = reader(self.layout, self.sessions.at_current_session().client());
+        let client = reader(self.layout, &self.sessions.reader().await);
         let read = read_children(&client, &self.path).await;
         let read = read.map_err(|error| RecipeError::client(&self.path, error))?;
         Ok(members(self.layout, read))

@@ -13,6 +13,7 @@ use super::simple::SimpleQueue;
 use super::stream::Deliveries;
 use crate::error::RecipeError;
 use crate::support::per_session::PerSession;
+use crate::support::sessions::SessionError;
 
 impl Queue {
     /// Returns a stream that [takes](Self::take) one item after the other. It never yields an item
@@ -109,9 +110,9 @@ impl SimpleQueue {
     /// ```
     ///
     /// # Errors
-    /// The stream yields each error of [`take`](Self::take), and the end of each session. The
-    /// stream of a [supervised](Self::supervised) handle then tries again, after a pause that grows
-    /// with each error. That of another handle ends.
+    /// The stream yields each error of [`take`](Self::take). The stream of a
+    /// [supervised](Self::supervised) handle then tries again, after a pause that grows with each
+    /// error. That of another handle ends.
     ///
     /// # Cancel safety
     /// Waiting for the next item is cancel safe. If the stream is dropped while it removes an item,
@@ -120,18 +121,25 @@ impl SimpleQueue {
         if !self.0.sessions().is_supervised() {
             return Deliveries::new(self.0.stream(until_error));
         }
-        let begin = |queue| until_error(queue).flat_map(|item| iter(with_reported_end(item)));
+        self.items_reporting(SessionError::may_have_written)
+    }
+
+    /// Returns the items of all sessions, and those ends of sessions that are to be reported.
+    fn items_reporting(&self, is_reported: fn(&RecipeError) -> bool) -> Deliveries<Vec<u8>> {
+        let report = move |item| iter(with_reported_end(item, is_reported));
+        let begin = move |queue| until_error(queue).flat_map(report);
         Deliveries::new(self.0.stream(begin).map(|item| item.and_then(identity)).boxed())
     }
 
-    /// Returns the [`items`](Self::items) of this queue in all sessions of a supervisor. The
-    /// settings of this queue's client hold as with [`Queue::supervised_deliveries`].
+    /// Returns the [`items`](Self::items) of this queue in all sessions of a supervisor, and an
+    /// error for the end of each session. The settings of this queue's client hold as with
+    /// [`Queue::supervised_deliveries`].
     #[deprecated(
         since = "0.1.1",
         note = "use `SimpleQueue::supervised(&supervisor, path).items()`"
     )]
     pub fn supervised_items(&self, supervisor: &Supervisor) -> Deliveries<Vec<u8>> {
-        Self(with_own_view(self.0.clone(), supervisor)).items()
+        Self(with_own_view(self.0.clone(), supervisor)).items_reporting(|_| true)
     }
 }
 
@@ -152,13 +160,16 @@ fn until_error<S: ItemSource>(queue: Arc<S>) -> BoxStream<'static, Result<S::Ite
 }
 
 /// Returns what the stream over all sessions has to process for this item. That stream does not
-/// yield the error that ends a session. So such an error is returned twice: first as an item for
-/// the caller, and then as the end of the session.
+/// yield the error that ends a session. So one that `is_reported` is returned twice: first as an
+/// item for the caller, and then as the end of the session.
 fn with_reported_end<T>(
     item: Result<T, RecipeError>,
+    is_reported: fn(&RecipeError) -> bool,
 ) -> Vec<Result<Result<T, RecipeError>, RecipeError>> {
     match item {
-        Err(error) if error.is_session_over() => vec![Ok(Err(error.clone())), Err(error)],
+        Err(error) if error.is_session_over() && is_reported(&error) => {
+            vec![Ok(Err(error.clone())), Err(error)]
+        }
         item => vec![item.map(Ok)],
     }
 }

@@ -63,6 +63,18 @@ impl Sessions {
         }
     }
 
+    /// Returns the client for a call that only reads. Between two sessions, waits for the next one
+    /// for at most one session timeout, and then returns the client whose session has ended.
+    pub(crate) async fn reader(&self) -> Client {
+        let Self { client, supervised } = self.at_current_session();
+        let Some(ended) = supervised.filter(|_| client.state().is_terminal()) else {
+            return client;
+        };
+        let next = ended.supervisor.next_session(ended.generation);
+        let next = client.runtime().timeout(client.session_timeout(), next).await;
+        next.ok().flatten().map_or(client, |next| next.client)
+    }
+
     pub(crate) fn client(&self) -> &Client {
         &self.client
     }

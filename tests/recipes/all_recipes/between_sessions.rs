@@ -10,7 +10,8 @@ use tokio::time::{Instant, sleep};
 use znode::proto::OpCode;
 use znode::{Client, ConnectOptions, ErrorKind, Outcome, Supervisor};
 use znode_recipes::{
-    LockErrorKind, MultiLock, Mutex, Queue, ReadWriteLock, Semaphore, ShardedQueue, SimpleQueue,
+    Discovery, Group, LeaderLatch, LockErrorKind, LockOptions, MultiLock, Mutex, Queue,
+    ReadWriteLock, Semaphore, ShardedQueue, SimpleQueue,
 };
 use znode_testing::TestingServer;
 use znode_tests::support::spawn;
@@ -72,6 +73,7 @@ async fn waits_for_locks_begin_again_in_the_next_session() {
         Semaphore::new(other, "/d", 1).acquire().await.unwrap(),
     );
     let [free, taken] = ["/a", "/b"].map(|path| Mutex::supervised(supervisor, path));
+    let free = free.with_options(LockOptions::new().strict());
     let both = spawn(MultiLock::new().mutex(&taken).mutex(&free).lock());
     let reader = spawn(ReadWriteLock::supervised(supervisor, "/c").read_within(100 * TIMEOUT));
     let permit = spawn(Semaphore::supervised(supervisor, "/d", 1).acquire());
@@ -164,4 +166,31 @@ async fn multi_lock_fails_when_the_session_of_a_plain_lock_ends() {
     pass(SECOND).await;
     assert!(service.server.expire(client.session_id()).await);
     assert!(waiting.await.unwrap().unwrap_err().is_session_over());
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_stream_of_a_simple_queue_continues_without_an_error() {
+    let service = Service::connected().await;
+    let mut items = SimpleQueue::supervised(&service.supervisor, "/simple").items();
+    let first = spawn(async move { items.recv().await });
+    service.lose_session().await;
+    service.admit().await;
+    SimpleQueue::new(&service.other, "/simple").put("a").await.unwrap();
+    assert_eq!(first.await.unwrap().unwrap().unwrap(), b"a");
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_of_members_and_leaders_wait_for_the_next_session() {
+    let service = Service::connected().await;
+    let group = Group::supervised(&service.supervisor, "/group");
+    let latch = LeaderLatch::supervised(&service.supervisor, "/latch");
+    let discovery = Discovery::supervised(&service.supervisor, "/services");
+    service.lose_session().await;
+    assert!(group.members().await.unwrap_err().is_session_over());
+    service.wire.admit();
+    let (members, leader, instances) =
+        tokio::join!(group.members(), latch.leader(), discovery.instances("billing"));
+    assert!(
+        members.unwrap().is_empty() && leader.unwrap().is_none() && instances.unwrap().is_empty()
+    );
 }

@@ -436,11 +436,12 @@ async fn sharded_queue_worker_continues_to_take_items_in_the_next_session() {
 }
 
 #[tokio::test]
+#[expect(deprecated, reason = "only the older stream reports each end")]
 async fn simple_queue_worker_reports_the_end_of_its_session_and_continues() {
     let service = Service::start().await;
     let theirs = SimpleQueue::new(&service.fixture.connect().await, "/queues/mail");
     let ours = SimpleQueue::supervised(&service.supervisor, "/queues/mail");
-    let mut items = pin!(ours.items());
+    let mut items = pin!(ours.supervised_items(&service.supervisor));
     for item in ["one", "two"] {
         soon(theirs.put(item)).await.unwrap();
         assert_eq!(soon(items.next()).await.unwrap().unwrap(), item.as_bytes());
