@@ -355,7 +355,9 @@ impl Leases {
                         let made = self.find(&name).await.map_err(|error| self.failed(error))?;
                         if !made.is_empty() {
                             head.forget();
-                            return Ok(Some(self.contenders(made)));
+                            // If one is missing, dropping the others deletes them.
+                            let leases = self.contenders(made);
+                            return Ok((leases.len() == count as usize).then_some(leases));
                         }
                     }
                     resends.pause(client, error).await.map_err(|error| self.failed(error))?;
@@ -365,7 +367,7 @@ impl Leases {
     }
 
     /// Finds the leases of this request after the reply to the transaction that creates them was
-    /// lost. Returns their paths, each with its `czxid`. Either all of them exist or none.
+    /// lost. Returns their paths, each with its `czxid`. Another client may have deleted some.
     async fn find(&self, name: &str) -> Result<Vec<(String, Zxid)>, Error> {
         let (client, parent): (&Client, _) = (&self.queue.client, self.parent.as_str());
         let listed = read_after_sync(client, parent, || client.get_children(parent)).await;

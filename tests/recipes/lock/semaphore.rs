@@ -442,6 +442,25 @@ async fn no_unused_lease_remains_after_a_lost_reply() {
     }
 }
 
+#[tokio::test]
+async fn request_gets_all_its_permits_if_one_is_deleted_after_a_lost_reply() {
+    let fixture = Fixture::start().await;
+    let other = fixture.connect().await;
+    let (client, wire) = fixture.connect_wired().await;
+    drop(soon(semaphore(&client, 3).acquire()).await.unwrap());
+    counts_are(&other, 0, 0).await;
+    wire.refuse();
+    wire.cut_before_reply(OpCode::Multi);
+    let deletion = async {
+        counts_are(&other, 0, 3).await;
+        let leases = other.get_children(&format!("{PATH}/leases")).await.unwrap();
+        other.delete(&format!("{PATH}/leases/{}", leases[0]), Version::ANY).await.unwrap();
+        wire.admit();
+    };
+    let (permits, ()) = tokio::join!(soon(semaphore(&client, 3).acquire_many(3)), deletion);
+    assert_eq!(permits.unwrap().len(), 3);
+}
+
 /// Covers CURATOR-315, CURATOR-335 and CURATOR-462.
 #[tokio::test]
 async fn dropping_a_request_for_a_permit_leaves_no_lease_node() {
