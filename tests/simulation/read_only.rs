@@ -59,8 +59,7 @@ const SUPERVISED: [(&str, Registration); 6] = [
     }),
     ("worker", |supervisor| {
         Box::pin(async move {
-            let queue = Queue::new(&supervisor.client(), "/queue");
-            let deliveries = queue.supervised_deliveries(&supervisor);
+            let deliveries = Queue::supervised(&supervisor, "/queue").deliveries();
             let taken = deliveries.filter_map(async |delivery| delivery.ok()).boxed().next().await;
             Ok(Box::new(taken.expect("the supervisor is open")) as KeptHandle)
         })

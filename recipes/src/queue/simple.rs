@@ -126,7 +126,7 @@ impl SimpleQueue {
     ///
     /// If many clients take items at the same time, each of them takes one of the first few items,
     /// so that they do not all request the same one. With [`Layout::Kazoo`], each call takes the
-    /// first item.
+    /// first item that no other call of the same handle is taking.
     ///
     /// If many clients wait for an item, they form a line, and a new item wakes only one of them.
     ///

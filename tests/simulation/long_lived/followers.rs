@@ -65,7 +65,7 @@ impl Followers {
         this.copy(client, Cached::Node, Cache::supervised_node(supervisor, VALUE));
         this.copy(client, Cached::Children, Cache::supervised_children(supervisor, registered));
         this.copy(client, Cached::Tree, Cache::supervised_tree(supervisor, registered));
-        let limit = Counter::<i64>::new(&supervisor.client(), LIMIT).supervised_values(supervisor);
+        let limit = Counter::<i64>::supervised(supervisor, LIMIT).values();
         this.follow(client, Followed::Limit, limit, |limit| Some(limit.to_string()));
         this.follow(client, Followed::Data, supervisor.watch_data(VALUE), |value| {
             value.map(|(data, _)| String::from_utf8_lossy(&data).into_owned())

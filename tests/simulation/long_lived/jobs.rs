@@ -101,10 +101,9 @@ impl Jobs {
     /// Takes and processes items of all queues, until the result is dropped.
     pub(super) fn work(&self, worker: &Registrant) -> [Running; 3] {
         let supervisor = &worker.supervisor;
-        let client = supervisor.client();
-        let ordered = Queue::new(&client, QUEUE).supervised_deliveries(supervisor);
-        let sharded = ShardedQueue::new(&client, SHARDS).supervised_deliveries(supervisor);
-        let simple = SimpleQueue::new(&client, SIMPLE_QUEUE).supervised_items(supervisor);
+        let ordered = Queue::supervised(supervisor, QUEUE).deliveries();
+        let sharded = ShardedQueue::supervised(supervisor, SHARDS).deliveries();
+        let simple = SimpleQueue::supervised(supervisor, SIMPLE_QUEUE).items();
         let spawn = |work| Running(worker.world.spawn(work));
         [
             spawn(self.clone().deliver(worker.clone(), ordered).boxed()),

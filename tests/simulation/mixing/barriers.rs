@@ -9,7 +9,10 @@ use znode_recipes::{Barrier, CountdownLatch, DoubleBarrier};
 use znode_testing::NodeView;
 
 use super::calls::Effect;
+use super::excuses::Excuse;
+use super::handles::make;
 use super::history::{History, counts};
+use super::past::nested;
 use super::program::Program;
 use super::views::data;
 use super::{POLL, Run, locked, rooted};
@@ -30,7 +33,7 @@ pub(super) struct Notes {
 
 pub(super) async fn barrier(program: &Program) -> Option<()> {
     let gate =
-        || (Barrier::new(&program.client(), program.path(GATE)), program.client().last_zxid());
+        || (program.kept(GATE, || make!(program, Barrier(GATE))), program.client().last_zxid());
     // Whether the gate was in a state at some time during a call.
     let check = |since: Zxid, is_closed: bool, call: &str| {
         let Some(history) = program.history() else { return };
@@ -70,18 +73,19 @@ pub(super) async fn barrier(program: &Program) -> Option<()> {
 
 pub(super) async fn countdown(program: &Program) -> Option<()> {
     let below = format!("{COUNTDOWN}-{}", program.now().as_secs() / 3);
-    let new = || CountdownLatch::new(&program.client(), program.path(&below), count(&program.run));
+    let new = || make!(program, CountdownLatch(&below, count(&program.run))).unwrap();
+    let kept = || program.kept(&below, new);
     let count_down = async {
         loop {
             let calls = &program.run.notes.barriers;
             let index = locked(calls).count_downs.len();
             locked(calls).count_downs.push((rooted(&below), Err(Effect::Unknown)));
-            let left = program.recipe_call(new().unwrap().count_down()).await;
+            let left = nested(program, &below, program.recipe_call(kept().count_down())).await;
             locked(calls).count_downs[index].1 = left;
             program.idle().await;
         }
     };
-    let (latch, since) = (new().unwrap(), program.client().last_zxid());
+    let (latch, since) = (kept(), program.client().last_zxid());
     let wait = async {
         match program.patience() {
             None => latch.wait().await.map(|()| true),
@@ -100,9 +104,9 @@ pub(super) async fn countdown(program: &Program) -> Option<()> {
 }
 
 pub(super) async fn double(program: &Program) -> Option<()> {
-    let (client, count) = (program.client(), program.run.swarm.permits.clamp(2, 3));
-    let barrier = DoubleBarrier::new(&client, program.path(STEPS), count).unwrap();
-    let (path, since, count) = (rooted(STEPS), client.last_zxid(), count as usize);
+    let count = program.run.swarm.permits.clamp(2, 3);
+    let barrier = program.kept(STEPS, || make!(program, DoubleBarrier(STEPS, count)).unwrap());
+    let (path, since, count) = (rooted(STEPS), program.client().last_zxid(), count as usize);
     let enter = async {
         match program.patience() {
             None => barrier.enter().await.map(Some),
@@ -135,7 +139,8 @@ pub(super) async fn double(program: &Program) -> Option<()> {
     if program.sometimes(program.habits.drops) {
         return None;
     }
-    let (entered, seen) = (locked(&program.run.notes.barriers).entered.clone(), client.last_zxid());
+    let (entered, seen) =
+        (locked(&program.run.notes.barriers).entered.clone(), program.client().last_zxid());
     let has_left = match program.patience() {
         None => program.recipe_call(inside.leave()).await.map(|()| true),
         Some(limit) => program.recipe_call(inside.leave_timeout(limit)).await,
@@ -149,27 +154,34 @@ pub(super) async fn double(program: &Program) -> Option<()> {
     let is_left_behind = history.children(&path).iter().any(|life| {
         life.deleted.is_none() && life.created() < opened.zxid && entered.contains(&life.node.path)
     });
-    let is_excused = program.run.facts.is_deleted(&path);
-    assert!(has_left != Ok(true) || !is_left_behind || is_excused, "a member has left too early");
+    let is_excused = || program.run.excuses(Excuse::State, &format!("{path}/*"), since..);
+    assert!(has_left != Ok(true) || !is_left_behind || is_excused(), "a member has left too early");
     Some(())
 }
 
 pub(super) fn audit(run: &Run, history: &History) {
     let notes = locked(&run.notes.barriers);
-    let closings = history.writes(&rooted(GATE)).iter().filter(|it| it.node.is_some()).count();
+    let closings = history.since(&rooted(GATE), history.restored).skip(1).flatten().count();
     assert!(closings <= notes.closings, "a barrier was closed more often than programs asked for");
     let latches: BTreeSet<_> = notes.count_downs.iter().map(|(path, _)| path).collect();
-    for path in latches.into_iter().filter(|path| !run.facts.is_deleted(path)) {
+    for path in latches {
         let results = notes.count_downs.iter().filter(|call| call.0 == *path).map(|call| call.1);
         let results: Vec<_> = results.filter(|result| *result != Err(Effect::Refused)).collect();
-        let remaining = left(history.at(path, history.last)).unwrap_or(count(run));
-        let counted = (count(run) - remaining) as usize;
-        assert!(counted <= results.len(), "a latch has counted a call twice");
-        let mut above_zero: Vec<_> = results.into_iter().flatten().filter(|it| *it > 0).collect();
-        above_zero.sort_unstable();
-        let is_counted = above_zero.is_sorted_by(|one, next| one < next)
-            && above_zero.iter().all(|left| (remaining..count(run)).contains(left));
-        assert!(is_counted, "a latch has not counted a call");
+        let states: Vec<_> = history.since(path, history.restored).map(left).collect();
+        let mut counted = Vec::new();
+        for pair in states.windows(2) {
+            let before = pair[0].unwrap_or(count(run));
+            let Some(after) = pair[1].filter(|after| *after != before) else { continue };
+            assert!(after + 1 == before, "a latch has not counted down by one");
+            counted.push(after);
+        }
+        let is_excused =
+            || run.excuses(Excuse::Witness, &format!("{path}/*-witness"), history.restored..);
+        assert!(counted.len() <= results.len() || is_excused(), "a latch has counted a call twice");
+        for left in results.into_iter().flatten().filter(|it| *it > 0) {
+            let step = counted.iter().position(|it| *it == left);
+            counted.swap_remove(step.expect("a latch has not counted a call"));
+        }
     }
 }
 

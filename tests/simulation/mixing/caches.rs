@@ -168,7 +168,7 @@ impl Subject<'_> {
         if let (Some(before), Some(after)) = (since, &after) {
             let is_next = before.czxid == after.stat.czxid && before.mzxid < after.stat.mzxid;
             assert!(
-                is_next || !self.program.is_current(),
+                is_next || self.program.history().is_none(),
                 "a cache reports a false change of data"
             );
         }
@@ -184,7 +184,10 @@ impl Subject<'_> {
         let is_real = self.has_existed(&rooted(below), current.node.as_deref(), current.zxid);
         assert!(is_real, "a cache says that an outdated state is current");
         let is_newer = current.zxid >= std::mem::replace(newest, current.zxid);
-        assert!(is_newer || !self.program.is_current(), "the zxid of a current state decreases");
+        assert!(
+            is_newer || self.program.history().is_none(),
+            "the zxid of a current state decreases"
+        );
     }
 
     async fn check_after_read(&self, stay: &Stay<'_>, below: &str) -> Option<()> {

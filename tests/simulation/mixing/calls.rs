@@ -1,21 +1,20 @@
-//! How a program waits: it may cancel a call at any await, checks the errors that it gets, and
-//! keeps long-lived handles for some time, or until they agree with the servers in the end.
+//! How a program waits: it may cancel a call at any await, and keeps long-lived handles for some
+//! time, or until they agree with the servers in the end.
 
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures::{FutureExt, Stream, StreamExt, TryFutureExt};
+use futures::{FutureExt, Stream, StreamExt};
 use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
-use znode::{Client, ErrorKind, Outcome};
-use znode_recipes::{LockError, LockErrorKind, RecipeError, RecipeErrorKind};
+use znode::{Client, Outcome};
 use znode_testing::Fault;
 
 use super::facts::Committed;
 use super::program::Program;
-use super::{CALLS_END, POLL, ROOT, WORK_ENDS};
+use super::{CALLS_END, POLL, WORK_ENDS};
 use crate::SECOND;
 
 /// What a program knows about a change that it has asked for.
@@ -61,54 +60,6 @@ impl Program {
         })
         .await
     }
-
-    /// Awaits a call of a lock as [`call`](Self::call) does. Faults must not cause the errors that
-    /// stand for a mistake of the program, and a throttled request must cause none.
-    pub(super) async fn lock_call<T>(
-        &self,
-        call: impl Future<Output = Result<T, LockError>>,
-    ) -> Option<T> {
-        let checked = call.inspect_err(|error| {
-            let cause = error.client_error().map(znode::Error::kind);
-            assert!(cause != Some(ErrorKind::Overloaded), "a throttled call gives up: {error}");
-        });
-        self.guarded_call(checked).await
-    }
-
-    /// Awaits a guarded write as [`lock_call`](Self::lock_call) does. It may be throttled.
-    pub(super) async fn guarded_call<T>(
-        &self,
-        call: impl Future<Output = Result<T, LockError>>,
-    ) -> Option<T> {
-        use LockErrorKind::{Client, LockLost, OtherRecipe, PlaceDeleted, Suspect};
-        let result = self.call(call).await?;
-        if let Err(error) = &result {
-            let is_explained = matches!(error.kind(), Client | LockLost | PlaceDeleted | Suspect)
-                || error.kind() == OtherRecipe && self.run.swarm.has_readers_at_the_mutex();
-            assert!(is_explained || !self.is_current(), "no fault explains this error: {error}");
-        }
-        result.ok()
-    }
-
-    /// Awaits a call of another recipe as [`lock_call`](Self::lock_call) does.
-    pub(super) async fn recipe_call<T>(
-        &self,
-        call: impl Future<Output = Result<T, RecipeError>>,
-    ) -> Result<T, Effect> {
-        self.call(call).await.ok_or(Effect::Unknown)?.map_err(|error| self.explain(&error))
-    }
-
-    /// Checks that a fault or another client explains an error.
-    pub(super) fn explain(&self, error: &RecipeError) -> Effect {
-        let cause = error.client_error().map(znode::Error::kind);
-        let is_explained = error.is_session_over()
-            || error.kind() == RecipeErrorKind::Conflict
-            || cause == Some(ErrorKind::ConnectionLoss)
-            || self.run.facts.is_deleted(ROOT)
-            || self.run.facts.is_rebuilt_since(Duration::ZERO);
-        assert!(is_explained, "no fault explains this error: {error}");
-        Effect::of_failure(error.outcome())
-    }
 }
 
 impl Effect {
@@ -151,6 +102,9 @@ impl<'a> Stay<'a> {
         assert!(program.now() < CALLS_END - 2 * SECOND, "{}", self.failure);
         if program.is_current() {
             return !program.committed().is_some_and(|committed| is_settled(&committed));
+        }
+        if !program.run.swarm.ignores_restores {
+            return false;
         }
         if !std::mem::replace(&mut self.is_renewed, true) {
             // Only a new session has to show the data of a rebuilt ensemble.

@@ -1,7 +1,7 @@
 //! How programs use counters, atomic values and unique numbers. Checks that each change is made
 //! once, on the value that the call returns, and that no number is given out twice.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use futures::{Stream, StreamExt};
 use znode::Zxid;
@@ -9,8 +9,11 @@ use znode_recipes::{AtomicValue, CachedCounter, Counter, Layout, RecipeError, Un
 use znode_testing::NodeView;
 
 use super::calls::{Effect, Stay};
+use super::excuses::Excuse;
 use super::facts::Committed;
+use super::handles::make;
 use super::history::History;
+use super::past::nested;
 use super::program::Program;
 use super::views::{data, is_compressed, text};
 use super::{Run, locked, rooted};
@@ -24,7 +27,8 @@ const IDS: &str = "/ids";
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     changes: Vec<Change>,
-    given_out: BTreeSet<(&'static str, i64)>,
+    /// The unique numbers, each with a transaction before its handle was made.
+    given_out: BTreeMap<(&'static str, i64), Zxid>,
 }
 
 /// A call that changes a number. No two calls add or set the same number.
@@ -32,6 +36,8 @@ pub(super) struct Notes {
 struct Change {
     node: &'static str,
     step: Step,
+    /// The newest transaction that the program had seen before the call.
+    since: Zxid,
     effect: Effect,
     /// The previous number, according to the result.
     before: Option<i64>,
@@ -43,18 +49,20 @@ enum Step {
     Set(i64),
 }
 
+impl Notes {
+    pub(super) fn after_restore(&self) -> Self {
+        let unknown = |change: &Change| Change { effect: Effect::Unknown, before: None, ..*change };
+        Self { changes: self.changes.iter().map(unknown).collect(), ..Self::default() }
+    }
+}
+
 pub(super) async fn counter(program: &Program) -> Option<()> {
     let stay = Stay::new(program, "the values of a counter lack the newest one");
-    let new =
-        || Counter::new(&program.client(), program.path(COUNTER)).with_layout(program.layout());
-    let kept = new();
-    let values = match stay.is_supervised {
-        true => kept.supervised_values(&program.supervisor),
-        false => kept.values(),
-    };
-    let session = stay.client.clone();
+    let kept =
+        || program.kept(COUNTER, || make!(program, Counter(COUNTER)).with_layout(program.layout()));
+    let values = kept().values();
     let step = || {
-        let counter = if session.state().is_terminal() { new() } else { kept.clone() };
+        let counter = kept();
         change(program, COUNTER, move |step, way| async move {
             Ok(match (step, way) {
                 (Step::Add(delta), 0) => Some(counter.add(delta).await? - delta),
@@ -63,7 +71,12 @@ pub(super) async fn counter(program: &Program) -> Option<()> {
                     counter.update(|it| Some(it + delta)).await?.map(|it| it - delta)
                 }
                 (Step::Set(number), 0) => Some(counter.set(number).await?),
-                (Step::Set(number), 1) => counter.initialize(number).await?.then_some(0),
+                (Step::Set(number), 1) => {
+                    let since = program.seen();
+                    let is_first = counter.initialize(number).await?;
+                    assert!(is_first || had_number(program, since), "initialize is ignored");
+                    is_first.then_some(0)
+                }
                 (Step::Set(number), _) => {
                     let seen = counter.get().await?;
                     counter.compare_and_set(seen, number).await?.then_some(seen)
@@ -76,17 +89,12 @@ pub(super) async fn counter(program: &Program) -> Option<()> {
 
 pub(super) async fn atomic_value(program: &Program) -> Option<()> {
     let stay = Stay::new(program, "the values of an atomic value lack the newest one");
-    let new = || AtomicValue::new(&program.client(), program.path(VALUE));
+    let kept = || program.kept(VALUE, || make!(program, AtomicValue(VALUE)));
     let parse = |data: &[u8]| -> i64 { String::from_utf8_lossy(data).parse().unwrap_or(0) };
-    let kept = new();
-    let values = match stay.is_supervised {
-        true => kept.supervised_values(&program.supervisor),
-        false => kept.values(),
-    };
+    let values = kept().values();
     let values = values.map(|read| Ok(parse(&read?.unwrap_or_default())));
-    let session = stay.client.clone();
     let step = || {
-        let value = if session.state().is_terminal() { new() } else { kept.clone() };
+        let value = kept();
         change(program, VALUE, move |step, way| async move {
             Ok(match (step, way) {
                 (Step::Add(delta), _) => {
@@ -115,14 +123,21 @@ async fn change<F: Future<Output = Result<Option<i64>, RecipeError>>>(
 ) {
     let changes = &program.run.notes.counters;
     let index = locked(changes).changes.len();
+    let since = program.seen();
     let unique = i64::try_from(index).unwrap() + 1;
     let step = program.pick(&[Step::Add(unique), Step::Set(unique << 32)]);
-    locked(changes).changes.push(Change { node, step, effect: Effect::Unknown, before: None });
-    let result = program.recipe_call(call(step, program.below(3))).await;
+    locked(changes).changes.push(Change {
+        node,
+        step,
+        since,
+        effect: Effect::Unknown,
+        before: None,
+    });
+    let result = nested(program, node, program.recipe_call(call(step, program.below(3)))).await;
     let result = result.and_then(|before| before.ok_or(Effect::Refused));
     program.count_use();
     locked(changes).changes[index] =
-        Change { node, step, effect: Effect::of(&result), before: result.ok() };
+        Change { node, step, since, effect: Effect::of(&result), before: result.ok() };
 }
 
 async fn check_values(
@@ -147,6 +162,12 @@ async fn check_values(
     }
 }
 
+/// Returns whether the counter has had a number after a transaction, or later.
+fn had_number(program: &Program, since: Zxid) -> bool {
+    let Some(history) = program.history() else { return true };
+    history.since(&rooted(COUNTER), since).flatten().any(|node| !data(node).is_empty())
+}
+
 /// Returns the number in a node, which is in the format of Curator or of kazoo.
 fn number(run: &Run, below: &str, node: Option<&NodeView>) -> i64 {
     let Some(node) = node else { return 0 };
@@ -159,23 +180,36 @@ fn number(run: &Run, below: &str, node: Option<&NodeView>) -> i64 {
 pub(super) async fn unique_numbers(program: &Program) -> Option<()> {
     let mut stay = Stay::new(program, "unique numbers do not end");
     let (below, block) = (program.pick(&[BLOCKS, IDS]), program.pick(&[1, 3]));
-    let counter = Counter::new(&stay.client, program.path(BLOCKS));
+    let counter = program.kept(BLOCKS, || make!(program, Counter(BLOCKS)));
     let cached = CachedCounter::new(counter, i64::from(block)).unwrap();
-    let ids = UniqueIds::new(&stay.client, program.path(IDS)).with_block(block).unwrap();
+    let ids = make!(program, UniqueIds(IDS)).with_block(block).unwrap();
+    let since = program.seen();
+    let is_reset = |since| is_reset(&program.run, below, since);
     let mut last = None;
-    while !stay.client.state().is_terminal() && stay.goes_on(|_| true).await {
+    while !stay.has_ended() && stay.goes_on(|_| true).await {
         let next = async { if below == IDS { ids.next().await } else { cached.next().await } };
-        if let Ok(number) = program.recipe_call(next).await {
+        if let Ok(number) = nested(program, below, program.recipe_call(next)).await {
             program.count_use();
-            let is_new = locked(&program.run.notes.counters).given_out.insert((below, number));
-            let is_excused =
-                program.history().is_none() || program.run.facts.is_deleted(&rooted(below));
-            assert!(is_new || is_excused, "{below} has given out a number twice");
-            assert!(last.replace(number) < Some(number) || is_excused, "{below} has gone back");
+            let earlier =
+                locked(&program.run.notes.counters).given_out.insert((below, number), since);
+            let is_new = earlier.is_none_or(|earlier| is_reset(earlier.min(since)));
+            assert!(is_new, "{below} has given out a number twice");
+            assert!(
+                last.replace(number) < Some(number) || is_reset(since),
+                "{below} has gone back"
+            );
         }
         program.idle().await;
     }
     Some(())
+}
+
+/// Returns whether the node of a number was deleted after a transaction.
+/// [`past::audit`](super::past::audit) checks that the operator has caused that.
+fn is_reset(run: &Run, below: &str, since: Zxid) -> bool {
+    let Some(history) = run.history() else { return true };
+    let is_deleted = history.since(&rooted(below), since).skip(1).any(|node| node.is_none());
+    run.excuses_if(Excuse::State, is_deleted)
 }
 
 pub(super) fn audit(run: &Run, history: &History) {
@@ -184,20 +218,23 @@ pub(super) fn audit(run: &Run, history: &History) {
         let (mut before, mut steps) = (0, Vec::new());
         for write in history.writes(&rooted(below)) {
             let after = number(run, below, write.node.as_ref());
-            if let Some(node) = write.node.as_ref().filter(|_| after != before) {
+            if let Some(node) =
+                write.node.as_ref().filter(|_| after != before && write.zxid > history.restored)
+            {
                 let is_plain = run.swarm.views.main.is_compressed && !is_compressed(node);
                 assert!(below != VALUE || !is_plain, "an atomic value is not compressed");
-                steps.push((before, after));
+                steps.push((before, after, write.zxid));
             }
             before = after;
         }
+        let witness = rooted(&format!("{below}/*-witness"));
         for change in notes.changes.iter().filter(|change| change.node == below) {
-            let is_own = |(before, after): &mut (i64, i64)| match change.step {
+            let is_own = |(before, after, _): &mut (i64, i64, Zxid)| match change.step {
                 Step::Add(delta) => *after - *before == delta,
                 Step::Set(number) => *after == number,
             };
             let own: Vec<_> = steps.extract_if(.., is_own).collect();
-            if own.len() > 1 && run.facts.is_witness_deleted(&rooted(below)) {
+            if own.len() > 1 && run.excuses(Excuse::Witness, &witness, change.since..own[1].2) {
                 continue;
             }
             change.effect.check(own.len(), "a change of a number");

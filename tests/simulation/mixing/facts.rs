@@ -1,7 +1,7 @@
 //! What has really happened: the data that the servers have committed, and the injected faults.
 //! Reading the facts takes no time and sends nothing, so it does not change a run.
 
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -14,9 +14,11 @@ use super::locked;
 #[derive(Debug)]
 pub(super) struct Facts {
     world: World,
-    /// The newest transaction that is known to be committed, and when it became known.
-    committed: Mutex<(Zxid, Duration)>,
-    history: Mutex<History>,
+    /// How often the ensemble was wiped or restored before the run.
+    pub(super) era: usize,
+    /// The newest transaction that is known to be committed, with its era.
+    committed: Mutex<(usize, Zxid)>,
+    history: Mutex<Arc<History>>,
     /// The nodes that the [operator](super::operator) has tried to delete.
     deleted: Mutex<Vec<String>>,
 }
@@ -30,10 +32,21 @@ pub(super) struct Committed<'a> {
 
 impl Facts {
     pub(super) fn new(world: World) -> Self {
+        let (era, restored) = world.era();
+        let history = Mutex::new(Arc::new(History::new(restored)));
+        let facts =
+            Self { world, era, committed: Mutex::default(), history, deleted: Mutex::default() };
         // Starts the recording.
-        world.take_writes(0);
-        let (committed, history, deleted) = Default::default();
-        Self { world, committed, history, deleted }
+        facts.history();
+        facts
+    }
+
+    /// Takes over the operator's deletions whose effects are in the restored data.
+    pub(super) fn inherit_deletions(&self, before: &Self) {
+        let mut history = locked(&self.history);
+        let mut forced = before.history().forced.clone();
+        forced.retain(|(zxid, _)| *zxid <= history.restored);
+        Arc::make_mut(&mut history).forced.extend(forced);
     }
 
     /// Notes that the operator is about to delete these nodes.
@@ -41,50 +54,36 @@ impl Facts {
         locked(&self.deleted).extend_from_slice(paths);
     }
 
-    /// Returns all committed writes, unless the ensemble was wiped or restored.
-    pub(super) fn history(&self) -> Option<MutexGuard<'_, History>> {
+    /// Returns all writes that were committed during the run.
+    pub(super) fn history(&self) -> Arc<History> {
         let mut history = locked(&self.history);
-        history.extend(self.world.take_writes(0));
-        (!self.is_rebuilt_since(Duration::ZERO)).then_some(history)
+        for mut write in self.world.take_writes(self.era) {
+            write.is_forced |= write.node.is_none() && locked(&self.deleted).contains(&write.path);
+            Arc::make_mut(&mut history).push(write);
+        }
+        Arc::clone(&history)
     }
 
     /// Returns the newest committed state, which includes the transaction `seen` by a client.
     /// Returns `None` in the short time in which only a wiped server had applied it.
     pub(super) fn committed(&self, seen: Zxid) -> Option<Committed<'_>> {
-        let (cluster, now) = (self.world.cluster(), self.world.elapsed());
-        if self.is_rebuilt_since(now) {
-            return None;
-        }
+        let cluster = self.world.cluster();
         let states = cluster.ids().into_iter().map(|id| cluster.server(id));
         let states = states.map(|server| Committed { server, zxid: at_once(server.zxid()) });
         let newest = states.max_by_key(|state| state.zxid).unwrap();
         let mut known = self.committed.lock().unwrap();
-        let before = if self.is_rebuilt_since(known.1) { Zxid::ZERO } else { known.0 };
-        *known = (before.max(seen).max(newest.zxid), now);
-        (newest.zxid == known.0).then_some(newest)
+        *known = (*known).max((self.world.era().0, seen.max(newest.zxid)));
+        (newest.zxid == known.1).then_some(newest)
     }
 
-    /// Returns whether the whole ensemble was wiped or restored at this time or later.
-    pub(super) fn is_rebuilt_since(&self, time: Duration) -> bool {
-        self.any(|at, fault| at >= time && matches!(fault, Fault::WipeAll | Fault::Restore))
+    /// Returns whether the ensemble was neither wiped nor restored since the run began.
+    pub(super) fn is_current(&self) -> bool {
+        self.world.era().0 == self.era
     }
 
     /// Returns whether no fault was injected so far, so that each request is answered at once.
     pub(super) fn is_calm(&self) -> bool {
         !self.any(|_, fault| *fault != Fault::MendAll) && locked(&self.deleted).is_empty()
-    }
-
-    /// Returns whether the operator has deleted a node whose path begins with this text.
-    pub(super) fn is_deleted(&self, prefix: &str) -> bool {
-        self.any(|_, fault| matches!(fault, Fault::Delete(path) if path.starts_with(prefix)))
-            || locked(&self.deleted).iter().any(|path| path.starts_with(prefix))
-    }
-
-    /// Returns whether the operator has deleted a witness node whose path begins with this text. A
-    /// write whose reply is lost at that time can be executed twice.
-    pub(super) fn is_witness_deleted(&self, prefix: &str) -> bool {
-        let is_witness = |path: &str| path.starts_with(prefix) && path.ends_with("-witness");
-        self.any(|_, fault| matches!(fault, Fault::Delete(path) if is_witness(path)))
     }
 
     /// Returns by how much the wall clocks of the servers may differ, or may have been changed.
@@ -96,9 +95,9 @@ impl Facts {
         Duration::from_millis(changes.sum())
     }
 
-    /// Returns whether a session of the client was ended before its timeout.
-    pub(super) fn is_expired_early(&self, client: usize) -> bool {
-        self.any(|_, fault| *fault == Fault::Expire(client))
+    /// Returns whether a session of the client was ended before its timeout, since `time`.
+    pub(super) fn is_expired_early(&self, client: usize, time: Duration) -> bool {
+        self.any(|at, fault| at >= time && *fault == Fault::Expire(client))
     }
 
     /// Returns the length of the longest pause of a client that has ended at `time` or later.

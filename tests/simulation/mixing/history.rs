@@ -1,16 +1,22 @@
 //! Every state that each node has had, for the checks of what was true at some time.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use znode::Zxid;
 use znode_testing::{NodeView, Write};
 
 /// The committed writes of each path, in order. Paths are those of the servers.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct History {
     writes: BTreeMap<String, Vec<Write>>,
     /// The newest transaction that has written a node.
     pub(super) last: Zxid,
+    /// The last transaction of the backup with which the history begins. Up to it, the history has
+    /// only the last write of each restored node.
+    pub(super) restored: Zxid,
+    /// The operator's deletions.
+    pub(super) forced: Vec<(Zxid, String)>,
 }
 
 /// A node, from its creation to its deletion.
@@ -19,14 +25,19 @@ pub(super) struct Life<'a> {
     /// The node as it was created.
     pub(super) node: &'a NodeView,
     pub(super) deleted: Option<Zxid>,
+    /// Whether the operator has deleted it.
+    pub(super) is_forced: bool,
 }
 
 impl History {
-    pub(super) fn extend(&mut self, writes: Vec<Write>) {
-        for write in writes {
-            self.last = write.zxid;
-            self.writes.entry(write.path.clone()).or_default().push(write);
-        }
+    pub(super) fn new(restored: Zxid) -> Self {
+        Self { restored, ..Self::default() }
+    }
+
+    pub(super) fn push(&mut self, write: Write) {
+        self.last = self.last.max(write.zxid);
+        self.forced.extend(write.is_forced.then(|| (write.zxid, write.path.clone())));
+        self.writes.entry(write.path.clone()).or_default().push(write);
     }
 
     pub(super) fn writes(&self, path: &str) -> &[Write] {
@@ -57,7 +68,8 @@ impl History {
         for (_, writes) in self.paths(prefix) {
             for life in writes.split_inclusive(|write| write.node.is_none()) {
                 let deleted = life.last().filter(|last| last.node.is_none()).map(|last| last.zxid);
-                lives.extend(life[0].node.as_ref().map(|node| Life { node, deleted }));
+                let is_forced = life.last().is_some_and(|last| last.is_forced);
+                lives.extend(life[0].node.as_ref().map(|node| Life { node, deleted, is_forced }));
             }
         }
         lives
@@ -82,6 +94,11 @@ impl Life<'_> {
 
     pub(super) fn parent(&self) -> &str {
         self.node.path.rsplit_once('/').unwrap().0
+    }
+
+    /// Returns the transactions from its creation to its deletion.
+    pub(super) fn span(&self) -> RangeInclusive<Zxid> {
+        self.created()..=self.deleted.unwrap_or(Zxid(i64::MAX))
     }
 
     pub(super) fn exists_at(&self, zxid: Zxid) -> bool {

@@ -10,6 +10,7 @@ use znode::{Version, Zxid};
 use znode_recipes::GuardedClient;
 use znode_testing::Holding;
 
+use super::excuses::Excuse;
 use super::facts::Committed;
 use super::history::{History, Life};
 use super::program::Program;
@@ -46,8 +47,8 @@ pub(super) struct Grant {
 #[derive(Debug, Default)]
 pub(super) struct Holders {
     records: Mutex<Vec<Record>>,
-    /// The newest acknowledged checkpoint of each job, with the start of the program that saved it.
-    pub(super) checkpoints: Mutex<BTreeMap<String, (u128, Duration)>>,
+    /// The newest acknowledged checkpoint of each job, with a transaction before it.
+    pub(super) checkpoints: Mutex<BTreeMap<String, (u128, Zxid)>>,
     /// How the holders of the mutex with a lock-delay have ended.
     pub(super) endings: Mutex<super::locks::Endings>,
 }
@@ -56,7 +57,8 @@ pub(super) struct Holders {
 struct Record {
     grant: Grant,
     program: usize,
-    program_started: Duration,
+    /// A time shortly before the holder's session was opened.
+    opened: Duration,
     is_held: bool,
     /// The latest deadline that the guard has reported.
     deadline: Option<Instant>,
@@ -86,6 +88,18 @@ impl Grant {
         self.lock == other.lock && [self.access, other.access].contains(&Access::Exclusive)
     }
 
+    fn life<'a>(&self, history: &'a History) -> Life<'a> {
+        let is_own = |life: &Life<'_>| match &self.node {
+            Some(node) => life.node.path == *node,
+            None => life.created() == self.token,
+        };
+        history
+            .children(&self.lock)
+            .into_iter()
+            .find(is_own)
+            .expect("the node of a grant has existed")
+    }
+
     fn exists(&self, committed: &Committed<'_>) -> bool {
         match &self.node {
             Some(node) => committed.node(node).is_some(),
@@ -97,8 +111,10 @@ impl Grant {
 impl Record {
     /// Returns whether a fault explains that the node was deleted before the holder's deadline.
     fn is_excused(&self, judge: &Program) -> bool {
-        let (facts, Grant { lock, node, .. }) = (&judge.run.facts, &self.grant);
-        facts.is_deleted(node.as_ref().unwrap_or(lock)) || facts.is_expired_early(self.program)
+        let (run, history) = (&judge.run, judge.run.facts.history());
+        let own = self.grant.life(&history);
+        run.excuses(Excuse::LockNode, &own.node.path, own.span())
+            || run.excuses_if(Excuse::Expiry, run.facts.is_expired_early(self.program, self.opened))
     }
 }
 
@@ -110,16 +126,13 @@ impl<'a> Hold<'a> {
         let mut records = program.run.holders.records();
         if let Some(committed) = program.committed() {
             let earlier = records.iter().filter(|earlier| earlier.grant.excludes(&grant));
-            let facts = &program.run.facts;
-            let earlier =
-                earlier.filter(|earlier| !facts.is_rebuilt_since(earlier.program_started));
             let exists = grant.exists(&committed);
             earlier.for_each(|earlier| check_succession(earlier, &grant, exists));
         }
         records.push(Record {
             grant,
             program: program.number,
-            program_started: program.started,
+            opened: *locked(&program.opened),
             is_held: true,
             deadline: None,
             last_seen: None,
@@ -174,9 +187,7 @@ impl<'a> Hold<'a> {
             let is_in_order =
                 |write: &Zxid| (*write < stat.mzxid) == (other.grant.token < own.token);
             assert!(
-                other.grant.token == own.token
-                    || other.writes.iter().all(is_in_order)
-                    || program.run.facts.is_rebuilt_since(other.program_started),
+                other.grant.token == own.token || other.writes.iter().all(is_in_order),
                 "the guarded writes under {} are not in the order of their tokens",
                 own.lock
             );
@@ -200,8 +211,7 @@ impl<'a> Hold<'a> {
         let contenders = committed.children(&lock).into_iter().map(|(_, czxid)| czxid);
         let (contenders, mut holders) = (contenders.collect::<Vec<_>>(), Vec::new());
         for record in records.iter_mut().filter(|record| record.is_held) {
-            let is_outdated = || self.program.run.facts.is_rebuilt_since(record.program_started);
-            if record.grant.lock != lock || is_outdated() {
+            if record.grant.lock != lock {
                 continue;
             }
             if record.grant.exists(&committed) {
@@ -239,11 +249,7 @@ pub(super) fn audit(run: &Run, history: &History) {
             continue;
         }
         let contenders = history.children(&grant.lock);
-        let is_own = |life: &&Life<'_>| match &grant.node {
-            Some(node) => life.node.path == *node,
-            None => life.created() == grant.token,
-        };
-        let own = contenders.iter().find(is_own).expect("the node of a grant has existed");
+        let own = grant.life(history);
         let is_ahead = |other: &&Life<'_>| {
             let is_shared = SHARED_MARKERS.iter().any(|marker| other.name().contains(marker));
             sequence(other.name()).is_some_and(|number| Some(number) < sequence(own.name()))

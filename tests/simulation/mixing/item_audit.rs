@@ -8,8 +8,9 @@ use znode::Zxid;
 use znode_recipes::Layout;
 
 use super::calls::Effect;
+use super::excuses::Excuse;
 use super::history::{History, Life, counts};
-use super::items::{Delivered, Noted, Notes, State, id, number, receipt};
+use super::items::{Delivered, Noted, Notes, State, claim_path, id, number, receipt};
 use super::queues::{DEAD, NEXT, QUEUE, SHARDED, SHARDS_MAX, SIMPLE};
 use super::swarm::{Order, Recipe};
 use super::views::{is_compressed, text};
@@ -18,6 +19,8 @@ use crate::SECOND;
 
 /// For how long a worker may use a list of the items.
 const LIST_AGE_MAX: Duration = Duration::from_secs(2);
+/// After how many items a worker has noticed that its rivals have left.
+const ITEMS_UNTIL_ALONE: usize = 12;
 
 struct Audit<'a> {
     run: &'a Run,
@@ -37,34 +40,40 @@ pub(super) fn audit(run: &Run, history: &History) {
             nodes.entry((queue, item)).or_default().push(life);
         }
     }
-    let is_put_twice = |((queue, item), lives): (&(&str, usize), &Vec<_>)| {
-        lives.len() > 1
-            && notes.items[*item].queue == *queue
-            && run.facts.is_witness_deleted(&rooted(queue))
-    };
-    if nodes.iter().any(is_put_twice) {
-        return;
-    }
     let audit = Audit { run, history, notes, nodes };
     for (item, noted) in notes.items.iter().enumerate() {
-        let effect = noted.source.map_or(noted.effect, |source| audit.proven(source, noted.effect));
-        effect.check(audit.all(noted.queue, item).len(), "a call that puts an item");
-        audit.check_put(item, noted);
+        if [Some(item), noted.source].into_iter().flatten().any(|it| audit.is_put_twice(it)) {
+            continue;
+        }
+        let times = audit.all(noted.queue, item).len();
+        if times > 0 || !noted.source.is_some_and(|source| audit.is_unproven(source, noted.effect))
+        {
+            noted.effect.check(times, "a call that puts an item");
+        }
+        if item >= notes.inherited {
+            audit.check_put(item, noted);
+        }
         if let Some(life) = audit.node(item).filter(|_| matches!(noted.queue, QUEUE | SHARDED)) {
             audit.check_removal(item, noted, life);
-            audit.check_attempts(item, noted, life);
+            if item >= notes.inherited {
+                audit.check_attempts(item, noted, life);
+            }
             noted.deliveries.iter().for_each(|delivered| audit.check_turn(item, life, delivered));
         }
     }
     audit.check_simple_queue();
     let shards = history.children(&rooted(SHARDED));
     let most = counts(&shards, Zxid::ZERO, Zxid(i64::MAX)).max().unwrap();
-    assert!(most <= SHARDS_MAX || audit.is_damaged(SHARDED), "a queue has too many shards");
-}
-
-/// Returns the path of the claims to an item, which is Curator's lock path.
-fn claim_path(queue: &str, item: Life<'_>) -> String {
-    item.node.path.replacen(queue, &format!("{queue}-locks"), 1)
+    // A producer recreates a shard that it knows.
+    let is_deleted = |shard: &Life<'_>| run.excuses(Excuse::Item, &shard.node.path, shard.span());
+    let leaders = rooted(&format!("{SHARDED}-leaders/*"));
+    let last = shards.iter().map(Life::created).max().unwrap_or_default();
+    assert!(
+        most <= SHARDS_MAX
+            || shards.iter().any(is_deleted)
+            || run.excuses(Excuse::LockNode, &leaders, ..last),
+        "a queue has too many shards"
+    );
 }
 
 impl<'a> Audit<'a> {
@@ -83,22 +92,51 @@ impl<'a> Audit<'a> {
 
     /// Returns the claims to an item.
     fn claims(&self, queue: &str, item: Life<'_>) -> Vec<Life<'a>> {
-        let path = claim_path(queue, item);
+        let path = claim_path(queue, &item.node.path);
         let mut claims = self.history.lives(&path);
-        claims.retain(|claim| claim.node.path == path);
+        claims.retain(|claim| {
+            claim.node.path == path && claim.deleted.is_none_or(|at| at > item.created())
+        });
         claims
     }
 
-    fn is_damaged(&self, queue: &str) -> bool {
-        self.run.facts.is_deleted(&rooted(queue))
+    /// Returns whether an item was put again, after the operator had deleted a witness.
+    fn is_put_twice(&self, item: usize) -> bool {
+        let noted = &self.notes.items[item];
+        let lives = self.all(noted.queue, item);
+        let Some(last) = lives.iter().map(Life::created).max() else { return false };
+        let witness = rooted(&format!("{}*-witness", noted.queue));
+        lives.len() > 1 && self.run.excuses(Excuse::Witness, &witness, noted.asked.seen..last)
     }
 
-    /// Returns what an acknowledgement of an item proves. After a lost reply, a worker takes the
-    /// absence of its claim and of the item for its own work, so no other client may delete claims.
-    fn proven(&self, item: usize, effect: Effect) -> Effect {
-        let claim = self.node(item).map(|life| claim_path(self.notes.items[item].queue, life));
-        let is_doubtful = claim.is_some_and(|claim| self.run.facts.is_deleted(&claim));
-        if is_doubtful && effect == Effect::Done { Effect::Unknown } else { effect }
+    /// Returns whether the operator has deleted a claim or a delay of an item during its life.
+    fn has_lost_claim(&self, queue: &str, life: Life<'_>) -> bool {
+        let nodes = format!("{}*", claim_path(queue, &life.node.path));
+        self.run.excuses(Excuse::Claim, &nodes, life.created()..)
+    }
+
+    /// Returns whether the operator has deleted an item, or an earlier one with its name.
+    fn is_replaced(&self, life: Life<'_>) -> bool {
+        self.run.excuses(Excuse::Item, &life.node.path, ..=*life.span().end())
+    }
+
+    /// Returns whether a successful acknowledgement proves nothing. After a lost reply, a worker
+    /// takes the absence of its claim and of the item for its own work.
+    fn is_unproven(&self, item: usize, effect: Effect) -> bool {
+        let queue = self.notes.items[item].queue;
+        effect == Effect::Done
+            && self.node(item).is_some_and(|life| self.has_lost_claim(queue, life))
+    }
+
+    /// Returns whether the operator has removed items while an overtaken one was waiting, or one of
+    /// the items shortly before it.
+    fn has_other_consumer(&self, overtaken: Life<'_>) -> bool {
+        let mut before = self.history.children(overtaken.parent());
+        before.retain(|life| !life.is_forced && life.created() < overtaken.created());
+        before.sort_by_key(Life::created);
+        let since = before.iter().nth_back(ITEMS_UNTIL_ALONE).map_or(Zxid::ZERO, Life::created);
+        let items = format!("{}/*", overtaken.parent());
+        self.run.excuses(Excuse::Consumer, &items, since..=*overtaken.span().end())
     }
 
     fn has_one_worker(&self, queue: &str) -> bool {
@@ -119,10 +157,9 @@ impl<'a> Audit<'a> {
         assert!(is_together, "the items of one call were not put in one transaction");
         let Some(life) = life else { return };
         if let Some(source) = noted.source {
-            let is_together = self.node(source).unwrap().deleted == Some(life.created());
-            let is_excused = self.is_damaged(self.notes.items[source].queue);
+            let source = self.node(source).unwrap();
             assert!(
-                is_together || is_excused,
+                source.deleted == Some(life.created()) || self.is_replaced(source),
                 "ack_and_put has put an item, and not removed its own"
             );
         } else if let (QUEUE, Some(capacity)) = (noted.queue, self.run.swarm.queues.capacity) {
@@ -137,18 +174,18 @@ impl<'a> Audit<'a> {
         let removes = |zxid| {
             let mut of_name = self.history.writes(&life.node.path).iter();
             Some(zxid) == life.deleted
-                || self.run.facts.is_deleted(&life.node.path)
-                    && of_name.any(|it| it.zxid == zxid && it.node.is_none())
+                || of_name.any(|it| it.zxid == zxid && it.node.is_none()) && self.is_replaced(life)
         };
         let (mut may_be_acknowledged, mut acknowledged) = (false, 0);
         for (index, delivered) in noted.deliveries.iter().enumerate() {
             let State::Acknowledged { effect, has_receipt } = delivered.state else { continue };
-            let effect = self.proven(item, effect);
             may_be_acknowledged |= effect != Effect::Refused;
             acknowledged += usize::from(effect == Effect::Done);
             if has_receipt {
-                let writes = self.history.writes(&rooted(&receipt(item, index)));
-                effect.check(writes.iter().filter(|it| it.node.is_some()).count(), "ack_with");
+                let writes = self.history.writes(&rooted(&receipt(self.run, item, index)));
+                if !(writes.is_empty() && self.is_unproven(item, effect)) {
+                    effect.check(writes.iter().filter(|it| it.node.is_some()).count(), "ack_with");
+                }
                 let is_together = writes.first().is_none_or(|it| removes(it.zxid));
                 assert!(is_together, "ack_with has written, and not removed its item");
             }
@@ -158,36 +195,44 @@ impl<'a> Audit<'a> {
         assert!(is_moved, "a dead letter was not moved in one transaction");
         let removals = usize::from(life.deleted.is_some());
         assert!(
-            acknowledged + letters.len() <= removals,
+            acknowledged + letters.len() <= removals || self.has_lost_claim(noted.queue, life),
             "a removal has succeeded without an effect"
         );
         // An item that has the name of one that the operator has deleted can be removed instead.
         let has_reason = may_be_acknowledged
             || !letters.is_empty()
             || self.notes.removed.contains(&(noted.queue, id(item)))
-            || self.run.facts.is_deleted(&life.node.path);
-        assert!(has_reason || life.deleted.is_none(), "an item of {} is lost", noted.queue);
+            || life.is_forced;
+        assert!(
+            has_reason || life.deleted.is_none() || self.is_replaced(life),
+            "an item of {} is lost",
+            noted.queue
+        );
     }
 
     /// Only deliveries count as attempts, and workers that have died with a claim.
     fn check_attempts(&self, item: usize, noted: &Noted, life: Life<'_>) {
-        if self.is_damaged(noted.queue) {
-            return;
-        }
+        let is_excused = || self.has_lost_claim(noted.queue, life) || self.is_replaced(life);
         let has_died =
             |claim: &&Life<'_>| !self.notes.survivors.contains(&claim.node.stat.ephemeral_owner);
         let most =
             noted.deliveries.len() + self.claims(noted.queue, life).iter().filter(has_died).count();
         let counted = noted.deliveries.iter().map(|it| it.attempts as usize).max();
-        assert!(counted <= Some(most), "an item has more attempts than deliveries");
+        assert!(counted <= Some(most) || is_excused(), "an item has more attempts than deliveries");
         let Some(attempts_max) = self.run.swarm.queues.attempts_max else { return };
         let is_dead = !self.all(DEAD, item).is_empty();
-        assert!(!is_dead || most >= attempts_max as usize, "a dead letter had attempts left");
+        assert!(
+            !is_dead || most >= attempts_max as usize || is_excused(),
+            "a dead letter had attempts left"
+        );
         let is_last = |it: &Delivered| {
             it.attempts == attempts_max
                 && matches!(it.state, State::Returned { latest: Some(_), .. })
         };
-        assert!(is_dead || !noted.deliveries.iter().any(is_last), "a dead letter was not moved");
+        assert!(
+            is_dead || !noted.deliveries.iter().any(is_last) || is_excused(),
+            "a dead letter was not moved"
+        );
     }
 
     /// Checks that a delivery has overtaken no item that the worker must have known to be free.
@@ -195,7 +240,7 @@ impl<'a> Audit<'a> {
         let (order, items) = (self.run.swarm.queues.order, &self.notes.items);
         let (noted, is_alone) = (&items[item], self.has_one_worker(items[item].queue));
         let is_exact = is_alone || matches!(order, Order::ByPriority | Order::Delayed);
-        if !is_exact || self.is_damaged(noted.queue) {
+        if !is_exact {
             return;
         }
         for (other, life) in self.items(noted.queue) {
@@ -211,19 +256,22 @@ impl<'a> Audit<'a> {
             let is_known = life.created() <= own.created().max(delivered.asked.seen);
             if is_before
                 && is_known
+                && other >= self.notes.inherited
+                && !self.is_put_twice(other)
                 && life.parent() == own.parent()
                 && life.exists_at(delivered.zxid)
             {
-                self.check_overtaken(rival, life, delivered);
+                self.check_overtaken(rival, life, own, delivered);
             }
         }
     }
 
     /// Checks that an item was claimed or delayed when a later one was delivered.
-    fn check_overtaken(&self, noted: &Noted, life: Life<'_>, later: &Delivered) {
+    fn check_overtaken(&self, noted: &Noted, life: Life<'_>, own: Life<'_>, later: &Delivered) {
+        let is_excused = || self.has_other_consumer(life) || self.is_replaced(own);
         let claims = self.claims(noted.queue, life);
         let claims = claims.iter().filter(|claim| claim.created() <= later.zxid).count();
-        assert!(claims > 0, "an item has overtaken one that no worker had taken");
+        assert!(claims > 0 || is_excused(), "an item has overtaken one that no worker had taken");
         let is_prompt = self.has_one_worker(noted.queue) && self.run.facts.is_calm();
         let slack =
             if is_prompt { POLL } else { LIST_AGE_MAX + SECOND + self.run.facts.clock_error() };
@@ -234,25 +282,32 @@ impl<'a> Audit<'a> {
         let earlier: Vec<_> = noted.deliveries.iter().filter(|it| it.zxid <= later.zxid).collect();
         // A claim without a delivery belongs to a call that was dropped, or has ended.
         let is_free = claims == earlier.len() && earlier.iter().all(is_over);
-        assert!(!is_free, "an item has overtaken one whose delay was over");
+        assert!(!is_free || is_excused(), "an item has overtaken one whose delay was over");
     }
 
     fn check_simple_queue(&self) {
         let (mut taken, mut lost) = (Vec::new(), 0);
         for (item, life) in self.items(SIMPLE) {
+            if self.is_put_twice(item) {
+                continue;
+            }
             let takes = self.notes.items[item].takes;
             assert!(takes <= usize::from(life.deleted.is_some()), "an item was taken twice");
-            lost += i32::from(
-                takes == 0 && life.deleted.is_some() && !self.run.facts.is_deleted(&life.node.path),
-            );
-            taken.push(((life.created(), item), life.deleted.unwrap_or(Zxid(i64::MAX))));
+            if !life.is_forced {
+                lost += i32::from(takes == 0 && life.deleted.is_some());
+                taken.push(life);
+            }
         }
         assert!(lost <= self.notes.losses_max, "an item of the simple queue is lost");
-        taken.sort_unstable();
+        taken.sort_by_key(Life::created);
         let is_exact = self.has_one_worker(SIMPLE) || self.run.swarm.layout() == Layout::Kazoo;
-        assert!(
-            !is_exact || self.is_damaged(SIMPLE) || taken.is_sorted_by_key(|(_, deleted)| *deleted),
-            "the items of the simple queue were not taken in the order in which they were put"
-        );
+        for pair in taken.windows(2).filter(|_| is_exact) {
+            assert!(
+                pair[0].span().end() <= pair[1].span().end()
+                    || self.has_other_consumer(pair[0])
+                    || self.is_replaced(pair[1]),
+                "the items of the simple queue were not taken in the order in which they were put"
+            );
+        }
     }
 }

@@ -6,18 +6,25 @@ use std::ops::Range;
 use std::time::Duration;
 
 use znode::{Client, SessionId, Zxid};
-use znode_recipes::{Delivery, Item, RecipeError};
+use znode_recipes::{Delivery, Item, RecipeError, RecipeErrorKind};
 
 use super::calls::Effect;
+use super::excuses::Excuse;
+use super::history::Life;
 use super::program::Program;
 use super::queues::{QUEUE, SHARDED, SIMPLE};
 use super::swarm::Order;
-use super::{locked, rooted};
+use super::views::text;
+use super::{Run, locked};
 
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     /// All items. The data of each one contains its index.
     pub(super) items: Vec<Noted>,
+    /// The number of items of earlier runs. A backup may have brought them back.
+    pub(super) inherited: usize,
+    /// The queues that have had their burst.
+    pub(super) bursts: BTreeSet<&'static str>,
     /// The number of calls that are putting items.
     pub(super) putting: usize,
     /// The queues and ids for which a program has called `remove`.
@@ -52,7 +59,6 @@ pub(super) struct Asked {
     pub(super) at: Duration,
     /// The newest transaction that the client had seen.
     pub(super) seen: Zxid,
-    session: SessionId,
 }
 
 #[derive(Debug)]
@@ -60,8 +66,11 @@ pub(super) struct Delivered {
     pub(super) asked: Asked,
     /// The newest committed write when the worker got the item.
     pub(super) zxid: Zxid,
-    /// `None` if the session has changed during the call.
-    session: Option<SessionId>,
+    session: SessionId,
+    /// The paths of the item and of its claim, and the `czxid` of the item.
+    node: String,
+    claim: String,
+    created: Zxid,
     pub(super) attempts: u32,
     pub(super) state: State,
 }
@@ -89,16 +98,40 @@ pub(super) struct Batch<'a> {
 
 /// A delivery that a worker has got.
 #[derive(Debug)]
-pub(super) struct Handout<'a> {
-    program: &'a Program,
+pub(super) struct Handout {
+    program: Program,
     pub(super) item: usize,
     index: usize,
     attempts: u32,
 }
 
+impl Notes {
+    pub(super) fn after_restore(&self) -> Self {
+        let unknown = |it: &Noted| Noted {
+            source: None,
+            effect: Effect::Unknown,
+            deliveries: Vec::new(),
+            takes: 0,
+            ..*it
+        };
+        let items = self.items.iter().map(unknown).collect();
+        Self { items, inherited: self.items.len(), ..Self::default() }
+    }
+}
+
 impl Asked {
     pub(super) fn new(program: &Program, client: &Client) -> Self {
-        Self { at: program.now(), seen: client.last_zxid(), session: client.session_id() }
+        Self { at: program.now(), seen: client.last_zxid() }
+    }
+}
+
+impl Delivered {
+    /// Returns whether the operator has deleted the item since the call, or any claim or delay of it.
+    /// A worker that has lost its claim can remove that of the next one.
+    fn is_damaged(&self, run: &Run) -> bool {
+        let since = self.asked.seen;
+        run.excuses(Excuse::Claim, &format!("{}*", self.claim), self.created.min(since)..)
+            || run.excuses(Excuse::Item, &self.node, since..)
     }
 }
 
@@ -162,10 +195,10 @@ impl Drop for Batch<'_> {
     }
 }
 
-impl<'a> Handout<'a> {
+impl Handout {
     /// Checks a delivery. `client` has the present session of the worker.
     pub(super) fn new(
-        program: &'a Program,
+        program: &Program,
         queue: &str,
         delivery: &Delivery,
         asked: Asked,
@@ -178,8 +211,19 @@ impl<'a> Handout<'a> {
         assert_eq!(delivery.id(), own_id.as_deref());
         let is_allowed = options.attempts_max.is_none_or(|most| attempts <= most);
         assert!(is_allowed, "an item is delivered after its last attempt");
-        let session = Some(asked.session).filter(|session| *session == client.session_id());
-        let zxid = program.history().map(|history| history.last);
+        let session = client.session_id();
+        let node = program.absolute(delivery.path());
+        let claim = claim_path(queue, &node);
+        let history = program.run.facts.history();
+        let is_own = |it: &Life<'_>| it.node.stat.ephemeral_owner == session;
+        let is_claimed = history.lives(&claim).iter().any(is_own) || program.history().is_none();
+        assert!(
+            is_claimed && !client.state().is_terminal(),
+            "an item of an ended session is delivered"
+        );
+        let life =
+            history.lives(&node).into_iter().rfind(|it| number(&text(it.node)) == Some(item));
+        let created = life.map_or(Zxid::ZERO, |life| life.created());
         let noted = &mut locked(&program.run.notes.items).items[item];
         assert_eq!(noted.queue, queue, "an item is delivered from another queue");
         assert!(
@@ -187,17 +231,23 @@ impl<'a> Handout<'a> {
             "an item is delivered before it is due"
         );
         let state = State::Held;
-        let new = Delivered { asked, zxid: zxid.unwrap_or_default(), session, attempts, state };
-        if zxid.is_some() && !program.run.facts.is_deleted(&rooted(queue)) {
-            noted.deliveries.iter().for_each(|earlier| check_succession(program, earlier, &new));
+        let new =
+            Delivered { asked, zxid: history.last, session, node, claim, created, attempts, state };
+        for earlier in noted.deliveries.iter().filter(|earlier| earlier.created == created) {
+            if let Some(fault) = wrong_succession(program, earlier, &new) {
+                assert!(
+                    earlier.is_damaged(&program.run) || new.is_damaged(&program.run),
+                    "{fault}"
+                );
+            }
         }
         noted.deliveries.push(new);
-        Self { program, item, index: noted.deliveries.len() - 1, attempts }
+        Self { program: program.clone(), item, index: noted.deliveries.len() - 1, attempts }
     }
 
     /// Returns the path of the node that `ack_with` creates.
     pub(super) fn receipt(&self) -> String {
-        receipt(self.item, self.index)
+        receipt(&self.program.run, self.item, self.index)
     }
 
     pub(super) async fn ack(
@@ -206,7 +256,7 @@ impl<'a> Handout<'a> {
         call: impl Future<Output = Result<(), RecipeError>>,
     ) -> Effect {
         self.set(State::Acknowledged { effect: Effect::Unknown, has_receipt });
-        let effect = Effect::of(&self.program.recipe_call(call).await);
+        let effect = Effect::of(&self.call(call).await);
         self.set(State::Acknowledged { effect, has_receipt });
         effect
     }
@@ -220,7 +270,7 @@ impl<'a> Handout<'a> {
         let (least, most) = delay.map_or((self.backoff(), 2 * self.backoff()), |it| (it, it));
         let earliest = self.program.now() + least;
         self.set(State::Returned { earliest, latest: None });
-        self.set(match self.program.recipe_call(call).await {
+        self.set(match self.call(call).await {
             Ok(()) => State::Returned { earliest, latest: Some(self.program.now() + most) },
             Err(_) => State::Returned { earliest: Duration::ZERO, latest: None },
         });
@@ -230,6 +280,21 @@ impl<'a> Handout<'a> {
         let delay = if self.attempts > 1 { self.backoff() } else { Duration::ZERO };
         self.set(State::Returned { earliest: self.program.now() + delay, latest: None });
         drop(delivery);
+    }
+
+    /// Awaits a call of the delivery. It may fail if the item or its claim was deleted.
+    async fn call(
+        &self,
+        call: impl Future<Output = Result<(), RecipeError>>,
+    ) -> Result<(), Effect> {
+        let (run, begun) = (&self.program.run, self.program.begin());
+        self.program.call(call).await.ok_or(Effect::Unknown)?.map_err(|error| {
+            let delivered = &locked(&run.notes.items).items[self.item].deliveries[self.index];
+            match error.kind() == RecipeErrorKind::Lost && delivered.is_damaged(run) {
+                true => Effect::of_failure(error.outcome()),
+                false => begun.explain(&error),
+            }
+        })
     }
 
     /// Returns the shortest delay of `nack`.
@@ -242,25 +307,33 @@ impl<'a> Handout<'a> {
     }
 }
 
-/// Compares a delivery with one that a worker has got before. A delivery can arrive late, after its
-/// session has ended.
-fn check_succession(program: &Program, earlier: &Delivered, new: &Delivered) {
-    let Some(committed) = program.committed() else { return };
-    let is_alive = |it: &Delivered| it.session.is_some_and(|id| committed.has_session(id));
-    assert!(earlier.attempts != new.attempts, "two deliveries have the same number of attempts");
-    if earlier.attempts > new.attempts {
-        return assert!(!is_alive(new), "the attempts of an item have decreased");
-    }
+/// Returns what is wrong with a delivery after one that a worker has got before. A delivery can
+/// arrive late, after the servers have ended its session.
+fn wrong_succession(
+    program: &Program,
+    earlier: &Delivered,
+    new: &Delivered,
+) -> Option<&'static str> {
+    let (run, committed) = (&program.run, program.committed()?);
+    let is_alive = |it: &Delivered| committed.has_session(it.session);
     match earlier.state {
-        State::Held => assert!(!is_alive(earlier), "two workers have one item"),
-        State::Acknowledged { effect, .. } => {
-            assert!(effect != Effect::Done, "an item is delivered after its acknowledgement");
+        _ if earlier.attempts == new.attempts => {
+            Some("two deliveries have the same number of attempts")
         }
-        State::Returned { earliest, latest } => assert!(
-            program.now() + program.run.facts.clock_error() >= earliest
-                || latest.is_none() && !is_alive(earlier),
-            "an item is delivered during its delay"
-        ),
+        _ if earlier.attempts > new.attempts => {
+            is_alive(new).then_some("the attempts of an item have decreased")
+        }
+        State::Held => is_alive(earlier).then_some("two workers have one item"),
+        State::Acknowledged { effect, .. } => {
+            (effect == Effect::Done).then_some("an item is delivered after its acknowledgement")
+        }
+        State::Returned { earliest, latest } => {
+            let is_due = program.now() >= earliest
+                || latest.is_none() && !is_alive(earlier)
+                || run
+                    .excuses_if(Excuse::Clock, program.now() + run.facts.clock_error() >= earliest);
+            (!is_due).then_some("an item is delivered during its delay")
+        }
     }
 }
 
@@ -282,12 +355,17 @@ pub(super) fn number(text: &str) -> Option<usize> {
     text.split_once("item ")?.1.split_once(';')?.0.parse().ok()
 }
 
+/// Returns the path of the claims to an item, which is Curator's lock path.
+pub(super) fn claim_path(queue: &str, item: &str) -> String {
+    item.replacen(queue, &format!("{queue}-locks"), 1)
+}
+
 pub(super) fn id(item: usize) -> String {
     format!("id{}", item % 7)
 }
 
-pub(super) fn receipt(item: usize, delivery: usize) -> String {
-    format!("/receipt-{item}-{delivery}")
+pub(super) fn receipt(run: &Run, item: usize, delivery: usize) -> String {
+    format!("/receipt-{}-{item}-{delivery}", run.facts.era)
 }
 
 fn data(item: usize) -> String {

@@ -12,6 +12,8 @@ use znode_recipes::{
 };
 
 use super::ROOT;
+use super::excuses::Excuse;
+use super::handles::make;
 use super::holders::{Access, Grant, Hold};
 use super::locks::{Kind, MUTEX, nodes, release, use_guards};
 use super::program::Program;
@@ -22,14 +24,14 @@ const LATCH: &str = "/latch";
 const JOBS: [&str; 2] = ["/jobs/a", "/jobs/b"];
 
 pub(super) async fn latch(program: &Program) -> Option<()> {
-    let guard = program.lock_call(new_latch(program).lead()).await?;
+    let guard = program.lock_call(kept_latch(program).lead()).await?;
     use_guards(program, &[&guard], Kind::Lock).await;
-    outlast(program, &guard, new_latch(program).lead()).await;
+    outlast(program, &guard, kept_latch(program).lead()).await;
     release(program, nodes(program, [&guard]), guard.release()).await
 }
 
 pub(super) async fn candidacy(program: &Program) -> Option<()> {
-    let candidacy = new_latch(program).join();
+    let candidacy = kept_latch(program).join();
     for _ in 0..=program.below(2) {
         let token = program.lock_call(candidacy.until_leader()).await?;
         let grant = exclusive(format!("{ROOT}{LATCH}"), None, token);
@@ -57,10 +59,7 @@ pub(super) async fn candidacy(program: &Program) -> Option<()> {
 
 pub(super) async fn selector(program: &Program) -> Option<()> {
     let below = if program.run.swarm.shares_paths { MUTEX } else { "/selector" };
-    let selector = match program.habits.is_supervised {
-        true => LeaderSelector::supervised(&program.supervisor, program.path(below)),
-        false => LeaderSelector::new(&program.client(), program.path(below)),
-    };
+    let selector = make!(program, LeaderSelector(below));
     let selector = selector.with_options(program.lock_options());
     let work = |term: Term| async move {
         let hold = hold(program, format!("{ROOT}{below}"), &term);
@@ -85,10 +84,7 @@ pub(super) async fn cold_standby(program: &Program) -> Option<()> {
             _ = program.client().ensure_path(&program.path(job), Parents::Persistent).await;
         }
     };
-    let standby = match program.habits.is_supervised {
-        true => ColdStandby::supervised(&program.supervisor, program.path("/jobs")),
-        false => ColdStandby::new(&program.client(), program.path("/jobs")),
-    };
+    let standby = make!(program, ColdStandby("/jobs"));
     let standby = standby.with_options(program.lock_options());
     // The operator may delete the jobs, and then no instance would ever get one.
     let keep_jobs = async {
@@ -148,12 +144,8 @@ async fn use_part(program: &Program, part: Part) -> Option<()> {
     release(program, nodes(program, [part.guard()]), part.release()).await
 }
 
-fn new_latch(program: &Program) -> LeaderLatch {
-    let latch = match program.habits.is_supervised {
-        true => LeaderLatch::supervised(&program.supervisor, program.path(LATCH)),
-        false => LeaderLatch::new(&program.client(), program.path(LATCH)),
-    };
-    latch.with_options(program.lock_options())
+fn kept_latch(program: &Program) -> LeaderLatch {
+    program.kept(LATCH, || make!(program, LeaderLatch(LATCH)).with_options(program.lock_options()))
 }
 
 fn exclusive(lock: String, node: Option<String>, token: znode::Zxid) -> Grant {
@@ -185,22 +177,23 @@ async fn run_job(program: &Program, shift: Shift) -> ControlFlow<()> {
     let (job, run) = (program.absolute(shift.path()), &program.run);
     let hold = hold(program, format!("{job}/instances"), shift.term());
     let saved = run.holders.checkpoints.lock().unwrap().get(&job).copied();
-    if let Some((saved, started)) = saved
-        && hold.exists() == Some(true)
-        && !run.facts.is_rebuilt_since(started)
-        && !run.facts.is_deleted(&format!("{job}/checkpoint"))
-    {
+    if let Some((saved, since)) = saved.filter(|_| hold.exists() == Some(true)) {
         let found = shift.checkpoint().and_then(|data| data.try_into().ok());
-        assert!(found.map(u128::from_be_bytes) >= Some(saved), "{job} has lost a checkpoint");
+        assert!(
+            found.map(u128::from_be_bytes) >= Some(saved)
+                || run.excuses(Excuse::State, &format!("{job}/checkpoint"), since..),
+            "{job} has lost a checkpoint"
+        );
     }
     let flow = lead(program, &hold, shift.term()).await;
+    let seen = program.seen();
     let (time, existed) = (run.world.elapsed().as_millis(), hold.exists());
     if program.guarded_call(shift.save(time.to_be_bytes())).await.is_some() && program.is_current()
     {
         assert!(existed != Some(false), "a former instance of {job} has saved a checkpoint");
         let mut checkpoints = run.holders.checkpoints.lock().unwrap();
         let newest = checkpoints.entry(job).or_default();
-        *newest = (time, program.started).max(*newest);
+        *newest = (time, seen).max(*newest);
     }
     flow
 }

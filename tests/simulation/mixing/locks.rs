@@ -1,7 +1,7 @@
 //! How programs use locks and guards. Each function for a recipe uses it once, and returns `None`
 //! if a call has failed or was cancelled.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use znode::Zxid;
@@ -12,6 +12,8 @@ use znode_recipes::{
 use znode_tests::support::in_time;
 
 use super::ROOT;
+use super::excuses::Excuse;
+use super::handles::make;
 use super::holders::{Access, Grant, Hold};
 use super::program::Program;
 use super::progress::outlast;
@@ -22,19 +24,18 @@ pub(super) const MUTEX: &str = "/mutex";
 /// How the holders of the mutex with a lock-delay have ended.
 #[derive(Debug, Default)]
 pub(super) struct Endings {
-    /// The last holder, until it begins to release a lock that it still has: its token, and when
-    /// its program has started.
-    unreleased: Option<(Zxid, Duration)>,
-    /// The nodes of the holders whose release has succeeded.
-    released: BTreeSet<String>,
+    /// The token of the last holder, until it begins to release a lock that it still has.
+    unreleased: Option<Zxid>,
+    /// The nodes of the holders whose release has succeeded, each with a transaction before it.
+    released: BTreeMap<String, Zxid>,
 }
 
 pub(super) async fn mutex(program: &Program) -> Option<()> {
-    let mutex = new_mutex(program);
+    let mutex = kept_mutex(program);
     let guard = match program.patience() {
-        None => program.lock_call(mutex.lock()).await?,
+        None => program.acquire(mutex.lock()).await?,
         Some(Duration::ZERO) => program.lock_call(mutex.try_lock()).await??,
-        Some(limit) => program.lock_call(in_time(mutex.lock_within(limit))).await??,
+        Some(limit) => program.acquire(in_time(mutex.lock_within(limit))).await??,
     };
     use_guards(program, &[&guard], Kind::Lock).await;
     outlast(program, &guard, mutex.lock()).await;
@@ -46,15 +47,15 @@ pub(super) async fn read_write(program: &Program) -> Option<()> {
         Read(ReadGuard),
         Write(WriteGuard),
     }
-    let lock = new_read_write(program);
+    let lock = kept_read_write(program);
     let mut held = match (program.below(2) == 0, program.patience()) {
-        (true, None) => AnyGuard::Read(program.lock_call(lock.read()).await?),
+        (true, None) => AnyGuard::Read(program.acquire(lock.read()).await?),
         (true, Some(limit)) => {
-            AnyGuard::Read(program.lock_call(in_time(lock.read_within(limit))).await??)
+            AnyGuard::Read(program.acquire(in_time(lock.read_within(limit))).await??)
         }
-        (false, None) => AnyGuard::Write(program.lock_call(lock.write()).await?),
+        (false, None) => AnyGuard::Write(program.acquire(lock.write()).await?),
         (false, Some(limit)) => {
-            AnyGuard::Write(program.lock_call(in_time(lock.write_within(limit))).await??)
+            AnyGuard::Write(program.acquire(in_time(lock.write_within(limit))).await??)
         }
     };
     let mut kind = Kind::Lock;
@@ -84,18 +85,19 @@ pub(super) async fn read_write(program: &Program) -> Option<()> {
 }
 
 pub(super) async fn semaphore(program: &Program) -> Option<()> {
-    let (client, path) = (program.client(), program.path("/semaphore"));
     let limit = program.run.swarm.permits;
-    let semaphore = match program.sometimes(true) {
-        true => Semaphore::with_shared_limit(&client, path, program.path("/limit"), limit),
-        false => Semaphore::new(&client, path, limit),
-    };
-    let semaphore = semaphore.with_options(program.lock_options());
+    let semaphore = program.kept("/semaphore", || {
+        let semaphore = match program.sometimes(true) {
+            true => shared_semaphore(program, "/semaphore", "/limit", limit),
+            false => make!(program, Semaphore("/semaphore", limit)),
+        };
+        semaphore.with_options(program.lock_options())
+    });
     let count = 1 + u32::try_from(program.below(limit as usize)).unwrap();
     let permits = match program.patience() {
-        None => program.lock_call(semaphore.acquire_many(count)).await?,
+        None => program.acquire(semaphore.acquire_many(count)).await?,
         Some(Duration::ZERO) => program.lock_call(semaphore.try_acquire_many(count)).await??,
-        Some(limit) => program.lock_call(in_time(semaphore.acquire_within(count, limit))).await??,
+        Some(limit) => program.acquire(in_time(semaphore.acquire_within(count, limit))).await??,
     };
     assert_eq!(permits.len(), count as usize);
     use_guards(program, &permits.iter().collect::<Vec<_>>(), Kind::Permit(limit)).await;
@@ -103,35 +105,48 @@ pub(super) async fn semaphore(program: &Program) -> Option<()> {
 }
 
 pub(super) async fn multi(program: &Program) -> Option<()> {
-    let last = Mutex::new(&program.client(), program.path("/second-mutex"));
-    let locks = MultiLock::new().mutex(&last.with_options(program.lock_options()));
+    let last = make!(program, Mutex("/second-mutex"));
+    let last = last.with_options(program.lock_options());
+    // Programs name the locks in different orders.
+    let is_reversed = program.sometimes(true);
+    let locks = if is_reversed { MultiLock::new().mutex(&last) } else { MultiLock::new() };
     let locks = match program.below(3) {
-        0 => locks.read(&new_read_write(program)),
-        1 => locks.write(&new_read_write(program)),
-        _ => locks.mutex(&new_mutex(program)),
+        0 => locks.read(&kept_read_write(program)),
+        1 => locks.write(&kept_read_write(program)),
+        _ => locks.mutex(&kept_mutex(program)),
     };
+    let locks = if is_reversed { locks } else { locks.mutex(&last) };
     let guards = match program.patience() {
-        None => program.lock_call(locks.lock()).await?,
+        None => program.acquire(locks.lock()).await?,
         Some(Duration::ZERO) => program.lock_call(locks.try_lock()).await??,
-        Some(limit) => program.lock_call(in_time(locks.lock_within(limit))).await??,
+        Some(limit) => program.acquire(in_time(locks.lock_within(limit))).await??,
     };
+    assert_eq!(guards.iter().count(), 2, "a multi-lock lacks a lock");
     use_guards(program, &guards.iter().collect::<Vec<_>>(), Kind::Lock).await;
     release(program, nodes(program, guards.iter()), guards.release()).await
 }
 
-fn new_mutex(program: &Program) -> Mutex {
-    let mutex = Mutex::new(&program.client(), program.path(MUTEX));
-    let mutex = mutex.with_options(program.lock_options());
-    if program.run.swarm.has_lock_delay { mutex.with_lock_delay(SECOND / 2) } else { mutex }
+pub(super) fn shared_semaphore(
+    program: &Program,
+    below: &str,
+    limit: &str,
+    seed: u32,
+) -> Semaphore {
+    let limit = program.path(limit);
+    make!(program, Semaphore::with_shared_limit | supervised_with_shared_limit(below, limit, seed))
 }
 
-fn new_read_write(program: &Program) -> ReadWriteLock {
-    let path = program.path(if program.run.swarm.has_readers_at_the_mutex() {
-        MUTEX
-    } else {
-        "/read-write"
-    });
-    ReadWriteLock::new(&program.client(), path).with_options(program.lock_options())
+fn kept_mutex(program: &Program) -> Mutex {
+    program.kept(MUTEX, || {
+        let mutex = make!(program, Mutex(MUTEX)).with_options(program.lock_options());
+        if program.run.swarm.has_lock_delay { mutex.with_lock_delay(SECOND / 2) } else { mutex }
+    })
+}
+
+fn kept_read_write(program: &Program) -> ReadWriteLock {
+    let below = if program.run.swarm.has_readers_at_the_mutex() { MUTEX } else { "/read-write" };
+    program
+        .kept(below, || make!(program, ReadWriteLock(below)).with_options(program.lock_options()))
 }
 
 /// How a program has got its guards.
@@ -182,7 +197,7 @@ pub(super) async fn use_guards(program: &Program, guards: &[&Guard], kind: Kind)
     }
     if let Some((guard, _)) = delayed.filter(|(_, hold)| hold.exists() != Some(false)) {
         let unreleased = &mut program.run.holders.endings.lock().unwrap().unreleased;
-        unreleased.take_if(|(token, _)| *token == guard.token());
+        unreleased.take_if(|token| *token == guard.token());
     }
 }
 
@@ -200,29 +215,27 @@ fn hold<'a>(program: &'a Program, guard: &Guard, kind: Kind) -> Hold<'a> {
 
 /// Checks what a new holder is told about the one before.
 fn check_death(program: &Program, guard: &Guard, hold: &Hold<'_>) {
-    let (facts, exists) = (&program.run.facts, hold.exists());
+    let (run, exists) = (&program.run, hold.exists());
+    let tombstone = format!("{ROOT}{MUTEX}-tombstone");
     let mut endings = program.run.holders.endings.lock().unwrap();
     if exists != Some(true) {
         // This holder may have removed the record, or may do so.
         endings.unreleased.take_if(|_| exists.is_none());
         return;
     }
-    let before = endings.unreleased.replace((guard.token(), program.started));
+    let before = endings.unreleased.replace(guard.token());
     match guard.unclean_death() {
         Some(death) => {
             let name = death.holder().path().rsplit('/').next().unwrap();
-            let is_released = endings.released.contains(&format!("{ROOT}{MUTEX}/{name}"));
-            let is_restored = facts.is_rebuilt_since(Duration::ZERO);
-            // After a lost reply, `release` takes the operator's deletion for its own.
-            let is_deleted = facts.is_deleted(&format!("{ROOT}{MUTEX}/{name}"));
+            let node = format!("{ROOT}{MUTEX}/{name}");
+            let since = endings.released.get(&node);
             assert!(
-                !is_released || is_restored || is_deleted,
+                since.is_none_or(|since| run.excuses(Excuse::Release, &node, *since..)),
                 "an orderly release is reported as a death"
             );
         }
         None => assert!(
-            before.is_none_or(|(_, started)| facts.is_rebuilt_since(started))
-                || facts.is_deleted(&format!("{ROOT}{MUTEX}-tombstone")),
+            before.is_none_or(|token| run.excuses(Excuse::State, &tombstone, token..)),
             "the death of a holder with a lock-delay is not reported to the next one"
         ),
     }
@@ -244,10 +257,12 @@ pub(super) async fn release(
     if program.sometimes(program.habits.drops) {
         return None;
     }
+    let seen = program.seen();
     program.lock_call(release).await?;
     let committed = program.committed()?;
     let is_left = nodes.iter().any(|node| committed.node(node).is_some());
     assert!(!is_left, "a release has succeeded, but the node exists");
-    program.run.holders.endings.lock().unwrap().released.extend(nodes);
+    let released = nodes.into_iter().map(|node| (node, seen));
+    program.run.holders.endings.lock().unwrap().released.extend(released);
     Some(())
 }

@@ -9,7 +9,9 @@
 //! | [`swarm`] | what a seed draws |
 //! | [`program`] | a program with a supervisor, which uses its recipes concurrently |
 //! | [`operator`] | an operator who deletes several nodes of a lock together |
-//! | [`calls`] | how a program cancels calls, judges errors, and waits for handles to converge |
+//! | [`calls`], [`handles`] | how a program cancels calls, keeps handles, and waits for them to converge |
+//! | [`past`] | nodes that were made in advance, nested recipes, and reaped containers |
+//! | [`errors`], [`excuses`] | the causes that errors need, and the exceptions that the manual makes |
 //! | [`facts`], [`history`] | what the servers have committed, and which faults were injected |
 //! | [`views`] | access control lists and compression, for all recipes |
 //! | [`locks`], [`leaders`], [`holders`] | everything that has a guard, and its checks |
@@ -26,7 +28,10 @@ mod caches;
 mod calls;
 mod commits;
 mod counters;
+mod errors;
+mod excuses;
 mod facts;
+mod handles;
 mod history;
 mod holders;
 mod item_audit;
@@ -34,6 +39,7 @@ mod items;
 mod leaders;
 mod locks;
 mod operator;
+mod past;
 mod program;
 mod progress;
 mod queues;
@@ -44,7 +50,8 @@ mod transactions;
 mod views;
 mod watches;
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -52,7 +59,9 @@ use futures::future::try_join_all;
 use znode_testing::{Fault, World};
 
 use crate::{SECOND, assert_per_seed, seeds};
+use excuses::Excuse;
 use facts::Facts;
+use history::History;
 use holders::Holders;
 use swarm::Swarm;
 
@@ -68,6 +77,11 @@ const CALLS_END: Duration = Duration::from_secs(150);
 /// How often a program looks at something that it cannot await.
 const POLL: Duration = Duration::from_millis(250);
 
+/// The runs of a seed. If the ensemble is wiped or restored, the operator restarts the programs, and
+/// a new run begins.
+#[derive(Debug, Clone)]
+struct Runs(Arc<Mutex<Vec<Arc<Run>>>>);
+
 /// What all programs of a run share.
 #[derive(Debug)]
 struct Run {
@@ -76,6 +90,7 @@ struct Run {
     facts: Facts,
     holders: Holders,
     notes: Notes,
+    excused: Mutex<BTreeSet<Excuse>>,
 }
 
 /// What the programs have asked of each family of recipes, and what they were told.
@@ -90,32 +105,84 @@ struct Notes {
     transactions: Mutex<transactions::Notes>,
 }
 
-/// Returns how often the programs have used a recipe with success.
-async fn judge(world: World, swarm: Swarm) -> u64 {
-    let (facts, holders) = (Facts::new(world.clone()), Holders::default());
-    let run = Arc::new(Run { world, swarm, facts, holders, notes: Notes::default() });
-    let programs = 0..run.swarm.programs.len();
-    if run.swarm.has_outages {
-        programs
-            .clone()
-            .for_each(|client| drop(run.world.spawn(outages(run.world.clone(), client))));
+impl Runs {
+    /// Returns the run for a program that starts now.
+    fn present(&self) -> Arc<Run> {
+        let mut runs = locked(&self.0);
+        let last = runs.last().unwrap();
+        if !last.facts.is_current() && !last.swarm.ignores_restores {
+            let next = Run::new(&last.world, &last.swarm, last.notes.after_restore());
+            next.facts.inherit_deletions(&last.facts);
+            runs.push(next);
+        }
+        Arc::clone(runs.last().unwrap())
     }
-    let programs = programs.map(|number| run.world.spawn(program::run(Arc::clone(&run), number)));
+}
+
+impl Run {
+    fn new(world: &World, swarm: &Swarm, notes: Notes) -> Arc<Self> {
+        Arc::new(Self {
+            world: world.clone(),
+            swarm: swarm.clone(),
+            facts: Facts::new(world.clone()),
+            holders: Holders::default(),
+            notes,
+            excused: Mutex::default(),
+        })
+    }
+
+    /// Returns all committed writes, unless the programs have gone on after a restore.
+    fn history(&self) -> Option<Arc<History>> {
+        let is_outdated = self.swarm.ignores_restores && !self.facts.is_current();
+        (!self.excuses_if(Excuse::NoRestart, is_outdated)).then(|| self.facts.history())
+    }
+
+    fn audit(&self) {
+        let Some(history) = self.history() else { return };
+        views::audit(self, &history);
+        past::audit(self, &history);
+        barriers::audit(self, &history);
+        counters::audit(self, &history);
+        holders::audit(self, &history);
+        item_audit::audit(self, &history);
+        settings::audit(self, &history);
+        transactions::audit(self, &history);
+    }
+}
+
+impl Notes {
+    /// Returns the notes for the next run. The backup may or may not contain each earlier change.
+    fn after_restore(&self) -> Self {
+        Self {
+            commits: locked(&self.commits).after_restore().into(),
+            counters: locked(&self.counters).after_restore().into(),
+            items: locked(&self.items).after_restore().into(),
+            settings: locked(&self.settings).after_restore().into(),
+            transactions: locked(&self.transactions).after_restore().into(),
+            ..Self::default()
+        }
+    }
+}
+
+/// Returns how often the programs have used a recipe with success, and the excuses they needed.
+async fn judge(world: World, swarm: Swarm) -> (u64, BTreeSet<Excuse>) {
+    let runs = Runs(Arc::new(Mutex::new(vec![Run::new(&world, &swarm, Notes::default())])));
+    let programs = 0..swarm.programs.len();
+    if swarm.has_outages {
+        programs.clone().for_each(|client| drop(world.spawn(outages(world.clone(), client))));
+    }
+    let programs = programs.map(|number| world.spawn(program::run(runs.clone(), number)));
     let programs: Vec<_> = programs.collect();
-    if run.swarm.has_operator {
-        drop(run.world.spawn(operator::run(Arc::clone(&run))));
+    if swarm.has_operator {
+        drop(world.spawn(operator::run(runs.clone())));
     }
     let uses = try_join_all(programs).await.unwrap().into_iter().sum();
-    if let Some(history) = run.facts.history() {
-        views::audit(&run, &history);
-        barriers::audit(&run, &history);
-        counters::audit(&run, &history);
-        holders::audit(&run, &history);
-        item_audit::audit(&run, &history);
-        settings::audit(&run, &history);
-        transactions::audit(&run, &history);
+    let mut excused = BTreeSet::new();
+    for run in locked(&runs.0).iter() {
+        run.audit();
+        excused.append(&mut locked(&run.excused));
     }
-    uses
+    (uses, excused)
 }
 
 /// Disconnects a client again and again.
@@ -142,12 +209,18 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[test]
 fn any_mix_of_recipes_and_faults_keeps_the_promises_of_the_manual() {
     let uses = Cell::new(0);
+    let excused = RefCell::new(BTreeMap::<Excuse, u64>::new());
     seeds(|simulation| {
         let swarm = Swarm::draw(simulation.seed());
         let _shown = ShownOnFailure(&swarm);
         let simulation = simulation.cluster(swarm.cluster()).faults(swarm.faults.clone());
-        uses.set(uses.get() + simulation.run(|world| judge(world, swarm.clone())));
+        let (used, excuses) = simulation.run(|world| judge(world, swarm.clone()));
+        uses.set(uses.get() + used);
+        for excuse in excuses {
+            *excused.borrow_mut().entry(excuse).or_default() += 1;
+        }
     });
+    println!("seeds that have needed each excuse: {:?}", excused.borrow());
     assert_per_seed(uses.get(), 3.0, "uses of recipes");
 }
 

@@ -1,24 +1,23 @@
 //! An operator who deletes two neighbours in the queue of a lock, in one transaction. The faults of
 //! a simulation delete any node, so they seldom hit a client at the moment of its turn.
 
-use std::sync::Arc;
-
 use tokio::time::timeout;
 use znode::{Client, ConnectOptions, Op, Version, Zxid};
 
 use super::holders::sequence;
-use super::{FAULTS_END, ROOT, Run};
+use super::{FAULTS_END, ROOT, Run, Runs};
 use crate::SECOND;
 
 /// Runs until all faults are repaired. It must be spawned after the programs, so that their clients
 /// have the first numbers.
-pub(super) async fn run(run: Arc<Run>) {
+pub(super) async fn run(runs: Runs) {
+    let world = runs.present().world.clone();
     let deletions = async {
         let options = ConnectOptions::new().auth("digest", "mixed:secret");
-        let Ok(client) = run.world.connect_with(options).await else { return };
+        let Ok(client) = world.connect_with(options).await else { return };
         loop {
-            run.world.random_pause(2 * SECOND).await;
-            delete_neighbours(&run, &client).await;
+            world.random_pause(2 * SECOND).await;
+            delete_neighbours(&runs.present(), &client).await;
         }
     };
     _ = timeout(FAULTS_END, deletions).await;

@@ -2,20 +2,21 @@
 //! the end that nothing is left behind.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::time::{sleep, timeout};
-use znode::{Client, ConnectOptions, Parents, Supervisor};
+use znode::{Client, ConnectOptions, Parents, Supervisor, Zxid};
 use znode_recipes::{Layout, LockOptions};
 
 use super::facts::Committed;
+use super::handles::Handles;
 use super::history::History;
 use super::swarm::{Chroot, Habits, Recipe};
 use super::{
-    CALLS_END, POLL, ROOT, Run, WORK_ENDS, barriers, commits, counters, leaders, locked, locks,
-    progress, queues, registrations, rooted, settings, transactions, watches,
+    CALLS_END, POLL, ROOT, Run, Runs, WORK_ENDS, barriers, commits, counters, leaders, locked,
+    locks, past, progress, queues, registrations, rooted, settings, transactions, watches,
 };
 use crate::SECOND;
 
@@ -33,14 +34,18 @@ pub(super) struct Program {
     pub(super) supervisor: Supervisor,
     /// The same supervisor with only the chroot.
     pub(super) plain: Supervisor,
-    pub(super) started: Duration,
+    pub(super) handles: Arc<Mutex<Handles>>,
+    /// A time shortly before the present session was opened.
+    pub(super) opened: Arc<Mutex<Duration>>,
+    seen: Arc<Mutex<Zxid>>,
     uses: Arc<AtomicU64>,
 }
 
 /// Runs a program, and returns how often it has used a recipe with success. After the ensemble was
 /// wiped or restored, sessions may have nodes that they have deleted, so the program is restarted,
 /// or continues with only the recipes that follow data.
-pub(super) async fn run(run: Arc<Run>, number: usize) -> u64 {
+pub(super) async fn run(runs: Runs, number: usize) -> u64 {
+    let run = runs.present();
     let (world, habits) = (&run.world, &run.swarm.programs[number]);
     let options =
         ConnectOptions::new().session_timeout(habits.session_timeout).tick_time(run.swarm.tick);
@@ -52,11 +57,15 @@ pub(super) async fn run(run: Arc<Run>, number: usize) -> u64 {
         let started = world.elapsed();
         assert!(started < CALLS_END, "program {number} cannot start");
         let options = options.clone().seed(world.random_below(usize::MAX) as u64);
+        let run = runs.present();
+        let options = match run.swarm.ignores_restores {
+            true => options,
+            false => options.connector(world.connector_for_era(number)),
+        };
         let Ok(whole) = Supervisor::connect(options, &servers).await else {
             sleep(SECOND / 10).await; // virtual: the clock is paused
             continue;
         };
-        let (run, habits, uses) = (Arc::clone(&run), habits.clone(), Arc::clone(&uses));
         let root = if habits.chroot == Chroot::InConnectString { "/" } else { ROOT };
         let has_root = whole.client().ensure_path(root, Parents::Persistent).await.is_ok();
         let plain = if habits.chroot == Chroot::OfHandle {
@@ -65,9 +74,19 @@ pub(super) async fn run(run: Arc<Run>, number: usize) -> u64 {
             whole
         };
         let supervisor = run.swarm.views.main.of(&plain);
-        let program = Program { run, number, habits, supervisor, plain, started, uses };
+        let program = Program {
+            run,
+            number,
+            habits: habits.clone(),
+            supervisor,
+            plain,
+            handles: Arc::default(),
+            opened: Arc::new(Mutex::new(started)),
+            seen: Arc::default(),
+            uses: Arc::clone(&uses),
+        };
         let is_done = has_root && program.work().await;
-        _ = program.supervisor.close().await;
+        _ = timeout(POLL, program.supervisor.close()).await;
         if is_done {
             return program.uses.load(Relaxed);
         }
@@ -78,9 +97,17 @@ impl Program {
     /// Returns `false` if the program has to be restarted.
     async fn work(&self) -> bool {
         let (world, recipes) = (&self.run.world, &self.run.swarm.recipes);
+        past::make_in_advance(self).await;
         let tasks = recipes.iter().map(|recipe| world.spawn(self.clone().repeat(*recipe)));
         let tasks: Vec<_> = tasks.collect();
+        let mut alive = (self.supervisor.generation(), *locked(&self.opened));
         while world.elapsed() < WORK_ENDS && self.is_current() {
+            if self.supervisor.generation() != alive.0 {
+                *locked(&self.opened) = alive.1;
+            }
+            if !self.client().state().is_terminal() {
+                alive = (self.supervisor.generation(), self.now());
+            }
             sleep(SECOND).await; // virtual: the clock is paused
         }
         let is_current = self.is_current();
@@ -93,6 +120,7 @@ impl Program {
         for task in tasks {
             _ = task.await;
         }
+        locked(&self.handles).clear();
         if is_current {
             self.check_leftovers().await;
             let session = self.supervisor.client();
@@ -175,7 +203,17 @@ impl Program {
     /// Returns the client of the present session.
     pub(super) fn client(&self) -> Client {
         let client = self.supervisor.client();
-        if self.habits.has_request_deadline { client.with_deadline(SECOND / 2) } else { client }
+        match self.habits.request_deadline {
+            Some(limit) => client.with_deadline(limit),
+            None => client,
+        }
+    }
+
+    /// Returns the newest transaction that the program has seen, in any session.
+    pub(super) fn seen(&self) -> Zxid {
+        let mut seen = locked(&self.seen);
+        *seen = self.supervisor.client().last_zxid().max(*seen);
+        *seen
     }
 
     /// Returns the path by which this program knows a node, from the part after [`ROOT`].
@@ -208,7 +246,7 @@ impl Program {
     /// Returns whether the ensemble still has the history that this program has seen. Otherwise the
     /// manual promises nothing to the program.
     pub(super) fn is_current(&self) -> bool {
-        !self.run.facts.is_rebuilt_since(self.started)
+        self.run.facts.is_current()
     }
 
     /// Returns the committed state, if the program can be judged by it.
@@ -216,9 +254,9 @@ impl Program {
         self.is_current().then(|| self.run.facts.committed(self.supervisor.client().last_zxid()))?
     }
 
-    /// Returns all committed writes, unless the ensemble was wiped or restored.
-    pub(super) fn history(&self) -> Option<MutexGuard<'_, History>> {
-        self.run.facts.history()
+    /// Returns all committed writes, unless the program has gone on after a restore.
+    pub(super) fn history(&self) -> Option<Arc<History>> {
+        self.run.history()
     }
 
     pub(super) fn now(&self) -> Duration {

@@ -11,7 +11,7 @@ use znode_recipes::{Guard, LockError, LostReason, Mutex, Semaphore};
 use znode_testing::Fault;
 use znode_tests::support::in_time;
 
-use super::locks::{Kind, use_guards};
+use super::locks::{Kind, shared_semaphore, use_guards};
 use super::program::Program;
 use super::{FAULTS_END, POLL, locked, rooted};
 
@@ -67,9 +67,10 @@ pub(super) async fn rush(program: &Program) -> Option<()> {
 /// Uses a semaphore whose limit the holders change. A request above the last limit stays until all
 /// others have ended, because it must not block them.
 pub(super) async fn changing_limit(program: &Program) -> Option<()> {
-    let (path, limit) = (program.path("/changing"), program.path(LIMIT));
-    let semaphore = Semaphore::with_shared_limit(&program.client(), path, limit, LIMIT_MAX);
-    let semaphore = semaphore.with_options(program.lock_options());
+    let semaphore = program.kept(LIMIT, || {
+        shared_semaphore(program, "/changing", LIMIT, LIMIT_MAX)
+            .with_options(program.lock_options())
+    });
     let count = program.pick(&[1, 2, 2, 3, LIMIT_MAX]);
     let waiting = Waiting::new(program, count);
     let permits = tokio::select! {
@@ -86,7 +87,7 @@ async fn until_no_request_fits(program: &Program) {
     program.until_ending().await;
     loop {
         let node = program.committed().and_then(|committed| committed.node(&rooted(LIMIT)));
-        let limit = node.map_or(LIMIT_MAX, |node| u32::from(node.data.unwrap()[3]));
+        let limit = node.and_then(|node| node.data?.last().copied()).map_or(LIMIT_MAX, u32::from);
         if locked(&program.run.notes.progress).waiting.range(..=limit).all(|(_, it)| *it == 0) {
             return;
         }

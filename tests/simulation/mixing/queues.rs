@@ -10,15 +10,17 @@ use futures::{FutureExt, StreamExt};
 use tokio::time::sleep;
 use znode::{Client, CreateMode, Op, Zxid};
 use znode_recipes::{Delivery, Item, Queue, RecipeError, ShardedQueue, SimpleQueue};
+use znode_testing::Fault;
 
 use super::calls::{Effect, Stay};
 use super::facts::Committed;
+use super::handles::make;
 use super::history::{Life, counts};
 use super::items::{self, Asked, Batch, Handout};
 use super::program::Program;
 use super::swarm::Order;
 use super::views::{View, text};
-use super::{POLL, locked, rooted};
+use super::{FAULTS_END, POLL, locked, rooted};
 use crate::SECOND;
 
 pub(super) const QUEUE: &str = "/queue";
@@ -29,6 +31,8 @@ pub(super) const NEXT: &str = "/next";
 pub(super) const DEAD: &str = "/dead";
 
 pub(super) const SHARDS_MAX: usize = 3;
+/// The longest work on an item in a run with a burst.
+const QUICK_WORK_MAX: Duration = Duration::from_millis(10);
 
 #[derive(Debug, Clone)]
 enum Handle {
@@ -42,9 +46,10 @@ enum Taken {
     Data(Vec<u8>),
 }
 
-/// The handles of one use of a queue. They were all made in one session.
-struct Queues<'a> {
-    program: &'a Program,
+/// The handles of one use of a queue. Plain ones have the session of `client`.
+#[derive(Clone)]
+struct Queues {
+    program: Program,
     below: &'static str,
     client: Client,
     handle: Handle,
@@ -68,7 +73,7 @@ pub(super) async fn queue(program: &Program, below: &'static str) -> Option<()> 
             if workers == 0 {
                 return Stay::new(program, "no worker takes an item").end(is_empty).await;
             }
-            join_all((0..workers).map(|_| queues.work(&is_empty))).await;
+            join_all((0..workers).map(async |_| queues.for_worker().work(&is_empty).await)).await;
         };
         tokio::select! {
             biased;
@@ -82,20 +87,32 @@ pub(super) async fn queue(program: &Program, below: &'static str) -> Option<()> 
     }
 }
 
-impl<'a> Queues<'a> {
-    fn new(program: &'a Program, below: &'static str) -> Self {
-        let (client, path) = (program.client(), program.path(below));
-        let (options, views) = (program.run.swarm.queues, program.run.swarm.views);
-        let other =
-            |view: View, below| Queue::new(&view.explicit(&program.plain), program.path(below));
-        let dead = other(views.dead, DEAD);
+impl Queues {
+    fn new(program: &Program, below: &'static str) -> Self {
+        let handle = program.kept(below, || Self::handle(program, below));
+        let next = program.kept(NEXT, || Self::other(program, program.run.swarm.views.next, NEXT));
+        Self { program: program.clone(), below, client: program.client(), handle, next }
+    }
+
+    /// Returns a queue that gets its items from this one, and has its own view.
+    fn other(program: &Program, view: View, below: &str) -> Queue {
+        let mut viewer = program.clone();
+        viewer.supervisor = view.of(&program.plain);
+        make!(viewer, Queue(below))
+    }
+
+    fn handle(program: &Program, below: &str) -> Handle {
+        let options = program.run.swarm.queues;
+        let dead = Self::other(program, program.run.swarm.views.dead, DEAD);
         macro_rules! with_options {
             ($kind:ident) => {{
                 let queue = match options.order {
-                    Order::AsPut => $kind::new(&client, path),
-                    Order::ById => $kind::by_id(&client, path),
-                    Order::ByPriority => $kind::by_priority(&client, path),
-                    Order::Delayed => $kind::delayed(&client, path),
+                    Order::AsPut => make!(program, $kind(below)),
+                    Order::ById => make!(program, $kind::by_id | supervised_by_id(below)),
+                    Order::ByPriority => {
+                        make!(program, $kind::by_priority | supervised_by_priority(below))
+                    }
+                    Order::Delayed => make!(program, $kind::delayed | supervised_delayed(below)),
                 };
                 match options.attempts_max {
                     Some(attempts) => queue.with_dead_letters(&dead, attempts),
@@ -103,23 +120,31 @@ impl<'a> Queues<'a> {
                 }
             }};
         }
-        let handle = match (below, options.capacity) {
+        match (below, options.capacity) {
             (QUEUE, None) => Handle::Plain(with_options!(Queue)),
             (QUEUE, Some(items)) => Handle::Plain(with_options!(Queue).with_capacity(items)),
             (SHARDED, _) => {
                 let queue = with_options!(ShardedQueue).with_limit(3).with_shards_max(SHARDS_MAX);
                 Handle::Sharded(queue.with_check_interval(2 * SECOND))
             }
-            _ => Handle::Simple(SimpleQueue::new(&client, path).with_layout(program.layout())),
-        };
-        Self { program, below, client, handle, next: other(views.next, NEXT) }
+            _ => Handle::Simple(make!(program, SimpleQueue(below)).with_layout(program.layout())),
+        }
+    }
+
+    /// In kazoo's layout, the order of a simple queue is exact only between different handles.
+    fn for_worker(&self) -> Self {
+        match self.below == SIMPLE && self.program.run.swarm.has_kazoo_layout {
+            true => Self { handle: Self::handle(&self.program, SIMPLE), ..self.clone() },
+            false => self.clone(),
+        }
     }
 
     /// Puts items until the work ends, and never returns.
     async fn produce(&self) {
         while !self.program.is_ending() {
+            self.burst().await;
             match self.client.state().is_terminal() {
-                true => Self::new(self.program, self.below).put().await,
+                true => Self::new(&self.program, self.below).put().await,
                 false => self.put().await,
             }
             self.program.idle().await;
@@ -128,8 +153,27 @@ impl<'a> Queues<'a> {
         pending::<()>().await;
     }
 
+    /// Once in a run, puts items about as fast as a worker can take them.
+    async fn burst(&self) {
+        let Program { run, .. } = &self.program;
+        let is_due = run.swarm.queues.has_burst && self.program.now() > 2 * SECOND;
+        if is_due && locked(&run.notes.items).bursts.insert(self.below) {
+            for _ in 0..20 {
+                self.put_items(4).await;
+                run.world.random_pause(4 * QUICK_WORK_MAX).await;
+            }
+        }
+    }
+
+    async fn process(&self) {
+        match self.program.run.swarm.queues.has_burst {
+            true => self.program.run.world.random_pause(QUICK_WORK_MAX).await,
+            false => self.program.work_a_step().await,
+        }
+    }
+
     async fn put(&self) {
-        let program = self.program;
+        let program = &self.program;
         if program.run.swarm.queues.order == Order::ById
             && program.habits.drops
             && program.below(4) == 0
@@ -139,7 +183,11 @@ impl<'a> Queues<'a> {
         if program.habits.asks && program.below(4) == 0 {
             self.look().await;
         }
-        let count = 1 + program.below(program.habits.batch_max);
+        self.put_items(1 + program.below(program.habits.batch_max)).await;
+    }
+
+    async fn put_items(&self, count: usize) {
+        let program = &self.program;
         let (batch, mut items) = Batch::new(program, &self.client, self.below, count, None);
         let put = async {
             match (&self.handle, count) {
@@ -157,7 +205,7 @@ impl<'a> Queues<'a> {
 
     /// Checks that a read returns something that was true during the call.
     async fn look(&self) -> Option<()> {
-        let (program, since) = (self.program, self.client.last_zxid());
+        let (program, since) = (&self.program, self.client.last_zxid());
         let (count, first) = match &self.handle {
             Handle::Plain(queue) => {
                 (Some(program.recipe_call(queue.item_count()).await.ok()?), None)
@@ -173,13 +221,12 @@ impl<'a> Queues<'a> {
         let first = String::from_utf8(first?).unwrap();
         lives.sort_by_key(Life::created);
         let mut before = lives.iter().take_while(|life| text(life.node) != first);
-        let is_excused = program.run.facts.is_deleted(&rooted(self.below));
-        assert!(before.all(|life| life.deleted.is_some()) || is_excused, "peek skips an item");
+        assert!(before.all(|life| life.deleted.is_some()), "peek skips an item");
         Some(())
     }
 
     async fn remove(&self) {
-        let (program, id) = (self.program, items::id(self.program.below(100)));
+        let (program, id) = (&self.program, items::id(self.program.below(100)));
         let remove = match &self.handle {
             Handle::Plain(queue) => queue.remove(&id).left_future(),
             Handle::Sharded(queue) => queue.remove(&id).right_future(),
@@ -191,10 +238,12 @@ impl<'a> Queues<'a> {
 
     /// Takes items and works on them, until the program leaves or the session of the handle ends.
     async fn work(&self, is_empty: &(impl Fn(&Committed<'_>) -> bool + Sync)) {
-        let program = self.program;
+        let program = &self.program;
         let mut stay = Stay::new(program, "no worker takes an item");
         stay.client = self.client.clone();
-        let mut stream = stay.is_supervised.then(|| self.supervised());
+        let mut stream = program.habits.selects.then(|| self.stream());
+        // Dropping a handle ends its task.
+        let mut tasks = Vec::new();
         // A stream may begin to take an item before the call that returns this item.
         let mut asked = Asked::new(program, &stay.session());
         while !stay.has_ended() {
@@ -202,7 +251,9 @@ impl<'a> Queues<'a> {
             let take = async {
                 may_lose(1);
                 let taken = match &mut stream {
-                    Some(stream) => program.recipe_call(stream.next().map(Option::transpose)).await,
+                    Some(stream) => {
+                        program.recipe_call(self.select(stream).map(Option::transpose)).await
+                    }
                     None => program.recipe_call(self.take()).await,
                 };
                 may_lose(-i32::from(Effect::of(&taken) != Effect::Unknown));
@@ -210,19 +261,25 @@ impl<'a> Queues<'a> {
             };
             let taken = tokio::select! {
                 biased;
-                () = stay.end(is_empty) => return,
+                () = stay.end(is_empty) => break,
                 taken = take => taken,
             };
             match taken {
                 Ok(Some(Taken::Data(data))) => {
                     items::taken(program, &data);
-                    program.work_a_step().await;
+                    self.process().await;
                 }
                 Ok(Some(Taken::Delivery(delivery))) => {
                     let handout =
                         Handout::new(program, self.below, &delivery, asked, &stay.session());
-                    program.work_a_step().await;
-                    self.finish(*delivery, &handout).await;
+                    let finish = self.clone().finish(*delivery, handout);
+                    if program.habits.works_in_tasks || program.run.swarm.queues.has_burst {
+                        let (task, handle) = finish.remote_handle();
+                        drop(program.run.world.spawn(task));
+                        tasks.push(handle);
+                    } else {
+                        finish.await;
+                    }
                 }
                 Ok(None) | Err(_) => {
                     sleep(POLL).await; // virtual: the clock is paused
@@ -233,22 +290,40 @@ impl<'a> Queues<'a> {
             }
             asked = Asked::new(program, &stay.session());
         }
+        drop(stream);
+        join_all(tasks).await;
     }
 
-    /// The view of the queue has to hold, whatever the view of the supervisor is.
-    fn supervised(&self) -> BoxStream<'static, Result<Taken, RecipeError>> {
-        let supervisor = self.program.pick(&[&self.program.supervisor, &self.program.plain]);
+    fn stream(&self) -> BoxStream<'static, Result<Taken, RecipeError>> {
         let delivered = |it: Result<_, _>| it.map(Taken::delivery);
         match &self.handle {
-            Handle::Plain(queue) => queue.supervised_deliveries(supervisor).map(delivered).boxed(),
-            Handle::Sharded(queue) => {
-                queue.supervised_deliveries(supervisor).map(delivered).boxed()
-            }
+            Handle::Plain(queue) => queue.deliveries().map(delivered).boxed(),
+            Handle::Sharded(queue) => queue.deliveries().map(delivered).boxed(),
             Handle::Simple(queue) => {
                 // The stream may be dropped during a removal.
-                items::may_lose(self.program, self.below, 1);
-                queue.supervised_items(supervisor).map(|it| it.map(Taken::Data)).boxed()
+                items::may_lose(&self.program, self.below, 1);
+                queue.items().map(|it| it.map(Taken::Data)).boxed()
             }
+        }
+    }
+
+    /// Returns the next item of a stream. Other work wins the `select!` now and then, and meanwhile
+    /// the stream is not polled. The session may end during that work.
+    async fn select<T>(&self, stream: &mut BoxStream<'_, T>) -> Option<T> {
+        let (program, world) = (&self.program, &self.program.run.world);
+        loop {
+            tokio::select! {
+                biased;
+                item = stream.next() => return item,
+                () = world.random_pause(2 * QUICK_WORK_MAX), if program.now() < FAULTS_END => {}
+            }
+            if program.run.swarm.has_outages
+                && program.habits.work_max > POLL
+                && program.below(8) == 0
+            {
+                world.apply(Fault::Expire(program.number)).await;
+            }
+            program.work_a_step().await;
         }
     }
 
@@ -269,9 +344,10 @@ impl<'a> Queues<'a> {
         })
     }
 
-    /// Acknowledges or returns an item.
-    async fn finish(&self, delivery: Delivery, handout: &Handout<'_>) {
-        let (program, habits) = (self.program, &self.program.habits);
+    /// Works on an item, and acknowledges or returns it.
+    async fn finish(self, delivery: Delivery, handout: Handout) {
+        self.process().await;
+        let (program, habits) = (&self.program, &self.program.habits);
         if !program.is_ending() && program.fails() {
             let delay = Duration::from_millis(program.pick(&[0, 300, 300, 2_000]));
             return match program.below(4) {

@@ -8,6 +8,7 @@ use znode_recipes::{
 };
 
 use super::POLL;
+use super::handles::make;
 use super::program::Program;
 use super::views::text;
 use crate::SECOND;
@@ -16,10 +17,7 @@ use crate::SECOND;
 const CHANGED: &str = "changed";
 
 pub(super) async fn group(program: &Program) -> Option<()> {
-    let group = match program.habits.is_supervised {
-        true => Group::supervised(&program.supervisor, program.path("/group")),
-        false => Group::new(&program.client(), program.path("/group")),
-    };
+    let group = make!(program, Group("/group"));
     let group = group.with_layout(program.layout());
     let member = program.call(group.join(&new_id(program), "")).await?.ok()?;
     let has_payload = program.layout() != Layout::Kazoo;
@@ -58,10 +56,7 @@ pub(super) async fn ttl_node(program: &Program) -> Option<()> {
 }
 
 pub(super) async fn discovery(program: &Program) -> Option<()> {
-    let discovery = match program.habits.is_supervised {
-        true => Discovery::supervised(&program.supervisor, program.path("/services")),
-        false => Discovery::new(&program.client(), program.path("/services")),
-    };
+    let discovery = make!(program, Discovery("/services"));
     let kind = [ServiceType::Dynamic, ServiceType::Static][program.below(2)];
     let mut instance = ServiceInstance::new("billing", new_id(program)).with_service_type(kind);
     // The default is the real time, which would make runs differ.

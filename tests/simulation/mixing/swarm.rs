@@ -93,6 +93,8 @@ pub(super) struct QueueOptions {
     pub(super) attempts_max: Option<u32>,
     /// Whether only the first program takes items, in one task.
     pub(super) has_one_worker: bool,
+    /// Whether items also come in a burst, and work on them takes only a few round trips.
+    pub(super) has_burst: bool,
 }
 
 /// What all programs of a run have to agree on.
@@ -101,7 +103,14 @@ pub(super) struct Swarm {
     servers: u64,
     pub(super) tick: Duration,
     /// Whether the servers refuse requests that have to wait for others.
-    is_throttled: bool,
+    pub(super) is_throttled: bool,
+    /// How often the servers look for empty containers.
+    container_checks: Duration,
+    pub(super) has_nodes_in_advance: bool,
+    /// Whether programs use locks below the nodes of numbers and values.
+    pub(super) has_nested_locks: bool,
+    /// Whether the id of a finished two-phase commit is used again.
+    pub(super) reuses_ids: bool,
     pub(super) faults: Faults,
     /// Whether the clients often lose their connections, for less than a session timeout.
     pub(super) has_outages: bool,
@@ -129,7 +138,7 @@ pub(super) struct Swarm {
 pub(super) struct Habits {
     pub(super) session_timeout: Duration,
     pub(super) chroot: Chroot,
-    pub(super) has_request_deadline: bool,
+    pub(super) request_deadline: Option<Duration>,
     pub(super) is_supervised: bool,
     pub(super) is_strict: bool,
     pub(super) has_grace: bool,
@@ -152,6 +161,12 @@ pub(super) struct Habits {
     pub(super) failures: usize,
     /// The most items that it puts in one call.
     pub(super) batch_max: usize,
+    /// Makes a new handle instead of using the one that it has.
+    pub(super) replaces_handles: bool,
+    /// Takes the next item while other tasks work on the previous ones, and acknowledge them.
+    pub(super) works_in_tasks: bool,
+    /// Takes items from a stream, in a `select!` with other work.
+    pub(super) selects: bool,
 }
 
 impl Recipe {
@@ -202,6 +217,11 @@ impl Swarm {
             has_outages: random.once_in(2),
             // The pauses after throttled requests are longer than a rush.
             is_throttled: has_only_locks && !recipes.contains(&Recipe::Rush) && random.once_in(2),
+            ignores_restores: recipes.iter().any(|it| it.is_follower()) && random.once_in(2),
+            container_checks: Duration::from_millis(*random.pick(&[100, 700, 60_000])),
+            has_nodes_in_advance: random.once_in(3),
+            has_nested_locks: random.once_in(2),
+            reuses_ids: random.once_in(2),
             recipes,
             programs,
             has_kazoo_layout: random.once_in(3),
@@ -219,8 +239,8 @@ impl Swarm {
                 capacity: random.once_in(4).then(|| *random.pick(&[1, 4])),
                 attempts_max: random.once_in(3).then(|| *random.pick(&[1, 2, 4])),
                 has_one_worker: random.once_in(2),
+                has_burst: random.once_in(2),
             },
-            ignores_restores: random.once_in(2),
             has_witness: random.once_in(2),
             edits_once_in: *random.pick(&[1, 3, 6]),
             has_operator: random.once_in(3),
@@ -239,6 +259,7 @@ impl Swarm {
 
     pub(super) fn cluster(&self) -> ClusterSpec {
         let each = InstanceSpec::new().tick(self.tick).like_apache();
+        let each = each.container_checks(self.container_checks);
         let each = match self.is_throttled {
             true => each.request_throttle(1).throttled_op_wait(Duration::from_millis(1)),
             false => each,
@@ -252,7 +273,7 @@ impl Habits {
         Self {
             session_timeout: *random.pick(&[2, 3, 6]) * SECOND,
             chroot: *random.pick(&[Chroot::None, Chroot::InConnectString, Chroot::OfHandle]),
-            has_request_deadline: random.once_in(4),
+            request_deadline: random.once_in(4).then_some(SECOND / 2),
             is_supervised: random.once_in(2),
             is_strict: random.once_in(3),
             has_grace: random.once_in(4),
@@ -267,6 +288,9 @@ impl Habits {
             keeps_lost_guards: random.once_in(2),
             failures: *random.pick(&[0, 3, 9]),
             batch_max: *random.pick(&[1, 1, 5]),
+            replaces_handles: random.once_in(2),
+            works_in_tasks: random.once_in(2),
+            selects: random.once_in(2),
         }
     }
 }

@@ -4,6 +4,7 @@
 use znode::{ErrorKind, Parents, TransactionContext, Zxid};
 
 use super::calls::Effect;
+use super::excuses::Excuse;
 use super::history::History;
 use super::program::Program;
 use super::views::text;
@@ -20,10 +21,20 @@ pub(super) struct Notes(Vec<Call>);
 struct Call {
     /// The newest transaction that the client had seen before the call.
     since: Zxid,
+    /// A transaction after the call.
+    ended: Zxid,
     reads: Vec<&'static str>,
     writes: Vec<&'static str>,
     /// The data that the last attempt has read.
     result: Result<Vec<Option<String>>, Effect>,
+}
+
+impl Notes {
+    pub(super) fn after_restore(&self) -> Self {
+        let unknown =
+            |call: &Call| Call { writes: Vec::new(), result: Err(Effect::Unknown), ..call.clone() };
+        Self(self.0.iter().map(unknown).collect())
+    }
 }
 
 impl Call {
@@ -37,10 +48,18 @@ impl Call {
 
 pub(super) async fn transact(program: &Program) -> Option<()> {
     let (client, parent) = (program.client(), program.path(PARENT));
+    let before = program.seen();
     client.ensure_path(&parent, Parents::Persistent).await.ok()?;
     let some = || CELLS.into_iter().filter(|_| program.below(2) == 0).collect();
     let since = client.last_zxid();
-    let call = Call { since, reads: some(), writes: some(), result: Err(Effect::Unknown) };
+    let begun = program.begin();
+    let call = Call {
+        since,
+        ended: Zxid(i64::MAX),
+        reads: some(),
+        writes: some(),
+        result: Err(Effect::Unknown),
+    };
     let notes = &program.run.notes.transactions;
     let index = locked(notes).0.len();
     locked(notes).0.push(call.clone());
@@ -70,12 +89,12 @@ pub(super) async fn transact(program: &Program) -> Option<()> {
         _ => program.call(client.transact_proven(&parent, body)).await?,
     };
     program.count_use();
+    locked(notes).0[index].ended = Zxid(client.last_zxid().0 + 1);
     locked(notes).0[index].result = result.map_err(|error| {
-        use ErrorKind::{Conflict, ConnectionLoss, Timeout};
-        let is_explained = matches!(error.kind(), Conflict | ConnectionLoss | Timeout)
-            || error.is_session_over()
-            || program.history().is_none()
-            || program.run.facts.is_deleted(&rooted(PARENT));
+        let is_raced = CELLS.iter().any(|cell| begun.is_written(&rooted(cell)));
+        let is_explained = error.kind() == ErrorKind::Conflict && is_raced
+            || begun.has_cause(&error)
+            || program.run.excuses(Excuse::Error, &format!("{}*", rooted(PARENT)), before..);
         assert!(is_explained, "no fault explains this error: {error}");
         Effect::of_failure(error.outcome())
     });
@@ -95,11 +114,7 @@ pub(super) fn audit(run: &Run, history: &History) {
         if !call.writes.is_empty() {
             Effect::of(&call.result).check(commits.len(), "a transaction");
         }
-        // A version does not show that the operator has deleted a node.
         let Ok(found) = &call.result else { continue };
-        if run.facts.is_deleted(&rooted(PARENT)) {
-            continue;
-        }
         let has_read_at = |zxid| {
             let states = call.reads.iter().map(|cell| history.at(&rooted(cell), zxid).map(text));
             states.eq(found.iter().cloned())
@@ -115,6 +130,11 @@ pub(super) fn audit(run: &Run, history: &History) {
                 later.chain([call.since]).any(has_read_at)
             }
         };
-        assert!(is_serial, "a transaction was committed on other data than it has read");
+        let span = call.since..*commits.first().unwrap_or(&call.ended);
+        let is_deleted = |cell: &&str| run.excuses(Excuse::Transact, &rooted(cell), span.clone());
+        assert!(
+            is_serial || call.reads.iter().any(is_deleted),
+            "a transaction was committed on other data than it has read"
+        );
     }
 }

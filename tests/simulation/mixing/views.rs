@@ -4,7 +4,7 @@
 use std::io::Read;
 
 use flate2::read::GzDecoder;
-use znode::{Acl, Client, Supervisor};
+use znode::{Acl, Supervisor};
 use znode_testing::NodeView;
 
 use super::history::History;
@@ -29,13 +29,6 @@ impl View {
     pub(super) fn of(self, plain: &Supervisor) -> Supervisor {
         let view = if self.is_compressed { plain.with_compression() } else { plain.clone() };
         if self.is_private { view.with_default_acl(vec![Acl::creator_all()]) } else { view }
-    }
-
-    /// Returns a client that sets both parts of this view, so that a supervised stream of another
-    /// queue does not fill them in. The default list would count as unset.
-    pub(super) fn explicit(self, plain: &Supervisor) -> Client {
-        let open = plain.without_compression().with_default_acl(vec![Acl::open(), Acl::open()]);
-        self.of(&open).client()
     }
 
     /// Returns what a client with this view reads; `None` if it cannot decompress the data.

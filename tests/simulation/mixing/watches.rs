@@ -161,7 +161,7 @@ async fn watch_once(program: &Program, stay: &mut Stay<'_>, below: &str) -> Opti
         program.idle().await;
         let is_changed = watched(client.exists(&path).await.ok()?) != watched(first);
         let Some(event) = at_once(&mut watcher) else {
-            let is_excused = !program.is_current();
+            let is_excused = program.history().is_none();
             assert!(!is_changed || is_excused, "a read shows a change before its watch reports it");
             continue;
         };
