@@ -11,8 +11,7 @@ use znode::{Client, ConnectOptions, HostPort, Version};
 use znode_recipes::{Guard, LockOptions, Mutex};
 use znode_testing::{ClusterSpec, Fault, Faults, InstanceSpec, World};
 
-use crate::contenders::now;
-use crate::{SECOND, seeds};
+use crate::{SECOND, now, seeds};
 
 const LOCK: &str = "/locks/one";
 const TICK: Duration = Duration::from_secs(2);

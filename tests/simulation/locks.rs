@@ -11,7 +11,7 @@ use znode::{Client, ConnectOptions, CreateMode, State, Version, Zxid};
 use znode_recipes::{LeaderLatch, LeaderSelector, Mutex, Term};
 use znode_testing::{Faults, World};
 
-use crate::contenders::simulation;
+use crate::with_short_tick;
 
 const SECOND: Duration = Duration::from_secs(1);
 const LOCK: &str = "/locks/one";
@@ -114,7 +114,7 @@ fn a_mutex_never_has_two_holders() {
     let (mut uses, mut living) = (0, 0);
     for seed in 1..=crate::seed_count() {
         let faults = Faults::random().until(20 * SECOND).without_expiry();
-        let (used, live) = simulation(seed).faults(faults).run(|world| async move {
+        let (used, live) = with_short_tick(seed).faults(faults).run(|world| async move {
             let resource = Resource::default();
             let contenders = (0..4).map(|who| contend(world.clone(), resource.clone(), who));
             let contenders = contenders.map(|contender| world.spawn(contender)).collect();
@@ -151,7 +151,7 @@ async fn naive(world: World, resource: Resource, who: usize) {
 #[test]
 fn simulation_finds_two_holders_of_a_naive_lock() {
     let found = (1..=20).find_map(|seed| {
-        let simulation = simulation(seed).faults(Faults::random().until(20 * SECOND));
+        let simulation = with_short_tick(seed).faults(Faults::random().until(20 * SECOND));
         let run = simulation.try_run(|world| async move {
             let resource = Resource::default();
             for who in 0..4 {
@@ -197,7 +197,7 @@ fn an_election_never_has_two_leaders() {
     let (mut terms, mut living) = (0, 0);
     for seed in 1..=crate::seed_count() {
         let faults = Faults::random().until(20 * SECOND).without_expiry();
-        let (led, live) = simulation(seed).faults(faults).run(|world| async move {
+        let (led, live) = with_short_tick(seed).faults(faults).run(|world| async move {
             let resource = Resource::default();
             let candidates = (0..4).map(|who| take_part(world.clone(), resource.clone(), who));
             let candidates = candidates.map(|candidate| world.spawn(candidate)).collect();

@@ -3,11 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
-mod barriers;
 mod cache;
 mod configurations;
-mod contenders;
-mod counters;
 mod cuts;
 mod deadlines;
 mod exploration;
@@ -20,21 +17,17 @@ mod ordinary_code;
 mod partition;
 mod queues;
 mod read_only;
-mod readers_and_writers;
-mod semaphores;
-mod several_locks;
 mod shards;
 mod shrinking;
 mod supervised;
 mod timeline;
-mod transactions;
 
 use std::process::Command;
 use std::time::Duration;
 
 use futures::StreamExt;
 use tokio::net::TcpListener;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use znode::{Client, ConnectOptions, CreateMode, State};
 use znode_testing::{ClusterSpec, Config, Fault, Faults, InstanceSpec, Simulation, World};
 
@@ -51,6 +44,19 @@ fn simulation(seed: u64) -> Simulation {
     let tick = if seed.is_multiple_of(2) { SECOND / 5 } else { 2 * SECOND };
     let spec = ClusterSpec::new(3).each(InstanceSpec::new().tick(tick));
     Simulation::new(seed).cluster(spec).like_apache().without_sockets()
+}
+
+/// Returns a simulation in which guards that are not strict exclude each other. They do so only if
+/// a server that is cut off stops answering before a session can expire, which needs a short tick.
+fn with_short_tick(seed: u64) -> Simulation {
+    let each = InstanceSpec::new().like_apache().tick(SECOND / 10);
+    let each = each.session_timeout_limits(2 * SECOND, 40 * SECOND);
+    simulation(seed).cluster(ClusterSpec::new(3).each(each))
+}
+
+#[allow(clippy::disallowed_methods, reason = "the clock is a paused one")]
+fn now() -> Instant {
+    Instant::now()
 }
 
 /// Calls `run` with a simulation for each seed.

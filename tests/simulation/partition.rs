@@ -12,8 +12,7 @@ use znode::{Client, ConnectOptions, CreateMode, Parents, State, Supervisor, Vers
 use znode_recipes::{Division, Part, Partitioner, Share};
 use znode_testing::{ClusterSpec, Fault, Faults, World};
 
-use crate::SECOND;
-use crate::contenders::simulation;
+use crate::{SECOND, with_short_tick};
 
 const PARTS: [&str; 5] = ["a", "b", "c", "d", "e"];
 const DIVISIONS: [Division; 2] = [Division::RoundRobin, Division::Stable];
@@ -152,7 +151,7 @@ fn no_part_ever_has_two_owners() {
     for seed in 1..=crate::seed_count() {
         let division = DIVISIONS[usize::try_from(seed % 2).unwrap()];
         let faults = Faults::random().until(20 * SECOND).without_expiry();
-        uses += simulation(seed).faults(faults).run(|world| async move {
+        uses += with_short_tick(seed).faults(faults).run(|world| async move {
             let table = Table::default();
             let member = |who| take_part(world.clone(), table.clone(), who, division, 20 * SECOND);
             let members: Vec<_> = (0..4).map(|who| world.spawn(member(who))).collect();
@@ -202,7 +201,7 @@ fn supervised_members_regain_all_parts_after_lost_sessions() {
     let mut uses = 0;
     for seed in 1..=crate::seed_count() {
         let faults = Faults::random().until(20 * SECOND).without_expiry();
-        uses += simulation(seed).faults(faults).run(|world| async move {
+        uses += with_short_tick(seed).faults(faults).run(|world| async move {
             let (table, end) = (Table::default(), 40 * SECOND);
             let member = |who| outlive_sessions(world.clone(), table.clone(), who, end);
             let members: Vec<_> = (0..3).map(|who| world.spawn(member(who))).collect();
@@ -224,7 +223,7 @@ fn supervised_members_regain_all_parts_after_lost_sessions() {
 #[test]
 fn no_member_gets_a_part_while_a_disconnected_member_uses_the_part() {
     for seed in 1..=10 {
-        simulation(seed).cluster(ClusterSpec::new(3)).run(|world| async move {
+        with_short_tick(seed).cluster(ClusterSpec::new(3)).run(|world| async move {
             let table = Table::default();
             let (first, second) = (connect(&world).await.unwrap(), connect(&world).await.unwrap());
             let joining = |client: &Client, id: &'static str| {
@@ -252,7 +251,7 @@ fn no_member_gets_a_part_while_a_disconnected_member_uses_the_part() {
 /// The parts are divided again only after the members have not changed for a while.
 #[test]
 fn short_absence_of_a_member_does_not_change_the_division_of_parts() {
-    simulation(1).run(|world| async move {
+    with_short_tick(1).run(|world| async move {
         let (client, other) = (world.connect().await.unwrap(), world.connect().await.unwrap());
         let settling = 10 * SECOND;
         let joining = |client: &Client, id| {
@@ -290,7 +289,7 @@ fn short_absence_of_a_member_does_not_change_the_division_of_parts() {
 /// A member that crashes and restarts all the time changes the list of members again and again.
 #[test]
 fn parts_are_divided_even_if_the_list_of_members_never_settles() {
-    simulation(1).run(|world| async move {
+    with_short_tick(1).run(|world| async move {
         let (client, other) = (world.connect().await.unwrap(), world.connect().await.unwrap());
         other.ensure_path("/tables/party", Parents::Persistent).await.unwrap();
         let restarting = world.spawn(async move {

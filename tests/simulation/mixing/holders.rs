@@ -15,7 +15,7 @@ use super::facts::Committed;
 use super::history::{History, Life};
 use super::program::Program;
 use super::{Run, locked};
-use crate::contenders::now;
+use crate::now;
 
 /// The text before the sequence number in the name of a contender.
 const EXCLUSIVE_MARKERS: [&str; 4] = ["lock-", "__lock__", "latch-", "__WRIT__"];
