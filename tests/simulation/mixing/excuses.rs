@@ -32,6 +32,8 @@ pub(super) enum Excuse {
     State,
     /// The same sentence: "and calls that use the node can fail".
     Error,
+    /// `docs/recipes.md`: the anchor of a value does not help "if the container had no child yet".
+    NewContainer,
     /// `docs/locks.md`: the deadline does not hold if an operator "ends the session".
     Expiry,
     /// `docs/queues.md`: if the leader's clock is set, "running delays become shorter or longer by

@@ -50,10 +50,16 @@ pub(super) async fn read_write(program: &Program) -> Option<()> {
     let lock = kept_read_write(program);
     let mut held = match (program.below(2) == 0, program.patience()) {
         (true, None) => AnyGuard::Read(program.acquire(lock.read()).await?),
+        (true, Some(Duration::ZERO)) => {
+            AnyGuard::Read(program.lock_call(in_time(lock.read_within(Duration::ZERO))).await??)
+        }
         (true, Some(limit)) => {
             AnyGuard::Read(program.acquire(in_time(lock.read_within(limit))).await??)
         }
         (false, None) => AnyGuard::Write(program.acquire(lock.write()).await?),
+        (false, Some(Duration::ZERO)) => {
+            AnyGuard::Write(program.lock_call(in_time(lock.write_within(Duration::ZERO))).await??)
+        }
         (false, Some(limit)) => {
             AnyGuard::Write(program.acquire(in_time(lock.write_within(limit))).await??)
         }

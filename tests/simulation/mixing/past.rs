@@ -3,10 +3,11 @@
 
 use znode::Parents;
 use znode_recipes::Mutex;
+use znode_testing::NodeView;
 
 use super::excuses::Excuse;
 use super::handles::make;
-use super::history::History;
+use super::history::{History, Life};
 use super::locks::{Kind, nodes, release, use_guards};
 use super::program::Program;
 use super::swarm::Recipe;
@@ -48,11 +49,19 @@ pub(super) fn audit(run: &Run, history: &History) {
             assert!(
                 node.stat.data_length == 0
                     || pair[1].is_forced
-                    || run.excuses(Excuse::State, &format!("{}/*", node.path), life),
+                    || run.excuses(Excuse::State, &format!("{}/*", node.path), life)
+                    || run.excuses_if(Excuse::NewContainer, was_childless(history, node)),
                 "{below} was reaped with its value"
             );
         }
     }
+}
+
+/// Returns whether the first child of a node was the witness of a writer.
+fn was_childless(history: &History, node: &NodeView) -> bool {
+    let mut children = history.children(&node.path);
+    children.retain(|child| child.created() >= node.stat.czxid);
+    children.into_iter().min_by_key(Life::created).is_some_and(|it| it.name().ends_with("-witness"))
 }
 
 /// Returns the nodes of a recipe that may exist before its first use.
