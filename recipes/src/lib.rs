@@ -208,7 +208,7 @@ pub use partition::{
 };
 pub use queue::{Deliveries, Delivery, Item, Queue, ShardedQueue, SimpleQueue};
 // A type alias would get a warning from the compiler, but variants cannot be imported through it.
-#[deprecated(note = "use `TransactionRole`")]
+#[deprecated(since = "0.1.0", note = "use `TransactionRole`")]
 #[doc(no_inline)]
 pub use transaction::TransactionRole as Party;
 pub use transaction::{

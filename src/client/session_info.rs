@@ -201,7 +201,7 @@ impl Client {
     }
 
     /// The former name of [`session_valid_until`](Self::session_valid_until).
-    #[deprecated(note = "use `session_valid_until`")]
+    #[deprecated(since = "0.1.0", note = "use `session_valid_until`")]
     pub fn assured_until(&self) -> Instant {
         self.session_valid_until()
     }

@@ -58,7 +58,7 @@ pub struct HostListUpdater {
 }
 
 /// The former name of [`HostListUpdater`].
-#[deprecated(note = "use `HostListUpdater`")]
+#[deprecated(since = "0.1.0", note = "use `HostListUpdater`")]
 pub type Follower = HostListUpdater;
 
 /// # The list of servers

@@ -159,7 +159,7 @@ impl Client {
 
 impl Client {
     /// The former name of [`retry_idempotent`](Self::retry_idempotent).
-    #[deprecated(note = "use `retry_idempotent`")]
+    #[deprecated(since = "0.1.0", note = "use `retry_idempotent`")]
     pub async fn until_answered<T, F>(&self, op: impl FnMut() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -168,7 +168,7 @@ impl Client {
     }
 
     /// The former name of [`retry_idempotent_write`](Self::retry_idempotent_write).
-    #[deprecated(note = "use `retry_idempotent_write`")]
+    #[deprecated(since = "0.1.0", note = "use `retry_idempotent_write`")]
     pub async fn until_written<T, F>(&self, op: impl FnMut() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,

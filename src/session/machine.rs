@@ -277,7 +277,7 @@ impl<R> Session<R> {
     }
 
     /// The former name of [`valid_until`](Self::valid_until).
-    #[deprecated(note = "use `valid_until`")]
+    #[deprecated(since = "0.1.0", note = "use `valid_until`")]
     pub fn assured_until(&self) -> Moment {
         self.valid_until()
     }

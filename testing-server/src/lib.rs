@@ -71,13 +71,13 @@ mod testing;
 #[doc(hidden)]
 pub use crate::core::admin::text::timestamp;
 // A trait cannot have an alias, so the compiler does not warn of this name.
-#[deprecated(note = "use `AuthScheme`")]
+#[deprecated(since = "0.1.0", note = "use `AuthScheme`")]
 #[doc(no_inline)]
 pub use crate::AuthScheme as Scheme;
 pub use crate::core::auth::{AuthScheme, Identity};
 pub use crate::core::server_version::ServerVersion;
 // A type alias would get a warning from the compiler, but variants cannot be imported through it.
-#[deprecated(note = "use `ServerVersion`")]
+#[deprecated(since = "0.1.0", note = "use `ServerVersion`")]
 #[doc(no_inline)]
 pub use crate::ServerVersion as Release;
 #[cfg(feature = "simulation")]

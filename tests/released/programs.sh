@@ -112,6 +112,7 @@ compile() {
         printf '[workspace]\nmembers = ["examples", "tests", "%s"]\n' "$third"
         sed -n '/^resolver/,/^\[workspace\.lints/p' "$old/Cargo.toml" | sed -e '$d' \
             -e '/^futures =/s/"std"/"std", "async-await"/' \
+            -e '/^znode/s/"=0\.1\.[0-9]*"/"0.1"/' \
             -e "s#path = \"\\.\"#path = \"$ROOT\"#" \
             -e "s#path = \"\\(recipes\\|testing-server[a-z/]*\\)\"#path = \"$ROOT/\\1\"#"
         # Deprecated names must go on working, so warnings about them are no fault.

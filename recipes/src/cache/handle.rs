@@ -263,7 +263,7 @@ impl Cache {
     }
 
     /// The former name of [`unreadable_paths`](Self::unreadable_paths).
-    #[deprecated(note = "use `unreadable_paths`")]
+    #[deprecated(since = "0.1.0", note = "use `unreadable_paths`")]
     pub fn hidden(&self) -> Vec<Arc<str>> {
         self.unreadable_paths()
     }

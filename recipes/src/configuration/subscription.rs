@@ -39,7 +39,7 @@ pub struct PublishedSettings<T> {
 }
 
 /// The former name of [`PublishedSettings`].
-#[deprecated(note = "use `PublishedSettings`")]
+#[deprecated(since = "0.1.0", note = "use `PublishedSettings`")]
 pub type Release<T> = PublishedSettings<T>;
 
 /// The settings of a member, and a stream of their changes; see

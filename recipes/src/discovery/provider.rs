@@ -131,7 +131,7 @@ impl Provider {
     }
 
     /// The former name of [`with_down_instance_policy`](Self::with_down_instance_policy).
-    #[deprecated(note = "use `with_down_instance_policy`")]
+    #[deprecated(since = "0.1.0", note = "use `with_down_instance_policy`")]
     pub fn with_rest(self, errors: u32, time: Duration) -> Result<Self, RecipeError> {
         self.with_down_instance_policy(errors, time)
     }

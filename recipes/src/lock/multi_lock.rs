@@ -190,7 +190,7 @@ impl MultiLock {
     ///
     /// # Cancel safety
     /// As [`lock`](Self::lock).
-    #[deprecated(note = "use `lock_within`, whose timeout is an error and cannot be overlooked")]
+    #[deprecated(since = "0.1.1", note = "use `lock_within`, whose timeout is an error")]
     pub fn lock_timeout(
         &self,
         limit: Duration,

@@ -227,7 +227,7 @@ impl Mutex {
     ///
     /// # Cancel safety
     /// As [`lock`](Self::lock).
-    #[deprecated(note = "use `lock_within`, whose timeout is an error and cannot be overlooked")]
+    #[deprecated(since = "0.1.1", note = "use `lock_within`, whose timeout is an error")]
     pub fn lock_timeout(
         &self,
         limit: Duration,

@@ -195,7 +195,7 @@ impl ReadWriteLock {
     ///
     /// # Cancel safety
     /// As [`read`](Self::read).
-    #[deprecated(note = "use `read_within`, whose timeout is an error and cannot be overlooked")]
+    #[deprecated(since = "0.1.1", note = "use `read_within`, whose timeout is an error")]
     pub fn read_timeout(
         &self,
         limit: Duration,
@@ -234,7 +234,7 @@ impl ReadWriteLock {
     ///
     /// # Cancel safety
     /// As [`write`](Self::write).
-    #[deprecated(note = "use `write_within`, whose timeout is an error and cannot be overlooked")]
+    #[deprecated(since = "0.1.1", note = "use `write_within`, whose timeout is an error")]
     pub fn write_timeout(
         &self,
         limit: Duration,

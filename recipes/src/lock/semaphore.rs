@@ -263,7 +263,7 @@ impl Semaphore {
     ///
     /// # Cancel safety
     /// As [`acquire`](Self::acquire).
-    #[deprecated(note = "use `acquire_within`, whose timeout is an error and cannot be overlooked")]
+    #[deprecated(since = "0.1.1", note = "use `acquire_within`, whose timeout is an error")]
     pub fn acquire_timeout(
         &self,
         count: u32,

@@ -89,7 +89,10 @@ pub fn runtime() -> io::Result<Runtime> {
 ///
 /// # Errors
 /// As [`runtime`].
-#[deprecated(note = "`start_paused` must be `true` or `false`; any other value has no effect")]
+#[deprecated(
+    since = "0.1.0",
+    note = "`start_paused` must be `true` or `false`; any other value has no effect"
+)]
 pub fn runtime_without_pause() -> io::Result<Runtime> {
     runtime()
 }
