@@ -234,7 +234,7 @@ impl MultiLock {
                         && error.kind() == LockErrorKind::LockLost
                         && !wait.is_over(client.runtime()) =>
                 {
-                    pauses.next(&client).await
+                    pauses.next(&client).await;
                 }
                 taken => break taken,
             }
