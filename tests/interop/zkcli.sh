@@ -44,7 +44,9 @@ cli() {
         -e '/^$/d' -e '/^WATCHER::$/d' "$out.raw" >"$out.masked"
     local apart='^(WatchedEvent |(ip|digest|sasl|x509|super): )'
     grep -vE "$apart" "$out.masked" >"$out"
-    grep '^WatchedEvent' "$out.masked" >>"$out"
+    # At the close, a race between the client's threads decides whether it also reports Disconnected.
+    grep '^WatchedEvent' "$out.masked" |
+        sed -zE 's/WatchedEvent state:Disconnected[^\n]*\n(WatchedEvent state:Closed)/\1/' >>"$out"
     grep -E "$apart" "$out.masked" | grep -v '^WatchedEvent' | sort >>"$out" || true
 }
 
