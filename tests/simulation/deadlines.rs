@@ -5,9 +5,9 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use znode::Random;
-use znode::{Client, ConnectOptions, HostPort, Version};
+use znode::{Client, ConnectOptions, CreateMode, HostPort, Version};
 use znode_recipes::{Guard, LockOptions, Mutex};
 use znode_testing::{ClusterSpec, Fault, Faults, InstanceSpec, World};
 
@@ -51,9 +51,14 @@ async fn connect(world: &World, server: u64, timeout: Duration) -> Client {
     world.connect_with(options).await.unwrap()
 }
 
-/// Uses the lock now and then, until it is lost or the time is over.
-async fn work(world: &World, client: &Client, guard: &Guard) {
-    while guard.deadline().is_some() && world.elapsed() < HOLDING_ENDS {
+/// Uses the lock now and then, until it is lost or the time is over. Returns the latest deadline
+/// that the guard has reported.
+async fn work(world: &World, client: &Client, guard: &Guard) -> Option<Instant> {
+    let mut reported = None;
+    while let Some(deadline) = guard.deadline()
+        && world.elapsed() < HOLDING_ENDS
+    {
+        reported = reported.max(Some(deadline));
         world.random_pause(client.session_timeout()).await;
         match world.random_below(4) {
             0 => _ = guard.renew().await,
@@ -62,6 +67,7 @@ async fn work(world: &World, client: &Client, guard: &Guard) {
             _ => {}
         }
     }
+    reported
 }
 
 /// Checks that the next client gets the lock only after the deadline of the holder. Returns whether
@@ -69,6 +75,7 @@ async fn work(world: &World, client: &Client, guard: &Guard) {
 async fn check_deadline(world: World, server: u64, timeout: Duration) -> bool {
     let holder = connect(&world, server, timeout).await;
     let next = connect(&world, world.cluster().leader().await, 20 * TICK).await;
+    holder.create("/alive", "", CreateMode::Ephemeral).await.unwrap();
     let is_strict = world.random_below(2) == 0;
     // The clocks of a simulated world do not differ.
     let options = LockOptions::new().clock_drift(0);
@@ -87,10 +94,10 @@ async fn check_deadline(world: World, server: u64, timeout: Duration) -> bool {
                 "the deadline is {:?} too late",
                 deadline.unwrap() - now()
             );
-            now()
+            (now(), next.retry_idempotent(|| next.exists("/alive")).await.unwrap().is_some())
         }
     });
-    work(&world, &holder, &guard).await;
+    let reported = work(&world, &holder, &guard).await;
     world.after_faults().await;
     sleep(10 * TICK).await; // virtual: the clock is paused
     if !next.is_finished() {
@@ -98,7 +105,12 @@ async fn check_deadline(world: World, server: u64, timeout: Duration) -> bool {
         next.await.unwrap();
         return false;
     }
-    let granted = next.await.unwrap();
+    let (granted, was_session_alive) = next.await.unwrap();
+    assert!(reported <= Some(granted), "the lock was granted before a reported deadline");
+    if was_session_alive {
+        assert!(is_strict, "only a strict guard deletes its node when it is overdue");
+        return false;
+    }
     // The session has ended. A delayed reply can have extended the deadline after the other client
     // got the lock.
     let until = holder.session_valid_until();

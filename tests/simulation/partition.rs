@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use tokio::time::sleep;
 use znode::{Client, ConnectOptions, CreateMode, Parents, State, Supervisor, Version, Zxid};
-use znode_recipes::{Division, Part, Partitioner, Share};
+use znode_recipes::{Division, LockOptions, Part, Partitioner, Share};
 use znode_testing::{ClusterSpec, Fault, Faults, World};
 
 use crate::{SECOND, with_short_tick};
@@ -87,7 +87,9 @@ async fn take_part(world: World, table: Table, who: usize, division: Division, e
     while world.elapsed() < end {
         let Some(client) = connect(&world).await else { continue };
         while client.state() != State::Expired && world.elapsed() < end {
-            let tables = tables(&client, division, SECOND / 10);
+            // A plain guard trusts a server that answers a ping and then stops.
+            let strict = LockOptions::new().strict();
+            let tables = tables(&client, division, SECOND / 10).with_options(strict);
             let Ok(mut share) = tables.join(&who.to_string()).await else {
                 world.random_pause(SECOND / 4).await;
                 continue;

@@ -304,12 +304,17 @@ async fn decide_together(client: Client, other: Client, vote: Vote) -> Result<()
         let proposal = transactions.propose("one", ["ours", "theirs"], "").await?;
         Ok::<_, RecipeError>(proposal.outcome().await?.is_committed())
     };
-    // The other participant gives up if the transaction was never proposed.
-    let theirs = tokio::time::timeout(10 * SECOND, take_part(&other, "theirs", Vote::Yes));
-    let ours = take_part(&client, "ours", vote);
-    let (outcome, ours, theirs) = tokio::join!(proposal, ours, theirs);
-    let (outcome, ours) = (outcome?, ours?);
-    let theirs = theirs.expect("it was proposed")?;
+    let ours = async {
+        let (outcome, ours) = tokio::join!(proposal, take_part(&client, "ours", vote));
+        if outcome.is_err() || ours.is_err() {
+            // The other participant gets time to finish, if the transaction was proposed.
+            sleep(10 * SECOND).await; // virtual: the clock is paused
+        }
+        Ok::<_, Failure>((outcome?, ours?))
+    };
+    let theirs = take_part(&other, "theirs", Vote::Yes).map(Ok);
+    let ((outcome, ours), theirs) = tokio::try_join!(ours, theirs)?;
+    let theirs = theirs?;
     assert_eq!([outcome, ours, theirs], [vote == Vote::Yes; 3]);
     Ok(())
 }
