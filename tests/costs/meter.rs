@@ -101,7 +101,7 @@ impl Meter {
         clients
     }
 
-    /// Returns the cost of a job. Nodes and tasks are counted at growing intervals, and at its end.
+    /// Returns the cost of a job. Nodes and tasks are counted while it runs, and at its end.
     pub(crate) async fn measure(&self, job: impl Future) -> Cost {
         let mut output = None;
         self.measure_boxed(Box::pin(async { output = Some(job.await) })).await
@@ -116,8 +116,11 @@ impl Meter {
     async fn measure_boxed(&self, mut job: LocalBoxFuture<'_, ()>) -> Cost {
         let before = self.totals().await;
         let mut cost = Cost::default();
-        let mut interval = MILLISECOND;
+        let started = self.world.elapsed();
         loop {
+            // A short job is counted in each round trip, and a long one at growing intervals.
+            let late = self.world.elapsed().saturating_sub(started + 50 * MILLISECOND);
+            let interval = MILLISECOND.max(late / 2);
             let is_done = timeout(interval, &mut job).await.is_ok();
             let now = self.totals().await;
             cost = Cost {
@@ -129,7 +132,6 @@ impl Meter {
             if is_done {
                 return cost;
             }
-            interval += interval / 2;
         }
     }
 
