@@ -85,25 +85,34 @@ async fn main() -> Result<(), Error> {
 /// Stays in the group until it gets the command to leave, or until its session ends. Returns how
 /// many commands it has carried out.
 async fn take_part(client: Client, who: &str, timeline: Timeline) -> Result<usize, Error> {
-    let membership = Group::new(&client, "/members").join(who, "idle").await?;
-    let commands = Queue::new(&client, format!("/commands/{who}"));
     let mut done = 0;
+    match carry_out_commands(&client, who, timeline, &mut done).await {
+        // Any call can be the one that finds the session ended.
+        Err(error) if error.downcast_ref().is_some_and(RecipeError::is_session_over) => {
+            timeline.say(who, "has lost its session, and stops");
+        }
+        result => result?,
+    }
+    Ok(done)
+}
+
+async fn carry_out_commands(
+    client: &Client,
+    who: &str,
+    timeline: Timeline,
+    done: &mut usize,
+) -> Result<(), Error> {
+    let membership = Group::new(client, "/members").join(who, "idle").await?;
+    let commands = Queue::new(client, format!("/commands/{who}"));
     loop {
-        let command = match commands.take().await {
-            Ok(command) => command,
-            Err(error) if error.is_session_over() => {
-                timeline.say(who, "has lost its session, and stops");
-                return Ok(done);
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let command = commands.take().await?;
         let text = String::from_utf8(command.data().to_vec())?;
-        done += 1;
+        *done += 1;
         let Some(("work", steps)) = text.split_once(' ') else {
             command.ack().await?;
             timeline.say(who, "leaves");
             membership.leave().await?;
-            return Ok(done);
+            return Ok(());
         };
         let steps: usize = steps.parse()?;
         for step in 1..=steps {
