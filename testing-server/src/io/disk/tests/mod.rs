@@ -7,6 +7,7 @@ mod logs;
 mod snapshots;
 
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -17,12 +18,12 @@ use tokio::time::timeout;
 use znode::proto::{Version, Zxid};
 use znode::{Client, ConnectOptions, CreateMode};
 
-use super::DiskOptions;
 use super::directory::{Kind, file, files, folder};
 use super::history::epoch_of;
 use super::load::{Loaded, load};
 use super::lock::{DirectoryInUse, DirectoryLock};
 use super::storage::Files;
+use super::{Disk, DiskOptions};
 use crate::core::log::txn_log::{LogReader, Next, put_entry, put_mark};
 use crate::core::settings::Settings;
 use crate::{DataFiles, InstanceSpec, TestingServer};
@@ -72,14 +73,31 @@ async fn create(client: &Client, path: &str) {
     client.create(path, b"data", CreateMode::Persistent).await.unwrap();
 }
 
+/// Creates `/n0` and so on, with as many snapshots on a busy machine as on an idle one.
+async fn create_nodes(server: &TestingServer, client: &Client, numbers: Range<u32>) {
+    for number in numbers {
+        create(client, &format!("/n{number}")).await;
+        snapshot_ends(server).await;
+    }
+}
+
+/// Waits while a snapshot is being written. Until then, the server begins no other one.
+async fn snapshot_ends(server: &TestingServer) {
+    let is_saving = || server.shared().lock().disk.as_ref().is_some_and(Disk::is_saving);
+    let ended = async {
+        while is_saving() {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(Duration::from_secs(60), ended).await.expect("the snapshot must end");
+}
+
 /// Returns the directory of a server that has created some nodes and was stopped.
 async fn written(nodes: u32) -> Dir {
     let dir = Dir::new();
     let server = dir.start().await;
     let client = server.connect().await.unwrap();
-    for i in 0..nodes {
-        create(&client, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &client, 0..nodes).await;
     server.stop().await;
     dir
 }
@@ -148,9 +166,7 @@ async fn session_ids_are_not_reused_after_a_restart() {
     let closed = server.connect().await.unwrap();
     let number = closed.session_id();
     closed.close().await.unwrap();
-    for i in 0..30 {
-        create(&client, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &client, 0..30).await;
     server.restart().await.unwrap();
     assert_ne!(server.connect().await.unwrap().session_id(), number);
 }
@@ -178,9 +194,7 @@ async fn old_files_are_deleted_at_the_purge_interval() {
     let dir = Dir::new();
     let server = TestingServer::start_with(dir.spec().snap_count(20)).await.unwrap();
     let client = server.connect().await.unwrap();
-    for i in 0..200 {
-        create(&client, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &client, 0..200).await;
     server.stop().await;
     assert!(dir.files(Kind::Snapshot).len() > 5);
     let spec = |interval| {
@@ -197,17 +211,13 @@ async fn old_files_are_deleted_at_the_purge_interval() {
     let server = TestingServer::start_with(spec(3_600_000)).await.unwrap();
     settled().await;
     let client = server.connect().await.unwrap();
-    for i in 200..300 {
-        create(&client, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &client, 200..300).await;
     server.stop().await;
     assert!(dir.files(Kind::Snapshot).len() > 5);
     // Old files are deleted at the start, and every 10 ms after that.
     let server = TestingServer::start_with(spec(10)).await.unwrap();
     let client = server.connect().await.unwrap();
-    for i in 300..400 {
-        create(&client, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &client, 300..400).await;
     settled().await;
     server.stop().await;
     assert_eq!(dir.load().unwrap().replica.tree.len(), 404);
@@ -227,9 +237,7 @@ async fn metrics_report_syncs_snapshots_and_open_files() {
     let dir = Dir::new();
     let server = TestingServer::start_with(dir.spec().snap_count(20)).await.unwrap();
     let client = server.connect().await.unwrap();
-    for i in 0..40 {
-        create(&client, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &client, 0..40).await;
     let figure = async |name: &str| -> i64 {
         let answer = word(&server, "mntr").await;
         let value = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('\t'));

@@ -1,5 +1,7 @@
 //! Tests of snapshots: when they are taken, which one is loaded, and when they are deleted.
 
+use std::sync::Arc;
+
 use super::super::history::{replace, truncate};
 use super::*;
 
@@ -9,9 +11,7 @@ async fn old_snapshots_and_logs_are_deleted() {
     let spec = dir.spec().snap_count(20).snapshots_kept(3);
     let server = TestingServer::start_with(spec).await.unwrap();
     let client = server.connect().await.unwrap();
-    for i in 0..400 {
-        create(&client, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &client, 0..400).await;
     server.stop().await;
     let snapshots = dir.files(Kind::Snapshot);
     assert_eq!(snapshots.len(), 3, "{snapshots:?}");
@@ -32,9 +32,7 @@ async fn previous_snapshot_is_used_if_the_newest_snapshot_is_damaged() {
     let spec = dir.spec().snap_count(10);
     let server = TestingServer::start_with(spec).await.unwrap();
     let client = server.connect().await.unwrap();
-    for i in 0..40 {
-        create(&client, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &client, 0..40).await;
     server.stop().await;
     let newest = dir.files(Kind::Snapshot).pop().unwrap().1;
     let mut bytes = fs::read(&newest).unwrap();
@@ -96,9 +94,7 @@ async fn snapshots_are_read_with_and_without_compression() {
     let spec = dir.spec().snap_count(20).compress_snapshots(true);
     let server = TestingServer::start_with(spec).await.unwrap();
     let client = server.connect().await.unwrap();
-    for i in 0..100 {
-        create(&client, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &client, 0..100).await;
     server.stop().await;
     let snapshots = dir.files(Kind::Snapshot);
     assert!(snapshots.len() > 3);
@@ -106,9 +102,7 @@ async fn snapshots_are_read_with_and_without_compression() {
     let server = TestingServer::start_with(dir.spec().snap_count(20)).await.unwrap();
     assert_eq!(server.znode_count().await, 104);
     let client = server.connect().await.unwrap();
-    for i in 100..140 {
-        create(&client, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &client, 100..140).await;
     server.stop().await;
     // If a snapshot is damaged, the previous one is used, whether it is compressed or not.
     for (_, path) in dir.files(Kind::Snapshot).into_iter().skip(1).rev() {
@@ -125,9 +119,7 @@ async fn incomplete_snapshots_do_not_replace_complete_snapshots() {
     let spec = || dir.spec().snap_count(20).snapshots_kept(3).compress_snapshots(true);
     let server = TestingServer::start_with(spec()).await.unwrap();
     let client = server.connect().await.unwrap();
-    for i in 0..100 {
-        create(&client, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &client, 0..100).await;
     server.stop().await;
     let before = dir.files(Kind::Snapshot);
     for (_, path) in &before[1..] {
@@ -136,9 +128,7 @@ async fn incomplete_snapshots_do_not_replace_complete_snapshots() {
     }
     let server = TestingServer::start_with(spec()).await.unwrap();
     let client = server.connect().await.unwrap();
-    for i in 100..115 {
-        create(&client, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &client, 100..115).await;
     server.stop().await;
     // The only complete snapshot from before is still needed.
     let left = dir.files(Kind::Snapshot);
@@ -188,16 +178,12 @@ async fn long_log_triggers_a_snapshot() {
     let server = TestingServer::start_with(spec).await.unwrap();
     let client = server.connect().await.unwrap();
     client.create("/a", b"", CreateMode::Persistent).await.unwrap();
-    // On a busy machine, a slow snapshot delays the next one, so the number of writes varies.
-    let mut snapshots = Vec::new();
-    for _ in 0..5000 {
+    for _ in 0..40 {
         client.set_data("/a", [7; 4000], Version::ANY).await.unwrap();
-        snapshots = dir.files(Kind::Snapshot);
-        if snapshots.len() >= 3 {
-            break;
-        }
+        snapshot_ends(&server).await;
     }
     server.stop().await;
+    let snapshots = dir.files(Kind::Snapshot);
     let [(Zxid::ZERO, _), (first, _), (second, _), ..] = snapshots[..] else {
         panic!("too few snapshots: {snapshots:?}");
     };
@@ -207,16 +193,18 @@ async fn long_log_triggers_a_snapshot() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_under_load_are_consistent() {
     let dir = Dir::new();
-    let server = TestingServer::start_with(dir.spec().snap_count(100)).await.unwrap();
+    let server = Arc::new(TestingServer::start_with(dir.spec().snap_count(100)).await.unwrap());
     let first = server.connect().await.unwrap();
-    for i in 0..300 {
-        create(&first, &format!("/n{i}")).await;
-    }
+    create_nodes(&server, &first, 0..300).await;
     let mut writers = tokio::task::JoinSet::new();
     for writer in 0..4 {
         let client = server.connect().await.unwrap();
+        let server = Arc::clone(&server);
         writers.spawn(async move {
             for i in 0..250 {
+                if i % 60 == 0 {
+                    snapshot_ends(&server).await;
+                }
                 let path = format!("/n{}", (i * 7 + writer * 13) % 300);
                 client.set_data(&path, vec![7; i], Version::ANY).await.unwrap();
                 let path = format!("/w{writer}-{}", i / 2);
