@@ -1,6 +1,10 @@
 //! Callers in another runtime than that of their client: one that is idle, has no timers, or has
 //! another time.
 
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Context;
+use std::thread;
 use std::time::Duration;
 
 use futures::executor::block_on;
@@ -83,10 +87,16 @@ fn limit_on_a_plain_thread_follows_the_paused_clock_of_the_client() {
         paused().block_on(async {
             let server = TestingServer::start().await.unwrap();
             let client = server.connect().await.unwrap();
-            let (done, taken) = tokio::sync::oneshot::channel();
             let queue = Queue::new(&client, "/jobs");
-            std::thread::spawn(move || drop(done.send(block_on(queue.take_timeout(4 * GUARD)))));
-            assert!(taken.await.unwrap().unwrap().is_none());
+            let mut take = pin!(queue.take_timeout(4 * GUARD));
+            // The runtime waits for each poll. Otherwise its clock could skip a session timeout
+            // while the thread is interrupted in the middle of waking the session's task.
+            let taken = poll_fn(|cx| {
+                let waker = cx.waker();
+                let poll = || take.as_mut().poll(&mut Context::from_waker(waker));
+                thread::scope(|scope| scope.spawn(poll).join().unwrap())
+            });
+            assert!(taken.await.unwrap().is_none());
         });
     });
 }
