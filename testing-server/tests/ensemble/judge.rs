@@ -9,26 +9,30 @@ use znode::{Acl, Client, Error, ErrorKind, SessionId, Stat};
 
 use crate::false_alarms::{MISMATCH, is_harmless};
 use crate::load::{Fate, Load, ROOT, Writer, retry_lost};
-use crate::processes::{Ensemble, soon, until};
+use crate::processes::{Ensemble, Member, soon, until};
 use crate::words;
 
 /// The data, stat and access control list of a node.
 type NodeContent = (Bytes, Stat, Vec<Acl>);
 
+type Tree = BTreeMap<String, NodeContent>;
+
 /// How many nodes are read at once.
 const ASKED_MAX: usize = 1000;
+/// How often the trees are read if they keep changing.
+const READINGS_MAX: usize = 100;
 
 /// Returns the answer, or the default value if this client has no permission to read the node.
 /// Other test suites have left such nodes. The digests of the trees cover them, too.
-fn if_readable<T: Default>(answer: Result<T, Error>) -> T {
+fn if_readable<T: Default>(answer: Result<T, Error>) -> Result<T, Error> {
     match answer {
-        Err(error) if error.kind() == ErrorKind::NoAuth => T::default(),
-        answer => answer.unwrap(),
+        Err(error) if error.kind() == ErrorKind::NoAuth => Ok(T::default()),
+        answer => answer,
     }
 }
 
 /// Returns all nodes of a server, after a `sync`.
-async fn tree(client: &Client) -> BTreeMap<String, NodeContent> {
+async fn tree(client: &Client) -> Result<Tree, Error> {
     retry_lost(async || client.sync("/").await).await;
     let mut nodes = BTreeMap::new();
     let mut paths = VecDeque::from(["/".to_owned()]);
@@ -41,7 +45,8 @@ async fn tree(client: &Client) -> BTreeMap<String, NodeContent> {
             async { (if_readable(data.await), if_readable(acl.await), if_readable(children.await)) }
         });
         let replies = soon(join_all(asked)).await;
-        for (path, ((data, mut stat), (acl, _), children)) in level.into_iter().zip(replies) {
+        for (path, (data, acl, children)) in level.into_iter().zip(replies) {
+            let ((data, mut stat), (acl, _), children) = (data?, acl?, children?);
             if path == "/zookeeper/config" {
                 // Each server writes this node itself, at a different time.
                 stat.mtime = 0;
@@ -51,7 +56,28 @@ async fn tree(client: &Client) -> BTreeMap<String, NodeContent> {
             nodes.insert(path, (data, stat, acl));
         }
     }
-    nodes
+    Ok(nodes)
+}
+
+/// Returns the trees of all servers at the same zxid. The leader deletes empty containers and
+/// expired nodes by itself, so the trees can change although no client writes.
+async fn trees(ensemble: &Ensemble) -> Vec<Tree> {
+    let clients = join_all(ensemble.members.iter().map(Member::connect)).await;
+    let zxid = async || {
+        retry_lost(async || clients[0].sync("/").await).await;
+        clients[0].last_zxid()
+    };
+    for _ in 0..READINGS_MAX {
+        let before = zxid().await;
+        let trees = join_all(clients.iter().map(tree)).await;
+        if zxid().await == before {
+            for client in &clients {
+                soon(client.close()).await.unwrap();
+            }
+            return trees.into_iter().map(Result::unwrap).collect();
+        }
+    }
+    panic!("the tree has changed during each of {READINGS_MAX} readings");
 }
 
 /// Returns how many wrong digests a server has found since its start.
@@ -78,7 +104,6 @@ pub(crate) async fn no_mismatch(ensemble: &Ensemble) {
 pub(crate) async fn agree(ensemble: &mut Ensemble, load: Load) {
     let (writers, abandoned) = load.finish().await;
     ensemble.all_serve().await;
-    let mut trees = Vec::new();
     for member in &ensemble.members {
         let client = member.connect().await;
         retry_lost(async || client.sync("/").await).await;
@@ -87,14 +112,10 @@ pub(crate) async fn agree(ensemble: &mut Ensemble, load: Load) {
         }
         soon(client.close()).await.unwrap();
     }
-    for member in &ensemble.members {
-        let client = member.connect().await;
-        trees.push((&member.address, tree(&client).await));
-        soon(client.close()).await.unwrap();
-    }
-    let (_, first) = &trees[0];
-    for (address, other) in &trees[1..] {
-        same(address, first, other);
+    let trees = trees(ensemble).await;
+    let first = &trees[0];
+    for (member, other) in ensemble.members.iter().zip(&trees).skip(1) {
+        same(&member.address, first, other);
     }
     for writer in &writers {
         for (path, fate) in &writer.account.nodes {
@@ -129,7 +150,7 @@ pub(crate) async fn agree(ensemble: &mut Ensemble, load: Load) {
 }
 
 /// Checks that the living sessions have their ephemeral nodes, and that there are no others.
-fn ephemerals(tree: &BTreeMap<String, NodeContent>, writers: &[Writer]) {
+fn ephemerals(tree: &Tree, writers: &[Writer]) {
     let owners = tree.iter().map(|(path, (_, stat, _))| (path, stat.ephemeral_owner));
     let found: BTreeMap<&String, SessionId> =
         owners.filter(|(_, owner)| *owner != SessionId::NONE).collect();
@@ -148,7 +169,7 @@ fn ephemerals(tree: &BTreeMap<String, NodeContent>, writers: &[Writer]) {
 }
 
 #[track_caller]
-fn same(address: &str, one: &BTreeMap<String, NodeContent>, other: &BTreeMap<String, NodeContent>) {
+fn same(address: &str, one: &Tree, other: &Tree) {
     let paths: BTreeSet<&String> = one.keys().chain(other.keys()).collect();
     let differ = paths.into_iter().filter(|path| one.get(*path) != other.get(*path));
     let differ: Vec<_> = differ

@@ -136,6 +136,11 @@ async fn reconfigured(leads: Kind, other: Kind) {
     load.goes_on(20).await;
     let last = agreed(&mut ensemble, &left, &left).await;
     println!("  {first} has handed over to {second}");
+    if leads == Kind::Apache {
+        // It goes on as a follower without a vote. If it is stopped between writing the new
+        // leader's history and the new epoch, it does not start again (ZOOKEEPER-2354).
+        until(async || (ensemble.serves(first).await == "follower").then_some(())).await;
+    }
     ensemble.member(first).stop().await;
 
     // After a restart, all servers keep their roles.
