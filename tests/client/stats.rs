@@ -1,9 +1,11 @@
 //! The statistics that a client keeps.
 
+use std::time::Duration;
+
 use znode::proto::OpCode;
 use znode::{ConnectOptions, CreateMode};
 
-use crate::fixture::{Fixture, SHORT, disconnect, expire, reconnect, settle, soon};
+use crate::fixture::{Fixture, disconnect, expire, reconnect, settle, soon};
 
 #[tokio::test]
 async fn the_method_stats_counts_requests_by_their_outcome() {
@@ -69,8 +71,9 @@ async fn the_method_stats_counts_connections_and_expired_sessions() {
 
 #[tokio::test]
 async fn the_method_stats_returns_the_number_and_the_latency_of_pings() {
-    let fixture = Fixture::ignoring_stalls().await;
-    let options = ConnectOptions::new().session_timeout(SHORT);
+    // Needs the real clock: on one that moves in steps, a fast ping takes no time.
+    let fixture = Fixture::start().await;
+    let options = ConnectOptions::new().session_timeout(Duration::from_secs(9));
     let client = fixture.connect_with(options).await;
     soon(async {
         while client.stats().last_ping_us == 0 {
