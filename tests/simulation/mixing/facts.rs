@@ -57,7 +57,7 @@ impl Facts {
     /// Returns all writes that were committed during the run.
     pub(super) fn history(&self) -> Arc<History> {
         let mut history = locked(&self.history);
-        for mut write in self.world.take_writes(self.era) {
+        for mut write in self.world.take_writes_of(self.era) {
             write.is_forced |= write.node.is_none() && locked(&self.deleted).contains(&write.path);
             Arc::make_mut(&mut history).push(write);
         }

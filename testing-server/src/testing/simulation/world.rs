@@ -419,8 +419,14 @@ impl World {
     ///
     /// This method is for the project's own tests, and outside semver.
     #[doc(hidden)]
-    pub fn take_writes(&self, era: usize) -> Vec<Write> {
+    pub fn take_writes_of(&self, era: usize) -> Vec<Write> {
         self.inner.operator.eras().take(self.cluster(), era)
+    }
+
+    /// Returns the new writes of the present era, as `take_writes_of` does.
+    #[doc(hidden)]
+    pub fn take_writes(&self) -> Vec<Write> {
+        self.take_writes_of(self.era().0)
     }
 
     /// Returns the number of the present era, and the last transaction of its restored data. The
