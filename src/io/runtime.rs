@@ -168,6 +168,13 @@ impl Runtime {
         let live_tasks = self.0.live_tasks.read().unwrap_or_else(PoisonError::into_inner);
         (self.0.thread.is_some() || *live_tasks > 0 && self.is_current()).then(poll)
     }
+
+    /// Returns a clone of this runtime.
+    #[deprecated(since = "0.1.1", note = "use `clone`: all work runs on the client's runtime")]
+    #[must_use]
+    pub fn for_caller(&self) -> Self {
+        self.clone()
+    }
 }
 
 impl LiveTask {
