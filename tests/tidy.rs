@@ -92,6 +92,7 @@ const ONE_WAY: &[(&str, &str)] = &[
     ("src/io/", "src/client/watcher.rs"),
     ("recipes/src/cache/mirror", "recipes/src/cache/cached_node.rs"),
     ("recipes/src/cache/mirror", "recipes/src/cache/handle.rs"),
+    ("recipes/src/node/", "recipes/src/guard/"),
     ("testing-server/src/io/", "testing-server/src/config/"),
 ];
 

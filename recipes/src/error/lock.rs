@@ -6,8 +6,7 @@ use std::{fmt, io};
 
 use znode::{ErrorKind, InvalidPath, Outcome};
 
-use super::RecipeError;
-use crate::guard::LostReason;
+use super::{LostReason, RecipeError};
 use crate::node::sequence::Refusal;
 
 /// The error of a lock: why the lock was not acquired or not released, or why a write through its

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::node::Layout;
+use crate::node::{Layout, NameOptions};
 
 /// The default for how much faster the leader's clock may run than the client's, in parts per
 /// million: one part in a hundred. Clocks usually differ by a hundred times less, but by more while
@@ -39,8 +39,7 @@ pub struct LockOptions {
     pub(crate) keeps_overdue_node: bool,
     pub(crate) grace: Option<Duration>,
     pub(crate) drift_ppm: u32,
-    pub(crate) layout: Layout,
-    pub(crate) name_prefix: Option<Arc<str>>,
+    pub(crate) names: NameOptions,
     pub(crate) data: Arc<[u8]>,
 }
 
@@ -48,15 +47,13 @@ impl LockOptions {
     /// Returns the default options: not strict, no grace period, a [clock drift](Self::clock_drift)
     /// of at most one percent, Curator's node names, and no data in the nodes.
     pub fn new() -> Self {
-        let (drift_ppm, layout, data) = (DRIFT_PPM, Layout::Curator, Arc::default());
         Self {
             strict: false,
             keeps_overdue_node: false,
             grace: None,
-            drift_ppm,
-            layout,
-            name_prefix: None,
-            data,
+            drift_ppm: DRIFT_PPM,
+            names: NameOptions::default(),
+            data: Arc::default(),
         }
     }
 
@@ -128,7 +125,7 @@ impl LockOptions {
     /// [`Semaphore`](crate::Semaphore) always uses Curator's names, since no other library has a
     /// compatible semaphore.
     pub fn layout(mut self, layout: Layout) -> Self {
-        self.layout = layout;
+        self.names.layout = layout;
         self
     }
 
@@ -150,7 +147,7 @@ impl LockOptions {
     /// # let _ = options;
     /// ```
     pub fn name_prefix(mut self, prefix: impl AsRef<str>) -> Self {
-        self.name_prefix = Some(prefix.as_ref().into());
+        self.names.prefix = Some(prefix.as_ref().into());
         self
     }
 

@@ -2,16 +2,15 @@
 //! it holds the lock. If the next holder finds such a record, the previous one did not release the
 //! lock.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Resends, Stat, Version};
+use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Resends, Version};
 
 use super::sequencer::Sequencer;
 use crate::error::LockError;
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
-use crate::node::read_after_sync::read_after_sync;
+use crate::node::tombstone::{Tombstone, found_or_none};
 use crate::support::retry::races;
 
 /// What follows the path of a lock in the path of its tombstone, the record of the lock's holder.
@@ -63,58 +62,6 @@ impl UncleanDeath {
     }
 }
 
-/// The tombstone of a lock: the record that this client holds it.
-#[derive(Debug)]
-pub(crate) struct Tombstone {
-    path: String,
-    text: String,
-    /// The version of the tombstone after this client has written it, once that is known.
-    version: Option<Version>,
-    /// The record of the previous holder that was found in the tombstone.
-    previous: Option<Vec<u8>>,
-    /// Whether a release restores that record, because no program has dealt with it.
-    keeps_previous: AtomicBool,
-}
-
-impl Tombstone {
-    /// Returns whether the version of the tombstone is known, so that it can be removed without
-    /// reading it first.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.version.is_some()
-    }
-
-    /// Returns the operation that removes the tombstone, and that fails if another client has
-    /// written to it. If the record of the previous holder is kept, the operation restores that
-    /// record instead. Returns `None` if the version of the tombstone is not known yet.
-    pub(crate) fn removal(&self) -> Option<Op> {
-        let is_kept = self.keeps_previous.load(Ordering::Relaxed);
-        Some(match self.previous.as_ref().filter(|_| is_kept) {
-            Some(last) => Op::set_data(&self.path, last, self.version?),
-            None => Op::delete(&self.path, self.version?),
-        })
-    }
-
-    /// Sets whether a release restores the record of the previous holder.
-    pub(crate) fn keep_previous(&self, is_kept: bool) {
-        self.keeps_previous.store(is_kept, Ordering::Relaxed);
-    }
-
-    /// Finds out whether the tombstone was written, if the caller stopped waiting before the answer
-    /// came.
-    pub(crate) async fn settle(&mut self, client: &Client) -> Result<(), Error> {
-        if self.is_settled() {
-            return Ok(());
-        }
-        let found = read_after_sync(client, &self.path, || client.get_data(&self.path)).await;
-        let found = found_or_none(found)?;
-        let ours = found.filter(|(data, _)| *data == self.text.as_bytes());
-        // If the tombstone does not exist or belongs to another client, use a version that never
-        // matches.
-        self.version = Some(ours.map_or(Version(i32::MAX), |(_, version)| version));
-        Ok(())
-    }
-}
-
 /// Writes the tombstone of a client whose turn has come to hold a lock. Does this in one
 /// transaction with a check that the client's queue node exists. Returns the previous holder, if
 /// that has left a tombstone. `Ok(Err(()))` means that the queue node was deleted.
@@ -130,8 +77,7 @@ pub(crate) async fn write(
     let client = queue_node.client().clone();
     let holder = Sequencer::new(&client, queue_node.path(), Mode::Exclusive, queue_node.token());
     let text = UncleanDeath { holder, delay }.text();
-    let (version, previous, keeps_previous) = (None, None, AtomicBool::new(true));
-    *queue_node.tombstone() = Some(Tombstone { path, text, version, previous, keeps_previous });
+    *queue_node.tombstone() = Some(Tombstone::new(path, text));
     let mut may_be_written = false;
     let written = write_with_retries(queue_node, &lock, &mut may_be_written).await;
     if !matches!(written, Ok(Ok(_))) && !may_be_written {
@@ -206,16 +152,6 @@ fn needs_reread(error: &Error) -> bool {
 
 async fn read(client: &Client, path: &str) -> Result<Option<(Vec<u8>, Version)>, Error> {
     found_or_none(client.retry_idempotent(|| client.get_data(path)).await)
-}
-
-fn found_or_none(
-    read: Result<(impl AsRef<[u8]>, Stat), Error>,
-) -> Result<Option<(Vec<u8>, Version)>, Error> {
-    match read {
-        Ok((data, stat)) => Ok(Some((data.as_ref().to_vec(), stat.version))),
-        Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-        Err(error) => Err(error),
-    }
 }
 
 #[cfg(test)]

@@ -140,7 +140,7 @@ impl LockQueue {
         mut on_place: impl FnMut(&Place) + Send,
     ) -> Result<Option<Guard>, LockError> {
         let parent = Path::parse(&self.path).map_err(LockError::invalid_path)?;
-        if let Some(prefix) = self.options.name_prefix.as_ref().filter(|text| text.contains('/')) {
+        if let Some(prefix) = self.options.names.prefix.as_ref().filter(|text| text.contains('/')) {
             return Err(LockError::slash_in_name_prefix(&self.path, prefix));
         }
         if matches!(wait, Wait::UntilAcquired | Wait::Polling(_) | Wait::Until(_)) {
@@ -148,7 +148,7 @@ impl LockQueue {
         }
         let (mut deletions, mut last_deletion) = (0, None);
         while deletions < PLACES_MAX {
-            let (client, options) = (&self.client, &self.options);
+            let (client, options) = (&self.client, &self.options.names);
             let mut queue_node = QueueNode::new(client, &parent, self.naming, self.mode, options);
             if !self.makes_parents {
                 queue_node = queue_node.without_parents();
@@ -246,8 +246,12 @@ impl LockQueue {
         let mut departure = Departure::default();
         loop {
             let warn = |child: &str| ignored::warn_once(&self.client, &self.path, child);
-            let position =
-                self.naming.position_of(children.iter(), queue_node.name(), &self.options, warn);
+            let position = self.naming.position_of(
+                children.iter(),
+                queue_node.name(),
+                &self.options.names,
+                warn,
+            );
             let behind = match position {
                 Ok(QueuePosition::Held) => return Ok(Attempt::Acquired(None)),
                 Ok(QueuePosition::Gone) => return Ok(Attempt::NodeDeleted),
@@ -256,7 +260,7 @@ impl LockQueue {
             };
             let Predecessors { of, position } = behind;
             if wait != Wait::UntilAcquired {
-                let contenders = self.naming.contenders(children.iter(), &self.options);
+                let contenders = self.naming.contenders(children.iter(), &self.options.names);
                 departure.listed(contenders.iter().flatten().min().map_or(of, |first| first.name));
             }
             if wait.gives_up(position, stuck, self.client.runtime()) {
@@ -363,7 +367,7 @@ impl LockQueue {
             Err(error) if error.kind() == ErrorKind::NoNode => Vec::new(),
             listed => listed.map_err(|error| self.client_error(error))?,
         };
-        let contenders = self.naming.contenders(&children, &self.options);
+        let contenders = self.naming.contenders(&children, &self.options.names);
         let mut contenders =
             contenders.map_err(|refusal| LockError::refused(&self.path, refusal))?;
         contenders.sort_unstable();

@@ -45,7 +45,7 @@ impl LockQueue {
         let czxid = self.make(&path, ours, |old, version| Op::check(old, version)).await?;
         let new = QueueNode::existing(&self.client, path, czxid);
         let siblings = new.siblings().await.map_err(|error| self.exchange_error(error))?;
-        let contenders = self.naming.contenders(siblings.iter(), &self.options);
+        let contenders = self.naming.contenders(siblings.iter(), &self.options.names);
         let contenders = contenders.map_err(|refusal| LockError::refused(&self.path, refusal))?;
         if is_only_contender(&contenders, ours.name(), new.name()) {
             return Ok(Some(new));
@@ -61,7 +61,7 @@ impl LockQueue {
             let foreign = Refusal::OtherRecipe(old.name().to_owned());
             return Err(LockError::refused(&self.path, foreign));
         };
-        let prefix = self.naming.prefix(&self.options, mode, &self.client.guid());
+        let prefix = self.naming.prefix(&self.options.names, mode, &self.client.guid());
         Ok(old.sibling(&format!("{prefix}{}", sequence.digits())))
     }
 
@@ -148,7 +148,7 @@ mod tests {
             .chain(["READ__0000000002", "WRIT__0000000002", "WRIT__0000000003"])
             .map(|name| format!("_c_x-__{name}"))
             .collect();
-        let contenders = Naming::READ_WRITE.contenders(&names, &crate::LockOptions::new()).unwrap();
+        let contenders = Naming::READ_WRITE.contenders(&names, &Default::default()).unwrap();
         let is_only_contender = |among: &[ContenderNode<'_>], reader: usize| {
             is_only_contender(among, &names[reader], &names[reader + 1])
         };

@@ -281,7 +281,7 @@ impl Leases {
         limit: u32,
         children: &ChildNames,
     ) -> Result<Availability, LockError> {
-        let leases = Naming::LEASE.contenders(children.iter(), &self.options);
+        let leases = Naming::LEASE.contenders(children.iter(), &self.options.names);
         let leases = leases.map_err(|refusal| LockError::refused(&self.semaphore, refusal))?;
         let held = u32::try_from(leases.len()).unwrap_or(u32::MAX);
         Ok(match limit.checked_sub(held) {
@@ -294,7 +294,7 @@ impl Leases {
     }
 
     async fn make_parent(&self) -> Result<(), LockError> {
-        let (client, parents) = (&self.queue.client, self.options.layout.parents());
+        let (client, parents) = (&self.queue.client, self.options.names.layout.parents());
         let made = client.ensure_path(self.parent.as_str(), parents).await;
         made.map_err(|error| self.failed(error))
     }
@@ -325,7 +325,7 @@ impl Leases {
 
     async fn make(&self, head: QueueNode, count: u32) -> Result<Option<Vec<QueueNode>>, LockError> {
         let (client, options) = (&self.queue.client, &self.options);
-        let name = Naming::LEASE.prefix(options, Mode::Exclusive, &client.guid());
+        let name = Naming::LEASE.prefix(&options.names, Mode::Exclusive, &client.guid());
         let prefix = znode::path::join(self.parent.as_str(), &name);
         let reserved = znode::Reservation::sequential(client, &prefix, count);
         let _until_created = reserved.map_err(|error| self.failed(error))?;

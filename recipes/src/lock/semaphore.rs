@@ -16,7 +16,7 @@ use super::wait::{Wait, dropped_after, granted, request, within};
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
 use crate::node::sequence::{self, LEASES, LOCKS, Naming};
-use crate::node::{Layout, Mode};
+use crate::node::{Mode, NameOptions};
 use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
 
@@ -331,8 +331,7 @@ impl SessionSemaphore {
         let locks = znode::path::join(&self.path, LOCKS);
         let mut queue = LockQueue::new(&self.client, locks, Naming::LOCK, Mode::Exclusive);
         // Only Curator has a compatible semaphore.
-        let options =
-            LockOptions { layout: Layout::Curator, name_prefix: None, ..self.options.clone() };
+        let options = LockOptions { names: NameOptions::default(), ..self.options.clone() };
         // The mutex need not be strict: the transaction that creates the leases fails if the mutex
         // is lost.
         queue.options = LockOptions { strict: false, ..options.clone() };

@@ -1,5 +1,7 @@
 //! The naming schemes of lock nodes, for compatibility with other client libraries.
 
+use std::sync::Arc;
+
 /// The naming scheme for the nodes of a lock, for compatibility with other client libraries.
 ///
 /// Clients that use this crate wait for the nodes of all layouts. Clients that use another library
@@ -42,6 +44,14 @@ pub enum Layout {
     /// persistent nodes. For read-write locks, which go-zookeeper does not have, the names end like
     /// Curator's.
     GoZookeeper,
+}
+
+/// The options of a lock that decide how its nodes are named, and for which others they wait.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct NameOptions {
+    pub(crate) layout: Layout,
+    /// The text before each name; see [`LockOptions::name_prefix`](crate::LockOptions::name_prefix).
+    pub(crate) prefix: Option<Arc<str>>,
 }
 
 impl Layout {

@@ -11,7 +11,9 @@ pub(crate) mod owner;
 pub(crate) mod queue_node;
 pub(crate) mod read_after_sync;
 pub(crate) mod sequence;
+pub(crate) mod tombstone;
 pub(crate) mod witness;
 
 pub use layout::Layout;
+pub(crate) use layout::NameOptions;
 pub use mode::Mode;

@@ -17,10 +17,10 @@ use znode::{
 };
 
 use self::entry::SecondList;
+use super::layout::NameOptions;
 use super::mode::Mode;
 use super::sequence::Naming;
-use crate::guard::LockOptions;
-use crate::guard::tombstone::Tombstone;
+use super::tombstone::Tombstone;
 use crate::support::retry::is_retryable;
 use crate::support::runtime::Runtime;
 
@@ -105,7 +105,7 @@ impl QueueNode {
         parent: &Path,
         naming: Naming,
         mode: Mode,
-        options: &LockOptions,
+        options: &NameOptions,
     ) -> Self {
         let name = naming.prefix(options, mode, &client.guid());
         let mut queue_node = Self::absent(client, znode::path::join(parent.as_str(), &name));

@@ -7,9 +7,8 @@ mod foreign;
 pub mod inspect;
 
 use self::foreign::{Foreign, split_sequential};
-use super::layout::Layout;
+use super::layout::{Layout, NameOptions};
 use super::mode::Mode;
-use crate::guard::LockOptions;
 
 /// How a recipe names its contenders, the clients that want a lock: by a prefix, a marker, and the
 /// sequence number that the server appends.
@@ -140,9 +139,9 @@ impl Naming {
     };
 
     /// Returns the name of a new node of this recipe, without the sequence number.
-    pub(crate) fn prefix(self, options: &LockOptions, mode: Mode, guid: &str) -> String {
+    pub(crate) fn prefix(self, options: &NameOptions, mode: Mode, guid: &str) -> String {
         let mut name = options.layout.prefix(guid, self.markers(options.layout).of(mode));
-        if let Some(prefix) = &options.name_prefix {
+        if let Some(prefix) = &options.prefix {
             name.insert_str(0, prefix);
         }
         name
@@ -168,7 +167,7 @@ impl Naming {
     pub(crate) fn contenders<'a, S: AsRef<str> + ?Sized + 'a>(
         self,
         children: impl IntoIterator<Item = &'a S>,
-        options: &LockOptions,
+        options: &NameOptions,
     ) -> Result<Vec<ContenderNode<'a>>, Refusal> {
         let children = children.into_iter();
         let mut contenders = Vec::with_capacity(children.size_hint().0);
@@ -184,7 +183,7 @@ impl Naming {
     fn for_each_contender<'a, S: AsRef<str> + ?Sized + 'a>(
         self,
         children: impl Iterator<Item = &'a S>,
-        options: &LockOptions,
+        options: &NameOptions,
         mut each: impl FnMut(ContenderNode<'a>),
     ) -> Result<Option<&'a str>, Refusal> {
         let (mut has_leases, mut has_locks) = (false, false);
@@ -228,14 +227,14 @@ impl Naming {
     fn foreign_contender<'a>(
         self,
         name: &'a str,
-        options: &LockOptions,
+        options: &NameOptions,
     ) -> Result<Option<ContenderNode<'a>>, Refusal> {
         let other_recipe = || Err(Refusal::OtherRecipe(name.to_owned()));
         let Some((stem, sequence)) = split_sequential(name) else {
             return if is_marked(name) { other_recipe() } else { Ok(None) };
         };
         let contender = Ok(Some(ContenderNode { sequence, mode: Mode::Exclusive, name }));
-        if options.name_prefix.as_deref().is_some_and(|prefix| stem.contains(prefix)) {
+        if options.prefix.as_deref().is_some_and(|prefix| stem.contains(prefix)) {
             return contender;
         }
         let our_marker = self.markers(options.layout).exclusive;
@@ -266,7 +265,7 @@ impl Naming {
         self,
         children: impl IntoIterator<Item = &'a S>,
         ours: &str,
-        options: &LockOptions,
+        options: &NameOptions,
         on_ignored: impl FnOnce(&str),
     ) -> Result<QueuePosition<'a>, Refusal> {
         let us = self.parse_contender(ours);

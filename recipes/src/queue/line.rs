@@ -33,10 +33,9 @@ use tokio::time::Instant;
 use znode::{ChildNames, Error, ErrorKind, EventType, OneshotWatcher, Path};
 
 use super::paths::QueuePaths;
-use crate::guard::LockOptions;
-use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{Naming, QueuePosition};
+use crate::node::{Mode, NameOptions};
 use crate::support::runtime::Runtime;
 
 /// How long the second client in line leaves the queue's items to the first one. If the first one
@@ -120,7 +119,7 @@ impl Turn {
 
     async fn new(paths: &QueuePaths, parent: &Path) -> Result<Self, Error> {
         let client = paths.client.without_compression();
-        let options = LockOptions::new();
+        let options = NameOptions::default();
         let mut node = QueueNode::new(&client, parent, Naming::LOCK, Mode::Exclusive, &options);
         let others = node.enter(b"").await?;
         let ahead = find_ahead(paths, &node, others).await?;
@@ -172,7 +171,7 @@ async fn find_ahead(
         // If its own node is missing, or the order of the nodes is not known, the client does not
         // wait for others.
         let position =
-            Naming::LOCK.position_of(others.iter(), node.name(), &LockOptions::new(), |_| {});
+            Naming::LOCK.position_of(others.iter(), node.name(), &NameOptions::default(), |_| {});
         let Ok(QueuePosition::Predecessors(behind)) = position else {
             return Ok(None);
         };

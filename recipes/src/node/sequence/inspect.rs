@@ -2,8 +2,7 @@
 //! outside semver.
 
 use super::{ContenderNode, Naming, Numbered};
-use crate::guard::LockOptions;
-use crate::node::{Layout, Mode};
+use crate::node::{Layout, Mode, NameOptions};
 
 /// The recipe to which contenders belong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +54,7 @@ pub fn contenders(children: &[String]) -> Option<Contenders> {
 
 fn of_recipe(recipe: Recipe, naming: Naming, children: &[String]) -> Contenders {
     // This layout accepts the most nodes of other Rust clients.
-    let options = LockOptions::new().layout(Layout::Kazoo);
+    let options = NameOptions { layout: Layout::Kazoo, prefix: None };
     let mut nodes = Vec::new();
     let doubt = match naming.for_each_contender(children.iter(), &options, |node| nodes.push(node))
     {

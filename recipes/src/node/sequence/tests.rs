@@ -10,6 +10,14 @@ const CURATOR: &str = "_c_6c0ae3f5-0f4c-4bd3-a3d2-7e0c2bf9d5c1-lock-";
 const KAZOO: &str = "0f3a5cdd23f14a94ae1b8b2a52ae3ee0__lock__";
 const GO: &str = "_c_6c0ae3f50f4c4bd3a3d27e0c2bf9d5c1-lock-";
 
+fn with_layout(layout: Layout) -> NameOptions {
+    NameOptions { layout, prefix: None }
+}
+
+fn with_prefix(prefix: &str) -> NameOptions {
+    NameOptions { layout: Layout::Curator, prefix: Some(prefix.into()) }
+}
+
 /// Returns children with these sequence numbers, named alternately by three client libraries.
 fn children(numbers: impl IntoIterator<Item = i32>) -> Vec<String> {
     let clients = [CURATOR, KAZOO, GO].into_iter().cycle();
@@ -21,11 +29,11 @@ fn position_of<'a>(
     children: &'a [String],
     ours: &str,
 ) -> Result<QueuePosition<'a>, Refusal> {
-    naming.position_of(children, ours, &LockOptions::new(), |_| {})
+    naming.position_of(children, ours, &NameOptions::default(), |_| {})
 }
 
 fn contenders(naming: Naming, children: &[String]) -> Result<Vec<ContenderNode<'_>>, Refusal> {
-    naming.contenders(children, &LockOptions::new())
+    naming.contenders(children, &NameOptions::default())
 }
 
 fn sequence(name: &str) -> Option<i32> {
@@ -168,9 +176,7 @@ fn behind(of: &str, position: usize) -> QueuePosition<'_> {
 
 #[test]
 fn lock_node_names_match_the_chosen_client_library() {
-    let name = |naming: Naming, layout, mode| {
-        naming.prefix(&LockOptions::new().layout(layout), mode, GUID)
-    };
+    let name = |naming: Naming, layout, mode| naming.prefix(&with_layout(layout), mode, GUID);
     let (lock, rw) = (Naming::LOCK, Naming::READ_WRITE);
     let hex = "6c0ae3f50f4c4bd3a3d27e0c2bf9d5c1";
     assert_eq!(name(lock, Layout::Curator, Mode::Exclusive), CURATOR);
@@ -201,7 +207,7 @@ fn nodes_of_another_recipe_cause_an_error() {
 }
 
 /// Returns whether a new node with these options waits for an older child with this stem.
-fn waits_for(naming: Naming, options: &LockOptions, stem: &str) -> Result<bool, Refusal> {
+fn waits_for(naming: Naming, options: &NameOptions, stem: &str) -> Result<bool, Refusal> {
     let ours = naming.prefix(options, Mode::Shared, GUID) + "0000000008";
     let children = [format!("{stem}0000000007"), ours.clone()];
     let position = naming.position_of(&children, &ours, options, |_| {})?;
@@ -211,7 +217,7 @@ fn waits_for(naming: Naming, options: &LockOptions, stem: &str) -> Result<bool, 
 
 #[test]
 fn latch_waits_for_the_latches_of_other_rust_clients() {
-    let options = LockOptions::new();
+    let options = NameOptions::default();
     for id in ["host1", "", "7", "a-b", "queue", "my-latch", GUID] {
         let stem = format!("latch-{id}-");
         assert_eq!(waits_for(Naming::LATCH, &options, &stem), Ok(true), "{id}");
@@ -222,8 +228,8 @@ fn latch_waits_for_the_latches_of_other_rust_clients() {
 
 #[test]
 fn shared_lock_is_a_contender_only_if_it_waits_for_our_nodes() {
-    let (stem, curator) = (format!("{GUID}_"), LockOptions::new());
-    let kazoo = LockOptions::new().layout(Layout::Kazoo);
+    let (stem, curator) = (format!("{GUID}_"), NameOptions::default());
+    let kazoo = with_layout(Layout::Kazoo);
     assert_eq!(waits_for(Naming::LOCK, &kazoo, &stem), Ok(true));
     assert_eq!(waits_for(Naming::READ_WRITE, &curator, &stem), Ok(true));
     for naming in [Naming::LOCK, Naming::LATCH] {
@@ -241,15 +247,15 @@ fn refusal_of_a_named_lock_names_the_prefix_with_which_the_lock_waits() {
         assert!(check_no_contenders(std::slice::from_ref(&child)).is_err(), "{stem}");
         let refusal = Refusal::NamedLock { child: child.into(), name: name.into() };
         for naming in [Naming::LOCK, Naming::READ_WRITE, Naming::LATCH] {
-            assert_eq!(waits_for(naming, &LockOptions::new(), &stem), Err(refusal.clone()));
-            assert_eq!(waits_for(naming, &LockOptions::new().name_prefix(name), &stem), Ok(true));
+            assert_eq!(waits_for(naming, &NameOptions::default(), &stem), Err(refusal.clone()));
+            assert_eq!(waits_for(naming, &with_prefix(name), &stem), Ok(true));
         }
     }
 }
 
 #[test]
 fn locks_with_and_without_a_name_prefix_wait_for_each_other() {
-    let (plain, prefixed) = (LockOptions::new(), LockOptions::new().name_prefix("n-"));
+    let (plain, prefixed) = (NameOptions::default(), with_prefix("n-"));
     let stem = Naming::LOCK.prefix(&prefixed, Mode::Exclusive, GUID);
     assert_eq!(stem, format!("n-{CURATOR}"));
     assert_eq!(waits_for(Naming::LOCK, &plain, &stem), Ok(true));
@@ -269,7 +275,8 @@ fn only_sequential_children_are_reported_as_ignored() {
     ] {
         let mut ignored = None;
         let report = |child: &str| ignored = Some(child.to_owned());
-        let position = Naming::LOCK.position_of([other, &ours], &ours, &LockOptions::new(), report);
+        let position =
+            Naming::LOCK.position_of([other, &ours], &ours, &NameOptions::default(), report);
         assert_eq!(position, Ok(QueuePosition::Held), "{other}");
         assert_eq!(ignored.as_deref(), is_reported.then_some(other));
     }

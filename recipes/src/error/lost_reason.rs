@@ -1,0 +1,68 @@
+//! The reasons why a lock is lost, which guards and errors report.
+
+use znode::State;
+
+/// The reason why a guard no longer holds its lock.
+///
+/// ```
+/// use znode_recipes::LostReason;
+///
+/// assert!(LostReason::SessionExpired.is_session_over());
+/// assert!(!LostReason::Deleted.is_session_over());
+/// ```
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
+#[non_exhaustive]
+pub enum LostReason {
+    /// The session has expired: a server said so, or the session timeout has passed without an
+    /// answer.
+    #[error("the session expired")]
+    SessionExpired,
+    /// A server refused the client's authentication, which ended the session for this client.
+    #[error("the session ended because a server refused this client's authentication")]
+    AuthFailed,
+    /// The client was closed or detached, or its tokio runtime has ended.
+    #[error(
+        "this client was closed or detached from its session, or its tokio runtime has ended (see \
+         ConnectOptions::own_thread)"
+    )]
+    Closed,
+    /// No server has confirmed the lock in time, although the session may still exist. For a
+    /// [strict](crate::LockOptions::strict) guard, its deadline has passed, and as far as the
+    /// client knows, no other client has the lock yet. For other guards, a session timeout has
+    /// passed since the client sent the last request that was answered.
+    ///
+    /// A strict guard then deletes its node. Any other guard keeps its node, and with it blocks the
+    /// lock, until the guard is dropped or the session ends.
+    #[error("no server confirmed the lock before its deadline; see LockOptions::strict")]
+    Overdue,
+    /// Another client has deleted the lock's node. Or the session has expired, and the server has
+    /// reported the deletion first.
+    #[error("another client deleted this client's node, or the session expired")]
+    Deleted,
+    /// The guard was released or dropped.
+    #[error("released by this client")]
+    Released,
+}
+
+impl LostReason {
+    /// Returns why a session in this state has lost its locks, or `None` if the session still
+    /// exists.
+    pub(crate) fn of(state: State) -> Option<Self> {
+        match state {
+            State::Expired => Some(Self::SessionExpired),
+            State::AuthFailed => Some(Self::AuthFailed),
+            State::Closed => Some(Self::Closed),
+            state if state.is_terminal() => Some(Self::Closed),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the lock was lost because the session has ended. Then all other locks of
+    /// this client are lost, too.
+    pub fn is_session_over(self) -> bool {
+        match self {
+            Self::SessionExpired | Self::AuthFailed | Self::Closed => true,
+            Self::Overdue | Self::Deleted | Self::Released => false,
+        }
+    }
+}

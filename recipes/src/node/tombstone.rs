@@ -1,0 +1,76 @@
+//! The node beside a lock that records its holder, and that is removed together with the holder's
+//! queue node.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use znode::{Client, Error, ErrorKind, Op, Stat, Version};
+
+use super::read_after_sync::read_after_sync;
+
+/// The tombstone of a lock: the record that this client holds it.
+#[derive(Debug)]
+pub(crate) struct Tombstone {
+    pub(crate) path: String,
+    pub(crate) text: String,
+    /// The version of the tombstone after this client has written it, once that is known.
+    pub(crate) version: Option<Version>,
+    /// The record of the previous holder that was found in the tombstone.
+    pub(crate) previous: Option<Vec<u8>>,
+    /// Whether a release restores that record, because no program has dealt with it.
+    keeps_previous: AtomicBool,
+}
+
+impl Tombstone {
+    /// Describes a record with this text, before it is written to `path`.
+    pub(crate) fn new(path: String, text: String) -> Self {
+        Self { path, text, version: None, previous: None, keeps_previous: AtomicBool::new(true) }
+    }
+
+    /// Returns whether the version of the tombstone is known, so that it can be removed without
+    /// reading it first.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.version.is_some()
+    }
+
+    /// Returns the operation that removes the tombstone, and that fails if another client has
+    /// written to it. If the record of the previous holder is kept, the operation restores that
+    /// record instead. Returns `None` if the version of the tombstone is not known yet.
+    pub(crate) fn removal(&self) -> Option<Op> {
+        let is_kept = self.keeps_previous.load(Ordering::Relaxed);
+        Some(match self.previous.as_ref().filter(|_| is_kept) {
+            Some(last) => Op::set_data(&self.path, last, self.version?),
+            None => Op::delete(&self.path, self.version?),
+        })
+    }
+
+    /// Sets whether a release restores the record of the previous holder.
+    pub(crate) fn keep_previous(&self, is_kept: bool) {
+        self.keeps_previous.store(is_kept, Ordering::Relaxed);
+    }
+
+    /// Finds out whether the tombstone was written, if the caller stopped waiting before the answer
+    /// came.
+    pub(crate) async fn settle(&mut self, client: &Client) -> Result<(), Error> {
+        if self.is_settled() {
+            return Ok(());
+        }
+        let found = read_after_sync(client, &self.path, || client.get_data(&self.path)).await;
+        let found = found_or_none(found)?;
+        let ours = found.filter(|(data, _)| *data == self.text.as_bytes());
+        // If the tombstone does not exist or belongs to another client, use a version that never
+        // matches.
+        self.version = Some(ours.map_or(Version(i32::MAX), |(_, version)| version));
+        Ok(())
+    }
+}
+
+/// Returns the data and the version that a read has found, or `None` if the node does not exist.
+pub(crate) fn found_or_none(
+    read: Result<(impl AsRef<[u8]>, Stat), Error>,
+) -> Result<Option<(Vec<u8>, Version)>, Error> {
+    match read {
+        Ok((data, stat)) => Ok(Some((data.as_ref().to_vec(), stat.version))),
+        Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
+        Err(error) => Err(error),
+    }
+}
