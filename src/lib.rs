@@ -259,3 +259,9 @@ pub use types::state::StateListener;
 pub use types::state::{State, StateChange};
 #[doc(hidden)]
 pub use types::utc;
+
+/// What only the packages of this project use. It is no interface, and changes without notice.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::framework::late::{LATE_MAX, SendMark};
+}

@@ -13,6 +13,7 @@
 //! | `walk`, `tree` | subtrees as streams, and as values that are exported and imported |
 //! | `sequence_counter` | the numbers of sequential nodes in a copy |
 //! | `proven`, `protected`, `witness` | writes whose outcome is found out after a lost reply |
+//! | `late` | whether a write without a reply can still be executed |
 //! | `guaranteed` | deletions that a background task completes |
 //! | `update`, `watch_data`, `typed` | updates, streams of values, and values of your own types |
 //! | `transact` | transactions that are repeated if other clients change what they have read |
@@ -58,6 +59,7 @@ mod containers;
 mod guid;
 
 pub(crate) mod ephemeral_budget;
+pub(crate) mod late;
 pub(crate) mod resends;
 pub(crate) mod retry;
 mod sequence_counter;

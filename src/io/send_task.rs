@@ -5,6 +5,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Sleep;
@@ -378,7 +379,10 @@ impl SendTask {
                     self.last_step.take_over(Leaving { link, session_id, close, awaits_replies });
                 }
                 Output::Disconnect => self.link = Link::Down,
-                Output::Unconfirmed(why) => self.shared.attempt_failed(self.session.host(), why),
+                Output::Unconfirmed(why) => {
+                    self.shared.silences.fetch_add(why.is_silence().into(), Ordering::Release);
+                    self.shared.attempt_failed(self.session.host(), why);
+                }
                 Output::Established(new) => self.shared.set_established(new, self.session.host()),
                 Output::SaslAuthenticated => self.shared.notify_sasl_authenticated(),
                 Output::SaslFailed(error) => self.shared.set_last_error(io::Error::other(error)),

@@ -116,7 +116,7 @@ impl<R> Session<R> {
             return self.end(Ending::Unreachable, out);
         }
         self.destination = None;
-        let Attempt { host, pause } = self.hosts.next();
+        let Attempt { host, pause } = self.postponed.next(&mut *self.hosts);
         let until = (now + pause).max(self.earliest_attempt());
         self.phase = Phase::Waiting(Waiting { host, until });
     }
@@ -215,7 +215,7 @@ impl<R> Session<R> {
                 self.resolve(now, Attempt { host, pause: Duration::ZERO }, out);
             }
             Phase::Resolving(resolving) if now >= resolving.next_at => {
-                let attempt = self.hosts.next();
+                let attempt = self.postponed.next(&mut *self.hosts);
                 self.resolve(now, attempt, out);
             }
             Phase::Connecting(Connecting { deadline })
@@ -229,14 +229,13 @@ impl<R> Session<R> {
                     _ => Unconfirmed::NoAnswer,
                 }));
                 self.late_attempts = self.late_attempts.saturating_add(1);
+                self.postponed.add(&self.host, self.hosts.size());
                 out.push(Output::Disconnect);
                 self.try_next(now, out);
             }
             Phase::Connected(connected) => {
                 if now >= connected.dead_at(self.timers.read()) {
-                    out.push(Output::Unconfirmed(Unconfirmed::Silent));
-                    out.push(Output::Disconnect);
-                    self.lose_connection(now, out);
+                    self.give_up_connection(now, Unconfirmed::Silent, out);
                 } else if now >= self.silence_deadline(connected) {
                     self.on_silence(now, out);
                 } else if now >= connected.last_sent + self.timers.ping() {

@@ -79,13 +79,16 @@ impl<R> Session<R> {
         self.give_up_connection(now, Unconfirmed::OutOfOrder, out);
     }
 
-    /// Gives up a connection because of an answer of the server.
+    /// Gives up a connection because of an answer of the server, or because of its silence.
     pub(super) fn give_up_connection(
         &mut self,
         now: Moment,
         why: Unconfirmed,
         out: &mut Outbox<R>,
     ) {
+        if why == Unconfirmed::Silent {
+            self.postponed.add(&self.host, self.hosts.size());
+        }
         out.push(Output::Unconfirmed(why));
         out.push(Output::Disconnect);
         self.lose_connection(now, out);
@@ -147,6 +150,7 @@ impl<R> Session<R> {
         self.timers.connected();
         self.late_attempts = 0;
         self.ruled_out.disable();
+        self.postponed.clear();
         self.hosts.confirmed(&self.host);
         self.phase = Phase::Connected(Connected {
             last_sent: now,

@@ -12,6 +12,7 @@ use super::outgoing::{Outgoing, Waiting as Queued};
 use super::output::{Answer, Cause, Ending, Failure, Figures, Outbox, Output};
 use super::pending::Pending;
 use super::phase::{Destination, Phase, Waiting};
+use super::postponed::Postponed;
 use super::rebalance::SEARCH_PAUSE_MIN;
 use super::ruled_out::RuledOut;
 use super::sasl::Sasl;
@@ -40,6 +41,7 @@ pub struct Session<R> {
     /// The number of addresses of this server when it was last looked up.
     pub(super) addresses: usize,
     pub(super) ruled_out: RuledOut,
+    pub(super) postponed: Postponed,
     /// The server to which the session moves, once the present one has answered every request.
     pub(super) destination: Option<Destination>,
     /// The end of the random pause before the client reconnects. The pause ends early if a request
@@ -116,6 +118,7 @@ impl<R> Session<R> {
             host,
             addresses: 0,
             ruled_out: RuledOut::default(),
+            postponed: Postponed::default(),
             destination: None,
             reconnect_at: Moment::START,
             futile_connections: 0,

@@ -14,6 +14,7 @@
 //! | `phase` | the phase of the connection: waiting, connecting, handshaking, authenticating, … |
 //! | `machine`, `connection`, `frames` | the state machine: requests, connections, time, answers |
 //! | `resolving` | lookups of servers, several at once if one takes long |
+//! | `postponed` | servers that have not answered, and are tried after all others |
 //! | `handshake` | the connect request, and the check of the server's answer |
 //! | `outgoing`, `pending` | queued requests, and requests that were sent and have no answer yet |
 //! | `auth` | identities, which are sent again on every connection |
@@ -48,6 +49,7 @@ pub mod output;
 mod overtaking;
 mod pending;
 mod phase;
+mod postponed;
 mod rebalance;
 mod replay;
 mod resolving;

@@ -53,12 +53,8 @@ impl<R> Session<R> {
         let Phase::Connected(connected) = &self.phase else { return };
         if connected.answer_by > self.silent_at(connected) {
             self.give_up_connection(now, Unconfirmed::Silent, out);
-        }
-        match &mut self.phase {
-            Phase::Connected(connected) => connected.answer_by = now + LAST_READ,
-            // Some host providers begin each search with the same server.
-            Phase::Waiting(next) if next.host == self.host => next.host = self.hosts.next().host,
-            _ => {}
+        } else if let Phase::Connected(connected) = &mut self.phase {
+            connected.answer_by = now + LAST_READ;
         }
     }
 

@@ -94,6 +94,17 @@ fn client_returns_to_a_near_server_when_it_is_available_again() {
 }
 
 #[test]
+fn client_tries_a_far_server_before_a_near_one_that_was_silent() {
+    let (near, far) = (HostPort::new("near", 1), HostPort::new("far", 1));
+    let hosts = NearestFirst::new(vec![near.clone(), far], vec![near], 1);
+    let mut pair = Pair::new(Config { hosts: Box::new(hosts), ..config() });
+    pair.shake_hands(7);
+    pair.log();
+    pair.wait(T * 2 / 3);
+    assert_eq!(pair.log().last().unwrap(), "connect far:1");
+}
+
+#[test]
 fn client_moves_to_a_near_server_that_is_added_to_the_list() {
     let (near, far) = (HostPort::new("near", 1), HostPort::new("far", 1));
     let hosts = NearestFirst::new(vec![far.clone()], vec![near.clone()], 1);

@@ -1,0 +1,38 @@
+//! Tells whether a write without a reply can still be executed.
+//!
+//! After a lost reply, the client calls `sync` and looks for the effect of its write. Usually a
+//! write that is missing then is never executed, because the session has moved to another
+//! connection. But on Apache ZooKeeper a *server* owns a session, not a connection. A frozen server
+//! can have the write in one socket, and a handshake that the client has given up in another. When
+//! it continues, the handshake gives the session back to it, and it executes the write. An observer
+//! master and its observers are one owner, so they do not even need the handshake.
+
+use std::sync::atomic::Ordering::Acquire;
+use std::time::Duration;
+
+use crate::client::Client;
+
+/// For how long the library expects a late write. The leader drops a frozen follower after
+/// `syncLimit` ticks, which are 10 seconds in the sample configuration. Such a follower closes its
+/// clients' connections.
+pub const LATE_MAX: Duration = Duration::from_secs(5 * 60);
+
+/// The moment before a write is sent.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SendMark {
+    silences: u64,
+}
+
+impl SendMark {
+    /// Marks the present moment. Call this before the write is queued.
+    pub fn new(client: &Client) -> Self {
+        Self { silences: client.shared().silences.load(Acquire) }
+    }
+
+    /// Returns whether a write that was sent after this mark, and has lost its reply, may be
+    /// executed late. That is so if the client has given up a silent connection or handshake since.
+    /// Call this after a server has answered again.
+    pub fn may_be_late(self, client: &Client) -> bool {
+        client.shared().silences.load(Acquire) != self.silences
+    }
+}

@@ -1,0 +1,58 @@
+//! The servers that have not answered in time. The session tries all other servers before them.
+//!
+//! A frozen server accepts a connection, and reads the handshake when it continues. That gives the
+//! session back to this server, which then executes the requests of the previous connection.
+
+use crate::connect::connect_string::HostPort;
+use crate::connect::hosts::{Attempt, HostProvider};
+
+/// Each postponed server, with the number of attempts at other servers that come before it.
+#[derive(Debug, Default)]
+pub(super) struct Postponed(Vec<(HostPort, usize)>);
+
+impl Postponed {
+    /// Postpones one of `size` servers.
+    pub(super) fn add(&mut self, host: &HostPort, size: usize) {
+        self.0.retain(|(other, _)| other != host);
+        self.0.extend((size > 1).then(|| (host.clone(), size - 1)));
+    }
+
+    /// Forgets all servers, because one has confirmed the session.
+    pub(super) fn clear(&mut self) {
+        self.0.clear();
+    }
+
+    /// Returns the next attempt of `hosts` whose server is not postponed, with the longest pause of
+    /// the skipped attempts.
+    pub(super) fn next(&mut self, hosts: &mut dyn HostProvider) -> Attempt {
+        let mut attempt = hosts.next();
+        for _ in 1..hosts.size() {
+            if self.0.iter().all(|(host, _)| *host != attempt.host) {
+                break;
+            }
+            let Attempt { host, pause } = hosts.next();
+            attempt = Attempt { host, pause: pause.max(attempt.pause) };
+        }
+        self.0.retain_mut(|(_, attempts)| {
+            *attempts -= 1;
+            *attempts > 0
+        });
+        attempt
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::hosts::NearestFirst;
+
+    #[test]
+    fn postponed_server_is_tried_after_all_others() {
+        let hosts: Vec<_> = (1..4).map(|port| HostPort::new("zk", port)).collect();
+        let mut provider = NearestFirst::new(hosts.clone(), vec![hosts[0].clone()], 1);
+        let mut postponed = Postponed::default();
+        postponed.add(&hosts[0], hosts.len());
+        let [first, second, third] = [(); 3].map(|()| postponed.next(&mut provider).host.port());
+        assert_eq!((first + second, third), (2 + 3, 1));
+    }
+}
