@@ -147,3 +147,9 @@ pub use testing::views::{NodeView, SessionView, WatchView};
 /// - `start_paused = true`: pauses tokio's clock, so that waiting takes no real time. The test's
 ///   package must then depend on tokio with the feature `test-util`.
 pub use znode_testing_macros::test;
+
+/// What only the tests of this project use. It is no interface, and changes without notice.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::testing::late_relay::LateRelay;
+}

@@ -5,6 +5,7 @@ pub(crate) mod cluster;
 pub(crate) mod data_files;
 pub(crate) mod fault_proxy;
 mod inspection;
+pub(crate) mod late_relay;
 pub(crate) mod lost_reply;
 pub(crate) mod server;
 #[cfg(feature = "simulation")]

@@ -110,6 +110,14 @@ pub enum Fault {
     /// Starts a server that has [left](Self::Leave) without its data, and adds it to the
     /// configuration in its former role. Members change one after the other.
     Join(u64),
+    /// Lets the server of a client seem frozen from the client's next write on, until
+    /// [`ThawServerOf`](Self::ThawServerOf): neither the requests of that connection nor the
+    /// client's next handshake with this server get an answer.
+    FreezeServerOf(usize),
+    /// Ends a [`FreezeServerOf`](Self::FreezeServerOf). If the client has left the server, the server
+    /// now resumes the session and executes the old requests, as a follower of Apache ZooKeeper can.
+    /// Otherwise the connection breaks.
+    ThawServerOf(usize),
 }
 
 impl Fault {
@@ -120,7 +128,8 @@ impl Fault {
             (Self::Restart(id), Self::Kill(other))
             | (Self::Resume(id), Self::Pause(other))
             | (Self::Join(id), Self::Leave(other)) => id == other,
-            (Self::ResumeClient(client), Self::PauseClient(other)) => client == other,
+            (Self::ResumeClient(client), Self::PauseClient(other))
+            | (Self::ThawServerOf(client), Self::FreezeServerOf(other)) => client == other,
             (Self::HealServers, Self::Cut(..) | Self::SlowServers(..)) => true,
             (Self::Release(from, to), Self::Cut(cut_from, cut_to)) => {
                 (from, to) == (cut_from, cut_to)
@@ -151,6 +160,7 @@ impl Fault {
                 | Self::MendAll
                 | Self::ResumeClient(_)
                 | Self::Join(_)
+                | Self::ThawServerOf(_)
         )
     }
 }

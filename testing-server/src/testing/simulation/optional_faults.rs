@@ -16,6 +16,7 @@ pub(super) enum OptionalFault {
     WipedServers,
     Restores,
     MemberChanges,
+    LateRequests,
 }
 
 /// Further kinds of random faults. Each method adds one kind, and `every` is the average time
@@ -61,6 +62,13 @@ impl Faults {
     pub fn with_member_changes(self, every: Duration) -> Self {
         self.with(OptionalFault::MemberChanges, every)
     }
+
+    /// Adds [`Fault::FreezeServerOf`] with a [`Fault::ThawServerOf`] up to eight seconds later. A
+    /// write can then be executed after its client has looked for it in vain. Requests are late only
+    /// for clients that give up a silent server in that time.
+    pub fn with_late_requests(self, every: Duration) -> Self {
+        self.with(OptionalFault::LateRequests, every)
+    }
 }
 
 impl OptionalFault {
@@ -72,6 +80,7 @@ impl OptionalFault {
             Self::WipedServers => 3,
             Self::Restores => 4,
             Self::MemberChanges => 5,
+            Self::LateRequests => 0,
             // Deletions below different paths happen at different times.
             Self::Deletions { below } => {
                 below.bytes().fold(6, |sum: u32, byte| sum.rotate_left(5) ^ u32::from(byte))
@@ -82,9 +91,9 @@ impl OptionalFault {
 
     /// Draws a fault of this kind, and what follows it.
     pub(super) fn draw(&self, draw: &mut Draw, now: Duration) {
-        let (then, server) = (now + draw.while_broken(), draw.server());
+        let (mut then, server) = (now + draw.while_broken(), draw.server());
         let (fault, later) = match self {
-            Self::PausedClients if draw.clients == 0 => return,
+            Self::PausedClients | Self::LateRequests if draw.clients == 0 => return,
             Self::PausedClients => {
                 let client = draw.random.below(draw.clients);
                 (Fault::PauseClient(client), Some(Fault::ResumeClient(client)))
@@ -101,6 +110,11 @@ impl OptionalFault {
             Self::Restores if draw.random.once_in(3) => (Fault::WipeAll, None),
             Self::Restores => (Fault::Backup, Some(Fault::Restore)),
             Self::MemberChanges => (Fault::Leave(server), Some(Fault::Join(server))),
+            Self::LateRequests => {
+                let client = draw.random.below(draw.clients);
+                then = now + Duration::from_millis(draw.random.between(1_500, 8_000));
+                (Fault::FreezeServerOf(client), Some(Fault::ThawServerOf(client)))
+            }
         };
         // The repair of an earlier fault would cut this one short, and long faults would be rare.
         if draw.plan.iter().any(|(at, planned)| *at >= now && planned.repairs(&fault)) {

@@ -22,6 +22,7 @@ use super::journal::Journal;
 use super::programs::Program;
 use super::timeline::RecordedLink;
 use crate::testing::cluster::ClusterConnector;
+use crate::testing::late_relay::LateRelay;
 
 /// The buffer size at either end, in bytes. When the buffer is full, the writer waits.
 const BUFFER_LEN: usize = 64 * 1024;
@@ -45,6 +46,7 @@ pub(super) struct SimulatedLink {
     pub(super) program: Arc<Program>,
     servers: ClusterConnector,
     pub(super) journal: Arc<Journal>,
+    pub(super) relay: LateRelay,
     state: Mutex<State>,
     changed: Notify,
 }
@@ -103,7 +105,8 @@ impl SimulatedLink {
             sessions: Vec::new(),
         };
         let program = Program::of_caller();
-        Self { client, program, servers, journal, state: Mutex::new(state), changed: Notify::new() }
+        let (state, relay, changed) = (Mutex::new(state), LateRelay::default(), Notify::new());
+        Self { client, program, servers, journal, relay, state, changed }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use futures::FutureExt;
 use tokio::io::duplex;
 use tokio::time::sleep_until;
-use znode::{Connecting, Connector, HostPort, Transport};
+use znode::{Connecting, Connector, HostPort};
 
 use super::{BUFFER_LEN, SimulatedLink};
 use crate::testing::cluster::ClusterSpec;
@@ -48,8 +48,9 @@ impl Connector for LineConnector {
                 recording.and_then(|recording| recording.client_connected(link.client, id));
             let explorer = link.journal.explorer.clone();
             let tap = explorer.map(|it| Arc::new(Mutex::new(Tap::new(it, Arc::clone(&link), id))));
+            let ours = link.relay.wrap(&host, Box::new(ours));
             tokio::spawn(link.connect(since, server, theirs, recorded, tap).boxed());
-            Ok(Box::new(ours) as Box<dyn Transport>)
+            Ok(ours)
         })
     }
 }

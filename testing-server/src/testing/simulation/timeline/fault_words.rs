@@ -47,6 +47,12 @@ pub(super) fn words(fault: &Fault) -> String {
         Fault::Restore => "an operator restores the backup on all servers".to_owned(),
         Fault::Leave(id) => format!("server {id} leaves the ensemble"),
         Fault::Join(id) => format!("server {id} joins the ensemble"),
+        Fault::FreezeServerOf(client) => {
+            format!("the server of client {client} freezes at the client's next write")
+        }
+        Fault::ThawServerOf(client) => {
+            format!("the frozen server of client {client} continues, and executes old requests")
+        }
     };
     format!("{effect} ({fault})")
 }
@@ -78,6 +84,8 @@ pub(super) fn lanes(fault: &Fault) -> Vec<Lane> {
         | Fault::SlowLink(client, _)
         | Fault::PauseClient(client)
         | Fault::ResumeClient(client)
+        | Fault::FreezeServerOf(client)
+        | Fault::ThawServerOf(client)
         | Fault::MendLink(client) => vec![Lane::Client(*client)],
         Fault::HealServers
         | Fault::MendAll
@@ -104,5 +112,6 @@ pub(super) fn lasts(fault: &Fault) -> bool {
             | Fault::SlowLink(..)
             | Fault::PauseClient(_)
             | Fault::Leave(_)
+            | Fault::FreezeServerOf(_)
     )
 }

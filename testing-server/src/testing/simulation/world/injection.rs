@@ -76,6 +76,8 @@ impl World {
             }
             Fault::SlowLink(client, by) => self.with_line(client, |link| link.latency(by, by)),
             Fault::MendLink(client) => self.with_line(client, SimulatedLink::repair),
+            Fault::FreezeServerOf(client) => self.with_line(client, |it| it.relay.freeze_after(0)),
+            Fault::ThawServerOf(client) => self.with_line(client, |link| self.thaw(link)),
             Fault::MendAll => self.repair_all().await,
             Fault::PauseClient(client) => self.with_line(client, |link| link.program.pause()),
             Fault::ResumeClient(client) => {
@@ -102,6 +104,15 @@ impl World {
         let link = self.lock().links.get(client).map(Arc::clone);
         if let Some(link) = link {
             change(&link);
+        }
+    }
+
+    /// Runs in its own task, because the server may be paused.
+    fn thaw(&self, link: &SimulatedLink) {
+        let has_frozen = link.relay.has_frozen();
+        let delivery = link.relay.thaw(self.cluster().connector());
+        if has_frozen {
+            tokio::spawn(delivery.boxed());
         }
     }
 
@@ -186,6 +197,7 @@ impl World {
         let links = self.lock().links.clone();
         for link in links {
             link.repair();
+            self.thaw(&link);
             self.resume(&link.program);
         }
         let cluster = self.cluster();
