@@ -1,65 +1,38 @@
 //! Three of Apache's servers survive the end of a session that has used recipes very heavily.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use tempfile::TempDir;
 use znode::{Client, ConnectOptions, CreateMode};
 use znode_recipes::{Counter, Mutex, Queue};
-use znode_tests::support::zookeeper_script;
+use znode_tests::support::ApacheEnsemble;
 
 const JVM_FLAGS: &str = "-Xmx1g";
 const HANDLES: usize = 50_000;
 
-struct Ensemble {
-    directory: TempDir,
-    addresses: Vec<String>,
-}
+struct Ensemble(ApacheEnsemble);
 
 impl Ensemble {
     fn start() -> Self {
-        let directory = TempDir::new().unwrap();
-        let mut prepare = zookeeper_script();
-        prepare.arg("prepare").arg(directory.path()).args(["3", "tickTime=2000", "forceSync=no"]);
-        let addresses = String::from_utf8(prepare.output().unwrap().stdout).unwrap();
-        let ensemble = Self { directory, addresses: addresses.lines().map(Into::into).collect() };
-        assert!(ensemble.on_each_server("resume"));
-        ensemble
-    }
-
-    /// Runs a command of the script for all servers at once. Returns whether it has succeeded.
-    fn on_each_server(&self, command: &str) -> bool {
-        let running = ["1", "2", "3"].map(|server| {
-            let mut script = zookeeper_script();
-            script.arg(command).arg(self.directory.path().join(server));
-            script.env("ZK_JVM_EXTRA", JVM_FLAGS).stdout(Stdio::null()).spawn().unwrap()
-        });
-        running.map(|mut script| script.wait().unwrap().success()) == [true; 3]
+        Self(ApacheEnsemble::start(&["tickTime=2000", "forceSync=no"], JVM_FLAGS))
     }
 
     async fn connect(&self, server: usize) -> Client {
         let minute = Duration::from_secs(60);
         let options = ConnectOptions::new().session_timeout(minute).connect_timeout(minute);
-        options.connect(&self.addresses[server]).await.unwrap()
+        options.connect(&self.0.addresses[server]).await.unwrap()
     }
 
     /// Closes the session, restarts all servers, and writes through each of them.
     async fn survives_the_end_of(&self, client: &Client) {
         println!("the session has {} nodes", client.get_ephemerals("/").await.unwrap().len());
         client.close().await.unwrap();
-        assert!(self.on_each_server("stop") && self.on_each_server("resume"));
+        assert!(self.0.on_each_server("stop") && self.0.on_each_server("resume"));
         for server in 0..3 {
             let client = self.connect(server).await;
             client.create("/served-", "", CreateMode::PersistentSequential).await.unwrap();
         }
-    }
-}
-
-impl Drop for Ensemble {
-    fn drop(&mut self) {
-        self.on_each_server("stop");
     }
 }
 

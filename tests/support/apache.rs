@@ -1,8 +1,8 @@
-//! Apache's server, started and stopped by `tests/interop/zookeeper.sh`.
+//! Apache's servers, started and stopped by `tests/interop/zookeeper.sh`.
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use tempfile::TempDir;
 
@@ -45,6 +45,44 @@ impl Drop for Apache {
         if !std::thread::panicking() {
             assert!(stopped.unwrap().success());
         }
+    }
+}
+
+/// Three servers of one ensemble.
+pub struct ApacheEnsemble {
+    directory: TempDir,
+    flags: &'static str,
+    /// The `host:port` of each server.
+    pub addresses: Vec<String>,
+}
+
+impl ApacheEnsemble {
+    /// Starts the servers with additional lines in `zoo.cfg`, and flags for their virtual machines.
+    pub fn start(lines: &[&str], flags: &'static str) -> Self {
+        let directory = TempDir::new().unwrap();
+        let mut prepare = zookeeper_script();
+        prepare.arg("prepare").arg(directory.path()).arg("3").args(lines);
+        let addresses = String::from_utf8(prepare.output().unwrap().stdout).unwrap();
+        let addresses = addresses.lines().map(Into::into).collect();
+        let ensemble = Self { directory, flags, addresses };
+        assert!(ensemble.on_each_server("resume"));
+        ensemble
+    }
+
+    /// Runs a command of the script for all servers at once. Returns whether it has succeeded.
+    pub fn on_each_server(&self, command: &str) -> bool {
+        let running = ["1", "2", "3"].map(|server| {
+            let mut script = zookeeper_script();
+            script.arg(command).arg(self.directory.path().join(server));
+            script.env("ZK_JVM_EXTRA", self.flags).stdout(Stdio::null()).spawn().unwrap()
+        });
+        running.map(|mut script| script.wait().unwrap().success()) == [true; 3]
+    }
+}
+
+impl Drop for ApacheEnsemble {
+    fn drop(&mut self) {
+        self.on_each_server("stop");
     }
 }
 

@@ -15,7 +15,7 @@ mod waiting;
 mod wire;
 
 pub use addresses::{Addresses, Silent};
-pub use apache::{Apache, zookeeper_script};
+pub use apache::{Apache, ApacheEnsemble, zookeeper_script};
 pub use capture::{Capture, RecordedSpan};
 pub use link::{disconnect, end_session, expire, readmit, reconnect, state_is};
 pub use ports::{reserved_address, reserved_port};
