@@ -11,7 +11,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-readonly REVISIONS=(19e53ab 0d719cc9 53683d97)
+readonly REVISIONS=(19e53ab 0d719cc9 53683d97 0a5a0450)
 readonly ROOT=$PWD
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$ROOT/target}
 
@@ -46,6 +46,7 @@ path = "main.rs"
 [features]
 since-0d719cc9 = []
 since-53683d97 = ["since-0d719cc9"]
+since-0a5a0450 = ["since-53683d97"]
 
 [dependencies]
 tokio = { version = "1", features = ["full"] }

@@ -42,14 +42,14 @@ async fn data_stored_by_0d719cc9_can_still_be_used() {
 
 #[tokio::test]
 async fn data_stored_by_53683d97_can_still_be_used() {
-    open("53683d97", async |client| {
-        check_returned_items(client).await;
-        // The item has failed once, and a second claim was taken back.
-        let item = Queue::new(client, "/queues/taken-back").take().await.unwrap();
-        assert_eq!((item.data(), item.attempts()), (&b"failed once"[..], 2));
-        // All participants have applied the decision, and no coordinator has seen it.
-        let kept = TwoPhaseCommit::new(client, "/payments").recover("payment-1").await.unwrap();
-        assert!(kept.unwrap().outcome().await.unwrap().is_committed());
+    open("53683d97", check_format_3).await;
+}
+
+#[tokio::test]
+async fn data_stored_by_0a5a0450_can_still_be_used() {
+    open("0a5a0450", async |client| {
+        check_format_3(client).await;
+        check_anchors(client).await;
     })
     .await;
 }
@@ -68,6 +68,32 @@ async fn open(revision: &str, check: impl AsyncFnOnce(&Client)) {
     check(&client).await;
     client.close().await.unwrap();
     server.stop().await;
+}
+
+/// Checks attempts that were taken back and decisions that are kept, besides the older formats.
+async fn check_format_3(client: &Client) {
+    check_returned_items(client).await;
+    // The item has failed once, and a second claim was taken back.
+    let item = Queue::new(client, "/queues/taken-back").take().await.unwrap();
+    assert_eq!((item.data(), item.attempts()), (&b"failed once"[..], 2));
+    // All participants have applied the decision, and no coordinator has seen it.
+    let kept = TwoPhaseCommit::new(client, "/payments").recover("payment-1").await.unwrap();
+    assert!(kept.unwrap().outcome().await.unwrap().is_committed());
+}
+
+/// Checks numbers and values in containers. Each keeps the child that prevents its deletion.
+async fn check_anchors(client: &Client) {
+    assert_eq!(Counter::<i64>::new(client, "/anchored/counter").add(1).await.unwrap(), 6);
+    let value = AtomicValue::new(client, "/anchored/value");
+    assert_eq!(value.get().await.unwrap().as_deref(), Some(&b"kept"[..]));
+    value.set("changed").await.unwrap();
+    let semaphore = Semaphore::with_shared_limit(client, "/anchored/permits", "/anchored/limit", 1);
+    let two = semaphore.try_acquire_many(2).await.unwrap();
+    assert!(two.is_some() && semaphore.try_acquire().await.unwrap().is_none());
+    for name in ["counter", "value", "limit"] {
+        let anchor = client.exists(&format!("/anchored/{name}/znode-anchor")).await.unwrap();
+        assert!(anchor.is_some(), "{name}");
+    }
 }
 
 /// Checks attempts, delays and dead letters. In each queue, the first item has a delay of 30 years.

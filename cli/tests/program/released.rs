@@ -21,6 +21,8 @@ async fn exports_of_released_revisions_can_be_imported_and_compared() {
         ("0d719cc9/export-no-acl", Acl::open()),
         ("53683d97/export", Acl::read_only()),
         ("53683d97/export-no-acl", Acl::open()),
+        ("0a5a0450/export", Acl::read_only()),
+        ("0a5a0450/export-no-acl", Acl::open()),
     ] {
         let file = test_file(&format!("released/stored/{name}.jsonl"));
         let exported = fs::read(file).unwrap();
@@ -43,17 +45,29 @@ async fn exports_of_released_revisions_can_be_imported_and_compared() {
 }
 
 #[tokio::test]
-async fn null_data_and_the_counter_in_an_export_of_53683d97_are_restored() {
-    let exported = fs::read(test_file("released/stored/53683d97/export-numbered.jsonl")).unwrap();
-    let fixture = Fixture::start().await;
-    fixture.run_with(&["import", "/copy"], &exported).await.text();
-    assert_eq!(soon(fixture.client().await.get_nullable_data("/copy")).await.unwrap().0, None);
-    assert_eq!(fixture.ok(&["create", "-s", "/copy/job-"]).await, "/copy/job-0000000008\n");
+async fn null_data_and_the_counter_in_exports_of_released_revisions_are_restored() {
+    for revision in ["53683d97", "0a5a0450"] {
+        let file = test_file(&format!("released/stored/{revision}/export-numbered.jsonl"));
+        let fixture = Fixture::start().await;
+        fixture.run_with(&["import", "/copy"], &fs::read(file).unwrap()).await.text();
+        assert_eq!(soon(fixture.client().await.get_nullable_data("/copy")).await.unwrap().0, None);
+        assert_eq!(fixture.ok(&["create", "-s", "/copy/job-"]).await, "/copy/job-0000000008\n");
+    }
 }
 
 #[tokio::test]
 async fn imports_that_53683d97_has_left_unfinished_are_completed() {
-    let stored = test_file("released/stored/53683d97");
+    complete_imports("53683d97", "~ /b (acl)\n~ /c (acl)\n").await;
+}
+
+#[tokio::test]
+async fn imports_that_0a5a0450_has_left_unfinished_are_completed() {
+    complete_imports("0a5a0450", "~ /a (acl)\n~ /c (acl)\n").await;
+}
+
+/// `unfinished` is what `diff` prints for the interrupted imports.
+async fn complete_imports(revision: &str, unfinished: &str) {
+    let stored = test_file(&format!("released/stored/{revision}"));
     let copy = tempfile::tempdir().unwrap();
     fs::create_dir(copy.path().join("version-2")).unwrap();
     for file in ["version-2/log.1", "version-2/snapshot.0"] {
@@ -70,14 +84,19 @@ async fn imports_that_53683d97_has_left_unfinished_are_completed() {
     };
     for (root, user) in [("/anonymous", None), ("/operator", Some("operator"))] {
         let diff = ["diff", root, "--file", "-"];
-        assert_eq!(znode(&diff, Some("super")).await.out, b"~ /b (acl)\n~ /c (acl)\n");
+        assert_eq!(znode(&diff, Some("super")).await.out, unfinished.as_bytes());
         znode(&["import", root], user).await.text();
         assert_eq!(znode(&diff, Some("super")).await.text(), "");
         assert_eq!(znode(&["acl", "get", root], None).await.text(), "world:anyone:cdrwa\n");
     }
-    // Below an existing node, this revision has left no mark before its first private node.
-    znode(&["import", "/existing"], Some("operator")).await.failed(5, "add --skip-unreadable");
-    znode(&["import", "--skip-unreadable", "/existing"], Some("operator")).await.text();
+    let import = znode(&["import", "/existing"], Some("operator")).await;
+    if revision == "53683d97" {
+        // Below an existing node, this revision has left no mark before its first private node.
+        import.failed(5, "add --skip-unreadable");
+        znode(&["import", "--skip-unreadable", "/existing"], Some("operator")).await.text();
+    } else {
+        import.text();
+    }
     assert_eq!(znode(&["diff", "/existing", "--file", "-"], Some("super")).await.text(), "");
 }
 

@@ -1,6 +1,8 @@
 //! Writes data with all recipes of a released revision that keep nodes after their session has
 //! ended. `programs.sh write` compiles this program with that revision.
 
+#[cfg(feature = "since-0a5a0450")]
+mod since_0a5a0450;
 #[cfg(feature = "since-0d719cc9")]
 mod since_0d719cc9;
 #[cfg(feature = "since-53683d97")]
@@ -34,6 +36,8 @@ async fn main() -> Result<(), Error> {
             since_53683d97::interrupt_imports(&client, &server, &znode, directory.as_ref()).await?;
         }
     }
+    #[cfg(feature = "since-0a5a0450")]
+    since_0a5a0450::write_anchors(&client).await?;
     client.close().await?;
     server.stop().await;
     Ok(())
