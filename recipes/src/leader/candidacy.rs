@@ -13,7 +13,7 @@ use super::election::{Election, log_recovery};
 use super::events::{LeaderEvent, LeaderEvents};
 use crate::error::LockError;
 use crate::guard::{Guard, GuardState, GuardedClient, LostReason};
-use crate::lock::acquire::LockQueue;
+use crate::lock::wait::{Wait, granted};
 use crate::node::candidate_nodes::CandidateNodes;
 use crate::support::interruption::Interruption;
 use crate::support::runtime::AbortOnDrop;
@@ -290,11 +290,12 @@ async fn participate(
     let nodes = CandidateNodes::default();
     let end = loop {
         let queue = election.queue_in(interruption.sessions());
-        let queue = LockQueue { created: Some(nodes.clone()), ..queue };
         let acquiring = async {
             election.until_opened(interruption.sessions()).await;
             // Large futures are boxed: they would take up memory for the whole leadership.
-            Box::pin(queue.acquire()).await
+            Box::pin(queue.acquire_prepared(Wait::UntilAcquired, |node| nodes.add(node)))
+                .await
+                .map(granted)
         };
         let acquired = tokio::select! {
             biased;

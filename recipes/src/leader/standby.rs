@@ -12,7 +12,8 @@ use super::selector::{LeaderSelector, Term, serve};
 use crate::error::LockError;
 use crate::guard::lock_order;
 use crate::guard::{Guard, LockOptions};
-use crate::lock::acquire::{LockQueue, Wait};
+use crate::lock::acquire::Wait;
+use crate::node::queue_node::QueueNode;
 use crate::support::interruption::Interruption;
 
 /// The name of the child of a job's node below which the instances wait in a queue.
@@ -299,8 +300,8 @@ impl HotStandby {
             Err(error) if error.kind() != ErrorKind::NodeExists => return Err(failed(error)),
             _ => {}
         }
-        let queue = LockQueue { makes_parents: false, ..queue };
-        match lock_order::independent(queue.acquire_with(Wait::Never, |_| {})).await {
+        let acquiring = queue.acquire_prepared(Wait::Never, QueueNode::without_parents);
+        match lock_order::independent(acquiring).await {
             Err(error) if is_missing(&error) => Ok(None),
             acquired => acquired,
         }

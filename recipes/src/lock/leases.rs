@@ -3,6 +3,7 @@
 
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
 use znode::{
     ChildNames, Client, CreateMode, Error, ErrorKind, Op, OpResult, Path, Reply, Resends, Version,
@@ -11,6 +12,7 @@ use znode::{
 
 use super::acquire::LockQueue;
 use super::limit::Limit;
+use super::patience::Patience;
 use super::wait::Wait;
 use crate::error::LockError;
 use crate::guard::lock_order::HeldLock;
@@ -32,6 +34,11 @@ const STEPS_ASIDE_MAX: usize = 16;
 /// is granted. Otherwise it would wait forever if other clients always hold some leases.
 const CHANGES_MAX: usize = 16;
 
+/// How long a request that must not wait still waits for each change in the queue. A client holds
+/// the mutex for a few round trips, so this is long enough for a busy server, and short for a caller
+/// who does not want to wait.
+const TURN_MAX: Duration = Duration::from_secs(1);
+
 /// The name of the child of a semaphore's path below which requests for several leases wait for
 /// each other. Curator does not look at it.
 const SEVERAL: &str = "several";
@@ -41,7 +48,7 @@ const SEVERAL: &str = "several";
 pub(super) struct Leases {
     /// The path of the semaphore, as the caller gave it.
     pub(super) semaphore: Arc<str>,
-    /// The mutex under which leases are counted and created. Its second list is that of the leases.
+    /// The mutex under which leases are counted and created.
     pub(super) queue: LockQueue,
     /// The path of the node whose children are the leases.
     pub(super) parent: Path,
@@ -102,15 +109,12 @@ impl Leases {
         let mut first_of_several = None;
         loop {
             if count > 1 && wait != Wait::Never && first_of_several.is_none() {
-                first_of_several = self.several().acquire_with(wait, |_| {}).await?;
+                first_of_several = self.several().acquire_with(wait).await?;
                 if first_of_several.is_none() {
                     return Ok(None);
                 }
             }
-            let Some(turn) = self.turn(count, wait).await? else { return Ok(None) };
-            let Some(head) = self.queue.acquire_with(turn, |_| {}).await? else {
-                return Ok(None);
-            };
+            let Some(head) = self.head(count, wait).await? else { return Ok(None) };
             let is_polite = steps_aside < STEPS_ASIDE_MAX;
             let courtesy = if is_polite { YieldPolicy::Some } else { YieldPolicy::Beyond };
             match self.wait_at_head(&head, count, wait, courtesy).await? {
@@ -148,27 +152,29 @@ impl Leases {
     /// Returns the mutex for which requests for several leases wait before they join the queue.
     fn several(&self) -> LockQueue {
         let path = znode::path::join(&self.semaphore, SEVERAL).into();
-        LockQueue { path, second_list: None, ..self.queue.clone() }
+        LockQueue { path, ..self.queue.clone() }
     }
 
-    /// Returns how the request may wait for the head of the queue. Returns `None` if it must not
-    /// wait, and too few leases are free.
+    /// Waits for the head of the queue. Returns `None` if the request gives up.
     ///
     /// A request that must not wait still waits for the turns of the requests ahead, which are
     /// short, if there are enough leases for all of them. The leases are read before the queue. So
     /// if another request is granted between these two reads, it is missing in both, but it is
     /// never counted twice. At the head of the queue, the leases are read again.
-    async fn turn(&self, count: u32, wait: Wait) -> Result<Option<Wait>, LockError> {
-        if wait != Wait::Never {
-            return Ok(Some(wait));
+    async fn head(&self, count: u32, wait: Wait) -> Result<Option<Guard>, LockError> {
+        let (queue, mut while_it_moves) = (&self.queue, None);
+        if wait == Wait::Never {
+            let Availability::Fits { spare } = self.read_unwatched(count, None).await? else {
+                return Ok(None);
+            };
+            let (per_position, ahead_max) = (Some(TURN_MAX), usize::try_from(spare).ok());
+            while_it_moves = Some(Patience { per_position, ahead_max, ..Patience::default() });
         }
-        Ok(match self.read_unwatched(count, None).await? {
-            Availability::Fits { spare } => {
-                let ahead_max = usize::try_from(spare).unwrap_or(usize::MAX);
-                Some(Wait::WhileItMoves { ahead_max })
-            }
-            Availability::Blocked { .. } => None,
-        })
+        let turn = |node: QueueNode| {
+            let patience = while_it_moves.unwrap_or_else(|| wait.patience(queue.client.runtime()));
+            queue.turn(node.with_second_list(self.parent.clone()), patience, |_| {})
+        };
+        queue.contend(wait, turn).await
     }
 
     /// Waits at the head of the queue until enough leases are free, or until other requests should

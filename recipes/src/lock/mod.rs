@@ -7,12 +7,14 @@ mod leases;
 mod limit;
 mod multi_lock;
 mod mutex;
+mod patience;
 mod permits;
 mod place;
 mod read_write;
 mod read_write_guards;
 mod semaphore;
-mod wait;
+mod turn;
+pub(crate) mod wait;
 
 pub use multi_lock::{MultiGuard, MultiLock};
 pub use mutex::Mutex;

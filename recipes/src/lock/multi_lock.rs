@@ -269,7 +269,7 @@ async fn take(
         let acquired = tokio::select! {
             biased;
             Some(lost) = losses.next() => Err(lost),
-            acquired = queue.acquire_with(wait, |_| {}) => acquired,
+            acquired = queue.acquire_with(wait) => acquired,
         };
         match acquired {
             Ok(Some(guard)) => {

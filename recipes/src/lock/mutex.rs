@@ -265,8 +265,7 @@ impl Mutex {
     /// # }
     /// ```
     pub fn queue(&self, interval: Option<Duration>) -> Waiting {
-        let wait = interval.map_or(Wait::UntilAcquired, Wait::Polling);
-        Waiting::new(self.queue.clone(), wait)
+        Waiting::new(self.queue.clone(), interval)
     }
 
     /// Returns the paths of all contenders' nodes, in the order of the queue. The first contender
@@ -301,5 +300,5 @@ impl Mutex {
 }
 
 async fn acquire(queue: Arc<LockQueue>, wait: Wait) -> Result<Option<Guard>, LockError> {
-    queue.acquire_with(wait, |_| {}).await
+    queue.acquire_with(wait).await
 }

@@ -4,11 +4,13 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{Stream, StreamExt};
 
 use super::acquire::LockQueue;
+use super::patience::Patience;
 use super::wait::{Wait, granted, request};
 use crate::error::LockError;
 use crate::guard::Guard;
@@ -107,15 +109,16 @@ impl Waiting {
         self.next().await
     }
 
-    pub(super) fn new(queue: PerSession<LockQueue>, wait: Wait) -> Self {
+    pub(super) fn new(queue: PerSession<LockQueue>, interval: Option<Duration>) -> Self {
+        let patience = Patience { interval, ..Patience::default() };
         let place = Arc::default();
         let unseen = Arc::clone(&place);
         let request = Box::pin(async move {
             let on_place = |place: &Place| *lock(&unseen) = Some(place.clone());
             let acquire = |queue: Arc<LockQueue>, wait| async move {
-                queue.acquire_with(wait, on_place).await
+                queue.contend(wait, |node| queue.turn(node, patience, on_place)).await
             };
-            request(&queue, wait, acquire).await.map(granted)
+            request(&queue, Wait::UntilAcquired, acquire).await.map(granted)
         });
         Self { request: Some(request), end: None, place, last: None }
     }

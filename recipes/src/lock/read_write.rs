@@ -268,8 +268,7 @@ impl ReadWriteLock {
     /// # }
     /// ```
     pub fn queue(&self, mode: Mode, interval: Option<Duration>) -> Waiting {
-        let wait = interval.map_or(Wait::UntilAcquired, Wait::Polling);
-        Waiting::new(self.lock_queue(mode), wait)
+        Waiting::new(self.lock_queue(mode), interval)
     }
 
     /// Returns the mode of each contender and the path of its node, in the order of the queue. If

@@ -83,7 +83,7 @@ impl ReadGuard {
         wait: Wait,
     ) -> Result<Option<Self>, LockError> {
         let queue = LockQueue { mode: Mode::Shared, ..LockQueue::clone(&queue) };
-        Ok(queue.acquire_with(wait, |_| {}).await?.map(|guard| Self { guard, queue }))
+        Ok(queue.acquire_with(wait).await?.map(|guard| Self { guard, queue }))
     }
 
     /// Releases the lock; see [`Guard::release`].
@@ -142,7 +142,7 @@ impl WriteGuard {
         wait: Wait,
     ) -> Result<Option<Self>, LockError> {
         let queue = LockQueue { mode: Mode::Exclusive, ..LockQueue::clone(&queue) };
-        Ok(queue.acquire_with(wait, |_| {}).await?.map(|guard| Self { guard, queue }))
+        Ok(queue.acquire_with(wait).await?.map(|guard| Self { guard, queue }))
     }
 
     /// Releases the lock; see [`Guard::release`].

@@ -335,7 +335,6 @@ impl SessionSemaphore {
         // The mutex need not be strict: the transaction that creates the leases fails if the mutex
         // is lost.
         queue.options = LockOptions { strict: false, ..options.clone() };
-        queue.second_list = Some(leases.clone());
         let (semaphore, limit) = (self.path.as_str().into(), self.limit.clone());
         let leases = Arc::new(Leases { semaphore, queue, parent: leases, limit, options });
         Ok(leases.acquire(count, wait).await?.map(Permits::new))

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use znode::{Client, Error, ErrorKind};
 
+use super::queue_node::QueueNode;
 use super::read_after_sync::read_after_sync;
 use crate::support::retry::none_without_node;
 
@@ -19,12 +20,13 @@ pub(crate) struct CandidateNodes(Arc<Mutex<VecDeque<String>>>);
 
 impl CandidateNodes {
     /// Records the name of a node before the request that creates it is sent.
-    pub(crate) fn add(&self, prefix: &str) {
+    pub(crate) fn add(&self, node: QueueNode) -> QueueNode {
         let mut prefixes = self.lock();
         if prefixes.len() == NODES_MAX {
             prefixes.pop_front();
         }
-        prefixes.push_back(prefix.to_owned());
+        prefixes.push_back(node.name().to_owned());
+        node
     }
 
     /// Deletes those of the nodes that still exist below `election`, whichever session owns them.

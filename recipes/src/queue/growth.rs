@@ -89,7 +89,7 @@ impl SessionShards {
         let client = &self.paths.client;
         let queue =
             LockQueue::new(client, self.leaders.to_string(), Naming::LATCH, Mode::Exclusive);
-        let leads = queue.acquire_with(Wait::Never, |_| {}).await;
+        let leads = queue.acquire_with(Wait::Never).await;
         let leads = leads.map_err(|error| RecipeError::of_lock(&error))?;
         let mut sizes = self.sizes().await?;
         if self.update_sizes(&sizes, leads.is_none()) && leads.is_some() {
