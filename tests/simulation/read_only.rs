@@ -2,6 +2,7 @@
 //! and are registered as soon as a server accepts writes.
 
 use std::any::Any;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -9,8 +10,8 @@ use futures::future::BoxFuture;
 use tokio::time::{sleep, timeout};
 use znode::{ConnectOptions, State, Supervisor};
 use znode_recipes::{
-    DoubleBarrier, Group, LeaderLatch, Mutex, Partitioner, PersistentNode, Queue, Semaphore,
-    TtlNode,
+    Discovery, DoubleBarrier, Group, HotStandby, LeaderLatch, LeaderSelector, Mutex, Partitioner,
+    PersistentNode, Queue, Semaphore, ServiceInstance, TtlNode,
 };
 use znode_testing::{ClusterSpec, Fault, World};
 
@@ -22,7 +23,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 type Registration = fn(Supervisor) -> BoxFuture<'static, Result<KeptHandle, Failure>>;
 
 /// Registrations that continue in later sessions, with the names of their recipes.
-const SUPERVISED: [(&str, Registration); 6] = [
+const SUPERVISED: [(&str, Registration); 10] = [
     ("node", |supervisor| {
         Box::pin(async move {
             let node = PersistentNode::supervised(&supervisor, "/app/node", "x")?;
@@ -55,6 +56,33 @@ const SUPERVISED: [(&str, Registration); 6] = [
             let candidacy = LeaderLatch::supervised(&supervisor, "/app/latch").join();
             candidacy.until_leader().await?;
             Ok(Box::new(candidacy) as KeptHandle)
+        })
+    }),
+    ("instance", |supervisor| {
+        Box::pin(async move {
+            let discovery = Discovery::supervised(&supervisor, "/app/services");
+            Ok(Box::new(discovery.register(ServiceInstance::new("mail", "me")).await?)
+                as KeptHandle)
+        })
+    }),
+    ("selector", |supervisor| {
+        Box::pin(async move {
+            let selector = LeaderSelector::supervised(&supervisor, "/app/selector");
+            selector.run(|_| async { ControlFlow::Break(()) }).await?;
+            Ok(Box::new(selector) as KeptHandle)
+        })
+    }),
+    ("standby", |supervisor| {
+        Box::pin(async move {
+            let standby = HotStandby::supervised(&supervisor, "/app/standby");
+            standby.run(|_| async { ControlFlow::Break(()) }).await?;
+            Ok(Box::new(standby) as KeptHandle)
+        })
+    }),
+    ("partitioner", |supervisor| {
+        Box::pin(async move {
+            let partitioner = Partitioner::supervised(&supervisor, "/app/parts", ["a"])?;
+            Ok(Box::new(partitioner.join("me").await?) as KeptHandle)
         })
     }),
     ("worker", |supervisor| {

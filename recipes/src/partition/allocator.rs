@@ -99,7 +99,8 @@ impl Allocator {
         for parent in [party, &locks.path] {
             // kazoo's members do not create these nodes again after the server has deleted them, so
             // they must not be containers.
-            let made = locks.client.ensure_path(parent, Parents::Persistent).await;
+            let make = || locks.client.ensure_path(parent, Parents::Persistent);
+            let made = locks.client.retry_idempotent_write(make).await;
             made.map_err(|error| RecipeError::client(parent, error))?;
         }
         // Other programs cannot decompress the data: this client does not compress it.
