@@ -1,10 +1,15 @@
-//! Adds shards to a sharded queue when all of them are full.
+//! Finds room for new items in a sharded queue, and adds a shard when all of them are full.
+//!
+//! The calls of a handle share one check, so they do not compete for the latch. The check runs in a
+//! task, so a call that is not polled does not keep the latch.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tokio::time::Instant;
-use znode::{CreateMode, ErrorKind, Op, Parents, Resends};
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, WeakShared};
+use tracing::Instrument;
+use znode::{CreateMode, Error, ErrorKind, Op, Outcome, Parents, Resends};
 
 use super::session_shards::SessionShards;
 use super::shards::name;
@@ -13,24 +18,88 @@ use crate::lock::acquire::{LockQueue, Wait};
 use crate::node::Mode;
 use crate::node::sequence::Naming;
 use crate::support::per_session::SessionState;
+use crate::support::runtime::task_result;
+
+/// A check that is aborted when the last call stops waiting for it.
+pub(super) type RunningCheck = WeakShared<Check>;
+type Check = BoxFuture<'static, Result<(), RecipeError>>;
+
+/// The room that a call has reserved in a shard, until this value is dropped.
+pub(super) struct Room<'a> {
+    queue: &'a SessionShards,
+    pub(super) shard: Arc<str>,
+    reserved: usize,
+    /// The number of items that are known to be in the shard now.
+    pub(super) added: usize,
+}
 
 impl SessionShards {
-    /// Returns whether the sizes of the shards have to be read again before an item is put.
-    pub(super) fn is_to_be_checked(&self) -> bool {
-        let state = self.state();
-        let is_due =
-            |due: Option<Instant>| due.is_some_and(|due| due <= self.paths.client.runtime().now());
-        state.checked_at.is_none_or(|at| is_due(at.checked_add(self.check_interval)))
-            || state.shards.needs_new_shard() && !state.is_left_to_others
+    /// Chooses a shard for `count` items. Checks the sizes first if they are old, or if all shards
+    /// are full.
+    pub(super) async fn reserve(&self, count: usize) -> Result<Room<'_>, RecipeError> {
+        if self.are_sizes_outdated() {
+            self.shared_check().await?;
+        }
+        // Each check leaves room for at least one call.
+        loop {
+            if let Some(room) = self.try_reserve(count)? {
+                return Ok(room);
+            }
+            self.shared_check().await?;
+        }
+    }
+
+    /// Returns `None` if a shard has to be added first.
+    fn try_reserve(&self, count: usize) -> Result<Option<Room<'_>>, RecipeError> {
+        let shards = &mut self.state().shards;
+        let Some(shard) = shards.choose(self.paths.client.random()) else {
+            let what = "no item was added, because another client has deleted all shards of \
+                        this queue";
+            return Err(RecipeError::lost(self.path(), what));
+        };
+        if shards.needs_new_shard() {
+            return Ok(None);
+        }
+        shards.begin_put(&shard, count);
+        Ok(Some(Room { queue: self, shard, reserved: count, added: 0 }))
+    }
+
+    fn are_sizes_outdated(&self) -> bool {
+        let (state, now) = (self.state(), self.paths.client.runtime().now());
+        let is_old = |at| now.saturating_duration_since(at) >= self.check_interval;
+        state.shards.is_empty() || state.checked_at.is_none_or(is_old)
+    }
+
+    /// Returns the result of the running check. Starts one if none is running.
+    fn shared_check(&self) -> Shared<Check> {
+        let mut state = self.state();
+        if let Some(running) = state.check.as_ref().and_then(WeakShared::upgrade) {
+            return running;
+        }
+        let queue = self.clone();
+        let check = async move {
+            let checked = queue.check().await;
+            queue.state().check = None;
+            checked
+        };
+        let task = self.paths.client.runtime().spawn_owned(check.in_current_span());
+        let path = Arc::clone(&self.paths.path);
+        let stopped = move || {
+            let closed = Error::new(ErrorKind::Closed, "multi", Outcome::NotSent);
+            Err(RecipeError::client(&path, closed))
+        };
+        let running = task.map(|ended| task_result(ended).unwrap_or_else(stopped)).boxed().shared();
+        state.check = running.downgrade();
+        running
     }
 
     /// Reads the sizes of the shards, and adds a shard if all are full.
-    pub(super) async fn check(&self) -> Result<(), RecipeError> {
+    async fn check(&self) -> Result<(), RecipeError> {
         let sizes = self.sizes().await?;
-        if self.update_sizes(&sizes, false) {
+        if self.update_sizes(&sizes) {
             if sizes.is_empty() {
                 self.create_first_shard().await?;
-                self.update_sizes(&self.sizes().await?, false);
+                self.update_sizes(&self.sizes().await?);
             } else {
                 self.grow().await?;
             }
@@ -72,13 +141,11 @@ impl SessionShards {
         }
     }
 
-    /// Stores the sizes of the shards. Returns whether a shard should be added. `is_left_to_others`
-    /// says that another client is the leader, and has to add it.
-    fn update_sizes(&self, sizes: &BTreeMap<Arc<str>, usize>, is_left_to_others: bool) -> bool {
+    /// Stores the sizes of the shards. Returns whether a shard should be added.
+    fn update_sizes(&self, sizes: &BTreeMap<Arc<str>, usize>) -> bool {
         let mut state = self.state();
         state.shards.update_sizes(sizes);
         state.checked_at = Some(self.paths.client.runtime().now());
-        state.is_left_to_others = is_left_to_others;
         state.queues.retain(|name, _| sizes.contains_key(name));
         state.shards.needs_new_shard()
     }
@@ -92,14 +159,25 @@ impl SessionShards {
         let leads = queue.acquire_with(Wait::Never).await;
         let leads = leads.map_err(|error| RecipeError::of_lock(&error))?;
         let mut sizes = self.sizes().await?;
-        if self.update_sizes(&sizes, leads.is_none()) && leads.is_some() {
+        if !self.update_sizes(&sizes) {
+            return Ok(());
+        }
+        if leads.is_none() {
+            self.state().shards.postpone_growth();
+        } else {
             let name: Arc<str> = name(&client.guid()).into();
             // A retry creates the same shard, because the name stays the same.
             self.queue(&name).paths.make_nodes().await?;
             sizes.insert(name, 0);
-            self.update_sizes(&sizes, false);
+            self.update_sizes(&sizes);
         }
         // Dropping the leadership releases it in the background.
         Ok(())
+    }
+}
+
+impl Drop for Room<'_> {
+    fn drop(&mut self) {
+        self.queue.state().shards.end_put(&self.shard, self.reserved, self.added);
     }
 }

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use znode::Client;
 
 use super::delivery::DeadLetters;
+use super::growth::RunningCheck;
 use super::item::Item;
 use super::names::Order;
 use super::paths::QueuePaths;
@@ -46,8 +47,8 @@ pub(super) struct State {
     pub(super) shards: Shards,
     /// The time when the sizes of the shards were last read, if ever.
     pub(super) checked_at: Option<Instant>,
-    /// Whether another client is the leader, which has to add the next shard.
-    pub(super) is_left_to_others: bool,
+    /// The check of the sizes that calls are waiting for.
+    pub(super) check: Option<RunningCheck>,
     /// One handle for each shard, by the name of the shard. All calls use these handles, and so the
     /// same witness nodes and the same lists.
     pub(super) queues: BTreeMap<Arc<str>, SessionQueue>,
@@ -58,8 +59,7 @@ impl SessionShards {
         let leaders = format!("{path}{LEADERS}").into();
         let paths = QueuePaths::with_default_claims(client, path, order);
         let shards = Shards::new(LIMIT, SHARDS_MAX);
-        let (checked_at, is_left_to_others, queues) = (None, false, BTreeMap::new());
-        let state = State { shards, checked_at, is_left_to_others, queues };
+        let state = State { shards, checked_at: None, check: None, queues: BTreeMap::new() };
         let taker = Taker::new(&paths.client, &paths.path);
         let (check_interval, state) = (CHECK_INTERVAL, Arc::new(Mutex::new(state)));
         Self { paths, leaders, check_interval, dead_letters: None, state, taker }
@@ -73,18 +73,9 @@ impl SessionShards {
 
     pub(super) async fn put_items(&self, items: Vec<Item>) -> Result<(), RecipeError> {
         self.check_paths()?;
-        if self.is_to_be_checked() {
-            self.check().await?;
-        }
-        let random = self.paths.client.random();
-        let Some(name) = self.state().shards.choose(random) else {
-            let what = "no item was added, because another client has deleted all shards of \
-                        this queue";
-            return Err(RecipeError::lost(self.path(), what));
-        };
-        let count = items.len();
-        self.queue(&name).put_items(&items).await?;
-        self.state().shards.note_put(&name, count);
+        let mut room = self.reserve(items.len()).await?;
+        self.queue(&room.shard).put_items(&items).await?;
+        room.added = items.len();
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! Decides to which shard an item goes, and whether a shard should be added.
 //!
 //! No IO. The known size of a shard is the number of items at the most recent check, plus the items
-//! that this client has put since then.
+//! that this client has put since then, or is putting.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +13,10 @@ use crate::error::RecipeError;
 const PREFIX: &str = "queue-";
 /// The number of characters in each group of a UUID.
 const GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
+
+/// After another client was the leader, the next attempt to add a shard follows when a shard's limit
+/// divided by this number of items were put. That leader usually adds its shard at once.
+const RETRY_DIVISOR: usize = 8;
 
 /// The kind of a child node below the path of a sharded queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,11 +35,15 @@ pub(super) struct Shards {
     /// The maximum number of shards.
     pub(super) count_max: usize,
     known: BTreeMap<Arc<str>, Shard>,
+    /// How many more items go into full shards before the next attempt to add one.
+    overflow: usize,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
 struct Shard {
     items: usize,
+    /// The items of the calls that have chosen this shard, and have not ended.
+    pending: usize,
     /// Whether the shard counts as full. This begins when the shard reaches the limit, and ends
     /// when it has at most half as many items, as in Curator. So a shard that workers are emptying
     /// is not filled again at once.
@@ -68,7 +76,7 @@ fn is_uuid(text: &str) -> bool {
 
 impl Shards {
     pub(super) fn new(limit: usize, count_max: usize) -> Self {
-        Self { limit, count_max, known: BTreeMap::new() }
+        Self { limit, count_max, known: BTreeMap::new(), overflow: 0 }
     }
 
     /// Stores the number of items in each shard, and forgets the shards that do not exist any more.
@@ -76,25 +84,47 @@ impl Shards {
         let before = std::mem::take(&mut self.known);
         let limit = self.limit.max(1);
         self.known.extend(sizes.iter().map(|(name, items)| {
-            let was_full = before.get(name).is_some_and(|shard| shard.is_full);
-            let is_full = *items >= limit || (was_full && *items > limit / 2);
-            (Arc::clone(name), Shard { items: *items, is_full })
+            let old = before.get(name).copied().unwrap_or_default();
+            let is_full = *items >= limit || (old.is_full && *items > limit / 2);
+            (Arc::clone(name), Shard { items: *items, is_full, ..old })
         }));
+        self.overflow = 0;
     }
 
-    /// Adds items that this client has put to the known size of a shard.
-    pub(super) fn note_put(&mut self, name: &str, count: usize) {
+    /// Records that another client is the leader, and has to add the next shard. That client may
+    /// lead for good, so the attempts become rarer as the shards exceed their limit.
+    pub(super) fn postpone_growth(&mut self) {
+        let smallest = self.known.values().map(|shard| shard.items + shard.pending).min();
+        let excess = smallest.unwrap_or(0).saturating_sub(self.limit);
+        self.overflow = excess.max(self.limit / RETRY_DIVISOR).max(1);
+    }
+
+    /// Counts items that a call begins to put into a shard.
+    pub(super) fn begin_put(&mut self, name: &str, count: usize) {
+        self.overflow = self.overflow.saturating_sub(count);
+        if let Some(shard) = self.known.get_mut(name) {
+            shard.pending += count;
+        }
+    }
+
+    /// Ends a call that has begun with `count` items, and has put `added` of them.
+    pub(super) fn end_put(&mut self, name: &str, count: usize, added: usize) {
         let limit = self.limit.max(1);
         if let Some(shard) = self.known.get_mut(name) {
-            shard.items += count;
+            shard.pending = shard.pending.saturating_sub(count);
+            shard.items += added;
             shard.is_full |= shard.items >= limit;
         }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.known.is_empty()
     }
 
     /// Returns the name of a random shard that is not full or, if all are full, of any shard.
     /// Returns `None` if there is no shard.
     pub(super) fn choose(&self, random: u64) -> Option<Arc<str>> {
-        let with_room = || self.known.iter().filter(|(_, shard)| !shard.is_full);
+        let with_room = || self.known.iter().filter(|(_, shard)| self.has_room(shard));
         let pick = |count: usize| usize::try_from(random % count as u64).ok();
         let name = match with_room().count() {
             0 if self.known.is_empty() => None,
@@ -104,9 +134,15 @@ impl Shards {
         name.map(Arc::clone)
     }
 
-    /// Returns whether a shard should be added: all are full, and the maximum is not reached.
+    /// Returns whether a shard should be added now: all are full, and the maximum is not reached.
     pub(super) fn needs_new_shard(&self) -> bool {
-        self.known.values().all(|shard| shard.is_full) && self.known.len() < self.count_max.max(1)
+        self.overflow == 0
+            && self.known.len() < self.count_max.max(1)
+            && !self.known.values().any(|shard| self.has_room(shard))
+    }
+
+    fn has_room(&self, shard: &Shard) -> bool {
+        !shard.is_full && shard.items + shard.pending < self.limit.max(1)
     }
 }
 
@@ -164,7 +200,9 @@ mod tests {
         let chosen = |shards: &Shards| (0..9).map(|r| shards.choose(r).unwrap()).max().unwrap();
         shards.update_sizes(&sizes(&[("a", 0), ("b", 9)]));
         assert_eq!(&*chosen(&shards), "b");
-        shards.note_put("b", 1);
+        shards.begin_put("b", 1);
+        assert_eq!(&*chosen(&shards), "a");
+        shards.end_put("b", 1, 1);
         for (items, expected) in [(10, "a"), (6, "a"), (5, "b"), (9, "b"), (10, "a")] {
             shards.update_sizes(&sizes(&[("a", 0), ("b", items)]));
             assert_eq!(&*chosen(&shards), expected, "{items}");
@@ -194,7 +232,8 @@ mod tests {
                     let items = sizes.get_mut(&name).expect("the shard exists");
                     prop_assert!(*items < limit || !has_room, "{} of {}", items, limit);
                     *items += 1;
-                    shards.note_put(&name, 1);
+                    shards.begin_put(&name, 1);
+                    shards.end_put(&name, 1, 1);
                 }
             }
             prop_assert!(sizes.len() <= count_max.max(4));

@@ -1,6 +1,7 @@
 //! Queues: each item is put once, and comes back unless it is acknowledged.
 
 mod failures;
+mod growth;
 mod order;
 mod past;
 mod promises;
