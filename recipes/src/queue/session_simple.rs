@@ -114,9 +114,10 @@ impl SessionSimpleQueue {
     /// Removes an item and returns its data. Returns `None` if another client has removed the item,
     /// or if it cannot be read.
     ///
-    /// The server deletes an empty container, and the names of the items then begin again. No
-    /// transaction can tell two such items apart. So a second read is sent together with the
-    /// removal, and shows which item it removes. The first read is for the case of lost replies.
+    /// Curator and version 0.1.1 create the queue's node as a container. The server deletes it when
+    /// it is empty, and the names of the items then begin again. No transaction can tell two such
+    /// items apart. So a second read is sent together with the removal, and shows which item it
+    /// removes. The first read is for the case of lost replies.
     async fn remove(&self, item: &Candidate) -> Result<Option<Vec<u8>>, RecipeError> {
         let (client, path) = (&self.paths.client, self.paths.item(&item.place.name));
         let mut pauses = Pauses::new();
@@ -177,7 +178,9 @@ impl SessionSimpleQueue {
     fn witnesses(&self) -> &Witnesses {
         let parents = self.parents;
         let make_nodes = move |paths: QueuePaths| async move {
-            for path in [&paths.path, &paths.claims] {
+            // The two nodes are siblings, so the first one creates their ancestors. The queue's node
+            // is persistent: in a recreated container, the names of the items would begin again.
+            for (path, parents) in [(&paths.claims, parents), (&paths.path, Parents::Persistent)] {
                 paths
                     .client
                     .ensure_path(path, parents)

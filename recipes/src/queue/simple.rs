@@ -20,6 +20,9 @@ use crate::support::recipe_span::RecipeSpan;
 /// item if the reply to its removal is lost, and puts an item twice if the reply to its creation is
 /// lost.
 ///
+/// The node of the queue is persistent, so that no two items get the same name. It stays when the
+/// queue is empty.
+///
 /// By default, this queue is compatible with Curator's `SimpleDistributedQueue` and with the queue
 /// of ZooKeeper's own recipes. With [`Layout::Kazoo`], it is compatible with kazoo's `Queue`.
 ///
@@ -103,7 +106,8 @@ impl SimpleQueue {
     ///
     /// # Errors
     /// As [`put`](Self::put). Also `InvalidArgument` if the items together exceed the size of one
-    /// transaction, which is about one megabyte. Nothing was sent.
+    /// transaction, which is about one megabyte, or less if the default access control list
+    /// [adds long identities](znode::manual::security#large-transactions). No item was sent.
     ///
     /// # Cancel safety
     /// As [`put`](Self::put).

@@ -47,7 +47,8 @@ async fn pass(time: Duration) {
     sleep(time).await; // virtual: the clock is paused
 }
 
-/// The worker stops after each of its steps in turn, while the first item is replaced.
+/// The worker stops after each of its steps in turn, while the first item is replaced. The node of
+/// the queue is a container, as Curator creates it.
 #[tokio::test(start_paused = true)]
 async fn simple_queue_gives_each_item_once_although_its_container_is_deleted() {
     let faults: [fn(&Wire); 3] = [
@@ -63,6 +64,7 @@ async fn simple_queue_gives_each_item_once_although_its_container_is_deleted() {
             let scene = Scene::start().await;
             let [worker, other] =
                 [&scene.worker, &scene.other].map(|it| SimpleQueue::new(it, PATH));
+            scene.other.create(PATH, "", CreateMode::Container).await.unwrap();
             worker.put("first").await.unwrap();
             let taking = worker.take_timeout(20 * SECOND).shared();
             for _ in 0..steps {

@@ -316,8 +316,8 @@ async fn prefetched_items_are_returned_with_their_newest_data() {
     }
 }
 
-/// An empty queue is a container, which the server deletes. The next queue numbers its items from 0
-/// again.
+/// Curator's queue is a container, which the server deletes when it is empty. The next queue numbers
+/// its items from 0 again.
 #[tokio::test]
 async fn prefetched_items_of_a_deleted_queue_are_not_returned() {
     let fixture = Fixture::start().await;

@@ -10,6 +10,7 @@ use super::handles::make;
 use super::history::{History, Life};
 use super::locks::{Kind, nodes, release, use_guards};
 use super::program::Program;
+use super::queues::SIMPLE;
 use super::swarm::Recipe;
 use super::{Run, rooted};
 
@@ -55,6 +56,9 @@ pub(super) fn audit(run: &Run, history: &History) {
             );
         }
     }
+    let is_kept =
+        history.writes(&rooted(SIMPLE)).iter().all(|it| it.node.is_some() || it.is_forced);
+    assert!(is_kept, "the simple queue was reaped, so the names of its items begin again");
 }
 
 /// Returns whether the first child of a node was the witness of a writer.
