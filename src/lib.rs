@@ -264,4 +264,5 @@ pub use types::utc;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::framework::late::{LATE_MAX, SendMark};
+    pub use crate::ops::{check_transaction, op_len};
 }

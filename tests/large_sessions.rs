@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use futures::future::{join_all, try_join_all};
-use znode::{Client, ConnectOptions, CreateMode};
-use znode_recipes::{Counter, Mutex, Queue};
+use znode::{Acl, Client, ConnectOptions, CreateMode};
+use znode_recipes::{Counter, Mutex, Queue, RecipeErrorKind};
 use znode_tests::support::ApacheEnsemble;
 
 const JVM_FLAGS: &str = "-Xmx1g";
@@ -83,5 +83,24 @@ async fn surplus_of_held_locks_is_refused() {
     }
     let held = results.iter().flatten().count();
     assert!((25_000..30_000).contains(&held), "{held} locks are held");
+    ensemble.survives_the_end_of(&client).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Apache ZooKeeper; run `.ci/long large-sessions`"]
+async fn largest_batch_of_items_with_two_identities_can_be_read() {
+    let ensemble = Ensemble::start();
+    let client = ensemble.connect(0).await.with_default_acl(vec![Acl::creator_all()]);
+    for identity in ["orders-service-production:a", "operators:b"] {
+        client.add_auth("digest", identity).await.unwrap();
+    }
+    let queue = Queue::new(&client, "/k");
+    let mut count = 12_000;
+    while let Err(error) = queue.put_all(vec!["x"; count]).await {
+        assert_eq!(error.kind(), RecipeErrorKind::InvalidArgument, "{error}");
+        count -= 10;
+    }
+    // Each item has 184 bytes in the transaction, so servers can read 11,397 of them.
+    assert_eq!(count, 11_390);
     ensemble.survives_the_end_of(&client).await;
 }

@@ -6,15 +6,15 @@ use super::resends::ATTEMPTS_MAX;
 use super::retry_idempotent::{is_unanswered, unanswered};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Outcome};
-use crate::ops::Op;
+use crate::ops::{Op, op_len};
 use crate::proto::Version;
 use crate::types::path;
 
 /// The maximum number of nodes that one transaction deletes: far below the limits of a server, and
 /// enough for few round trips.
 const BATCH_NODES_MAX: usize = 500;
-/// The maximum number of bytes in the paths of the nodes that one transaction deletes: far below
-/// the limits of a server, and enough for few round trips.
+/// The maximum number of bytes of one transaction: far below the limits of a server, and enough for
+/// few round trips.
 const BATCH_BYTES_MAX: usize = 128 * 1024;
 
 /// The number of nodes whose children are requested at the same time.
@@ -132,10 +132,11 @@ impl Client {
         listed: &[String],
         batches: &mut Batches,
     ) -> Result<(), Error> {
+        let len_without_path = op_len(self, &Op::delete("", Version::ANY));
         let mut rest = listed;
         while !rest.is_empty() {
             let bytes_max = self.bytes_at_once(BATCH_BYTES_MAX);
-            let len = batch_len(rest, bytes_max).min(batches.nodes_max);
+            let len = batch_len(rest, len_without_path, bytes_max).min(batches.nodes_max);
             let (above, batch) = rest.split_at(rest.len() - len);
             let ops = batch.iter().rev().map(|path| Op::delete(path, Version::ANY));
             match self.multi(ops).await {
@@ -172,10 +173,10 @@ impl Client {
 }
 
 /// Returns how many paths, counted from the end of `paths`, fit into one transaction.
-fn batch_len(paths: &[String], bytes_max: usize) -> usize {
+fn batch_len(paths: &[String], len_without_path: usize, bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fits = paths.iter().rev().take(BATCH_NODES_MAX).take_while(|path| {
-        bytes += path.len();
+        bytes += len_without_path + path.len();
         bytes <= bytes_max
     });
     fits.count().max(1)
@@ -188,10 +189,11 @@ mod tests {
     #[test]
     fn tree_is_deleted_in_transactions_of_limited_size() {
         let short = vec!["/a".to_owned(); 3 * BATCH_NODES_MAX];
-        assert_eq!(batch_len(&short, BATCH_BYTES_MAX), BATCH_NODES_MAX);
-        assert_eq!(batch_len(&short[..7], BATCH_BYTES_MAX), 7);
+        assert_eq!(batch_len(&short, 0, BATCH_BYTES_MAX), BATCH_NODES_MAX);
+        assert_eq!(batch_len(&short[..7], 0, BATCH_BYTES_MAX), 7);
         let long = vec!["n".repeat(1000); 5];
-        assert_eq!(batch_len(&long, 3000), 3);
-        assert_eq!(batch_len(&long, 500), 1);
+        assert_eq!(batch_len(&long, 0, 3000), 3);
+        assert_eq!(batch_len(&long, 20, 3000), 2);
+        assert_eq!(batch_len(&long, 0, 500), 1);
     }
 }

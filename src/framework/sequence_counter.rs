@@ -6,7 +6,7 @@
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::ops::Op;
+use crate::ops::{Op, op_len};
 use crate::proto::{Stat, Version};
 use crate::types::create_mode::CreateMode;
 use crate::types::path;
@@ -15,8 +15,6 @@ use crate::types::path;
 const STEPS_MAX: usize = 500;
 /// The maximum number of bytes of one such transaction, far below the limits of a server.
 const BYTES_MAX: usize = 256 * 1024;
-/// More than the bytes of one of its operations, without the path.
-const OP_LEN: usize = 64;
 
 impl Stat {
     /// Returns the number that the next sequential child of the node gets.
@@ -41,10 +39,10 @@ impl Client {
         let stat = self.retry_idempotent(|| self.exists(parent)).await?;
         let counter = stat.map_or(0, |stat| stat.sequence_counter());
         let filler = path::join(parent, &format!("znode-filler-{:x}", self.random()));
-        let step_len = 2 * (OP_LEN + self.chroot().as_str().len() + filler.len());
-        let at_once = (self.bytes_at_once(BYTES_MAX) / step_len).clamp(1, STEPS_MAX);
         let step =
             [Op::create(&filler, "", CreateMode::Persistent), Op::delete(&filler, Version::ANY)];
+        let step_len: usize = step.iter().map(|op| op_len(self, op)).sum();
+        let at_once = (self.bytes_at_once(BYTES_MAX) / step_len).clamp(1, STEPS_MAX);
         let client = self.without_compression();
         let mut numbers = counter..=highest;
         while !numbers.is_empty() {

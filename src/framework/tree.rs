@@ -10,14 +10,13 @@ use bytes::Bytes;
 use super::walk::TreeNode;
 use crate::client::Client;
 use crate::error::Error;
-use crate::ops::Op;
+use crate::ops::{Op, op_len};
 use crate::types::create_mode::CreateMode;
 use crate::types::path;
 
 /// The maximum number of nodes that one transaction creates, far below the limits of a server.
 const BATCH_NODES_MAX: usize = 500;
-/// The maximum number of bytes in the paths and data of the nodes that one transaction creates,
-/// unless a single node has more.
+/// The maximum number of bytes of one transaction, unless a single node has more.
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 /// The highest sequence number behind which an import continues. Each number costs two writes.
@@ -154,13 +153,14 @@ impl Client {
                 Some(_) => too_high = Some(path.clone()),
                 None => {}
             }
-            let len = path.len() + data.len();
+            let create = Op::create(path, data, CreateMode::Persistent);
+            let len = op_len(self, &create);
             if !batch.is_empty() && (batch.len() >= BATCH_NODES_MAX || bytes + len > bytes_max) {
                 self.multi(batch.drain(..)).await?;
                 bytes = 0;
             }
             bytes += len;
-            batch.push(Op::create(path, data, CreateMode::Persistent));
+            batch.push(create);
         }
         self.multi(batch).await?;
         for (parent, highest) in highest {

@@ -1,5 +1,6 @@
 //! The identities by which the servers know the client.
 
+use super::identities::Identities;
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::proto::replies::WhoAmIReply;
@@ -44,6 +45,7 @@ impl Client {
     /// then ends for this client, and every later operation fails, too.
     pub fn add_auth(&self, scheme: &str, auth: impl AsRef<[u8]>) -> Reply<()> {
         self.shared().handover.add(scheme, auth.as_ref().into());
+        self.session_local::<Identities>().add(scheme, auth.as_ref());
         let encode = |out: &mut Vec<u8>| {
             out.put(&AuthRequest { kind: 0, scheme: scheme.into(), auth: Some(auth.as_ref()) });
         };
@@ -72,6 +74,7 @@ impl Client {
     /// As [`add_auth`](Self::add_auth).
     pub fn replace_auth(&self, scheme: &str, auth: impl AsRef<[u8]>) -> Reply<()> {
         self.shared().handover.replace(scheme, auth.as_ref().into());
+        self.session_local::<Identities>().replace(scheme);
         // In this order, so that no connection begins without an identity of the scheme.
         let added = self.add_auth(scheme, auth);
         self.shared().submissions.keep_newest_identity(scheme);

@@ -32,6 +32,7 @@ mod ephemerals;
 mod config;
 
 mod child_names;
+pub(crate) mod identities;
 mod submit;
 
 pub use auth::ClientInfo;
@@ -39,6 +40,7 @@ pub use child_names::ChildNames;
 pub use config::Reconfig;
 pub use create::Created;
 pub use default_watch::DefaultWatch;
+pub use multi::size::{check_transaction, op_len};
 pub use multi::{Op, OpResult};
 pub use multi_read::{ReadOp, ReadResult};
 pub use watch::AddWatchMode;

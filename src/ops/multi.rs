@@ -1,8 +1,11 @@
 //! Executes several writes as one transaction.
 
+pub(crate) mod size;
+
 use bytes::Bytes;
 
 use super::create::{Created, check, op_code, records};
+use super::identities::Identities;
 use crate::client::Client;
 use crate::client::reply::{Call, Reply};
 use crate::error::{Action, Error};
@@ -154,6 +157,13 @@ impl Verb {
         }
     }
 
+    fn data(&self) -> Option<&[u8]> {
+        match self {
+            Self::Create { data, .. } | Self::SetData { data, .. } => data.as_deref(),
+            Self::Delete { .. } | Self::Check { .. } => None,
+        }
+    }
+
     fn validate(&self, path: &str, default_acl: &[Acl]) -> Result<(), Error> {
         match self {
             Self::Create { mode, acl, .. } => {
@@ -193,6 +203,10 @@ impl Client {
     /// The error of the first operation that failed, with its [`path`](Error::path) and its index
     /// as [`op_index`](Error::op_index); nothing was changed. After `ConnectionLoss` the
     /// transaction may have been executed, completely or not at all.
+    ///
+    /// `TooLarge` if the request is too long, or if the servers could not read the transaction.
+    /// They write all identities of the client in place of each [`Acl::creator_all`]; see
+    /// [the manual](crate::manual::security#large-transactions).
     pub fn multi(&self, ops: impl IntoIterator<Item = Op>) -> Reply<Vec<OpResult>> {
         let ops = ops.into_iter();
         let count = ops.size_hint().0;
@@ -204,6 +218,10 @@ impl Client {
             }
             verbs.push(verb);
             op_paths.push((path, action));
+        }
+        let paths = op_paths.iter().map(|(path, _)| path.as_str());
+        if let Err(error) = self.check_size(paths.zip(&verbs), Identities::len_min) {
+            return Reply::refused(error);
         }
         let encode = |call: &Call, out: &mut Vec<u8>| {
             for ((path, _), verb) in call.op_paths.iter().zip(&verbs) {
@@ -222,11 +240,7 @@ impl Client {
             Verb::Delete { .. } => self.chroot.full_to_delete(path),
             Verb::SetData { .. } | Verb::Check { .. } => self.chroot.full(path),
         };
-        let data = match verb {
-            Verb::Create { data, .. } | Verb::SetData { data, .. } => data.as_deref(),
-            Verb::Delete { .. } | Verb::Check { .. } => None,
-        };
-        let data = data.map(|data| self.compression.encode(data));
+        let data = verb.data().map(|data| self.compression.encode(data));
         let data = data.as_deref();
         let multi_op = match verb {
             Verb::Create { mode, acl, .. } => {

@@ -11,6 +11,7 @@ mod raw;
 mod server;
 pub mod service;
 pub mod short_programs;
+mod transaction_log;
 mod waiting;
 mod wire;
 
@@ -21,6 +22,7 @@ pub use link::{disconnect, end_session, expire, readmit, reconnect, state_is};
 pub use ports::{reserved_address, reserved_port};
 pub use raw::Raw;
 pub use server::Ours;
+pub use transaction_log::longest_transaction;
 pub use waiting::{
     GUARD, Soon, Task, drop_at, ignore_stalls, in_time, is_pending, reach, soon, spawn,
 };

@@ -13,6 +13,7 @@
 use std::mem;
 
 use futures::future::try_join_all;
+use znode::__private::op_len;
 use znode::{Acl, ErrorKind, Op, Outcome, Version};
 
 use super::preflight::conflict;
@@ -148,15 +149,15 @@ impl<'a> Restore<'a> {
     /// Creates a node. Returns the list that it has to get after the nodes below it.
     async fn create(&mut self, path: &str, entry: &Entry) -> Result<Option<Vec<Acl>>, Failure> {
         let record = &entry.record;
-        let len = self.job.request_len(record);
-        let is_too_long = len > self.request_len_max;
+        let is_too_long = self.job.request_len(record) > self.request_len_max;
         let acl = record.acl_or_open();
         let marked = (is_too_long || self.needs_mark(entry)).then(|| self.job.marks.add_to(acl));
-        if self.creates_len + len > WRITE_BYTES_MAX {
-            self.commit().await?;
-        }
         let data = if is_too_long { &[] } else { record.bytes() };
         let create = Op::create_with_acl(path, data, record.mode, marked.as_deref().unwrap_or(acl));
+        let len = op_len(self.job.client, &create);
+        if is_too_long || self.creates_len + len > WRITE_BYTES_MAX {
+            self.commit().await?;
+        }
         self.creates.push(if record.data.is_some() { create } else { create.with_null_data() });
         self.creates_len += len;
         if is_too_long {

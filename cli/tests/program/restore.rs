@@ -6,6 +6,7 @@ use serde_json::json;
 use tokio::io::AsyncWriteExt as _;
 use znode::{Acl, ConnectOptions, CreateMode, Op, Version};
 use znode_testing::InstanceSpec;
+use znode_tests::support::longest_transaction;
 
 use crate::fixture::{Fixture, Running, run, soon};
 
@@ -247,4 +248,18 @@ async fn transfers_keep_little_data_in_memory_and_say_where_they_were_interrupte
     import.signal("-TERM").await;
     assert_eq!(import.message().await, "znode: interrupted; nothing was written");
     assert_eq!(import.died_of().await, 15);
+}
+
+/// A server replaces the scheme `auth` by the identities of the import, in each node.
+#[tokio::test]
+async fn long_identity_makes_no_transaction_that_apache_cannot_read() {
+    let directory = tempfile::tempdir().unwrap();
+    let fixture = Fixture::with_spec(InstanceSpec::new().data_dir(directory.path())).await;
+    let node = |nth| format!("{}\n", json!({ "path": format!("/{nth}"), "acl": ["auth::cdrwa"] }));
+    let file = lines(&["/"]) + &(0..450).map(node).collect::<String>();
+    let mut import = fixture.program(&["import", "/copy"]);
+    import.env("ZNODE_AUTH", format!("digest:{}:secret", "n".repeat(5_000)));
+    run(import, file.as_bytes()).await.text();
+    let longest = longest_transaction(directory.path());
+    assert!((5_000..=znode::proto::FRAME_LEN_MAX).contains(&longest), "{longest} bytes");
 }

@@ -5,6 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use znode::__private::check_transaction;
 use znode::{
     ChildNames, Client, CreateMode, Error, ErrorKind, Op, OpResult, Path, Reply, Resends, Version,
     Zxid,
@@ -336,6 +337,10 @@ impl Leases {
         let reserved = znode::Reservation::sequential(client, &prefix, count);
         let _until_created = reserved.map_err(|error| self.failed(error))?;
         let create = || Op::create(&prefix, &options.data, CreateMode::EphemeralSequential);
+        if count > 1 {
+            let checked = check_transaction(client, &vec![&create(); count as usize]).await;
+            checked.map_err(|error| self.failed(error))?;
+        }
         let (mut races, mut resends) = (races(), Resends::new());
         loop {
             let leave = Op::delete(head.path(), Version::ANY);

@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 
+use znode::__private::check_transaction;
 use znode::proto::FRAME_LEN_MAX;
 use znode::{CreateMode, ErrorKind, Op, OpResult, Outcome, Version};
 
@@ -77,7 +78,8 @@ impl Queue {
     ///
     /// # Errors
     /// As [`put`](Self::put). Also `InvalidArgument` if the items together exceed the size of one
-    /// transaction, which is about one megabyte. Nothing was sent.
+    /// transaction, which is about one megabyte, or less if the default access control list
+    /// [adds long identities](znode::manual::security#large-transactions). No item was sent.
     ///
     /// # Cancel safety
     /// As [`put`](Self::put).
@@ -191,6 +193,9 @@ pub(super) async fn commit(
     witnesses: &Witnesses,
     ops: Vec<Op>,
 ) -> Result<(), RecipeError> {
+    if ops.len() > 1 {
+        Box::pin(check_size(paths, &ops)).await?;
+    }
     let committed =
         witnesses.commit(ops, None).await.map_err(|error| or_exhausted(paths, error))?;
     let Committed::Answered(results) = committed else { return Ok(()) };
@@ -212,6 +217,18 @@ pub(super) async fn commit(
         // The items stay, for example because a worker has already taken one of them.
         Err(_) => Ok(()),
     }
+}
+
+/// Returns `InvalidArgument` if the identities of the client make the transaction of these
+/// [`creations`] longer than the servers can read.
+async fn check_size(paths: &QueuePaths, ops: &[Op]) -> Result<(), RecipeError> {
+    // The transaction may also create the witness.
+    let witness = Op::create(&*paths.claims, [0; CREATE_LEN], CreateMode::Ephemeral);
+    let ops: Vec<_> = ops.iter().chain([&witness]).collect();
+    check_transaction(&paths.client, &ops).await.map_err(|error| match error.kind() {
+        ErrorKind::TooLarge => RecipeError::invalid_argument(&paths.path, error.to_string()),
+        _ => paths.failed(error),
+    })
 }
 
 /// Returns whether the sequence numbers of new items are valid. Logs a warning if not, or if few

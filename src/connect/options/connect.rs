@@ -24,6 +24,7 @@ use crate::io::tcp::TcpConnector;
 #[cfg(feature = "__tls")]
 use crate::io::tls::TlsConnector;
 use crate::io::transport::Connector;
+use crate::ops::identities::Identities;
 use crate::proto::SessionId;
 use crate::session::{Config, Ending, Sasl};
 use crate::tap::FrameDecoder;
@@ -240,6 +241,9 @@ impl ConnectOptions {
         shared.fail_fast = self.fail_fast;
         shared.purpose = self.purpose;
         shared.has_warned_of_keeper = Arc::clone(&self.has_warned_of_keeper);
+        if is_secure || self.sasl.is_some() {
+            shared.locals.get::<Identities>().add_unnamed();
+        }
         let shared = Arc::new(shared);
         let config = Config {
             hosts: self.hosts.provider(ensemble.hosts().to_vec(), seed),

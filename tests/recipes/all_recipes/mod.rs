@@ -8,6 +8,7 @@ mod cuts;
 mod existing_nodes;
 mod harsh_servers;
 mod kept_handles;
+mod large_transactions;
 mod leaving;
 mod listings;
 mod missing_chroot;

@@ -1,0 +1,95 @@
+//! What the client knows about the size of its identities. A server writes all of them in place of
+//! each entry with the scheme `auth`, such as `Acl::creator_all`.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use super::auth::ClientInfo;
+use crate::types::secret::Secret;
+
+/// The bytes of an entry of an access control list, besides its scheme and its id: the permissions
+/// and two lengths.
+pub(super) const ENTRY_LEN: usize = 12;
+
+const DIGEST: &str = "digest";
+/// The bytes behind the user in the id of a `digest`: a colon, and a SHA-1 hash in Base64.
+const HASH_LEN: usize = 1 + 28;
+/// The bytes that are assumed for all identities that only the server can name. This is several
+/// times as much as the subject of a certificate and a Kerberos principal usually have.
+const UNNAMED_LEN: usize = 1024;
+
+/// The identities of a session.
+#[derive(Debug, Default)]
+pub(crate) struct Identities(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    /// The different credentials of the scheme `digest`, whose ids the client can derive.
+    digests: Vec<Secret>,
+    /// Whether the connection may have other identities.
+    has_unnamed: bool,
+    /// Whether a server has refused `who_am_i`. Such a server also closes the connection.
+    has_old_server: bool,
+}
+
+impl Identities {
+    /// Records the credentials of `add_auth`.
+    pub(super) fn add(&self, scheme: &str, auth: &[u8]) {
+        let mut known = self.known();
+        if scheme != DIGEST {
+            known.has_unnamed = true;
+        } else if !known.digests.iter().any(|digest| digest.expose() == auth) {
+            known.digests.push(Secret::new(auth));
+        }
+    }
+
+    /// Records that the identities of a scheme are replaced. Only the present connection keeps them.
+    pub(super) fn replace(&self, scheme: &str) {
+        let mut known = self.known();
+        if scheme == DIGEST && !known.digests.is_empty() {
+            known.digests.clear();
+            known.has_unnamed = true;
+        }
+    }
+
+    /// Records that a connection may have identities that only the server can name.
+    pub(crate) fn add_unnamed(&self) {
+        self.known().has_unnamed = true;
+    }
+
+    /// Returns the bytes of the entries for the identities that each connection has.
+    pub(super) fn len_min(&self) -> usize {
+        let user_len = |auth: &Secret| auth.expose().iter().take_while(|it| **it != b':').count();
+        self.known().digests.iter().map(|auth| entry_len(DIGEST, user_len(auth))).sum()
+    }
+
+    /// Returns the bytes of the entries for all identities that a connection may have.
+    pub(super) fn len_max(&self) -> usize {
+        let has_unnamed = self.known().has_unnamed;
+        self.len_min() + if has_unnamed { UNNAMED_LEN } else { 0 }
+    }
+
+    /// Returns whether `who_am_i` can tell more than the client knows.
+    pub(super) fn can_ask_server(&self) -> bool {
+        let known = self.known();
+        known.has_unnamed && !known.has_old_server
+    }
+
+    pub(super) fn note_old_server(&self) {
+        self.known().has_old_server = true;
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the bytes of the entries for the identities that a server has named. An address is no
+/// proof, so it gets no entry.
+pub(super) fn len_of(named: &[ClientInfo]) -> usize {
+    let proven = named.iter().filter(|info| info.scheme != "ip");
+    proven.map(|info| entry_len(&info.scheme, info.user.len())).sum()
+}
+
+fn entry_len(scheme: &str, user_len: usize) -> usize {
+    ENTRY_LEN + scheme.len() + user_len + if scheme == DIGEST { HASH_LEN } else { 0 }
+}
