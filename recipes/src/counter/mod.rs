@@ -6,6 +6,7 @@ mod cell;
 mod contention;
 mod ids;
 mod number;
+mod store;
 mod value;
 mod values;
 
