@@ -61,9 +61,9 @@ const KEPT: usize = 10;
 /// Every change is one transaction, which takes effect once even if replies are lost. The caller
 /// passes the number of the version that the change is based on. So if two clients make a change at
 /// the same time, one of them gets an error. Changes through one handle and its clones are made one
-/// after the other. After its first change, a handle keeps a witness node: an ephemeral node below
-/// the index. If the reply to a change is lost, the witness node shows whether the change was
-/// executed.
+/// after the other, by tasks, so a call that is not polled does not stop the others. After its first
+/// change, a handle keeps a witness node: an ephemeral node below the index. If the reply to a
+/// change is lost, the witness node shows whether the change was executed.
 pub struct Configuration<T> {
     publisher: PerSession<Publisher>,
     kept: usize,
@@ -133,7 +133,7 @@ impl<T: Settings> Configuration<T> {
     /// at all. It can happen that an old version is deleted only after the next change.
     pub async fn publish(&self, seen: Option<u64>, settings: &T) -> Result<u64, RecipeError> {
         let tree = self.checked(settings)?;
-        self.change(Some(&tree), |index| index.publish(seen, self.kept)).await
+        self.change(Some(tree), move |index, kept| index.publish(seen, kept)).await
     }
 
     /// Stages new settings: publishes them for only `percent` of the members. Returns the version
@@ -173,7 +173,7 @@ impl<T: Settings> Configuration<T> {
     ) -> Result<u64, RecipeError> {
         self.check_percent(percent)?;
         let tree = self.checked(settings)?;
-        self.change(Some(&tree), |index| index.stage(seen, percent, self.kept)).await
+        self.change(Some(tree), move |index, kept| index.stage(seen, percent, kept)).await
     }
 
     /// Sets the percentage of the members that get the staged `version`. The percentage cannot be
@@ -188,7 +188,7 @@ impl<T: Settings> Configuration<T> {
     /// As [`publish`](Self::publish).
     pub async fn roll_out(&self, version: u64, percent: u8) -> Result<(), RecipeError> {
         self.check_percent(percent)?;
-        self.change(None, |index| index.widen(version, percent)).await.map(drop)
+        self.change(None, move |index, _| index.widen(version, percent)).await.map(drop)
     }
 
     /// Gives the staged `version` to all members.
@@ -199,7 +199,7 @@ impl<T: Settings> Configuration<T> {
     /// # Cancel safety
     /// As [`publish`](Self::publish).
     pub async fn promote(&self, version: u64) -> Result<(), RecipeError> {
-        self.change(None, |index| index.promote(version)).await.map(drop)
+        self.change(None, move |index, _| index.promote(version)).await.map(drop)
     }
 
     /// Withdraws the staged `version`: all members get the settings of the [version in
@@ -225,7 +225,7 @@ impl<T: Settings> Configuration<T> {
     /// # Cancel safety
     /// As [`publish`](Self::publish).
     pub async fn withdraw(&self, version: u64) -> Result<Option<u64>, RecipeError> {
-        let newest = self.change(None, |index| index.withdraw(version, self.kept)).await?;
+        let newest = self.change(None, move |index, kept| index.withdraw(version, kept)).await?;
         // Without a version in force, no version was added.
         Ok((newest > version).then_some(newest))
     }
@@ -255,7 +255,8 @@ impl<T: Settings> Configuration<T> {
     pub async fn roll_back(&self, from: u64, to: u64) -> Result<u64, RecipeError> {
         let publisher = self.publisher.current().await?;
         self.check_kept(&publisher.store, to).await?;
-        publisher.change(None, |index| index.roll_back(from, to, self.kept)).await
+        let kept = self.kept;
+        publisher.change(None, move |index| index.roll_back(from, to, kept)).await
     }
 
     /// Returns which versions exist, which version is in force, and which version is staged.
@@ -336,10 +337,11 @@ impl<T: Settings> Configuration<T> {
 
     async fn change(
         &self,
-        tree: Option<&Tree>,
-        plan: impl Fn(&VersionIndex) -> Result<VersionIndex, String>,
+        tree: Option<Tree>,
+        plan: impl Fn(&VersionIndex, usize) -> Result<VersionIndex, String> + Send + Sync + 'static,
     ) -> Result<u64, RecipeError> {
-        self.publisher.current().await?.change(tree, plan).await
+        let kept = self.kept;
+        self.publisher.current().await?.change(tree, move |index| plan(index, kept)).await
     }
 
     fn checked(&self, settings: &T) -> Result<Tree, RecipeError> {

@@ -1,10 +1,11 @@
 //! `Publisher`: changes the version index of a configuration exactly once.
 
 use std::pin::pin;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
+use futures::future::poll_immediate;
 use tokio::sync::Mutex;
-use znode::{Client, CreateMode, ErrorKind, Op, Parents, Version};
+use znode::{Client, CreateMode, Error, ErrorKind, Op, Outcome, Parents, Version};
 
 use super::format::encode_index;
 use super::settings::Tree;
@@ -15,6 +16,7 @@ use crate::node::witness::{Committed, Witnesses};
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::Pauses;
+use crate::support::runtime::task_result;
 
 /// A configuration in one session.
 #[derive(Debug)]
@@ -23,7 +25,7 @@ pub(super) struct Publisher {
     /// The witness node, which shows whether a change was executed. Created with the first change.
     witnesses: OnceLock<Witnesses>,
     /// Locked during a change, so that changes through one handle and its clones are made one after
-    /// the other.
+    /// the other. Only tasks wait for it, because the future of a caller may not be polled.
     turn: Mutex<()>,
 }
 
@@ -36,11 +38,22 @@ impl Publisher {
     /// new settings, `tree` contains them, and the same transaction creates their nodes. Returns
     /// the number of the newest version.
     pub(super) async fn change(
-        &self,
-        tree: Option<&Tree>,
-        plan: impl Fn(&VersionIndex) -> Result<VersionIndex, String>,
+        self: Arc<Self>,
+        tree: Option<Tree>,
+        plan: impl Fn(&VersionIndex) -> Result<VersionIndex, String> + Send + Sync + 'static,
     ) -> Result<u64, RecipeError> {
-        RecipeSpan::begin("publish", self.path()).run(pin!(self.commit_change(tree, plan))).await
+        let publisher = Arc::clone(&self);
+        let mut change = Box::pin(async move {
+            let changed = pin!(publisher.commit_change(tree.as_ref(), plan));
+            RecipeSpan::begin("publish", publisher.path()).run(changed).await
+        });
+        // The first poll takes a place in the order of the changes. Tasks may start in any order.
+        if let Some(ended) = poll_immediate(&mut change).await {
+            return ended;
+        }
+        task_result(self.store.client.runtime().spawn_owned(change).await).unwrap_or_else(|| {
+            Err(self.store.failed(Error::new(ErrorKind::Closed, "multi", Outcome::Unknown)))
+        })
     }
 
     async fn commit_change(
@@ -118,7 +131,7 @@ impl Publisher {
     /// or the parent node was missing and was created now. Otherwise returns the error.
     async fn check_retryable(&self, error: RecipeError, is_first: bool) -> Result<(), RecipeError> {
         let failed = error.client_error().filter(|error| error.op_index() == Some(0));
-        match failed.map(znode::Error::kind) {
+        match failed.map(Error::kind) {
             Some(ErrorKind::NoNode) if is_first => {
                 let parent = znode::path::parent(self.path()).filter(|parent| *parent != "/");
                 // The parent is the root: it is missing only if the client's chroot does not exist.

@@ -492,7 +492,7 @@ async fn futures_of_publishers_and_subscribers_can_be_dropped_at_every_await() {
     soon(shop(&other).publish(None, &limits(1))).await.unwrap();
     let plain = shop(&other);
     for is_cut in [false, true] {
-        for pending in 1..AWAITS_MAX {
+        for requests in 0..AWAITS_MAX {
             let (client, wire) = fixture.connect_wired().await;
             let shop = shop(&client).with_history(2);
             let stable = async || soon(plain.rollout()).await.unwrap().unwrap().stable().unwrap();
@@ -501,7 +501,18 @@ async fn futures_of_publishers_and_subscribers_can_be_dropped_at_every_await() {
             if is_cut {
                 wire.cut_before_reply(OpCode::Multi);
             }
-            let published = soon(drop_at(pending, shop.publish(Some(seen), &limits(5)))).await;
+            // A task makes the change, so its awaits show only in its requests.
+            let (settings, enough) = (limits(5), wire.requests() + requests);
+            let sent = async {
+                while wire.requests() < enough {
+                    tokio::task::yield_now().await;
+                }
+            };
+            let published = tokio::select! {
+                biased;
+                published = soon(shop.publish(Some(seen), &settings)) => Some(published),
+                () = sent => None,
+            };
             drop(shop);
             // Requests that were queued before are sent before this one.
             soon(client.retry_idempotent(|| client.sync("/"))).await.unwrap();
@@ -512,7 +523,7 @@ async fn futures_of_publishers_and_subscribers_can_be_dropped_at_every_await() {
             nothing_left(&fixture, &other).await;
             if let Some(published) = published {
                 assert_eq!((published.unwrap(), now), (seen + 1, seen + 1));
-                assert!(pending > 3, "nothing was dropped");
+                assert!(requests > 3, "nothing was dropped");
                 break;
             }
         }
