@@ -110,8 +110,9 @@ impl CountdownLatch {
     /// # Cancel safety
     /// As [`Counter::add`].
     pub async fn count_down(&self) -> Result<u32, RecipeError> {
-        let down = |left: Option<i32>| {
-            let left = left.unwrap_or(self.count);
+        let count = self.count;
+        let down = move |left: Option<i32>| {
+            let left = left.unwrap_or(count);
             (left > 0).then(|| left - 1)
         };
         Ok(self.left.update_if_any(down).await?.map_or(0, as_count))

@@ -1,11 +1,9 @@
 //! `CachedCounter`: reserves numbers of a counter in blocks, so that each block takes only one
 //! request.
 
-use std::sync::Arc;
-
-use tokio::sync::Mutex;
-
-use super::number::{Counter, Number};
+use super::blocks::{Block, Blocks};
+use super::format::Number;
+use super::number::Counter;
 use crate::error::RecipeError;
 
 /// Generates unique numbers with a [`Counter`]. One request reserves a whole block of numbers, so
@@ -30,8 +28,7 @@ use crate::error::RecipeError;
 pub struct CachedCounter<N> {
     counter: Counter<N>,
     block: N,
-    /// The number that was returned last, and the last number of its block.
-    left: Arc<Mutex<Option<(N, N)>>>,
+    blocks: Blocks,
 }
 
 impl<N: Number> CachedCounter<N> {
@@ -48,13 +45,14 @@ impl<N: Number> CachedCounter<N> {
             );
             return Err(RecipeError::invalid_argument(counter.path(), what));
         }
-        Ok(Self { counter, block, left: Arc::default() })
+        Ok(Self { counter, block, blocks: Blocks::default() })
     }
 
     /// Returns the next unique number, which is larger than all numbers that this handle has
     /// returned before, unless the counter was deleted or lowered. The very first number is the
     /// value of the counter plus one. If this handle has no reserved numbers left, the method first
-    /// reserves a new block of numbers, with one request.
+    /// reserves a new block of numbers, with one request. If more calls wait than a block has
+    /// numbers, the request reserves several blocks.
     ///
     /// # Errors
     /// As [`Counter::add`].
@@ -63,24 +61,12 @@ impl<N: Number> CachedCounter<N> {
     /// If the future is dropped while it reserves a new block, it can happen that no client gets
     /// the numbers of this block.
     pub async fn next(&self) -> Result<N, RecipeError> {
-        if let Some(next) = take(&mut *self.left.lock().await) {
-            return Ok(next);
-        }
-        // Without the lock, so that concurrent calls wait for a session side by side.
-        let counter = self.counter.in_current_session().await?;
-        let mut left = self.left.lock().await;
-        if let Some(next) = take(&mut left) {
-            return Ok(next);
-        }
-        let last = counter.add(self.block).await?;
-        *left = Some((last.minus(self.block).expect("`last` is the sum of both"), last));
-        Ok(take(&mut left).expect("a block has at least one number"))
+        let (block, len) = (self.block, N::widen(self.block));
+        let reserve = move |counter: Counter<N>| async move {
+            let last = N::widen(counter.add(block).await?);
+            Ok(Block { numbers: last - len + 1..=last, until: None })
+        };
+        let next = self.blocks.next(&self.counter, len, reserve).await?;
+        Ok(N::narrow(next).expect("the number lies between two values of the counter"))
     }
-}
-
-/// Takes the next number of a block, unless the block is used up.
-fn take<N: Number>(block: &mut Option<(N, N)>) -> Option<N> {
-    let (taken, last) = block.as_mut()?;
-    *taken = taken.successor().filter(|next| *next <= *last)?;
-    Some(*taken)
 }

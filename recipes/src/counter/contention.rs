@@ -4,7 +4,8 @@
 //! Of all clients that read the same version, one succeeds, and all others have to read again. If
 //! they did that at once, a thousand clients would send a thousand reads and writes for each
 //! success. So each waits for a random pause. The range of the pauses grows until only one or two
-//! clients try at the same time.
+//! clients try at the same time. Usually they [take turns](super::turns) before that, but the
+//! clients of other libraries do not.
 //!
 //! This file does no I/O: the caller measures the time and waits.
 
@@ -78,6 +79,14 @@ impl Contention {
         let pause = range.mul_f64(random as f64 / u64::MAX as f64);
         self.spent += pause;
         Some(pause)
+    }
+
+    /// Records that another client has written first, and that this client waits for its turn
+    /// instead of a pause. In the turn, the pauses begin again with the shortest.
+    pub(super) fn lost_before_turn(&mut self) {
+        self.defeats = 0;
+        // A read, a write, and the creation of the turn's node.
+        self.spent += 3 * self.slot();
     }
 
     /// Returns whether the change has failed for `limit`, and also for the time in which each

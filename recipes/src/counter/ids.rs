@@ -1,13 +1,10 @@
 //! `UniqueIds`: unique numbers that grow with time. Each process reserves them in blocks.
 
-use std::ops::Range;
-use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use tokio::sync::Mutex;
-use tokio::time::Instant;
 use znode::{Client, Supervisor};
 
+use super::blocks::{Block, Blocks};
 use super::number::Counter;
 use crate::error::RecipeError;
 use crate::support::runtime::wall_clock;
@@ -46,21 +43,7 @@ pub struct UniqueIds {
     counter: Counter<i64>,
     block: i64,
     age_max: Duration,
-    lease: Arc<Mutex<Option<Lease>>>,
-}
-
-/// A block of ids that this process has reserved.
-#[derive(Debug)]
-struct Lease {
-    ids: Range<i64>,
-    until: Option<Instant>,
-}
-
-impl Lease {
-    /// Takes the next id, unless the block is used up or too old.
-    fn take(&mut self, now: Instant) -> Option<i64> {
-        self.ids.next().filter(|_| self.until.is_none_or(|until| now < until))
-    }
+    blocks: Blocks,
 }
 
 impl UniqueIds {
@@ -80,7 +63,7 @@ impl UniqueIds {
     }
 
     fn of(counter: Counter<i64>) -> Self {
-        Self { counter, block: BLOCK.into(), age_max: AGE_MAX, lease: Arc::default() }
+        Self { counter, block: BLOCK.into(), age_max: AGE_MAX, blocks: Blocks::default() }
     }
 
     /// Sets the number of ids that are reserved at a time, 1,000 by default.
@@ -120,7 +103,8 @@ impl UniqueIds {
     }
 
     /// Returns the next unique id. If this process has no reserved ids left, the method first
-    /// reserves a new block of ids, with one request.
+    /// reserves a new block of ids, with one request. If more calls wait than a block has ids, the
+    /// request reserves several blocks.
     ///
     /// # Errors
     /// As [`Counter::add`].
@@ -129,29 +113,15 @@ impl UniqueIds {
     /// If the future is dropped while it reserves a new block, it can happen that no process gets
     /// the ids of this block.
     pub async fn next(&self) -> Result<i64, RecipeError> {
-        let runtime = self.counter.client().runtime();
-        let take = |lease: &mut Option<Lease>| lease.as_mut()?.take(runtime.now());
-        if let Some(id) = take(&mut *self.lease.lock().await) {
-            return Ok(id);
-        }
-        // Without the lock, so that concurrent calls wait for a session side by side.
-        let counter = self.counter.in_current_session().await?;
-        let mut lease = self.lease.lock().await;
-        if let Some(id) = take(&mut lease) {
-            return Ok(id);
-        }
-        // The time is taken before the request, so that the block is not used for longer.
-        let until = runtime.now().checked_add(self.age_max);
-        let first = first_at(wall_clock());
-        let block = self.block;
-        let next = counter.update(|end| end.max(first).checked_add(block));
-        let Some(end) = next.await? else {
-            let what = "the largest possible id is in use, so no ids are left";
-            return Err(RecipeError::exhausted(self.counter.path(), what));
+        let (len, age_max) = (self.block, self.age_max);
+        let reserve = move |counter: Counter<i64>| async move {
+            // The time is taken before the request, so that the block is not used for longer.
+            let until = counter.client().runtime().now().checked_add(age_max);
+            let first = first_at(wall_clock());
+            let end = counter.calculate(move |end| end.max(first).checked_add(len)).await?;
+            Ok(Block { numbers: end - len..=end - 1, until })
         };
-        let id = end - block;
-        *lease = Some(Lease { ids: id + 1..end, until });
-        Ok(id)
+        self.blocks.next(&self.counter, len, reserve).await
     }
 
     /// Returns the time at which an id was reserved, by the clock of the process that has reserved

@@ -1,17 +1,32 @@
 //! Numbers and values that several clients change: counters, values with a stream of changes, and
 //! unique ids.
+//!
+//! | file | duty |
+//! |---|---|
+//! | `cell` | what all handles have inside: passes each change to the task, and waits for its result |
+//! | `calls` | the changes that wait, and which of them share a write |
+//! | `writer` | the task, which repeats reads and writes until a change is made |
+//! | `store` | one read, and one attempt to write |
+//! | `turns`, `contention` | when the next attempt is made, while other clients write, too |
+//! | `blocks` | the numbers that `CachedCounter` and `UniqueIds` have reserved |
 
+mod blocks;
 mod cached;
+mod calls;
 mod cell;
 mod contention;
+mod format;
 mod ids;
 mod number;
 mod store;
+mod turns;
 mod value;
 mod values;
+mod writer;
 
 pub use cached::CachedCounter;
+pub use format::Number;
 pub use ids::UniqueIds;
-pub use number::{Counter, Number};
+pub use number::Counter;
 pub use value::AtomicValue;
 pub use values::Values;

@@ -1,92 +1,17 @@
 //! `Counter`: a number that several clients change.
 
-use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
 use znode::{Client, Stat, Supervisor, Watched};
 
+use super::calls::{Change, Changed, Function};
 use super::cell::Cell;
+use super::format::Number;
 use super::values::Values;
 use crate::error::RecipeError;
 use crate::node::Layout;
 use crate::support::per_session::{PerSession, SessionState};
-
-/// A private trait that keeps other crates from implementing [`Number`]. Only the types that other
-/// libraries write, too, can be stored in a counter.
-pub(crate) trait Sealed {}
-
-/// A type of number for a [`Counter`]: `i64`, as in Curator's `DistributedAtomicLong`, or `i32`, as
-/// in its `DistributedAtomicInteger` and `SharedCount`.
-///
-/// ```
-/// use znode_recipes::Number;
-///
-/// assert_eq!(i32::MAX.plus(1), None);
-/// assert_eq!(2_i64.plus(-3), Some(-1));
-/// ```
-#[expect(private_bounds, reason = "other programs only read these types")]
-pub trait Number: Sealed + Copy + Ord + fmt::Debug + fmt::Display + Send + Sync + 'static {
-    /// Zero, which is also the value of a node without data.
-    const ZERO: Self;
-
-    /// Returns the sum of two numbers, or `None` if it is out of range.
-    fn plus(self, delta: Self) -> Option<Self>;
-
-    /// Returns the difference of two numbers, or `None` if it is out of range.
-    fn minus(self, delta: Self) -> Option<Self>;
-
-    /// Returns the next number, or `None` if it is out of range.
-    fn successor(self) -> Option<Self>;
-
-    #[doc(hidden)]
-    fn to_data(self, layout: Layout) -> Vec<u8>;
-
-    #[doc(hidden)]
-    fn from_data(data: &[u8], layout: Layout) -> Option<Self>;
-}
-
-macro_rules! number {
-    ($number:ty) => {
-        impl Sealed for $number {}
-
-        impl Number for $number {
-            const ZERO: Self = 0;
-
-            fn plus(self, delta: Self) -> Option<Self> {
-                self.checked_add(delta)
-            }
-
-            fn minus(self, delta: Self) -> Option<Self> {
-                self.checked_sub(delta)
-            }
-
-            fn successor(self) -> Option<Self> {
-                self.checked_add(1)
-            }
-
-            fn to_data(self, layout: Layout) -> Vec<u8> {
-                match layout {
-                    Layout::Kazoo => self.to_string().into_bytes(),
-                    Layout::Curator | Layout::GoZookeeper => self.to_be_bytes().to_vec(),
-                }
-            }
-
-            fn from_data(data: &[u8], layout: Layout) -> Option<Self> {
-                match layout {
-                    _ if data.is_empty() => Some(0),
-                    Layout::Kazoo => std::str::from_utf8(data).ok()?.parse().ok(),
-                    Layout::Curator | Layout::GoZookeeper => {
-                        data.try_into().ok().map(Self::from_be_bytes)
-                    }
-                }
-            }
-        }
-    };
-}
-
-number!(i32);
-number!(i64);
 
 /// A number in a node that several clients change. Each successful change takes effect exactly
 /// once, even if replies are lost.
@@ -111,10 +36,15 @@ number!(i64);
 /// below the number's node. If the reply is lost, the witness node shows whether the transaction
 /// was executed. (In Curator, a lost reply can turn one addition into two.)
 ///
-/// Changes through one handle and its clones are made one after the other. While no other client
-/// changes the number, each change takes one round trip. If many clients change the number at the
-/// same moment, they try again after random pauses. Each change then takes about 15 requests,
-/// however many clients there are.
+/// A task makes the changes of a handle and its clones, in the order in which they were first
+/// polled. While no other client changes the number, each change takes one round trip. Additions
+/// and subtractions that wait at the same time share one write, and each gets its own result. So
+/// keep one handle, and clone it for all tasks. A call that is not polled does not stop the others.
+///
+/// Clients that change the number at the same time take turns: each has an ephemeral sequential
+/// node below the number's node, and makes a few writes when the one ahead is deleted. A client
+/// that crashes in its turn delays the others for about a second. Clients of other libraries take
+/// no turns, but the sum is exact with them, too.
 ///
 /// The node can also be the parent of other recipes. They create their parents as containers, which
 /// the servers delete after their last child. So the first write into an empty node that has or had
@@ -197,8 +127,8 @@ impl<N: Number> Counter<N> {
     /// - `InvalidPath`, before anything is sent;
     /// - `Exhausted` if the result is out of range;
     /// - `Conflict` if other clients have always written first for 30 seconds, or for longer if
-    ///   many clients compete. The change was not made. This happens if a client changes the number
-    ///   more often than once in a round trip of this client;
+    ///   many clients compete. The change was not made. This happens if a client that takes no
+    ///   turns changes the number more often than once in a round trip of this client;
     /// - `Foreign` if the data of the node is not a number of this type and layout;
     /// - `Client` with the client's own error, such as `NoAuth` or the end of the session. A lost
     ///   connection is reported only after 10 attempts. If the [outcome](RecipeError::outcome) of
@@ -207,9 +137,10 @@ impl<N: Number> Counter<N> {
     ///   change was made.
     ///
     /// # Cancel safety
-    /// If the future is dropped, a change that is already queued takes effect.
+    /// If the future is dropped before its write has begun, the change is not made. Otherwise it
+    /// can still take effect. A future that is no longer polled makes its change.
     pub async fn add(&self, delta: N) -> Result<N, RecipeError> {
-        self.calculate(|number| number.plus(delta)).await
+        self.calculate(move |number| number.plus(delta)).await
     }
 
     /// Subtracts `delta` from the number, and returns the difference.
@@ -220,7 +151,7 @@ impl<N: Number> Counter<N> {
     /// # Cancel safety
     /// As [`add`](Self::add).
     pub async fn subtract(&self, delta: N) -> Result<N, RecipeError> {
-        self.calculate(|number| number.minus(delta)).await
+        self.calculate(move |number| number.minus(delta)).await
     }
 
     /// Replaces the number, whatever it is, and returns the previous number.
@@ -249,9 +180,9 @@ impl<N: Number> Counter<N> {
 
     /// Does the same as [`set`](Self::set), but returns `None` if no number was stored.
     pub(crate) async fn replace(&self, number: N) -> Result<Option<N>, RecipeError> {
-        let data = number.to_data(self.layout);
-        let cell = self.cell.current().await?;
-        let before = cell.replace(&data, |before| self.decode(before).map(drop)).await?;
+        let change = Change::Replacement(self.function(move |_| Ok(Some(number))));
+        let changed = self.cell.current().await?.change(change).await?;
+        let before = changed.and_then(|changed| changed.before);
         decode(self.path(), self.layout, before.as_deref()).map_err(RecipeError::but_unknown)
     }
 
@@ -275,7 +206,8 @@ impl<N: Number> Counter<N> {
     /// # Cancel safety
     /// As [`add`](Self::add).
     pub async fn compare_and_set(&self, expected: N, number: N) -> Result<bool, RecipeError> {
-        Ok(self.update(|now| (now == expected).then_some(number)).await?.is_some())
+        let swap = move |now: Option<N>| (now.unwrap_or(N::ZERO) == expected).then_some(number);
+        Ok(self.update_if_any(swap).await?.is_some())
     }
 
     /// Stores this number if the node is missing or empty. Returns whether the method has stored it.
@@ -296,17 +228,17 @@ impl<N: Number> Counter<N> {
     /// # Cancel safety
     /// As [`add`](Self::add).
     pub async fn initialize(&self, number: N) -> Result<bool, RecipeError> {
-        let cell = self.cell.current().await?;
-        let changed = cell.change(|before| match stored(before) {
-            None => Ok(Some(number.to_data(self.layout))),
-            Some(_) => Ok(None),
-        });
-        Ok(changed.await?.is_some())
+        let data = number.to_data(self.layout);
+        let first = move |before: Option<&[u8]>| Ok(stored(before).is_none().then(|| data.clone()));
+        Ok(self.cell.current().await?.change(Change::Update(Box::new(first))).await?.is_some())
     }
 
     /// Replaces the number by the result of `change`, and returns the new number. If `change`
     /// returns `None`, the number stays as it is, and the method returns `None`, too. Calls
     /// `change` again if another client has changed the number first.
+    ///
+    /// `change` runs when this future is polled. If it is not polled for a moment, later calls of
+    /// the handle go first.
     ///
     /// ```no_run
     /// # use znode_recipes::{Counter, RecipeError};
@@ -328,21 +260,21 @@ impl<N: Number> Counter<N> {
         &self,
         mut change: impl FnMut(N) -> Option<N>,
     ) -> Result<Option<N>, RecipeError> {
-        self.update_if_any(|number| change(number.unwrap_or(N::ZERO))).await
+        let cell = self.cell.current().await?;
+        let changed = cell.update(|before| {
+            Ok(change(self.decode(before)?).map(|next| next.to_data(self.layout)))
+        });
+        self.number_after(changed.await?)
     }
 
     /// Does the same as [`update`](Self::update), but passes `None` to `change` if no number is
-    /// stored.
+    /// stored, and runs it in the task of the handle.
     pub(crate) async fn update_if_any(
         &self,
-        mut change: impl FnMut(Option<N>) -> Option<N>,
+        change: impl Fn(Option<N>) -> Option<N> + Send + Sync + 'static,
     ) -> Result<Option<N>, RecipeError> {
-        let cell = self.cell.current().await?;
-        let changed = cell.change(|before| {
-            let next = change(decode(self.path(), self.layout, before)?);
-            Ok(next.map(|next| next.to_data(self.layout)))
-        });
-        changed.await?.map(|changed| self.decode(Some(&changed.after))).transpose()
+        let change = Change::Update(self.function(move |number| Ok(change(number))));
+        self.number_after(self.cell.current().await?.change(change).await?)
     }
 
     /// Does the same as [`get`](Self::get), but returns `None` if no number is stored.
@@ -406,23 +338,36 @@ impl<N: Number> Counter<N> {
         })
     }
 
-    async fn calculate(&self, sum: impl Fn(N) -> Option<N>) -> Result<N, RecipeError> {
-        let cell = self.cell.current().await?;
-        let changed = cell.change(|before| {
-            let number = self.decode(before)?;
-            match sum(number) {
-                Some(next) => Ok(Some(next.to_data(self.layout))),
-                None => {
-                    let what = format!(
-                        "the counter has the value {number}; the new value is too large or too \
-                         small"
-                    );
-                    Err(RecipeError::exhausted(self.path(), what))
-                }
-            }
+    /// Replaces the number by the result of `sum`, in one write with other such changes.
+    pub(super) async fn calculate(
+        &self,
+        sum: impl Fn(N) -> Option<N> + Send + Sync + 'static,
+    ) -> Result<N, RecipeError> {
+        let path = self.path().to_owned();
+        let add = self.function(move |number| {
+            let number = number.unwrap_or(N::ZERO);
+            sum(number).map(Some).ok_or_else(|| {
+                let what = format!(
+                    "the counter has the value {number}; the new value is too large or too small"
+                );
+                RecipeError::exhausted(&path, what)
+            })
         });
-        let changed = changed.await?.expect("the closure returns a sum or an error");
-        self.decode(Some(&changed.after))
+        let changed = self.cell.current().await?.change(Change::Addition(add)).await?;
+        Ok(self.number_after(changed)?.expect("the function returns a sum or an error"))
+    }
+
+    /// Turns a function of numbers into one of the node's data.
+    fn function(
+        &self,
+        change: impl Fn(Option<N>) -> Result<Option<N>, RecipeError> + Send + Sync + 'static,
+    ) -> Function {
+        let (path, layout) = (self.path().to_owned(), self.layout);
+        Box::new(move |data| Ok(change(decode(&path, layout, data)?)?.map(|it| it.to_data(layout))))
+    }
+
+    fn number_after(&self, changed: Option<Changed>) -> Result<Option<N>, RecipeError> {
+        changed.map(|changed| self.decode(Some(&changed.after))).transpose()
     }
 
     fn decode(&self, data: Option<&[u8]>) -> Result<N, RecipeError> {
@@ -449,29 +394,4 @@ fn decode<N: Number>(
         );
         RecipeError::foreign(path, what)
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn numbers_have_the_formats_of_curator_and_kazoo() {
-        assert_eq!(258_i64.to_data(Layout::Curator), [0, 0, 0, 0, 0, 0, 1, 2]);
-        assert_eq!((-1_i32).to_data(Layout::Curator), [0xff; 4]);
-        assert_eq!((-17_i64).to_data(Layout::Kazoo), b"-17");
-    }
-
-    #[test]
-    fn invalid_numbers_are_refused() {
-        for layout in [Layout::Curator, Layout::Kazoo] {
-            assert_eq!(i64::from_data(b"", layout), Some(0));
-            assert_eq!(i64::from_data(b"x", layout), None);
-            assert_eq!(i32::from_data(&i32::MIN.to_data(layout), layout), Some(i32::MIN));
-        }
-        // A 64-bit number is refused by a 32-bit counter.
-        assert_eq!(i32::from_data(&7_i64.to_data(Layout::Curator), Layout::Curator), None);
-        assert_eq!(i32::from_data(b"4294967296", Layout::Kazoo), None);
-        assert_eq!(i32::from_data(b"1.5", Layout::Kazoo), None);
-    }
 }

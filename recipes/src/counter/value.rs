@@ -2,6 +2,7 @@
 
 use znode::{Client, Supervisor};
 
+use super::calls::Change;
 use super::cell::Cell;
 use super::values::Values;
 use crate::error::RecipeError;
@@ -22,7 +23,7 @@ use crate::support::per_session::{PerSession, SessionState};
 /// ```
 ///
 /// The data is compatible with Curator's `DistributedAtomicValue`. Changes work like those of a
-/// [`Counter`](crate::Counter). The data is compressed if the client compresses data.
+/// [`Counter`](crate::Counter), but each has a write of its own. The data is compressed if the client compresses data.
 ///
 /// An empty node contains the empty value, even if it was created in advance or as a parent. So
 /// [`initialize`](Self::initialize) does not write it.
@@ -89,9 +90,12 @@ impl AtomicValue {
     ///   change was made.
     ///
     /// # Cancel safety
-    /// If the future is dropped, a change that is already queued takes effect.
+    /// As [`Counter::add`](crate::Counter::add).
     pub async fn set(&self, value: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, RecipeError> {
-        self.cell.current().await?.replace(value.as_ref(), |_| Ok(())).await
+        let value = value.as_ref().to_vec();
+        let change = Change::Replacement(Box::new(move |_| Ok(Some(value.clone()))));
+        let changed = self.cell.current().await?.change(change).await?;
+        Ok(changed.and_then(|changed| changed.before))
     }
 
     /// Replaces the stored value by `value` if the stored value is `expected`. Returns whether the
@@ -117,10 +121,7 @@ impl AtomicValue {
         expected: impl AsRef<[u8]>,
         value: impl AsRef<[u8]>,
     ) -> Result<bool, RecipeError> {
-        let cell = self.cell.current().await?;
-        let changed = cell
-            .change(|now| Ok((now == Some(expected.as_ref())).then(|| value.as_ref().to_vec())));
-        Ok(changed.await?.is_some())
+        self.swap(Some(expected.as_ref().to_vec()), value.as_ref().to_vec()).await
     }
 
     /// Creates the node with this value if the node does not exist. Returns whether the method has
@@ -142,9 +143,7 @@ impl AtomicValue {
     /// # Cancel safety
     /// As [`set`](Self::set).
     pub async fn initialize(&self, value: impl AsRef<[u8]>) -> Result<bool, RecipeError> {
-        let cell = self.cell.current().await?;
-        let changed = cell.change(|now| Ok(now.is_none().then(|| value.as_ref().to_vec()))).await?;
-        Ok(changed.is_some())
+        self.swap(None, value.as_ref().to_vec()).await
     }
 
     /// Replaces the value by the result of `change`, and returns the new value. `change` gets an
@@ -162,7 +161,7 @@ impl AtomicValue {
         mut change: impl FnMut(&[u8]) -> Option<Vec<u8>>,
     ) -> Result<Option<Vec<u8>>, RecipeError> {
         let cell = self.cell.current().await?;
-        let changed = cell.change(|now| Ok(change(now.unwrap_or_default()))).await?;
+        let changed = cell.update(|now| Ok(change(now.unwrap_or_default()))).await?;
         Ok(changed.map(|changed| changed.after))
     }
 
@@ -193,6 +192,14 @@ impl AtomicValue {
     )]
     pub fn supervised_values(&self, supervisor: &Supervisor) -> Values<Option<Vec<u8>>> {
         Values::new(self.path(), self.cell.settings().watch(Some(supervisor)), copy)
+    }
+
+    /// Writes `value` if the node has the data `expected`, or is missing if that is `None`.
+    async fn swap(&self, expected: Option<Vec<u8>>, value: Vec<u8>) -> Result<bool, RecipeError> {
+        let swap =
+            move |now: Option<&[u8]>| Ok((now == expected.as_deref()).then(|| value.clone()));
+        let changed = self.cell.current().await?.change(Change::Update(Box::new(swap))).await?;
+        Ok(changed.is_some())
     }
 }
 

@@ -138,6 +138,13 @@ impl Naming {
         kazoo: Markers { exclusive: "latch-", shared: None },
     };
 
+    /// The names of the turns at a counter. With [`Layout::Kazoo`] they are `<hex>-turn-<number>`,
+    /// which no lock takes for the node of another lock.
+    pub(crate) const TURN: Self = Self {
+        curator: Markers { exclusive: "turn-", shared: None },
+        kazoo: Markers { exclusive: "-turn-", shared: None },
+    };
+
     /// Returns the name of a new node of this recipe, without the sequence number.
     pub(crate) fn prefix(self, options: &NameOptions, mode: Mode, guid: &str) -> String {
         let mut name = options.layout.prefix(guid, self.markers(options.layout).of(mode));

@@ -1,21 +1,23 @@
 //! Numbers and values that several clients share. Each change takes effect once, even if replies
 //! are lost.
 
+mod combined;
+mod turns;
+mod unpolled;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures::StreamExt;
 use futures::future::join_all;
-use tokio::time::sleep;
-use znode::proto::OpCode;
+use znode::proto::OpCode::{self, GetData, Multi};
 use znode::{Acl, Client, CreateMode, ErrorKind, Outcome, Version};
 use znode_recipes::{
     AtomicValue, CachedCounter, Counter, Layout, RecipeError, RecipeErrorKind, UniqueIds,
 };
-use znode_testing::{ClusterSpec, Fault, Simulation};
 use znode_tests::support::spawn;
 
-use crate::fixture::{Fixture, Wire, drop_at, soon};
+use crate::fixture::{Fixture, Wire, is_pending, soon};
 
 const COUNTER: &str = "/counters/one";
 
@@ -131,7 +133,7 @@ async fn an_addition_with_a_lost_reply_counts_once() {
                 soon(theirs.add(1)).await.unwrap();
                 sum += 1;
             }
-            cut(&wire, OpCode::Multi);
+            cut(&wire, Multi);
             sum += 1;
             assert_eq!(soon(counter.add(1)).await.unwrap(), sum);
         }
@@ -164,39 +166,6 @@ async fn a_counter_counts_all_concurrent_additions() {
     no_witnesses_left(&clients[0]).await;
 }
 
-/// The near client writes between each read and each write of the far client.
-#[test]
-fn changes_of_a_far_client_end_although_a_near_client_always_wins() {
-    const PAUSE: Duration = Duration::from_millis(100);
-
-    Simulation::new(1).without_sockets().cluster(ClusterSpec::new(1)).run(|world| async move {
-        let far = counter(&world.connect().await.unwrap());
-        let near = counter(&world.connect().await.unwrap());
-        near.add(1).await.unwrap();
-        world.apply(Fault::SlowLink(0, PAUSE)).await;
-        let (stop, mut stopped) = tokio::sync::oneshot::channel();
-        let adding = async {
-            let mut count = 1;
-            while stopped.try_recv().is_err() {
-                near.add(1).await.unwrap();
-                count += 1;
-                sleep(PAUSE).await; // virtual: the clock is paused
-            }
-            count
-        };
-        let changing = async {
-            let error = soon(far.add(1_000_000)).await.unwrap_err();
-            assert_eq!(error.kind(), RecipeErrorKind::Conflict);
-            assert_ne!(error.outcome(), Outcome::Unknown);
-            let before = soon(far.set(0)).await.unwrap();
-            stop.send(()).unwrap();
-            before
-        };
-        let (count, before) = tokio::join!(adding, changing);
-        assert_eq!(before + near.get().await.unwrap(), count, "`set` returns what it replaces");
-    });
-}
-
 #[tokio::test]
 async fn an_addition_whose_future_is_dropped_counts_once_or_not_at_all() {
     let fixture = Fixture::start().await;
@@ -204,22 +173,21 @@ async fn an_addition_whose_future_is_dropped_counts_once_or_not_at_all() {
     let theirs = counter(&other);
     soon(theirs.add(1)).await.unwrap();
     for is_cut in [false, true] {
-        for pending in 1..100 {
+        // The first addition of a handle reads, creates its witness, reads again, and writes.
+        for (op, count) in [(GetData, 0), (GetData, 1), (Multi, 1), (GetData, 2), (Multi, 2)] {
             let (client, wire) = fixture.connect_wired().await;
             let before = soon(theirs.add(0)).await.unwrap();
             if is_cut {
-                wire.cut_before_reply(OpCode::Multi);
+                wire.cut_before_reply(Multi);
             }
             let counter = counter(&client);
-            let added = soon(drop_at(pending, counter.add(1))).await;
+            let mut adding = Box::pin(counter.add(1));
+            assert!(is_pending(&mut adding));
+            wire.until(op, count).await;
+            drop(adding);
             // The next request is sent after those of the dropped addition.
             let after = soon(counter.add(0)).await.unwrap();
             assert!([before, before + 1].contains(&after), "{before} {after}");
-            if let Some(added) = added {
-                assert_eq!(added.unwrap(), before + 1);
-                assert!(pending > 2, "nothing was dropped");
-                break;
-            }
         }
     }
     drop(theirs);
@@ -234,12 +202,12 @@ async fn an_addition_has_an_unknown_outcome_if_its_session_ends() {
     let counter = counter(&client);
     soon(counter.add(1)).await.unwrap();
     wire.refuse();
-    wire.cut_before_reply(OpCode::Multi);
+    wire.cut_before_reply(Multi);
     let adding = spawn({
         let counter = counter.clone();
         async move { counter.add(1).await }
     });
-    wire.until(OpCode::Multi, 2).await;
+    wire.until(Multi, 2).await;
     fixture.end_session(&client, &wire).await;
     let error = soon(adding).await.unwrap().unwrap_err();
     assert_eq!((error.kind(), error.outcome()), (RecipeErrorKind::Client, Outcome::Unknown));
@@ -329,10 +297,10 @@ async fn atomic_value_operations_read_and_change_the_stored_data() {
     assert_eq!(soon(value.get()).await.unwrap(), None);
     assert!(soon(value.initialize("a")).await.unwrap());
     assert!(!soon(value.initialize("b")).await.unwrap());
-    wire.cut_before_reply(OpCode::Multi);
+    wire.cut_before_reply(Multi);
     assert_eq!(soon(value.set("b")).await.unwrap(), Some(b"a".to_vec()));
     assert!(!soon(value.compare_and_set("a", "c")).await.unwrap());
-    wire.cut_before_reply(OpCode::Multi);
+    wire.cut_before_reply(Multi);
     assert!(soon(value.compare_and_set("b", "c")).await.unwrap());
     let longer = soon(value.update(|now| Some([now, b"d"].concat()))).await.unwrap();
     assert_eq!(longer, Some(b"cd".to_vec()));

@@ -1,0 +1,224 @@
+//! The calls that wait to change the node of a handle, and what the next write makes of them.
+//!
+//! Most calls own the function that computes their data, so the task of the handle runs it. The
+//! closure of an `update` may borrow, and stays with its caller. The task sends the data to that
+//! caller, which answers with a [`Proposal`]. If the caller is not polled, the task goes on with the
+//! next call. A late proposal waits behind the other calls, and holds if the data is still the same.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot};
+use tracing::Span;
+use znode::Parents;
+
+use crate::error::RecipeError;
+use crate::support::runtime::Runtime;
+
+/// The maximum number of additions in one write. The task computes all of them again after each
+/// conflict, without yielding.
+const COMBINED_MAX: usize = 1_024;
+/// How long the other calls wait until the caller of an `update` is polled.
+const POLL_MAX: Duration = Duration::from_millis(20);
+
+/// What a call makes of some data: the new data, `None` if the node stays as it is, or an error.
+pub(super) type Decision = Result<Option<Vec<u8>>, RecipeError>;
+
+/// Decides on the data of the node, which is `None` if the node does not exist.
+pub(super) type Function = Box<dyn Fn(Option<&[u8]>) -> Decision + Send + Sync>;
+
+/// The result of a call. `None` if it has left the node as it was.
+pub(super) type CallResult = Result<Option<Changed>, RecipeError>;
+
+pub(super) enum Change {
+    /// Shares its write with the additions directly before and behind it.
+    Addition(Function),
+    Update(Function),
+    /// Its data does not depend on the old data, so it can be written without a condition.
+    Replacement(Function),
+    /// An update whose closure stays with the caller, with its newest result.
+    Borrowed(Option<Proposal>),
+}
+
+/// What the closure of a caller has decided on the data `before`, and how long it has run.
+pub(super) struct Proposal {
+    pub(super) before: Option<Vec<u8>>,
+    pub(super) decision: Decision,
+    pub(super) took: Duration,
+}
+
+/// The data before and after a change.
+#[derive(Debug)]
+pub(super) struct Changed {
+    /// `None` if the node did not exist.
+    pub(super) before: Option<Vec<u8>>,
+    pub(super) after: Vec<u8>,
+}
+
+pub(super) struct Call {
+    pub(super) change: Change,
+    /// As which kind of node missing parents are created.
+    pub(super) parents: Parents,
+    pub(super) span: Span,
+    pub(super) caller: oneshot::Sender<Answer>,
+}
+
+pub(super) enum Answer {
+    Done(CallResult),
+    /// The caller has to make a proposal for `data`. It keeps its place if it sends it to `first` in
+    /// time.
+    Ask {
+        data: Option<Vec<u8>>,
+        first: oneshot::Sender<Box<Call>>,
+    },
+}
+
+/// What has to be done for the first call.
+pub(super) enum Plan {
+    /// One write makes these changes, of the first call and of those behind it. Never empty.
+    Write(Vec<Changed>),
+    /// If the data is current, this is the result of the first call.
+    Keep(CallResult),
+    /// The first call was dropped, or is not polled.
+    Skip,
+}
+
+/// The calls of a handle, in the order in which they were first polled.
+pub(super) struct Calls {
+    arrivals: mpsc::UnboundedReceiver<Box<Call>>,
+    waiting: VecDeque<Box<Call>>,
+    /// How many further callers were asked without waiting for them, after the last one that was
+    /// not polled. This doubles, so that a thousand such callers delay the others only ten times.
+    skipped: usize,
+}
+
+impl Change {
+    /// Returns `None` if the caller has to be asked.
+    fn decide(&self, data: Option<&[u8]>) -> Option<Decision> {
+        match self {
+            Self::Addition(decide) | Self::Update(decide) | Self::Replacement(decide) => {
+                Some(decide(data))
+            }
+            Self::Borrowed(Some(it)) if it.before.as_deref() == data => Some(it.decision.clone()),
+            Self::Borrowed(_) => None,
+        }
+    }
+}
+
+impl Call {
+    fn answer(self, answer: Answer) {
+        drop(self.span);
+        drop(self.caller.send(answer));
+    }
+
+    /// Asks the caller for a proposal, and returns the receiver of the call that has it.
+    fn ask(self, data: Option<&[u8]>) -> oneshot::Receiver<Box<Self>> {
+        let (first, proposed) = oneshot::channel();
+        self.answer(Answer::Ask { data: data.map(<[u8]>::to_vec), first });
+        proposed
+    }
+}
+
+impl Calls {
+    pub(super) fn new(arrivals: mpsc::UnboundedReceiver<Box<Call>>) -> Self {
+        Self { arrivals, waiting: VecDeque::new(), skipped: 0 }
+    }
+
+    /// Waits for the first call that was not dropped. Returns `None` if the handle was dropped.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: no call is lost.
+    pub(super) async fn first(&mut self) -> Option<&Call> {
+        while self.waiting.front().is_none_or(|call| call.caller.is_closed()) {
+            if self.waiting.pop_front().is_none() {
+                self.waiting.push_back(self.arrivals.recv().await?);
+            }
+        }
+        self.waiting.front().map(|call| &**call)
+    }
+
+    /// Applies the first call to `data`, and all calls that can share its write.
+    pub(super) async fn plan(&mut self, data: Option<&[u8]>, runtime: &Runtime) -> Plan {
+        self.waiting.extend(std::iter::from_fn(|| self.arrivals.try_recv().ok()));
+        loop {
+            let Some(first) = self.waiting.front().filter(|call| !call.caller.is_closed()) else {
+                return Plan::Skip;
+            };
+            let is_addition = matches!(first.change, Change::Addition(_));
+            match first.change.decide(data) {
+                Some(Ok(Some(after))) => {
+                    let mut changes = vec![Changed { before: data.map(<[u8]>::to_vec), after }];
+                    if is_addition {
+                        self.combine(&mut changes);
+                    }
+                    return Plan::Write(changes);
+                }
+                Some(unchanged) => return Plan::Keep(unchanged.map(|_| None)),
+                None => match self.ask_first(data, runtime).await {
+                    Some(call) => self.waiting.push_front(call),
+                    None => return Plan::Skip,
+                },
+            }
+        }
+    }
+
+    /// Waits until the first `count` calls are dropped.
+    pub(super) async fn dropped(&mut self, count: usize) {
+        for call in self.waiting.iter_mut().take(count) {
+            call.caller.closed().await;
+        }
+    }
+
+    /// Ends one of the first calls with each result.
+    pub(super) fn finish(&mut self, results: Vec<CallResult>) {
+        for (call, result) in self.waiting.drain(..results.len()).zip(results) {
+            call.answer(Answer::Done(result));
+        }
+    }
+
+    /// Appends the changes of the additions behind the first one. One that fails, as by an overflow,
+    /// ends the list: it is judged when it is the first call, by data that is really stored.
+    fn combine(&mut self, changes: &mut Vec<Changed>) {
+        while changes.len() < COMBINED_MAX
+            && let Some((last, next)) = changes.last().zip(self.waiting.get(changes.len()))
+        {
+            if next.caller.is_closed() {
+                self.waiting.remove(changes.len());
+            } else if let Change::Addition(add) = &next.change
+                && let Ok(Some(after)) = add(Some(&last.after))
+            {
+                changes.push(Changed { before: Some(last.after.clone()), after });
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Removes the first call, and returns it with a proposal for `data` if that comes in time.
+    async fn ask_first(&mut self, data: Option<&[u8]>, runtime: &Runtime) -> Option<Box<Call>> {
+        let first = self.waiting.pop_front()?;
+        // A slow closure would otherwise be overtaken each time.
+        let limit = match &first.change {
+            Change::Borrowed(Some(earlier)) => POLL_MAX + 2 * earlier.took,
+            _ => POLL_MAX,
+        };
+        let mut proposed = first.ask(data);
+        if let Ok(call) = runtime.timeout(limit, &mut proposed).await {
+            self.skipped = 0;
+            return call.ok();
+        }
+        proposed.close();
+        self.skipped = self.waiting.len().min(2 * self.skipped + 1);
+        let mut left = self.skipped;
+        for call in mem::take(&mut self.waiting) {
+            if left > 0 && call.change.decide(data).is_none() {
+                left -= 1;
+                drop(call.ask(data));
+            } else {
+                self.waiting.push_back(call);
+            }
+        }
+        proposed.try_recv().ok()
+    }
+}

@@ -1,0 +1,226 @@
+//! `Writer`: the task that makes the changes of a handle and its clones, one write at a time. So no
+//! call waits for the future of another one, which may not be polled.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use tokio::sync::mpsc;
+use tracing::Instrument;
+use znode::{Parents, Version};
+
+use super::calls::{Call, CallResult, Calls, Change, Changed, Plan};
+use super::contention::Contention;
+use super::store::{Attempt, Snapshot, Store};
+use super::turns::Turns;
+use crate::error::RecipeError;
+use crate::node::witness::Witnesses;
+use crate::support::retry::Pauses;
+use crate::support::runtime::AbortOnDrop;
+
+/// How long a change tries again while other clients write first. After that, it fails.
+const CONFLICTS_MAX: Duration = Duration::from_secs(30);
+/// How long a replacement tries again while other clients write first. After that, it writes
+/// without a condition.
+const CONDITIONAL_MAX: Duration = Duration::from_secs(1);
+/// How long a handle keeps its turn without a call, so that a caller can make its next one.
+const IDLE_TURN_MAX: Duration = Duration::from_millis(1);
+
+/// The handle of the task. Dropping it ends the task, and queues the deletion of the witness.
+#[derive(Debug)]
+pub(super) struct Writer {
+    pub(super) calls: mpsc::UnboundedSender<Box<Call>>,
+    _task: AbortOnDrop<()>,
+    _witnesses: Arc<Witnesses>,
+}
+
+struct Task {
+    store: Store,
+    /// Weak, so that the program can delete the node directly after it has dropped the handle.
+    witnesses: Weak<Witnesses>,
+    calls: Calls,
+    turns: Turns,
+    /// The node after the last change. If another client has written since, the next write fails,
+    /// and is repeated with newly read data.
+    known: Option<Snapshot>,
+}
+
+/// What the task remembers from one attempt for the first call to the next.
+struct Progress {
+    parents: Parents,
+    is_replacement: bool,
+    /// Whether each read follows a `sync`, so that it returns everything that was acknowledged
+    /// before the call.
+    is_synced: bool,
+    /// The version for which the last write has failed, because another client had replaced it.
+    outdated: Option<Version>,
+    contention: Contention,
+    races: Pauses,
+}
+
+impl Writer {
+    pub(super) fn start(store: &Store) -> Self {
+        let store = Store { client: store.client.for_background(), path: Arc::clone(&store.path) };
+        let witnesses = Arc::new(Witnesses::new(&store.client, &store.path, None));
+        let (calls, arrivals) = mpsc::unbounded_channel();
+        let runtime = store.client.runtime().clone();
+        let task = Task {
+            witnesses: Arc::downgrade(&witnesses),
+            calls: Calls::new(arrivals),
+            turns: Turns::new(store.clone()),
+            known: None,
+            store,
+        };
+        Self { calls, _task: runtime.spawn_owned(task.run()), _witnesses: witnesses }
+    }
+}
+
+impl Task {
+    async fn run(mut self) {
+        let runtime = self.store.client.runtime().clone();
+        loop {
+            if self.turns.is_ours()
+                && runtime.timeout(IDLE_TURN_MAX, self.calls.first()).await.is_err()
+            {
+                self.turns.leave();
+            }
+            let Some(first) = self.calls.first().await else { return };
+            let Some(witnesses) = self.witnesses.upgrade() else { return };
+            let (progress, span) = (Progress::of(first), first.span.clone());
+            // Boxed, because a session can have thousands of idle handles.
+            let results = Box::pin(self.serve(&witnesses, progress).instrument(span)).await;
+            drop(witnesses);
+            self.turns.leave_if_over();
+            self.calls.finish(results);
+        }
+    }
+
+    /// Returns the results of the first call, and of those that have shared its write. Returns none
+    /// if the first call was dropped or is not polled.
+    async fn serve(&mut self, witnesses: &Witnesses, mut progress: Progress) -> Vec<CallResult> {
+        let _kept = witnesses.keep();
+        loop {
+            if self.turns.is_due() {
+                self.known = None;
+                self.turns.wait().await;
+            }
+            let is_guess = self.known.is_some();
+            let seen = match self.known.take() {
+                Some(known) => known,
+                None => match self.read(witnesses, &mut progress).await {
+                    Ok(seen) => seen,
+                    Err(error) => return vec![Err(error)],
+                },
+            };
+            let results = match self.calls.plan(seen.data(), self.store.client.runtime()).await {
+                Plan::Write(changes) => {
+                    let count = changes.len();
+                    match self.write(witnesses, &seen, is_guess, changes, &mut progress).await {
+                        Ok(Some(done)) => return done.into_iter().map(Some).map(Ok).collect(),
+                        Ok(None) => continue,
+                        Err(error) => return vec![error; count].into_iter().map(Err).collect(),
+                    }
+                }
+                // This result counts only for current data: not for remembered data, nor for the
+                // data of a server that is behind.
+                Plan::Keep(_) if is_guess => continue,
+                Plan::Keep(_) if !progress.is_synced => {
+                    progress.is_synced = true;
+                    continue;
+                }
+                Plan::Keep(result) => vec![result],
+                Plan::Skip => Vec::new(),
+            };
+            self.known = Some(seen);
+            return results;
+        }
+    }
+
+    /// Reads the node. If the server still returns a version that another client has already
+    /// replaced, a write would fail, so the node is read again after a `sync`.
+    async fn read(
+        &mut self,
+        witnesses: &Witnesses,
+        progress: &mut Progress,
+    ) -> Result<Snapshot, RecipeError> {
+        let (witness, runtime) = (witnesses.current(), self.store.client.runtime());
+        loop {
+            let asked = runtime.now();
+            let node = self.store.read(progress.is_synced).await?;
+            if let Some((_, stat)) = &node {
+                progress.contention.read(stat, runtime.now() - asked);
+                self.turns.observe(stat);
+                if !progress.is_synced && progress.outdated == Some(stat.version) {
+                    progress.is_synced = true;
+                    continue;
+                }
+            }
+            return Ok(Snapshot { node, witness });
+        }
+    }
+
+    /// Makes one attempt to write `changes`, and returns those that were made. Returns `None` when
+    /// the next attempt is due.
+    async fn write(
+        &mut self,
+        witnesses: &Witnesses,
+        seen: &Snapshot,
+        is_guess: bool,
+        changes: Vec<Changed>,
+        progress: &mut Progress,
+    ) -> Result<Option<Vec<Changed>>, RecipeError> {
+        let Self { store, calls, turns, known, .. } = self;
+        let after = &changes.last().expect("a plan has a change").after;
+        let attempt = tokio::select! {
+            biased;
+            attempt = turns.looking(store.write(witnesses, seen, after, progress.parents)) => attempt?,
+            // Then the write is not repeated after a lost connection.
+            () = calls.dropped(changes.len()) => return Ok(Some(Vec::new())),
+        };
+        match attempt {
+            Attempt::Written(written) => {
+                turns.won(written.as_ref().and_then(Snapshot::stat));
+                *known = written;
+                return Ok(Some(changes));
+            }
+            // Remembered data may be old, so it does not show that others are writing now.
+            Attempt::Overtaken if is_guess => {}
+            Attempt::Overtaken => {
+                if progress.is_replacement && progress.contention.has_timed_out(CONDITIONAL_MAX) {
+                    if let before @ Some(_) = store.overwrite(witnesses, seen, after).await? {
+                        return Ok(Some(vec![Changed { before, after: after.clone() }]));
+                    }
+                } else if progress.contention.has_timed_out(CONFLICTS_MAX) {
+                    let what = "the change was not made, because other clients have always written \
+                                first; change the node less often, or from clients that are equally \
+                                near to the servers";
+                    return Err(RecipeError::conflict(&store.path, what));
+                }
+                progress.outdated = seen.stat().map(|stat| stat.version);
+                turns.lost();
+                if turns.is_due() {
+                    progress.contention.lost_before_turn();
+                } else if let Some(pause) = progress.contention.lost(store.client.random()) {
+                    store.client.runtime().sleep(pause).await;
+                }
+            }
+            Attempt::Replaced(expected) => {
+                *known = expected;
+                progress.races.next(&store.client).await;
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Progress {
+    fn of(call: &Call) -> Self {
+        Self {
+            parents: call.parents,
+            is_replacement: matches!(call.change, Change::Replacement(_)),
+            is_synced: false,
+            outdated: None,
+            contention: Contention::new(),
+            races: Pauses::new(),
+        }
+    }
+}
