@@ -1,8 +1,12 @@
 //! How programs use counters, atomic values and unique numbers. Checks that each change is made
-//! once, on the value that the call returns, and that no number is given out twice.
+//! once, on the value that the call returns, also if additions share a write, and that no number is
+//! given out twice.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::AtomicI64;
+use std::sync::atomic::Ordering::Relaxed;
 
+use futures::future::join_all;
 use futures::{Stream, StreamExt};
 use znode::Zxid;
 use znode_recipes::{AtomicValue, CachedCounter, Counter, Layout, RecipeError, UniqueIds};
@@ -23,16 +27,21 @@ const COUNTER: &str = "/counter";
 const VALUE: &str = "/value";
 const BLOCKS: &str = "/blocks";
 const IDS: &str = "/ids";
+/// The limit for the random numbers that calls add or set. It is so high that no two calls, or sums
+/// of a few calls, have the same one.
+const NUMBER_MAX: usize = 1 << 48;
 
 #[derive(Debug, Default)]
 pub(super) struct Notes {
     changes: Vec<Change>,
+    /// The additions that are under way: the number of the program, and the index of the change.
+    adding: Vec<(usize, usize)>,
     /// The unique numbers, each with a transaction before its handle was made.
     given_out: BTreeMap<(&'static str, i64), Zxid>,
 }
 
-/// A call that changes a number. No two calls add or set the same number.
-#[derive(Debug, Clone, Copy)]
+/// A call that changes a number.
+#[derive(Debug, Clone)]
 struct Change {
     node: &'static str,
     step: Step,
@@ -41,6 +50,8 @@ struct Change {
     effect: Effect,
     /// The previous number, according to the result.
     before: Option<i64>,
+    /// The indices of the program's additions that were under way when this one began.
+    beside: Vec<usize>,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -51,8 +62,58 @@ enum Step {
 
 impl Notes {
     pub(super) fn after_restore(&self) -> Self {
-        let unknown = |change: &Change| Change { effect: Effect::Unknown, before: None, ..*change };
+        let unknown =
+            |change: &Change| Change { effect: Effect::Unknown, before: None, ..change.clone() };
         Self { changes: self.changes.iter().map(unknown).collect(), ..Self::default() }
+    }
+
+    /// Notes a call, and returns its index.
+    fn begin(&mut self, program: &Program, node: &'static str, step: Step) -> usize {
+        let (index, mut beside) = (self.changes.len(), Vec::new());
+        if node == COUNTER && matches!(step, Step::Add(_)) {
+            let own = self.adding.iter().filter(|(number, _)| *number == program.number);
+            beside.extend(own.map(|(_, other)| other));
+            self.adding.push((program.number, index));
+        }
+        let (since, effect) = (program.seen(), Effect::Unknown);
+        self.changes.push(Change { node, step, since, effect, before: None, beside });
+        index
+    }
+
+    /// Returns the groups of additions that can have shared a write, by their sums.
+    fn sums(&self, node: &str) -> BTreeMap<i64, Vec<usize>> {
+        let mut sums = BTreeMap::new();
+        for (index, last) in self.changes.iter().enumerate().filter(|(_, it)| it.node == node) {
+            let Step::Add(delta) = last.step else { continue };
+            let mut groups = vec![(delta, vec![index])];
+            for &other in &last.beside {
+                for (sum, group) in groups.clone() {
+                    groups
+                        .push((self.changes[other].step.after(sum), [group, vec![other]].concat()));
+                }
+            }
+            sums.extend(groups);
+        }
+        sums
+    }
+
+    /// Returns whether these calls have the results that they would have in some order.
+    fn are_in_sequence(&self, before: i64, calls: &[usize]) -> bool {
+        let can_be_first = |at: usize| {
+            let (first, rest) = (&self.changes[calls[at]], [&calls[..at], &calls[at + 1..]]);
+            first.before.is_none_or(|it| it == before)
+                && self.are_in_sequence(first.step.after(before), &rest.concat())
+        };
+        calls.is_empty() || (0..calls.len()).any(can_be_first)
+    }
+}
+
+impl Step {
+    fn after(self, before: i64) -> i64 {
+        match self {
+            Self::Add(delta) => before + delta,
+            Self::Set(number) => number,
+        }
     }
 }
 
@@ -61,8 +122,7 @@ pub(super) async fn counter(program: &Program) -> Option<()> {
     let kept =
         || program.kept(COUNTER, || make!(program, Counter(COUNTER)).with_layout(program.layout()));
     let values = kept().values();
-    let step = || {
-        let counter = kept();
+    let call = |counter: Counter<i64>| {
         change(program, COUNTER, move |step, way| async move {
             Ok(match (step, way) {
                 (Step::Add(delta), 0) => Some(counter.add(delta).await? - delta),
@@ -84,6 +144,13 @@ pub(super) async fn counter(program: &Program) -> Option<()> {
             })
         })
     };
+    // Several tasks share writes, and programs that call without a pause take turns.
+    let task = |counter: Counter<i64>| async move {
+        for _ in 0..program.pick(&[1, 1, 8]) {
+            call(counter.clone()).await;
+        }
+    };
+    let step = || join_all(vec![kept(); program.pick(&[1, 1, 2, 4])].into_iter().map(task));
     program.beside(check_values(program, stay, COUNTER, values), step).await
 }
 
@@ -121,23 +188,16 @@ async fn change<F: Future<Output = Result<Option<i64>, RecipeError>>>(
     node: &'static str,
     call: impl FnOnce(Step, usize) -> F,
 ) {
-    let changes = &program.run.notes.counters;
-    let index = locked(changes).changes.len();
-    let since = program.seen();
-    let unique = i64::try_from(index).unwrap() + 1;
-    let step = program.pick(&[Step::Add(unique), Step::Set(unique << 32)]);
-    locked(changes).changes.push(Change {
-        node,
-        step,
-        since,
-        effect: Effect::Unknown,
-        before: None,
-    });
+    let notes = &program.run.notes.counters;
+    let number = i64::try_from(program.below(NUMBER_MAX)).unwrap() + 1;
+    let step = program.pick(&[Step::Add(number), Step::Add(number), Step::Set(number)]);
+    let index = locked(notes).begin(program, node, step);
     let result = nested(program, node, program.recipe_call(call(step, program.below(3)))).await;
     let result = result.and_then(|before| before.ok_or(Effect::Refused));
     program.count_use();
-    locked(changes).changes[index] =
-        Change { node, step, since, effect: Effect::of(&result), before: result.ok() };
+    let mut notes = locked(notes);
+    notes.adding.retain(|(_, other)| *other != index);
+    (notes.changes[index].effect, notes.changes[index].before) = (Effect::of(&result), result.ok());
 }
 
 async fn check_values(
@@ -185,20 +245,19 @@ pub(super) async fn unique_numbers(program: &Program) -> Option<()> {
     let ids = make!(program, UniqueIds(IDS)).with_block(block).unwrap();
     let since = program.seen();
     let is_reset = |since| is_reset(&program.run, below, since);
-    let mut last = None;
+    let last = AtomicI64::new(i64::MIN);
+    let next = || async {
+        let number = if below == IDS { ids.next().await } else { cached.next().await }?;
+        program.count_use();
+        let earlier = locked(&program.run.notes.counters).given_out.insert((below, number), since);
+        let is_new = earlier.is_none_or(|earlier| is_reset(earlier.min(since)));
+        assert!(is_new, "{below} has given out a number twice");
+        assert!(last.swap(number, Relaxed) < number || is_reset(since), "{below} has gone back");
+        Ok(())
+    };
     while !stay.has_ended() && stay.goes_on(|_| true).await {
-        let next = async { if below == IDS { ids.next().await } else { cached.next().await } };
-        if let Ok(number) = nested(program, below, program.recipe_call(next)).await {
-            program.count_use();
-            let earlier =
-                locked(&program.run.notes.counters).given_out.insert((below, number), since);
-            let is_new = earlier.is_none_or(|earlier| is_reset(earlier.min(since)));
-            assert!(is_new, "{below} has given out a number twice");
-            assert!(
-                last.replace(number) < Some(number) || is_reset(since),
-                "{below} has gone back"
-            );
-        }
+        let calls = (0..program.pick(&[1, 1, 4])).map(|_| program.recipe_call(next()));
+        nested(program, below, join_all(calls)).await;
         program.idle().await;
     }
     Some(())
@@ -227,20 +286,30 @@ pub(super) fn audit(run: &Run, history: &History) {
             }
             before = after;
         }
-        let witness = rooted(&format!("{below}/*-witness"));
-        for change in notes.changes.iter().filter(|change| change.node == below) {
-            let is_own = |(before, after, _): &mut (i64, i64, Zxid)| match change.step {
-                Step::Add(delta) => *after - *before == delta,
-                Step::Set(number) => *after == number,
-            };
-            let own: Vec<_> = steps.extract_if(.., is_own).collect();
-            if own.len() > 1 && run.excuses(Excuse::Witness, &witness, change.since..own[1].2) {
-                continue;
+        let changes = || notes.changes.iter().enumerate().filter(|(_, it)| it.node == below);
+        let (sums, mut effects) = (notes.sums(below), BTreeMap::<usize, Vec<Zxid>>::new());
+        let mut writes = Vec::new();
+        for (before, after, zxid) in steps {
+            let set = changes().find(|(_, it)| matches!(it.step, Step::Set(it) if it == after));
+            let calls = sums.get(&(after - before)).cloned().or(set.map(|(index, _)| vec![index]));
+            let calls =
+                calls.unwrap_or_else(|| panic!("{below} has a number that no call explains"));
+            for call in &calls {
+                effects.entry(*call).or_default().push(zxid);
             }
-            change.effect.check(own.len(), "a change of a number");
-            let is_right = change.before.is_none_or(|before| before == own[0].0);
+            writes.push((before, calls));
+        }
+        let witness = rooted(&format!("{below}/*-witness"));
+        for (index, change) in changes() {
+            let own = effects.get(&index).map_or(&[][..], Vec::as_slice);
+            if own.len() < 2 || !run.excuses(Excuse::Witness, &witness, change.since..own[1]) {
+                change.effect.check(own.len(), "a change of a number");
+            }
+        }
+        for (before, calls) in writes {
+            let is_repeated = calls.iter().any(|call| effects[call].len() > 1);
+            let is_right = is_repeated || notes.are_in_sequence(before, &calls);
             assert!(is_right, "a change of {below} has returned a wrong number");
         }
-        assert!(steps.is_empty(), "{below} has a number that no call explains");
     }
 }
