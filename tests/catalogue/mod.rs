@@ -99,6 +99,12 @@ pub const USES: &[Use] = uses![
     coordination::partitioner of "Partitioner" since 4,
 ];
 
+/// Returns the number of runs with two faults for the exploration of a recipe. `ZNODE_SIM_PAIRS`
+/// sets it.
+pub fn pair_count() -> usize {
+    std::env::var("ZNODE_SIM_PAIRS").map_or(0, |count| count.parse().expect("a number of runs"))
+}
+
 impl Use {
     /// Returns the use with this name.
     pub fn named(name: &str) -> Self {

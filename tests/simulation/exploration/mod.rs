@@ -1,6 +1,9 @@
 //! Exploration finds typical mistakes in tests that name no fault, and passes their corrections.
 
+mod external;
 mod mistakes;
+mod races;
+mod recoveries;
 mod reports;
 
 use std::time::Duration;
@@ -9,7 +12,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::sleep;
 use znode::CreateMode::{Persistent, PersistentSequential};
 use znode::{Client, Version};
-use znode_testing::{Simulation, World, explore};
+use znode_testing::{Simulation, World};
+use znode_tests::catalogue::pair_count;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -17,10 +21,23 @@ type Checked<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
 /// Checks the report for the wrong program, and that the corrected one passes.
 fn finds(check: &str, fault: &str, test: impl AsyncFn(World, bool) -> Checked) {
-    let report =
-        Simulation::new(1).try_explore(|world| test(world, false)).unwrap_err().to_string();
+    finds_in(Simulation::new(1), check, fault, test);
+}
+
+fn finds_in(
+    simulation: Simulation,
+    check: &str,
+    fault: &str,
+    test: impl AsyncFn(World, bool) -> Checked,
+) {
+    let report = simulation.try_explore(|world| test(world, false)).unwrap_err().to_string();
     assert!(report.contains(check) && report.contains(fault), "{report}");
-    explore(|world| test(world, true));
+    simulation.pair_limit(pair_count().max(10)).explore(|world| test(world, true));
+}
+
+/// Returns a simulation whose explorations try only late requests and late writes.
+fn only_delays() -> Simulation {
+    Simulation::new(1).run_limit(0).delay_limit(100)
 }
 
 /// Returns a client of the test, which has created these nodes.

@@ -1,12 +1,15 @@
 //! What an exploration tries, what it spares, and what it reports.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::time::sleep;
 use znode::{Client, CreateMode, Error, Version};
 use znode_recipes::{LockError, LockOptions, Mutex};
-use znode_testing::{ClusterSpec, Simulation, World, explore};
+use znode_testing::{ClusterSpec, Fault, Simulation, World, explore};
 
 use super::{Checked, SECOND};
 
@@ -27,7 +30,9 @@ async fn one_visit(world: World) -> Checked {
 #[test]
 fn each_fault_happens_at_a_request() {
     let explored = explore(one_visit);
-    assert_eq!(explored.to_string(), "explored 3 requests: 16 runs passed with a fault");
+    let summary =
+        "explored 3 requests: 17 runs passed with a fault; 6 of 6 pairs of faults were tried";
+    assert_eq!(explored.to_string(), summary);
     let request = "`create /visitor` of client 0";
     let faults = explored.faults.iter().filter(|fault| fault.contains(request));
     let expected = [
@@ -39,8 +44,53 @@ fn each_fault_happens_at_a_request() {
         "the program was paused just before it got the reply to it, and the session expired",
         "the program was paused just after it got the reply to it, and the session expired",
         "the program crashed just before it, and the session expired",
+        "it reached its server 6.0s late",
     ];
     assert_eq!(faults.map(|fault| fault.replace(request, "it")).collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn faults_wait_for_the_data_on_a_slow_link() {
+    let program = async |servers: String, world: World, replies: Arc<AtomicUsize>| {
+        let client = Client::connect(&servers).await?;
+        world.apply(Fault::SlowLink(1, SECOND / 10)).await;
+        let [first, second] = ["/a", "/b"].map(|it| client.create(it, "", CreateMode::Persistent));
+        first.await?;
+        replies.fetch_add(1, Relaxed);
+        second.await
+    };
+    // For each run: whether `/a` exists, and whether the program knows that, during the fault.
+    let seen = RefCell::new(Vec::new());
+    let explored = Simulation::new(1).pair_limit(0).explore(async |world| {
+        let (client, replies) = (world.connect().await?, Arc::default());
+        world.program(|at| program(at, world.clone(), Arc::clone(&replies)));
+        sleep(3 * SECOND).await; // virtual: the clock is paused
+        let exists = client.exists("/a").await?.is_some();
+        seen.borrow_mut().push((exists, replies.load(Relaxed) == 1));
+        Ok(())
+    });
+    assert_eq!(explored.faults.len(), explored.runs);
+    let during = |fault: &str| {
+        seen.borrow()[1 + explored.faults.iter().position(|it| it.contains(fault)).unwrap()]
+    };
+    assert_eq!(during("paused just before it got the reply to `create /a`"), (true, false));
+    assert_eq!(during("paused just after it got the reply to `create /a`"), (true, true));
+    assert_eq!(during("crashed just before `create /b`"), (true, false));
+}
+
+#[test]
+fn test_can_demand_success_without_a_fault() {
+    let failure = Simulation::new(1).try_explore(async |world| {
+        let read = async |at: String| Client::connect(&at).await?.get_data("/missing").await;
+        assert!(matches!(world.program(read).await, Some(Ok(_))) || world.has_fault());
+        Ok(())
+    });
+    assert!(failure.unwrap_err().to_string().ends_with("=no-fault"));
+    explore(async |world| {
+        assert!(!world.has_fault());
+        assert!(matches!(world.program(visit).await, Some(Ok(()))) || world.has_fault());
+        Ok(())
+    });
 }
 
 #[test]
@@ -64,7 +114,7 @@ fn clients_in_tasks_of_tokio_belong_to_their_program() {
         world.after_faults().await;
         Ok(())
     });
-    assert_eq!((explored.requests, explored.faults.len()), (3, 16));
+    assert_eq!((explored.requests, explored.faults.len()), (3, 17));
 }
 
 #[test]
@@ -90,7 +140,7 @@ fn sample_follows_from_the_seed_and_is_announced() {
     assert!(
         first
             .to_string()
-            .ends_with("3 runs passed with a fault; this is only a sample of 16 possible runs")
+            .contains("3 runs passed with a fault; this is only a sample of 17 possible runs")
     );
     assert_eq!(first, sample(1));
     assert_ne!(first, sample(2));
@@ -104,7 +154,7 @@ fn fault_that_a_run_does_not_reach_is_not_claimed() {
     assert!(
         explored
             .to_string()
-            .ends_with(" 0 runs passed with a fault, and 16 did not reach their fault")
+            .ends_with(" 0 runs passed with a fault, and 17 did not reach their fault")
     );
 }
 
@@ -155,11 +205,16 @@ fn hang_fails_the_run() {
 fn variable_selects_one_run() {
     const VARIABLE: &str = "ZNODE_EXPLORATION_RUN";
     if std::env::var_os(VARIABLE).is_some() {
-        return println!("{:?}", explore(one_visit).faults);
+        let explored = explore(one_visit);
+        return println!("{:?} {:?}", explored.faults, explored.pairs);
     }
     for (value, expected) in [
         ("crash.0.1", r#"["the program crashed just before `connect` of client 0"]"#),
-        ("no-fault", "[]"),
+        ("no-fault", "[] []"),
+        ("lost-request.0.1+crash.0.3", "the program crashed just before `create /visitor`"),
+        ("crash.0.9", "this test has no such run"),
+        ("lag.0.1", "this test has no such run"),
+        ("crash.0.1+crash.0.2", "has passed without reaching this fault"),
         ("7", "must be from a report"),
     ] {
         let mut command = Command::new(std::env::current_exe().unwrap());

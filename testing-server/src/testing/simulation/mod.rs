@@ -31,7 +31,7 @@ use tokio::time::timeout;
 use znode::Random;
 
 pub use exploration::{Explored, RunningProgram, explore};
-use exploration::{Explorer, FailedRun};
+use exploration::{Explorer, FailedRun, Limits};
 use faults::Plan;
 pub use faults::{Fault, Faults};
 use hooks::{Installed, Observed, count_steps};
@@ -105,7 +105,7 @@ pub struct Simulation {
     timeline: Option<PathBuf>,
     has_sockets: bool,
     like_apache: bool,
-    runs_max: usize,
+    limits: Limits,
 }
 
 /// The result of a successful run.
@@ -136,8 +136,8 @@ pub struct Failure {
     pub said: String,
     /// The virtual time from the start to the failure.
     pub elapsed: Duration,
-    /// The planned faults injected before the failure, each with its time. The fault of an
-    /// exploration is only in the text of this value.
+    /// The planned faults injected before the failure, each with its time. The faults of an
+    /// exploration are only in the text of this value.
     pub faults: Vec<(Duration, Fault)>,
     /// The HTML page that shows the run, if one was written.
     pub timeline: Option<PathBuf>,
@@ -198,7 +198,7 @@ impl Simulation {
             timeline: None,
             has_sockets: true,
             like_apache: false,
-            runs_max: exploration::RUNS_MAX,
+            limits: Limits::default(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! The simulated link of one client, which can delay, stall or lose data.
 
 mod connector;
+mod transit;
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,8 +17,9 @@ use znode::Random;
 use znode::{SessionId, Transport};
 
 pub(super) use connector::LineConnector;
+use transit::Transit;
 
-use super::exploration::Tap;
+use super::exploration::{Passed, Tap};
 use super::journal::Journal;
 use super::programs::Program;
 use super::timeline::RecordedLink;
@@ -49,6 +51,7 @@ pub(super) struct SimulatedLink {
     pub(super) relay: LateRelay,
     state: Mutex<State>,
     changed: Notify,
+    transit: [Transit; 2],
 }
 
 #[derive(Debug)]
@@ -106,7 +109,8 @@ impl SimulatedLink {
         };
         let program = Program::of_caller();
         let (state, relay, changed) = (Mutex::new(state), LateRelay::default(), Notify::new());
-        Self { client, program, servers, journal, relay, state, changed }
+        let transit = Default::default();
+        Self { client, program, servers, journal, relay, state, changed, transit }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -223,6 +227,8 @@ impl SimulatedLink {
                 () = async { tokio::join!(biased; up, down); } => true,
             }
         };
+        self.transit[Direction::ToServer as usize].count_ended(up.under_way.len());
+        self.transit[Direction::ToClient as usize].count_ended(down.under_way.len());
         if !ended && self.lock().total_loss != Some(since + 1) {
             self.tear(Direction::ToServer, &mut up, &mut to_server);
             self.tear(Direction::ToClient, &mut down, &mut to_client);
@@ -285,6 +291,7 @@ impl SimulatedLink {
                 biased;
                 () = flows, if due.is_some() => {
                     let Some((_, bytes)) = pieces.under_way.pop_front() else { continue };
+                    self.transit[direction as usize].count_ended(1);
                     self.arrived(direction, pieces, &bytes);
                     if bytes.is_empty() {
                         let _ = to.shutdown().await;
@@ -306,16 +313,14 @@ impl SimulatedLink {
                         recorded.sent(direction, &buffer[..len]);
                     }
                     let bytes = self.counted(direction, pieces, &buffer[..len]);
-                    let bytes = pieces.tapped(direction, bytes);
-                    if pieces.is_cut && bytes.is_empty() && pieces.under_way.is_empty() {
+                    let passed = pieces.tapped(direction, bytes);
+                    let is_empty = passed.bytes.is_empty() && passed.late.is_none();
+                    if pieces.is_cut && is_empty && pieces.under_way.is_empty() {
                         self.cut();
                         return pending().await;
                     }
                     pieces.has_ended = len == 0;
-                    let arrival = self.arrival(pieces.under_way.back().map(|(due, _)| *due));
-                    if len == 0 || !bytes.is_empty() {
-                        pieces.under_way.push_back((arrival, bytes));
-                    }
+                    self.send(direction, pieces, passed);
                 }
             }
         }
@@ -350,6 +355,8 @@ struct Pieces {
     /// Pieces with their arrival times. An empty piece marks the end of the stream.
     under_way: VecDeque<(Instant, Vec<u8>)>,
     has_ended: bool,
+    /// Whether an exploration has delayed one of the pieces.
+    has_delay: bool,
     /// Whether the connection is closed after all pieces have arrived.
     is_cut: bool,
     /// The bytes read so far of the length prefix of the current frame.
@@ -387,11 +394,12 @@ impl Greeting {
 
 impl Pieces {
     /// Returns the bytes that an exploration lets pass now.
-    fn tapped(&mut self, direction: Direction, bytes: &[u8]) -> Vec<u8> {
-        let Some(tap) = &self.tap else { return bytes.to_vec() };
-        let (passed, is_cut) =
-            tap.lock().unwrap_or_else(PoisonError::into_inner).filter(direction, bytes);
-        self.is_cut |= is_cut;
+    fn tapped(&mut self, direction: Direction, bytes: &[u8]) -> Passed {
+        let Some(tap) = &self.tap else {
+            return Passed { bytes: bytes.to_vec(), ..Passed::default() };
+        };
+        let passed = tap.lock().unwrap_or_else(PoisonError::into_inner).filter(direction, bytes);
+        self.is_cut |= passed.is_cut;
         passed
     }
 

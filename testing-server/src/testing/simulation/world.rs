@@ -230,6 +230,10 @@ impl World {
         self.lock().links.clone()
     }
 
+    pub(super) fn recording(&self) -> Option<&Arc<Recording>> {
+        self.inner.journal.recording()
+    }
+
     pub(super) fn explorer(&self) -> Option<&Arc<Explorer>> {
         self.inner.journal.explorer.as_ref()
     }
@@ -338,9 +342,9 @@ impl World {
     /// Waits until all [`Faults`](super::Faults) of the simulation have been injected. Random
     /// faults have also been repaired by then, so that a test can check the final state.
     ///
-    /// In an [exploration](crate::explore), no fault begins after this call. If one has begun, the
-    /// method waits until it is repaired, the sessions that it ends have expired, and the clients
-    /// have had two seconds to recover.
+    /// In an [exploration](crate::explore), no fault begins after this call. The method waits
+    /// until those that have begun are repaired, the sessions that they end have expired, a late
+    /// request or write has arrived, and the clients have had two seconds to recover.
     ///
     /// # Cancel safety
     /// Dropping the future only ends the wait.

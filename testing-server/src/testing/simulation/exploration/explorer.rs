@@ -1,13 +1,17 @@
-//! Numbers the requests and events of one run, and notices when the one for its fault has come.
+//! Numbers the requests, events and writes of one run, and notices when a fault is due.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use znode::SessionId;
 
-use super::fate::{Fate, Target};
+use super::fate::{Fate, RunName, Target};
+use super::recovery::{Kind, Phase, Sent, shape};
+use super::report::{FailedRun, Meanwhile};
 use crate::testing::simulation::programs::Program;
+use crate::testing::simulation::simulated_link::SimulatedLink;
 
 /// A request is periodic, as polls and renewals are, if the client has sent the same bytes this
 /// often before, for the first time this long ago, and with no change or event in between.
@@ -17,7 +21,8 @@ const PERIODIC_AGE: Duration = Duration::from_millis(250);
 /// The exploration's part of one run.
 #[derive(Debug, Default)]
 pub(in crate::testing::simulation) struct Explorer {
-    pub(super) target: Option<Target>,
+    /// The faults of this run. The second one can begin only after the first one has begun.
+    pub(super) targets: Vec<Target>,
     /// Holds back the test function and its tasks, so that a fault hits none of their requests.
     pub(in crate::testing::simulation) test: Program,
     state: Mutex<State>,
@@ -27,110 +32,200 @@ pub(in crate::testing::simulation) struct Explorer {
 #[derive(Debug, Default)]
 pub(super) struct State {
     /// The faults that could have been injected so far.
-    possible: Vec<Target>,
+    pub(super) possible: Vec<Target>,
+    /// The requests that could have got them.
+    pub(super) sent: Vec<Sent>,
     clients: BTreeMap<usize, ClientState>,
-    /// The place at which the fault has begun.
-    pub(super) begun: Option<Place>,
+    /// The faults that have begun, in the order of the targets.
+    pub(super) begun: Vec<Begun>,
     /// For a lag, which begins earlier: the request of the target, once it is sent.
     pub(super) lagged: Option<Place>,
-    /// As much of the fault as has happened, in words.
-    pub(super) fault: Option<String>,
-    pub(super) is_repaired: bool,
+    /// For a delay: its progress, and what other clients do until its end.
+    pub(super) stage: Stage,
+    meanwhile: Meanwhile,
+    /// For a late write: the session of its sender.
+    pub(super) late_writer: Option<SessionId>,
     /// Whether the test has begun its final checks.
     pub(super) is_closed: bool,
     /// The number of requests of the test's own clients that have no reply yet.
     pub(super) test_requests: usize,
 }
 
+/// A fault that has begun.
+#[derive(Debug)]
+pub(super) struct Begun {
+    pub(super) place: Place,
+    client: usize,
+    program: Arc<Program>,
+    /// As much of the fault as has happened, in words.
+    pub(super) words: Option<String>,
+    /// The number of its mark on the timeline.
+    pub(super) mark: Option<usize>,
+    pub(super) is_repaired: bool,
+}
+
+/// The progress of a delay. A late request has only the stages `Held` and `Arrived`.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stage {
+    #[default]
+    NoDelay,
+    Held,
+    /// The sessions of the writer have expired.
+    AwaitsSuccessor,
+    /// A write of another session has arrived since then.
+    Overtaken,
+    Released,
+    Arrived,
+}
+
 #[derive(Debug, Default)]
 struct ClientState {
     requests: usize,
     events: usize,
+    writes: usize,
     /// The requests that may be periodic, each with its first time and its count.
     repeated: BTreeMap<Vec<u8>, (Duration, usize)>,
 }
 
-/// A request or an event in words, and the server of its connection.
+/// A request, an event or a write in words, and the server of its connection.
 #[derive(Debug, Clone)]
 pub(super) struct Place {
     pub(super) what: String,
-    pub(super) server: u64,
+    pub(super) server: Option<u64>,
 }
 
-/// A request of a program.
+/// A request to a server.
 #[derive(Debug)]
 pub(super) struct Request<'a> {
-    pub(super) place: Place,
+    /// The operation and its paths.
+    pub(super) words: String,
+    pub(super) kind: Kind,
     pub(super) fates: &'static [Fate],
     /// Its bytes without the xid, if sending it again would leave the same nodes and data.
     pub(super) repeatable: Option<&'a [u8]>,
 }
 
 impl Explorer {
-    pub(super) fn new(target: Option<Target>) -> Self {
-        Self { target, ..Self::default() }
+    pub(super) fn new(targets: &[Target]) -> Self {
+        Self { targets: targets.to_vec(), ..Self::default() }
     }
 
-    pub(super) fn possible_targets(&self) -> Vec<Target> {
-        self.lock().possible.clone()
+    /// Returns the faults that have happened, in words.
+    pub(super) fn faults(&self) -> Vec<String> {
+        self.lock().begun.iter().filter_map(|begun| begun.words.clone()).collect()
     }
 
-    pub(super) fn fault(&self) -> Option<String> {
-        self.lock().fault.clone()
+    pub(in crate::testing::simulation) fn has_fault(&self) -> bool {
+        !self.lock().begun.is_empty()
     }
 
-    /// Lets no fault begin any more, and waits until the one that has begun is repaired.
+    pub(super) fn failed_run(&self) -> FailedRun {
+        let (name, faults) = (RunName(self.targets.clone()), self.faults());
+        let state = self.lock();
+        let meanwhile = (state.stage != Stage::NoDelay).then(|| state.meanwhile.clone());
+        FailedRun { name, faults, meanwhile }
+    }
+
+    /// Lets no fault begin any more, and waits until those that have begun are repaired.
     pub(in crate::testing::simulation) async fn close(&self) {
         self.change(|state| state.is_closed = true);
-        self.until(|state| (state.begun.is_none() || state.is_repaired).then_some(())).await;
+        self.until(|state| state.begun.iter().all(|begun| begun.is_repaired).then_some(())).await;
     }
 
-    /// Counts a request. Returns the fate of this run, if it begins at this request or its reply.
+    /// Counts a request of a program. Returns the fate that begins at this request or its reply.
     pub(super) fn request(
         &self,
-        now: Duration,
-        client: usize,
+        link: &SimulatedLink,
         request: &Request<'_>,
+        place: &Place,
     ) -> Option<Fate> {
+        let client = link.client;
         self.change(|state| {
             let counts = state.clients.entry(client).or_default();
-            if state.is_closed || counts.is_periodic(now, request) {
+            if state.is_closed || counts.is_periodic(link.journal.elapsed(), request.repeatable) {
                 return None;
             }
             counts.requests += 1;
             let number = counts.requests;
-            state.possible.extend(request.fates.iter().map(|&fate| Target {
-                fate,
-                client,
-                number,
-            }));
-            let target = self.target.filter(|target| target.client == client)?;
-            if target.fate == Fate::Lag {
-                if number == target.number {
-                    state.lagged = Some(request.place.clone());
+            let (shape, phase) = (shape(&request.words), state.phase(link));
+            state.sent.push(Sent { client, number, shape, kind: request.kind, phase });
+            let due = self.offer(state, request.fates, client, number);
+            match self.targets.first() {
+                Some(lag) if lag.fate == Fate::Lag && lag.client == client => {
+                    if number == lag.number {
+                        state.lagged = Some(place.clone());
+                    }
+                    let begins = (number + 1 == lag.number).then_some(Fate::Lag);
+                    begins.or(due.filter(|fate| *fate != Fate::Lag))
                 }
-                return (number + 1 == target.number).then_some(Fate::Lag);
+                _ => due,
             }
-            (number == target.number && request.fates.contains(&target.fate)).then_some(target.fate)
         })
     }
 
-    /// Counts an event. Returns whether this run loses it.
-    pub(super) fn event(&self, client: usize) -> bool {
+    /// Counts an event of a program. Returns the fate that begins at it.
+    pub(super) fn event(&self, client: usize) -> Option<Fate> {
         let mut state = self.lock();
         let counts = state.clients.entry(client).or_default();
         counts.events += 1;
         counts.repeated.clear();
-        let target = Target { fate: Fate::LostEvent, client, number: counts.events };
-        if !state.is_closed {
-            state.possible.push(target);
-        }
-        self.target == Some(target)
+        let number = counts.events;
+        self.offer(&mut state, &[Fate::LostEvent], client, number)
     }
 
-    /// Begins the fault, unless it is too late for that. Returns whether it has begun.
-    pub(super) fn begin(&self, place: Place) -> bool {
-        self.change(|state| !state.is_closed && state.begun.replace(place).is_none())
+    /// Counts a write to another system. Returns the fate that begins at it.
+    pub(super) fn write(&self, link: &SimulatedLink, name: &str) -> Option<Fate> {
+        let mut state = self.lock();
+        let counts = state.clients.entry(link.client).or_default();
+        let now = link.journal.elapsed();
+        if !link.program.is_under_test || counts.is_periodic(now, Some(name.as_bytes())) {
+            return None;
+        }
+        counts.writes += 1;
+        let number = counts.writes;
+        self.offer(&mut state, Fate::OF_WRITE, link.client, number)
+    }
+
+    /// Records faults as possible. Returns the one that is the next target of this run.
+    fn offer(
+        &self,
+        state: &mut State,
+        fates: &[Fate],
+        client: usize,
+        number: usize,
+    ) -> Option<Fate> {
+        if state.is_closed {
+            return None;
+        }
+        let mut offered = fates.iter().map(|&fate| Target { fate, client, number });
+        state.possible.extend(offered.clone());
+        let next = self.targets.get(state.begun.len())?;
+        offered.any(|target| target == *next).then_some(next.fate)
+    }
+
+    /// Begins the next fault, unless it is too late for that. Returns its number, from 0.
+    pub(super) fn begin(&self, link: &SimulatedLink, fate: Fate, place: Place) -> Option<usize> {
+        self.change(|state| {
+            if state.is_closed {
+                return None;
+            }
+            if fate.is_delay() {
+                state.stage = Stage::Held;
+            }
+            let (client, program) = (link.client, Arc::clone(&link.program));
+            let (words, mark) = (None, None);
+            state.begun.push(Begun { place, client, program, words, mark, is_repaired: false });
+            Some(state.begun.len() - 1)
+        })
+    }
+
+    /// Moves a delay to a stage, unless it is beyond that.
+    pub(super) fn advance(&self, stage: Stage) {
+        self.change(|state| state.stage = state.stage.max(stage));
+    }
+
+    pub(super) async fn until_stage(&self, stage: Stage) {
+        self.until(|state| (state.stage >= stage).then_some(())).await;
     }
 
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
@@ -150,15 +245,33 @@ impl Explorer {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    /// Records a request for the report, if it is sent during the delay of another client.
+    pub(super) fn note_meanwhile(&mut self, client: usize, words: String, is_write: bool) {
+        let is_delayed = (Stage::Held..Stage::Arrived).contains(&self.stage);
+        if is_delayed && self.begun.first().is_some_and(|first| first.client != client) {
+            self.meanwhile.push(words, is_write);
+        }
+    }
+
+    fn phase(&self, link: &SimulatedLink) -> Phase {
+        match self.begun.first().filter(|_| !link.is_stalled()) {
+            None => Phase::Before,
+            Some(first) if Arc::ptr_eq(&first.program, &link.program) => Phase::AfterOwnFault,
+            Some(_) => Phase::AfterOthersFault,
+        }
     }
 }
 
 impl ClientState {
     /// Records a request, and returns whether it only repeats earlier ones.
-    fn is_periodic(&mut self, now: Duration, request: &Request<'_>) -> bool {
-        let Some(bytes) = request.repeatable else {
+    fn is_periodic(&mut self, now: Duration, repeatable: Option<&[u8]>) -> bool {
+        let Some(bytes) = repeatable else {
             self.repeated.clear();
             return false;
         };

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// What happens at a request or an event, from the simplest fault to the most severe one.
+/// What happens at a request, an event or a write, from the simplest fault to the most severe one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fate {
     LostRequest,
@@ -20,9 +20,18 @@ pub(super) enum Fate {
     /// The program is paused in the work that follows the reply.
     PauseAfterReply,
     Crash,
+    /// The program crashes in place of a write to another system.
+    CrashAtWrite,
+    /// The request arrives shortly before its client would give up the connection.
+    LateRequest,
+    /// A write to another system arrives after its sender's sessions have expired.
+    LateWrite,
 }
 
-const NAMES: [(Fate, &str); 9] = [
+/// The name of the run without a fault.
+const NO_FAULT: &str = "no-fault";
+
+const NAMES: [(Fate, &str); 12] = [
     (Fate::LostRequest, "lost-request"),
     (Fate::LostReply, "lost-reply"),
     (Fate::LostEvent, "lost-event"),
@@ -32,6 +41,9 @@ const NAMES: [(Fate, &str); 9] = [
     (Fate::PauseAtReply, "pause-at-reply"),
     (Fate::PauseAfterReply, "pause-after-reply"),
     (Fate::Crash, "crash"),
+    (Fate::CrashAtWrite, "crash-at-write"),
+    (Fate::LateRequest, "late-request"),
+    (Fate::LateWrite, "late-write"),
 ];
 
 impl Fate {
@@ -49,7 +61,18 @@ impl Fate {
         Self::PauseAtReply,
         Self::PauseAfterReply,
         Self::Crash,
+        Self::LateRequest,
     ];
+
+    /// The fates of a write to another system.
+    pub(super) const OF_WRITE: &[Self] = &[Self::CrashAtWrite, Self::LateWrite];
+
+    /// The fates of a second fault.
+    const OF_RECOVERY: &[Self] = &[Self::LostRequest, Self::LostReply, Self::Crash];
+
+    pub(super) fn is_delay(self) -> bool {
+        matches!(self, Self::LateRequest | Self::LateWrite)
+    }
 
     /// Returns whether the fault begins only when the server replies.
     pub(super) fn awaits_reply(self) -> bool {
@@ -62,17 +85,17 @@ impl Fate {
     }
 }
 
-/// The fault of one run.
+/// A fault of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Target {
     pub(super) fate: Fate,
     pub(super) client: usize,
-    /// The number of the client's request or event. Each kind is counted from 1.
+    /// The number of the client's request, event or write. Each kind is counted from 1.
     pub(super) number: usize,
 }
 
 impl Target {
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    fn parse(text: &str) -> Option<Self> {
         let (name, place) = text.split_once('.')?;
         let (client, number) = place.split_once('.')?;
         let (fate, _) = NAMES.into_iter().find(|(_, known)| *known == name)?;
@@ -86,6 +109,34 @@ impl fmt::Display for Target {
     }
 }
 
+/// The faults of a run, of which it has at most two.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct RunName(pub(super) Vec<Target>);
+
+impl RunName {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let targets = match text.split_once('+') {
+            None if text == NO_FAULT => Vec::new(),
+            None => vec![Target::parse(text)?],
+            Some((first, second)) => {
+                let is_second = |it: &Target| Fate::OF_RECOVERY.contains(&it.fate);
+                vec![Target::parse(first)?, Target::parse(second).filter(is_second)?]
+            }
+        };
+        Some(Self(targets))
+    }
+}
+
+impl fmt::Display for RunName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0[..] {
+            [] => f.write_str(NO_FAULT),
+            [only] => write!(f, "{only}"),
+            [first, second, ..] => write!(f, "{first}+{second}"),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -94,10 +145,14 @@ mod tests {
     fn name_of_a_run_selects_that_run() {
         for (fate, _) in NAMES {
             let target = Target { fate, client: 2, number: 17 };
-            assert_eq!(Target::parse(&target.to_string()), Some(target));
+            let second = Target { fate: Fate::Crash, ..target };
+            for name in [vec![], vec![target], vec![target, second]].map(RunName) {
+                assert_eq!(RunName::parse(&name.to_string()), Some(name));
+            }
         }
-        for wrong in ["3", "crash", "crash.1", "crash.1.x", "fire.1.2"] {
-            assert_eq!(Target::parse(wrong), None);
+        let pairs = ["crash.1.2+", "crash.1.2+lag.1.3", "crash.1.2+crash.2.2+crash.3.2"];
+        for wrong in ["3", "crash", "crash.1", "crash.1.x", "fire.1.2"].into_iter().chain(pairs) {
+            assert_eq!(RunName::parse(wrong), None);
         }
     }
 }

@@ -1,44 +1,52 @@
-//! Exploration: runs a test once without a fault, and then once for each fault at each request.
+//! Exploration: runs a test once without a fault, then once for each fault at each request, and
+//! then with second faults in the recovery from these.
 //!
 //! | file | content |
 //! |---|---|
 //! | [`program`] | starts the programs under test |
 //! | [`tap`] | finds the requests, replies and events in the data of a connection |
-//! | [`explorer`] | numbers them, and notices when the one for this run's fault has come |
+//! | [`external`] | carries the writes to other systems |
+//! | [`explorer`] | numbers all of these, and notices when a fault of this run is due |
 //! | [`fate`] | the kinds of faults, and the name of a run |
-//! | [`strike`] | injects the fault, describes it, and repairs it |
+//! | [`strike`] | injects a fault, describes it, and repairs it |
+//! | [`recovery`] | finds the places for second faults, and chooses among them |
+//! | [`limits`] | the settings, and the samples that follow from them |
+//! | [`report`] | the result, and the report of a failure |
 
 mod explorer;
+mod external;
 mod fate;
+mod limits;
 mod program;
+mod recovery;
+mod report;
 mod strike;
 mod tap;
 
 use std::error::Error;
-use std::fmt;
 use std::sync::Arc;
 
 use futures::FutureExt;
 use znode::Random;
 
 pub(super) use explorer::Explorer;
-use fate::{Fate, Target};
+use fate::{RunName, Target};
+pub(super) use limits::Limits;
 pub use program::RunningProgram;
 pub(super) use program::split_host;
-pub(super) use tap::Tap;
+pub use report::Explored;
+pub(super) use report::FailedRun;
+pub(super) use tap::{Passed, Tap};
 
 use super::timeline::Recording;
 use super::{Failure, Simulation, Test, World, timeline_file};
 
-/// The default of [`Simulation::run_limit`].
-pub(super) const RUNS_MAX: usize = 1_000;
-
-/// The environment variable that selects one run, and its value for the run without a fault.
+/// The environment variable that selects one run.
 const REPLAY: &str = "ZNODE_EXPLORATION_RUN";
-const NO_FAULT: &str = "no-fault";
 
 /// Runs a test once without a fault, and then once for each fault at each request of its
-/// [programs](World::program). Prints and returns what was tried.
+/// [programs](World::program). Further runs add a second fault while a program recovers from the
+/// first. Prints and returns what was tried.
 ///
 /// The [manual](znode::manual::exploration) lists the faults. This function uses three servers and
 /// the seed 1; [`Simulation::explore`] takes other settings.
@@ -61,7 +69,8 @@ const NO_FAULT: &str = "no-fault";
 ///
 /// # Panics
 /// If a run fails: the test returns an error, any task panics, or the test does not end. The
-/// message names the request and the fault. Also if no program has sent a request.
+/// message names the requests and their faults. Also if no program has sent a request, or if
+/// `ZNODE_EXPLORATION_RUN` names no run of this test.
 #[track_caller]
 pub fn explore<F>(test: impl Fn(World) -> F) -> Explored
 where
@@ -70,66 +79,7 @@ where
     Simulation::new(1).explore(test)
 }
 
-/// What a successful exploration has tried.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Explored {
-    /// The number of requests of the programs in the run without a fault.
-    pub requests: usize,
-    /// The number of runs with a fault that these requests and the programs' events call for.
-    pub possible_runs: usize,
-    /// The number of these runs that were made. It is lower if they were a sample.
-    pub runs: usize,
-    /// The faults that happened, in words. A run has none if it took another course than the first
-    /// run, and ended before its request.
-    pub faults: Vec<String>,
-}
-
-impl fmt::Display for Explored {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { requests, possible_runs, runs, faults } = self;
-        write!(f, "explored {requests} requests: {} runs passed with a fault", faults.len())?;
-        if *runs > faults.len() {
-            write!(f, ", and {} did not reach their fault", runs - faults.len())?;
-        }
-        if runs < possible_runs {
-            write!(f, "; this is only a sample of {possible_runs} possible runs")?;
-        }
-        Ok(())
-    }
-}
-
-/// The run of an exploration that has failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct FailedRun {
-    fault: Option<String>,
-    target: Option<Target>,
-}
-
-impl FailedRun {
-    /// Returns the first lines of the report. `said` is the message of the failure.
-    pub(super) fn summary(&self, said: &str) -> String {
-        match &self.fault {
-            Some(fault) => format!("the test fails: {said}\nthe fault: {fault}"),
-            None => format!("the test fails before exploration has injected a fault: {said}"),
-        }
-    }
-
-    /// Returns the variable that repeats the run, with its value.
-    pub(super) fn replay(&self) -> String {
-        let name = self.target.map_or(NO_FAULT.to_owned(), |target| target.to_string());
-        format!("{REPLAY}={name}")
-    }
-}
-
 impl Simulation {
-    /// Sets how many runs with a fault an exploration makes at most, 1,000 by default. If a test
-    /// calls for more, the seed selects a sample, and the result says so.
-    pub fn run_limit(mut self, runs: usize) -> Self {
-        self.runs_max = runs;
-        self
-    }
-
     /// Does what [`explore`] does, with the seed and the settings of this simulation. Each run is
     /// also [`like_apache`](Self::like_apache) and [`without_sockets`](Self::without_sockets).
     ///
@@ -155,7 +105,7 @@ impl Simulation {
     /// The first run that has failed, with its timeline.
     ///
     /// # Panics
-    /// If no program has sent a request, if `ZNODE_EXPLORATION_RUN` is not the name of a run, and
+    /// If no program has sent a request, if `ZNODE_EXPLORATION_RUN` names no run of this test, and
     /// as [`try_run`](Self::try_run) does.
     pub fn try_explore<F>(&self, test: impl Fn(World) -> F) -> Result<Explored, Failure>
     where
@@ -173,46 +123,74 @@ impl Simulation {
     }
 
     fn explore_erased(&self, test: &Test<'_>) -> Result<Explored, Failure> {
-        let possible = self.explore_once(test, None)?.possible_targets();
+        let usual = self.explore_once(test, &[])?;
+        let (possible, usual) = usual.change(|state| (state.possible.clone(), state.sent.clone()));
         assert!(
             !possible.is_empty(),
             "nothing to explore: no program has sent a request; start the code under test with \
              World::program, and let it run before the test ends or calls World::after_faults"
         );
-        let requests = possible.iter().filter(|target| target.fate == Fate::LostRequest).count();
-        let possible_runs = possible.len();
-        let targets = self.select(possible);
-        let mut faults = Vec::new();
-        for target in &targets {
-            faults.extend(self.explore_once(test, Some(*target))?.fault());
+        let mut explored = Explored {
+            requests: usual.len(),
+            possible_runs: possible.len(),
+            runs: 0,
+            faults: Vec::new(),
+            possible_pairs: 0,
+            pairs: Vec::new(),
+        };
+        if let Some(name) = requested_run() {
+            return self.replay(test, &name, &possible, explored);
         }
-        Ok(Explored { requests, possible_runs, runs: targets.len(), faults })
+        let (singles, pairs_max) = self.limits.select(possible, self.seed);
+        let mut pairs = Vec::new();
+        for first in singles {
+            let run = self.explore_once(test, &[first])?;
+            explored.runs += 1;
+            if let Some(fault) = run.faults().pop() {
+                explored.faults.push(fault);
+                let in_any = self.limits.second_fault_in_any_program;
+                pairs.extend(recovery::pairs(first, &usual, &run.lock().sent, in_any));
+            }
+        }
+        explored.possible_pairs = pairs.len();
+        for pair in recovery::choose(pairs, pairs_max, &mut Random::new(self.seed)) {
+            let faults = self.explore_once(test, &pair)?.faults();
+            explored.pairs.extend(<[String; 2]>::try_from(faults));
+        }
+        Ok(explored)
     }
 
-    /// Returns the runs to make, with the simplest faults first.
-    fn select(&self, mut targets: Vec<Target>) -> Vec<Target> {
-        match std::env::var(REPLAY).unwrap_or_default().trim() {
-            "" => {
-                Random::new(self.seed).shuffle(&mut targets);
-                targets.truncate(self.runs_max);
-                targets.sort_unstable();
-                targets
-            }
-            NO_FAULT => Vec::new(),
-            name => match Target::parse(name) {
-                Some(target) => vec![target],
-                None => panic!("{REPLAY}={name}: must be from a report, such as lost-reply.1.2"),
-            },
+    /// Makes the one run that the environment names.
+    fn replay(
+        &self,
+        test: &Test<'_>,
+        name: &RunName,
+        possible: &[Target],
+        mut explored: Explored,
+    ) -> Result<Explored, Failure> {
+        let Some(first) = name.0.first() else { return Ok(explored) };
+        assert!(
+            possible.contains(first),
+            "{REPLAY}={name}: this test has no such run with seed {}; select only the test whose \
+             report has named the run",
+            self.seed
+        );
+        let faults = self.explore_once(test, &name.0)?.faults();
+        assert!(
+            faults.len() == name.0.len(),
+            "{REPLAY}={name}: the run has passed without reaching this fault; the test has \
+             changed, or takes another course each time"
+        );
+        match <[String; 2]>::try_from(faults) {
+            Ok(pair) => (explored.possible_pairs, explored.pairs) = (1, vec![pair]),
+            Err(faults) => (explored.runs, explored.faults) = (1, faults),
         }
+        Ok(explored)
     }
 
     /// Records each run, because a repetition of ordinary code may take another course.
-    fn explore_once(
-        &self,
-        test: &Test<'_>,
-        target: Option<Target>,
-    ) -> Result<Arc<Explorer>, Failure> {
-        let explorer = Arc::new(Explorer::new(target));
+    fn explore_once(&self, test: &Test<'_>, targets: &[Target]) -> Result<Arc<Explorer>, Failure> {
+        let explorer = Arc::new(Explorer::new(targets));
         let recording = Arc::new(Recording::default());
         let file = self.requested_timeline();
         match self.run_with(test, Some(&recording), Some(&explorer)) {
@@ -223,10 +201,19 @@ impl Simulation {
                 Ok(explorer)
             }
             Err(mut failure) => {
-                failure.explored = Some(Box::new(FailedRun { fault: explorer.fault(), target }));
+                failure.explored = Some(Box::new(explorer.failed_run()));
                 let file = file.unwrap_or_else(|| timeline_file::of_failure(self.seed));
                 Err(failure.drawn(&file, &recording, None))
             }
         }
     }
+}
+
+/// Returns the run that the environment selects.
+fn requested_run() -> Option<RunName> {
+    let text = std::env::var(REPLAY).unwrap_or_default();
+    let text = Some(text.trim()).filter(|text| !text.is_empty())?;
+    let name = RunName::parse(text);
+    assert!(name.is_some(), "{REPLAY}={text}: must be from a report, such as lost-reply.1.2");
+    name
 }

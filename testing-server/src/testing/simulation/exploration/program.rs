@@ -53,13 +53,27 @@ impl World {
         let servers: Vec<_> =
             servers.split(',').map(|host| format!("{PREFIX}{number}.{host}")).collect();
         let task = program.enter(|| self.reporting_panics(main(servers.join(",")).boxed()));
+        let explorer = self.explorer().cloned();
         RunningProgram(tokio::spawn(async move {
-            tokio::select! {
+            let output = tokio::select! {
                 biased;
                 () = program.crashed() => None,
                 output = task => Some(output),
+            };
+            if let Some(explorer) = explorer {
+                explorer.release_overtaken_write().await;
             }
+            output
         }))
+    }
+
+    /// Returns whether a fault of the [exploration](crate::explore) has begun in this run. A
+    /// program may fail after a fault, but should succeed without one:
+    /// `assert!(has_succeeded || world.has_fault())`.
+    ///
+    /// Outside an exploration, returns whether any fault was [injected](Self::injected).
+    pub fn has_fault(&self) -> bool {
+        self.explorer().map_or_else(|| !self.injected().is_empty(), |it| it.has_fault())
     }
 }
 

@@ -1,13 +1,14 @@
-//! Injects the fault of a run, and repairs it. Its description grows with each step, so that a test
-//! that ends early is told only what has happened.
+//! Injects the faults of a run, and repairs them. A description grows with each step, so that a
+//! test that ends early is told only what has happened.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 use znode::SessionId;
 
-use super::explorer::{Explorer, Place};
+use super::explorer::{Explorer, Place, Stage};
 use super::fate::{Fate, Target};
 use crate::testing::simulation::World;
 use crate::testing::simulation::simulated_link::{Direction, SimulatedLink};
@@ -16,16 +17,18 @@ use crate::testing::simulation::simulated_link::{Direction, SimulatedLink};
 /// succeeds with the shortest session timeout.
 const LAG: Duration = Duration::from_millis(500);
 
-/// The latency of the reply at which a program is paused, and a time after which any data on a
-/// healthy link has arrived and was handled.
-const LATENCY: Duration = Duration::from_millis(2);
-const HANDLED: Duration = Duration::from_millis(3);
+/// For how long a request is under way, at least, before the leader is killed. By then, some writes
+/// are committed and others are not.
+const UNDER_WAY: Duration = Duration::from_millis(6);
 
 /// How long a fault lasts beyond the expiry of the sessions, so that rivals can act.
 const AFTER_EXPIRY: Duration = Duration::from_secs(5);
 
 /// The longest wait for an expiry. Another client may have resumed the session.
 const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// The longest time after the expiry for which a late write waits for the write of a successor.
+const SUCCESSOR_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The longest wait for replies to the test's own clients before the leader is killed.
 const REPLIES_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -37,8 +40,13 @@ const DOWNTIME: Duration = Duration::from_millis(500);
 const RECOVERY: Duration = Duration::from_secs(2);
 
 /// Does the part of a fault that must happen before any other task runs.
-pub(super) fn first_step(explorer: &Explorer, link: &SimulatedLink, fate: Fate, place: &Place) {
-    let what = &place.what;
+pub(super) fn first_step(
+    explorer: &Explorer,
+    link: &SimulatedLink,
+    number: usize,
+    fate: Fate,
+    what: &str,
+) {
     let words = match fate {
         Fate::LostRequest => format!("{what} was lost with the connection, before a server got it"),
         Fate::LostReply => {
@@ -47,7 +55,7 @@ pub(super) fn first_step(explorer: &Explorer, link: &SimulatedLink, fate: Fate, 
         Fate::LostEvent => {
             format!("the event for the watch on {what} was lost with the connection")
         }
-        Fate::Lag => return,
+        Fate::Lag | Fate::PauseAfterReply => return,
         Fate::KilledLeader => return link.stall(Direction::ToClient, true),
         Fate::Expiry => {
             link.stall(Direction::ToServer, true);
@@ -55,43 +63,58 @@ pub(super) fn first_step(explorer: &Explorer, link: &SimulatedLink, fate: Fate, 
             format!("the network failed before {what} reached a server")
         }
         Fate::PauseAtReply => {
-            link.latency(LATENCY, LATENCY);
             link.program.pause_except_sessions();
             format!("the program was paused just before it got the reply to {what}")
         }
-        Fate::PauseAfterReply => return link.latency(LATENCY, LATENCY),
-        Fate::Crash => {
+        Fate::Crash | Fate::CrashAtWrite => {
             link.program.crash();
             format!("the program crashed just before {what}")
         }
+        Fate::LateRequest | Fate::LateWrite => format!("{what} was delayed, and has not arrived"),
     };
-    describe(explorer, link, words);
+    describe(explorer, link, number, words);
 }
 
-fn describe(explorer: &Explorer, link: &SimulatedLink, words: String) {
+fn describe(explorer: &Explorer, link: &SimulatedLink, number: usize, words: String) {
+    let begun = &mut explorer.lock().begun[number];
     if let Some(recording) = link.journal.recording() {
-        recording.explored_fault(link.client, &words);
+        begun.mark = recording.explored_fault(begun.mark, link.client, &words);
     }
-    explorer.change(|state| state.fault = Some(words));
+    begun.words = Some(words);
+}
+
+/// Waits until no task can run, so that all data that has arrived is handled. The paused clock
+/// advances only then, and this is its smallest step.
+async fn until_idle() {
+    sleep(Duration::from_millis(1)).await;
 }
 
 impl Explorer {
-    /// Waits until the fault of this run begins, and does its further steps and its repair.
+    /// Waits until each fault of this run begins, and does its further steps and its repair.
     pub(in crate::testing::simulation) async fn strike(self: Arc<Self>, world: World) {
-        let Some(Target { fate, client, .. }) = self.target else { return };
-        let place = self.until(|state| state.begun.clone()).await;
+        join_all((0..self.targets.len()).map(|number| self.strike_one(&world, number))).await;
+    }
+
+    async fn strike_one(&self, world: &World, number: usize) {
+        let Target { fate, client, .. } = self.targets[number];
+        let place = self.until(|state| Some(state.begun.get(number)?.place.clone())).await;
         let link = &world.links()[client];
-        let strike = Strike { explorer: &self, world: &world, link, place };
+        let strike = Strike { explorer: self, world, link, number, place };
         match fate {
             Fate::LostRequest | Fate::LostReply | Fate::LostEvent => {}
             Fate::Lag => strike.lag().await,
             Fate::KilledLeader => strike.kill_leader().await,
             Fate::Expiry => strike.isolate().await,
             Fate::PauseAtReply | Fate::PauseAfterReply => strike.pause(fate).await,
-            Fate::Crash => strike.crash().await,
+            Fate::Crash | Fate::CrashAtWrite => strike.crash().await,
+            Fate::LateRequest => strike.delay_request().await,
+            Fate::LateWrite => strike.delay_write().await,
+        }
+        if let Some((recording, mark)) = world.recording().zip(self.lock().begun[number].mark) {
+            recording.end_mark(mark);
         }
         sleep(RECOVERY).await;
-        self.change(|state| state.is_repaired = true);
+        self.change(|state| state.begun[number].is_repaired = true);
     }
 }
 
@@ -100,13 +123,15 @@ struct Strike<'a> {
     explorer: &'a Explorer,
     world: &'a World,
     link: &'a SimulatedLink,
+    /// The position of the fault in its run.
+    number: usize,
     place: Place,
 }
 
 impl Strike<'_> {
     async fn lag(&self) {
         let cluster = self.world.cluster();
-        let Place { what, server } = &self.place;
+        let Place { what, server: Some(server) } = &self.place else { return };
         let Some(leader) = cluster.current_leader().filter(|leader| leader != server) else {
             return;
         };
@@ -116,7 +141,7 @@ impl Strike<'_> {
         let next = self.explorer.until(|state| {
             (state.lagged.is_some() || state.is_closed).then(|| state.lagged.clone())
         });
-        if let Some(Place { what, .. }) = next.await.filter(|next| next.server == *server) {
+        if let Some(Place { what, .. }) = next.await.filter(|next| next.server == Some(*server)) {
             self.describe(format!("{lagged} when it got {what}"));
             sleep(LAG).await;
         }
@@ -128,16 +153,20 @@ impl Strike<'_> {
     async fn kill_leader(&self) {
         let cluster = self.world.cluster();
         let leader = cluster.leader().await;
+        let under_way = sleep(UNDER_WAY);
         self.explorer.test.pause();
         // The program may have been given a client of the test.
         self.link.program.pause_except_sessions();
-        sleep(HANDLED).await;
+        until_idle().await;
+        self.link.after_arrival(Direction::ToServer).await;
         let answered = self.explorer.until(|state| (state.test_requests == 0).then_some(()));
         // Tasks that cannot be held back may always have a request under way.
         let _ = timeout(REPLIES_WAIT_MAX, answered).await;
-        sleep(HANDLED).await;
         let mut of_test = self.world.links();
         of_test.retain(|link| !link.program.is_under_test);
+        join_all(of_test.iter().map(|link| link.after_arrival(Direction::ToClient))).await;
+        until_idle().await;
+        under_way.await;
         for link in &of_test {
             link.refuse(true);
             link.cut();
@@ -146,7 +175,8 @@ impl Strike<'_> {
         let what = &self.place.what;
         self.describe(format!("the leader was killed while {what} was under way"));
         self.link.repair_after_loss();
-        sleep(HANDLED).await;
+        // The clients notice the end of their connections before they get new requests.
+        until_idle().await;
         self.world.resume(&self.explorer.test);
         self.world.resume(&self.link.program);
         sleep(DOWNTIME).await;
@@ -165,23 +195,68 @@ impl Strike<'_> {
     }
 
     async fn pause(&self, fate: Fate) {
-        sleep(HANDLED).await;
+        self.link.after_arrival(Direction::ToClient).await;
+        until_idle().await;
         self.link.program.pause();
-        self.link.repair();
         if fate == Fate::PauseAfterReply {
             let what = &self.place.what;
             self.describe(format!("the program was paused just after it got the reply to {what}"));
         }
-        self.await_expiry(self.program_links().flat_map(|link| link.sessions()).collect()).await;
+        self.await_expiry(self.program_sessions()).await;
         sleep(AFTER_EXPIRY).await;
         self.world.resume(&self.link.program);
     }
 
     async fn crash(&self) {
         // Earlier requests have left the process, and still arrive.
-        sleep(HANDLED).await;
+        until_idle().await;
+        for link in self.program_links() {
+            link.after_arrival(Direction::ToServer).await;
+        }
+        until_idle().await;
         self.program_links().for_each(|link| link.cut());
-        self.await_expiry(self.program_links().flat_map(|link| link.sessions()).collect()).await;
+        self.await_expiry(self.program_sessions()).await;
+    }
+
+    /// The link delays the request by itself.
+    async fn delay_request(&self) {
+        let since = self.world.elapsed();
+        self.link.after_arrival(Direction::ToServer).await;
+        self.explorer.advance(Stage::Arrived);
+        let delay = self.world.elapsed() - since;
+        self.describe(format!("{} reached its server {delay:.1?} late", self.place.what));
+    }
+
+    /// The program gets its network back as after an expiry, so it can be its own successor.
+    async fn delay_write(&self) {
+        let since = self.world.elapsed();
+        let links: Vec<_> = self.program_links().collect();
+        for link in &links {
+            // Earlier requests have left the process, and still arrive.
+            link.after_arrival(Direction::ToServer).await;
+            link.stall(Direction::ToServer, true);
+            link.stall(Direction::ToClient, true);
+        }
+        let what = &self.place.what;
+        self.describe(format!("the network failed while {what} was under way"));
+        self.await_expiry(self.program_sessions()).await;
+        self.explorer.advance(Stage::AwaitsSuccessor);
+        let repair = async {
+            sleep(AFTER_EXPIRY).await;
+            links.iter().for_each(|link| link.repair_after_loss());
+        };
+        let arrival = async {
+            let overtaken = self.explorer.until_stage(Stage::Overtaken);
+            if timeout(SUCCESSOR_WAIT_MAX, overtaken).await.is_ok() {
+                // The successor may have more to write. Its end releases the write sooner.
+                let _ = timeout(AFTER_EXPIRY, self.explorer.until_stage(Stage::Released)).await;
+            }
+            self.explorer.advance(Stage::Released);
+            let delay = self.world.elapsed() - since;
+            self.extend(&format!("; the write arrived {delay:.1?} late"));
+            self.explorer.until_stage(Stage::Arrived).await;
+        };
+        tokio::join!(biased; repair, arrival);
     }
 
     async fn await_expiry(&self, sessions: Vec<SessionId>) {
@@ -192,12 +267,13 @@ impl Strike<'_> {
         };
         // A session that ends sooner was closed by its client.
         let is_open = timeout(LAG, cluster.until(have_ended)).await.is_err();
-        if is_open
-            && timeout(EXPIRY_WAIT_MAX, cluster.until(have_ended)).await.is_ok()
-            && let Some(words) = self.explorer.fault()
-        {
-            self.describe(format!("{words}, and the session expired"));
+        if is_open && timeout(EXPIRY_WAIT_MAX, cluster.until(have_ended)).await.is_ok() {
+            self.extend(", and the session expired");
         }
+    }
+
+    fn program_sessions(&self) -> Vec<SessionId> {
+        self.program_links().flat_map(|link| link.sessions()).collect()
     }
 
     fn program_links(&self) -> impl Iterator<Item = Arc<SimulatedLink>> {
@@ -205,6 +281,11 @@ impl Strike<'_> {
     }
 
     fn describe(&self, words: String) {
-        describe(self.explorer, self.link, words);
+        describe(self.explorer, self.link, self.number, words);
+    }
+
+    fn extend(&self, more: &str) {
+        let words = self.explorer.lock().begun[self.number].words.clone();
+        self.describe(words.unwrap_or_default() + more);
     }
 }

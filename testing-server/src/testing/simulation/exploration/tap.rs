@@ -1,15 +1,34 @@
-//! Finds the requests, replies and events in the data of a connection, and cuts it at one of them.
+//! Finds the requests, replies and events in the data of a connection, and cuts or delays it
+//! at one of them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use znode::proto::multi::{MultiOp, MultiRequest};
-use znode::proto::{Decoder, OpCode, ReplyHeader, RequestHeader, WatcherEvent, Xid};
+use znode::proto::{
+    ConnectResponse, Decoder, OpCode, ReplyHeader, RequestHeader, WatcherEvent, Xid,
+};
 
 use super::explorer::{Explorer, Place, Request};
 use super::fate::Fate;
+use super::recovery::Kind;
 use super::strike::first_step;
 use crate::testing::simulation::simulated_link::{Direction, SimulatedLink};
 use crate::testing::simulation::timeline::request_in_words;
+
+/// For how many hundredths of the session timeout a late request leaves its client without a new
+/// answer. The client gives up its connection after two thirds.
+const SILENCE_PERCENT: u32 = 60;
+
+/// The data that a tap lets pass.
+#[derive(Debug, Default)]
+pub(in crate::testing::simulation) struct Passed {
+    pub(in crate::testing::simulation) bytes: Vec<u8>,
+    /// The data behind it, which begins with a late request, and its delay.
+    pub(in crate::testing::simulation) late: Option<(Vec<u8>, Duration)>,
+    /// Whether the connection breaks behind the data.
+    pub(in crate::testing::simulation) is_cut: bool,
+}
 
 /// Observes one connection of a client.
 #[derive(Debug)]
@@ -23,6 +42,10 @@ pub(in crate::testing::simulation) struct Tap {
     has_greeted: [bool; 2],
     /// Whether the connection is for a four-letter word, and so has no frames.
     is_word: bool,
+    /// The session timeout that the server has granted.
+    timeout: Duration,
+    /// When the client has sent its previous frame.
+    last_sent: Duration,
     /// The request at whose reply the fault begins. The handshake has no xid.
     awaited: Option<(Option<Xid>, Fate, Place)>,
     /// This connection's share of the requests of the test that have no reply yet.
@@ -42,108 +65,116 @@ impl Tap {
             incomplete: Default::default(),
             has_greeted: [false; 2],
             is_word: false,
+            timeout: Duration::ZERO,
+            last_sent: Duration::ZERO,
             awaited: None,
             test_requests: 0,
         }
     }
 
-    /// Returns the complete frames that pass, and whether the connection breaks behind them.
+    /// Returns the complete frames that pass.
     pub(in crate::testing::simulation) fn filter(
         &mut self,
         direction: Direction,
         bytes: &[u8],
-    ) -> (Vec<u8>, bool) {
+    ) -> Passed {
         let mut data = std::mem::take(&mut self.incomplete[direction as usize]);
         data.extend_from_slice(bytes);
         self.is_word |= data.first().is_some_and(u8::is_ascii_lowercase);
         if self.is_word {
-            return (data, false);
+            return Passed { bytes: data, ..Passed::default() };
         }
-        let mut passed = 0;
-        while let Ok(Some(frame)) = Decoder::new(&data[passed..]).buffer() {
-            if self.cuts_at(direction, frame) {
-                data.truncate(passed);
-                return (data, true);
+        let now = self.link.journal.elapsed();
+        let (mut end, mut late, mut is_cut) = (0, None, false);
+        while let Ok(Some(frame)) = Decoder::new(&data[end..]).buffer() {
+            let fate = self.observe(direction, frame);
+            is_cut = fate.is_some_and(Fate::cuts);
+            if is_cut {
+                break;
             }
-            passed += 4 + frame.len();
+            if fate == Some(Fate::LateRequest) {
+                let until = self.last_sent + self.timeout * SILENCE_PERCENT / 100;
+                late = Some((end, until.saturating_sub(now)));
+            }
+            if direction == Direction::ToServer {
+                self.last_sent = now;
+            }
+            end += 4 + frame.len();
         }
-        self.incomplete[direction as usize] = data.split_off(passed);
-        (data, false)
+        self.incomplete[direction as usize] = data.split_off(end);
+        let late = late.map(|(start, delay)| (data.split_off(start), delay));
+        Passed { bytes: data, late, is_cut }
     }
 
-    fn cuts_at(&mut self, direction: Direction, frame: &[u8]) -> bool {
+    /// Returns the fault that has begun at a frame.
+    fn observe(&mut self, direction: Direction, frame: &[u8]) -> Option<Fate> {
         let is_handshake = !std::mem::replace(&mut self.has_greeted[direction as usize], true);
         let xid = Decoder::new(frame).read().ok().map(Xid).filter(|_| !is_handshake);
         if xid == Some(Xid::PING) {
-            return false;
+            return None;
         }
-        if !self.link.program.is_under_test {
-            match direction {
-                _ if xid == Some(Xid::NOTIFICATION) => {}
-                Direction::ToServer => self.set_test_requests(self.test_requests + 1),
-                Direction::ToClient => self.set_test_requests(self.test_requests.saturating_sub(1)),
-            }
-            return false;
-        }
-        let begins = match direction {
+        let (fate, place) = match direction {
             Direction::ToServer => self.request(xid, frame),
             Direction::ToClient if xid == Some(Xid::NOTIFICATION) => self.event(frame),
-            Direction::ToClient => {
-                let answered = self.awaited.take_if(|(awaited, ..)| *awaited == xid);
-                answered.map(|(_, fate, place)| (fate, place))
-            }
-        };
-        let Some((fate, place)) = begins.filter(|(_, place)| self.explorer.begin(place.clone()))
-        else {
-            return false;
-        };
-        first_step(&self.explorer, &self.link, fate, &place);
-        fate.cuts()
+            Direction::ToClient => self.reply(xid, frame),
+        }?;
+        let what = place.what.clone();
+        let number = self.explorer.begin(&self.link, fate, place)?;
+        first_step(&self.explorer, &self.link, number, fate, &what);
+        Some(fate)
     }
 
     /// Returns the fault that begins at a request.
     fn request(&mut self, xid: Option<Xid>, frame: &[u8]) -> Option<(Fate, Place)> {
-        let request = match xid {
-            None => {
-                Request { place: self.place("connect"), fates: Fate::OF_SESSION, repeatable: None }
-            }
-            Some(_) => self.read_operation(frame)?,
-        };
-        let fate =
-            self.explorer.request(self.link.journal.elapsed(), self.link.client, &request)?;
-        if fate.awaits_reply() {
-            self.awaited = Some((xid, fate, request.place));
+        let (client, is_under_test) = (self.link.client, self.link.program.is_under_test);
+        if !is_under_test {
+            self.set_test_requests(self.test_requests + 1);
+        }
+        let request = read_request(xid, frame)?;
+        if request.kind != Kind::Session {
+            let words = format!("client {client} sent `{}`", request.words);
+            self.explorer.lock().note_meanwhile(client, words, request.kind == Kind::Write);
+        }
+        if !is_under_test {
             return None;
         }
-        Some((fate, request.place))
+        let place = self.place(&request.words);
+        let fate = self.explorer.request(&self.link, &request, &place)?;
+        if fate.awaits_reply() {
+            self.awaited = Some((xid, fate, place));
+            return None;
+        }
+        Some((fate, place))
     }
 
-    fn read_operation<'a>(&self, frame: &'a [u8]) -> Option<Request<'a>> {
-        let mut body = Decoder::new(frame);
-        let op = OpCode::try_from(body.read::<RequestHeader>().ok()?.op).ok()?;
-        let place = self.place(&request_in_words(op, body.clone()));
-        let fates = if op == OpCode::CloseSession { Fate::OF_SESSION } else { Fate::OF_OPERATION };
-        let is_repeatable = match op {
-            OpCode::Multi => {
-                let MultiRequest { ops } = body.read().ok()?;
-                ops.iter().all(|op| matches!(op, MultiOp::Check(_) | MultiOp::SetData(_)))
-            }
-            OpCode::SetData => true,
-            op => !op.is_write(),
-        };
-        Some(Request { place, fates, repeatable: frame.get(4..).filter(|_| is_repeatable) })
+    /// Returns the fault that begins at a reply.
+    fn reply(&mut self, xid: Option<Xid>, frame: &[u8]) -> Option<(Fate, Place)> {
+        if !self.link.program.is_under_test {
+            self.set_test_requests(self.test_requests.saturating_sub(1));
+        }
+        if xid.is_none()
+            && let Ok(ConnectResponse { timeout_ms, .. }) = Decoder::new(frame).read()
+        {
+            self.timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
+        }
+        let (_, fate, place) = self.awaited.take_if(|(awaited, ..)| *awaited == xid)?;
+        Some((fate, place))
     }
 
     /// Returns the fault that begins at an event.
     fn event(&self, frame: &[u8]) -> Option<(Fate, Place)> {
+        if !self.link.program.is_under_test {
+            return None;
+        }
         let mut body = Decoder::new(frame);
         body.read::<ReplyHeader>().ok()?;
         let WatcherEvent { path, .. } = body.read().ok()?;
-        self.explorer.event(self.link.client).then(|| (Fate::LostEvent, self.place(&path)))
+        Some((self.explorer.event(self.link.client)?, self.place(&path)))
     }
 
     fn place(&self, what: &str) -> Place {
-        Place { what: format!("`{what}` of client {}", self.link.client), server: self.server }
+        let what = format!("`{what}` of client {}", self.link.client);
+        Place { what, server: Some(self.server) }
     }
 
     fn set_test_requests(&mut self, count: usize) {
@@ -156,4 +187,30 @@ impl Drop for Tap {
     fn drop(&mut self) {
         self.set_test_requests(0);
     }
+}
+
+/// Reads a frame of a client. The handshake has no xid.
+fn read_request(xid: Option<Xid>, frame: &[u8]) -> Option<Request<'_>> {
+    let Some(xid) = xid else {
+        let (words, kind) = ("connect".to_owned(), Kind::Session);
+        return Some(Request { words, kind, fates: Fate::OF_SESSION, repeatable: None });
+    };
+    let mut body = Decoder::new(frame);
+    let op = OpCode::try_from(body.read::<RequestHeader>().ok()?.op).ok()?;
+    let words = request_in_words(op, body.clone());
+    let (kind, fates) = match op {
+        OpCode::CloseSession => (Kind::Session, Fate::OF_SESSION),
+        _ if xid.0 < 0 || op == OpCode::Sasl => (Kind::Session, Fate::OF_OPERATION),
+        _ if op.is_write() => (Kind::Write, Fate::OF_OPERATION),
+        _ => (Kind::Read, Fate::OF_OPERATION),
+    };
+    let is_repeatable = match op {
+        OpCode::Multi => {
+            let MultiRequest { ops } = body.read().ok()?;
+            ops.iter().all(|op| matches!(op, MultiOp::Check(_) | MultiOp::SetData(_)))
+        }
+        OpCode::SetData => true,
+        op => !op.is_write(),
+    };
+    Some(Request { words, kind, fates, repeatable: frame.get(4..).filter(|_| is_repeatable) })
 }

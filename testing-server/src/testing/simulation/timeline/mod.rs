@@ -86,8 +86,6 @@ struct State {
     holders: BTreeMap<String, usize>,
     /// The faults that last, and their marks.
     faults: Vec<(Fault, usize)>,
-    /// The mark of the fault that an exploration has injected.
-    explored: Option<usize>,
 }
 
 impl Recording {
@@ -168,16 +166,27 @@ impl Recording {
         }
     }
 
-    /// Records the fault of an exploration, or replaces its description.
-    pub(super) fn explored_fault(&self, client: usize, words: &str) {
+    /// Records a fault of an exploration from now on, or replaces the description of its mark.
+    /// Returns the number of the mark.
+    pub(super) fn explored_fault(
+        &self,
+        mark: Option<usize>,
+        client: usize,
+        words: &str,
+    ) -> Option<usize> {
         let mut state = self.lock();
-        let Some(now) = state.now() else { return };
-        let State { records, explored, .. } = &mut *state;
-        let new = Mark::new(Kind::PlannedFault, Lane::Client(client), now, String::new()).at_once();
-        let number = *explored.get_or_insert_with(|| records.marks.push(new));
-        if let Some(mark) = records.marks.get_mut(number) {
-            words.clone_into(&mut mark.text);
-        }
+        let new = Mark::new(Kind::PlannedFault, Lane::Client(client), state.now()?, String::new());
+        let number = mark.unwrap_or_else(|| state.records.marks.push(new));
+        words.clone_into(&mut state.records.marks.get_mut(number)?.text);
+        Some(number)
+    }
+
+    /// Records that a write to another system is under way. Returns the number of the mark.
+    pub(super) fn external_write(&self, client: Option<usize>, name: &str) -> Option<usize> {
+        let mut state = self.lock();
+        let text = client.map_or(name.to_owned(), |client| format!("client {client}: {name}"));
+        let mark = Mark::new(Kind::Write, Lane::External, state.now()?, text);
+        Some(state.records.marks.push(mark))
     }
 
     /// Records that all servers have started with other data: the sessions and the locks are now

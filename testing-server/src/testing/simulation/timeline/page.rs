@@ -27,7 +27,8 @@ pub(super) fn print(records: &Records, run: &Run<'_>) -> String {
         .into_iter()
         .chain(records.servers.iter().map(|id| Lane::Server(*id)))
         .chain(locks)
-        .chain((0..records.client_count).map(Lane::Client));
+        .chain((0..records.client_count).map(Lane::Client))
+        .chain(marks.iter().any(|mark| mark.kind == Kind::Write).then_some(Lane::External));
     let ending = if run.failure.is_some() { "failed" } else { "passed" };
     let title = format!("Simulation with seed {}: {ending} after", run.seed);
     let is_shrunk = run.unneeded_faults.is_some();
@@ -88,6 +89,7 @@ fn mark(mark: &Mark, is_shrunk: bool) -> Json {
         Kind::Lock => "lock",
         Kind::Held => "held",
         Kind::Overlap => "overlap",
+        Kind::Write => "write",
         Kind::Note => "note",
         Kind::PlannedFault if is_shrunk => "needed",
         Kind::PlannedFault | Kind::OwnFault => "fault",

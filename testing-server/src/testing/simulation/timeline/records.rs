@@ -22,6 +22,8 @@ pub(super) enum Lane {
     Lock(String),
     /// A client.
     Client(usize),
+    /// The other systems to which clients write.
+    External,
     /// The client with this session. [`Records::find_owners`] replaces this lane by the lane of the
     /// client.
     Owner(SessionId),
@@ -34,6 +36,7 @@ impl fmt::Display for Lane {
             Self::Server(id) => write!(f, "server {id}"),
             Self::Lock(path) => write!(f, "lock {path}"),
             Self::Client(number) => write!(f, "client {number}"),
+            Self::External => f.write_str("other systems"),
             Self::Owner(session) => write!(f, "session {session}"),
         }
     }
@@ -100,6 +103,8 @@ pub(super) enum Kind {
     Held,
     /// What two clients hold at the same time according to the test.
     Overlap,
+    /// A write to another system, until it arrives.
+    Write,
     /// A remark of the test, or of the recording.
     Note,
     /// A fault in the plan of the simulation.

@@ -1,0 +1,180 @@
+//! Finds the requests with which a program recovers from a fault, and chooses among the second
+//! faults at them.
+
+use std::collections::BTreeMap;
+
+use znode::Random;
+
+use super::fate::{Fate, Target};
+
+/// The number of requests of one recovery that get second faults. Later ones mostly repeat the
+/// program's usual work.
+const REQUESTS_MAX: usize = 8;
+
+/// A request that a program has sent in a run.
+#[derive(Debug, Clone)]
+pub(super) struct Sent {
+    pub(super) client: usize,
+    pub(super) number: usize,
+    /// The result of [`shape`].
+    pub(super) shape: String,
+    pub(super) kind: Kind,
+    pub(super) phase: Phase,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// A request that opens, resumes or closes a session, or restores its watches or identities.
+    /// The client repeats it by itself.
+    Session,
+    Read,
+    Write,
+}
+
+/// How a request relates to the first fault of its run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// The request is sent before the fault, or into a network that has failed.
+    Before,
+    AfterOwnFault,
+    AfterOthersFault,
+}
+
+/// A possible run with two faults.
+#[derive(Debug)]
+pub(super) struct Pair {
+    targets: [Target; 2],
+    /// The shapes of the request that gets the second fault, and of its client's previous one.
+    shapes: [String; 2],
+}
+
+/// Returns a request in words without the numbers and GUIDs in its paths, which differ between runs
+/// and between the rounds of a loop.
+pub(super) fn shape(words: &str) -> String {
+    let parts = words.split_inclusive(['/', '-', '_', ' ']);
+    let parts = parts.map(|part| match part.contains(|c: char| c.is_ascii_digit()) {
+        true => part.replace(|c: char| c.is_ascii_hexdigit(), ""),
+        false => part.to_owned(),
+    });
+    parts.collect()
+}
+
+/// Returns the pairs that begin with the fault `first`, whose run has sent the requests `faulty`.
+/// The recovery consists of the requests that the `usual` run lacks, each with the next one.
+pub(super) fn pairs(first: Target, usual: &[Sent], faulty: &[Sent], in_any: bool) -> Vec<Pair> {
+    let mut unmatched = BTreeMap::<_, usize>::new();
+    for sent in usual {
+        *unmatched.entry((sent.client, &sent.shape)).or_default() += 1;
+    }
+    let mut previous = BTreeMap::new();
+    let mut recovery = Vec::new();
+    for sent in faulty {
+        let count = unmatched.entry((sent.client, &sent.shape)).or_default();
+        let is_new = *count == 0;
+        *count = count.saturating_sub(1);
+        let Some((before, was_new)) = previous.insert(sent.client, (sent, is_new)) else {
+            continue;
+        };
+        let may_fail = match sent.phase {
+            Phase::Before => false,
+            Phase::AfterOwnFault => true,
+            Phase::AfterOthersFault => in_any,
+        };
+        if may_fail && sent.kind != Kind::Session && (is_new || was_new) {
+            recovery.push((before, sent));
+        }
+    }
+    let pairs = recovery.into_iter().take(REQUESTS_MAX).flat_map(|(before, sent)| {
+        second_fates(before.kind, sent.kind).map(move |fate| Pair {
+            targets: [first, Target { fate, client: sent.client, number: sent.number }],
+            shapes: [before.shape.clone(), sent.shape.clone()],
+        })
+    });
+    pairs.collect()
+}
+
+/// Leaves out faults that have the same effect as another one: a read whose reply is lost is a lost
+/// request, and a crash leaves other data than an earlier crash only after a write.
+fn second_fates(before: Kind, kind: Kind) -> impl Iterator<Item = Fate> {
+    let lost_reply = (kind == Kind::Write).then_some(Fate::LostReply);
+    let crash = (before == Kind::Write).then_some(Fate::Crash);
+    [Some(Fate::LostRequest), lost_reply, crash].into_iter().flatten()
+}
+
+/// Returns at most `limit` pairs, with the simplest faults first. Pairs with the same kinds of
+/// faults and the same shapes are similar, and each such group gets a run before any gets another.
+pub(super) fn choose(mut pairs: Vec<Pair>, limit: usize, random: &mut Random) -> Vec<[Target; 2]> {
+    random.shuffle(&mut pairs);
+    let mut groups = BTreeMap::<_, usize>::new();
+    let ranked = pairs.iter().map(|Pair { targets, shapes }| {
+        let count = groups.entry((targets.map(|target| target.fate), shapes)).or_default();
+        *count += 1;
+        (*count, *targets)
+    });
+    let mut ranked: Vec<_> = ranked.collect();
+    ranked.sort_by_key(|(rank, _)| *rank);
+    let mut chosen: Vec<_> = ranked.into_iter().take(limit).map(|(_, targets)| targets).collect();
+    chosen.sort_unstable();
+    chosen
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FIRST: Target = Target { fate: Fate::LostRequest, client: 0, number: 2 };
+
+    /// Returns the requests of a client, of which those from `FIRST` on follow a fault.
+    fn run(requests: &[&str], phase: Phase) -> Vec<Sent> {
+        let sent = requests.iter().zip(1..).map(|(words, number)| {
+            let kind = match words.split(' ').next() {
+                Some("connect") => Kind::Session,
+                Some("exists") => Kind::Read,
+                _ => Kind::Write,
+            };
+            let phase = if number > FIRST.number { phase } else { Phase::Before };
+            Sent { client: 0, number, shape: shape(words), kind, phase }
+        });
+        sent.collect()
+    }
+
+    fn seconds(phase: Phase, in_any: bool) -> Vec<String> {
+        let usual = ["connect", "create /a", "create /b", "create /c"];
+        let faulty =
+            ["connect", "create /a", "connect", "exists /a", "create /a", "create /b", "create /c"];
+        let pairs = pairs(FIRST, &run(&usual, Phase::Before), &run(&faulty, phase), in_any);
+        pairs.iter().map(|pair| pair.targets[1].to_string()).collect()
+    }
+
+    #[test]
+    fn recovery_is_the_new_requests_and_the_next_one() {
+        let expected = [
+            "lost-request.0.4",
+            "lost-request.0.5",
+            "lost-reply.0.5",
+            "lost-request.0.6",
+            "lost-reply.0.6",
+            "crash.0.6",
+        ];
+        assert_eq!(seconds(Phase::AfterOwnFault, false), expected);
+        assert_eq!(seconds(Phase::AfterOthersFault, true), expected);
+        assert!(seconds(Phase::AfterOthersFault, false).is_empty());
+    }
+
+    #[test]
+    fn numbers_in_paths_are_no_part_of_a_shape() {
+        assert_eq!(shape("delete /a/3f2a-lock-0000000001"), shape("delete /a/b7-lock-0000000012"));
+        assert_ne!(shape("delete /a"), shape("delete /b"));
+    }
+
+    #[test]
+    fn rare_pair_is_chosen_before_a_second_one_of_a_loop() {
+        let pair = |number, shape: &str| Pair {
+            targets: [FIRST, Target { number, ..FIRST }],
+            shapes: ["connect".to_owned(), shape.to_owned()],
+        };
+        let pairs = (3..100).map(|number| pair(number, "create /n")).chain([pair(100, "delete /")]);
+        let chosen = choose(pairs.collect(), 2, &mut Random::new(1));
+        assert_eq!((chosen.len(), chosen[1][1].number), (2, 100));
+    }
+}

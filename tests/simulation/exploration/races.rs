@@ -1,0 +1,95 @@
+//! A late request lets a rival act between two requests, and trips time limits.
+
+use tokio::time::{sleep, timeout};
+use znode::CreateMode::Persistent;
+use znode::{Client, Error, ErrorKind, Version};
+use znode_recipes::{LockOptions, Mutex};
+
+use super::{SECOND, finds, only_delays, set_up};
+
+/// Creates a folder and a node in it, in one batch. It does not expect that the folder is reaped.
+async fn store(servers: String, is_fixed: bool) -> Result<(), Error> {
+    let client = Client::connect(&servers).await?;
+    loop {
+        let [folder, node] = ["/jobs", "/jobs/one"].map(|path| client.create(path, "", Persistent));
+        folder.await?;
+        match node.await {
+            Err(error) if is_fixed && error.kind() == ErrorKind::NoNode => {}
+            created => return created.map(drop),
+        }
+    }
+}
+
+#[test]
+fn rival_between_two_pipelined_requests_is_found() {
+    let fault = "the fault: `create /jobs/one` of client 1 reached its server 6.0s late\n  \
+        meanwhile, client 0 sent `delete /jobs`\n";
+    finds("folder is gone", fault, async |world, is_fixed| {
+        let reaper = world.connect().await?;
+        let program = world.program(|at| store(at, is_fixed));
+        sleep(SECOND).await; // virtual: the clock is paused
+        let _ = reaper.delete("/jobs", Version::ANY).await;
+        let error = program.await.and_then(Result::err);
+        assert!(error.is_none_or(|error| error.kind() != ErrorKind::NoNode), "folder is gone");
+        Ok(())
+    });
+}
+
+/// Returns `Some(false)` if no order was placed. It takes a timeout for that.
+async fn order_in_time(servers: String, is_fixed: bool) -> Option<bool> {
+    let client = Client::connect(&servers).await.ok()?;
+    match timeout(4 * SECOND, client.create("/order", "", Persistent)).await {
+        Ok(created) => created.ok().map(|_| true),
+        Err(_) => (!is_fixed).then_some(false),
+    }
+}
+
+#[test]
+fn timeout_that_is_taken_for_a_refusal_is_found() {
+    finds("placed anyway", "`create /order` of client 1 reached its", async |world, is_fixed| {
+        let client = set_up(&world, &[]).await?;
+        let is_placed = world.program(|at| order_in_time(at, is_fixed)).await.flatten();
+        world.after_faults().await;
+        let order = client.exists("/order").await?;
+        assert!(is_placed != Some(false) || order.is_none(), "placed anyway");
+        Ok(())
+    });
+}
+
+#[test]
+fn late_request_costs_no_connection_however_long_the_client_was_idle() {
+    let program = async |servers: String| {
+        let client = Client::connect(&servers).await?;
+        for seconds in 0..6 {
+            sleep(seconds * SECOND).await; // virtual: the clock is paused
+            client.create(&format!("/{seconds}"), "", Persistent).await?;
+        }
+        Ok::<_, Error>(())
+    };
+    let explored =
+        only_delays().explore(async |world| Ok(world.program(program).await.unwrap()?));
+    assert_eq!(explored.faults.len(), 6);
+}
+
+/// A strict guard leaves a silent server long before the delay would end.
+#[test]
+fn late_request_never_arrives_after_its_client_has_connected_again() {
+    let program = async |servers: String| {
+        let client = Client::connect(&servers).await.ok()?;
+        let mutex = Mutex::new(&client, "/lock").with_options(LockOptions::new().strict());
+        let _guard = mutex.lock().await.ok()?;
+        let _ = client.create("/order", "", Persistent).await;
+        client.sync("/order").await.ok()?;
+        let exists = client.exists("/order").await.ok()?.is_some();
+        Some((client, exists))
+    };
+    let explored = only_delays().explore(async |world| {
+        let ended = world.program(program).await.flatten();
+        world.after_faults().await;
+        let exists = world.connect().await?.exists("/order").await?.is_some();
+        assert!(ended.is_none_or(|(_, existed)| existed == exists));
+        Ok(())
+    });
+    let late = "`create /order` of client 0 reached its server 1.";
+    assert!(explored.faults.iter().any(|fault| fault.starts_with(late)), "{explored:?}");
+}
