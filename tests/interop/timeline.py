@@ -12,6 +12,7 @@ import base64
 import json
 import os
 import pathlib
+import re
 import shutil
 import socket
 import subprocess
@@ -191,6 +192,19 @@ def check_filter(browser, before, checks):
     checks.check("faults stay", none["marks"]["needed"] == 1, none["marks"])
 
 
+def check_servers(browser, before, checks):
+    """Shows the messages between servers, and hides them again."""
+    def count(state):
+        return sum(re.search(r"server \d to server", row) is not None for row in state["rows"])
+
+    checks.check("the page begins without the servers' own messages", count(before) == 0, count(before))
+    click = "document.getElementById('servers').click()"
+    browser.run(click)
+    shown = count(browser.run(STATE))
+    checks.check("the servers' own messages can be shown", shown > 0, shown)
+    browser.run(click)
+
+
 def check_zoom(browser, before, checks):
     """Zooms with the keyboard, and then with the mouse."""
     browser.run("document.getElementById('chart').focus()")
@@ -226,6 +240,7 @@ def main():
                 browser.save_picture(sys.argv[2])
             check_content(before, checks)
             check_texts(before, checks)
+            check_servers(browser, before, checks)
             check_zoom(browser, before, checks)
             browser.press("0")
             check_filter(browser, before, checks)
