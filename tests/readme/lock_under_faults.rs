@@ -8,6 +8,8 @@ use futures::future::{BoxFuture, FutureExt};
 use tokio::time::sleep;
 use znode::Client;
 use znode_recipes::Mutex;
+use znode_testing::Simulation;
+use znode_tests::catalogue::pair_count;
 
 /// Longer than the session timeout, so that the lock can be lost during the work.
 const WORK: Duration = Duration::from_secs(15);
@@ -41,7 +43,7 @@ async fn send_invoices(_token: i64) -> io::Result<()> {
 /// Explores a program that returns whether it has succeeded. Returns the number of successes.
 fn explore(invoices: Invoices, program: fn(String) -> BoxFuture<'static, bool>) -> usize {
     let successes = Cell::new(0);
-    znode_testing::explore(async |world| {
+    Simulation::new(1).pair_limit(pair_count()).explore(async |world| {
         let main = async move |servers| (program(servers).await, INVOICES.with(Cell::get));
         let main =
             |servers| INVOICES.scope(Cell::new(invoices), async move { main(servers).await });

@@ -1,7 +1,8 @@
 //! Explores each recipe. After the fault, the recipe continues, or its future is dropped, or its
 //! session ends. No node and no watch is left over, and no other client is blocked.
 //!
-//! With few seeds, each exploration takes a sample. From `ZNODE_SIM_SEEDS=200` on, it is complete.
+//! With few seeds, each exploration takes a sample. From `ZNODE_SIM_SEEDS=200` on, it has each
+//! single fault. `ZNODE_SIM_PAIRS` adds runs with two faults.
 
 mod checks;
 mod pairs;
@@ -14,7 +15,7 @@ use tokio::time::sleep;
 use znode::{Client, ConnectOptions, State};
 use znode_recipes::{LockErrorKind, Partitioner, RecipeError, TwoPhaseCommit, Vote};
 use znode_testing::{Fault, World};
-use znode_tests::catalogue::{Failure, Rest, USES, Use};
+use znode_tests::catalogue::{Failure, Rest, USES, Use, pair_count};
 
 use self::checks::Check;
 use crate::{SECOND, seed_count, simulation};
@@ -53,8 +54,8 @@ const INSTANCES: &str = "/cut/jobs/one/instances";
 /// By how much one server lags behind the others.
 const LAG: Duration = Duration::from_millis(200);
 
-/// The number of runs of an exploration for each seed of the random tests.
-const RUNS_PER_SEED: u64 = 4;
+/// The number of runs of an exploration for each seed of the random tests, beside one with a delay.
+const RUNS_PER_SEED: usize = 4;
 
 /// A use of recipes by the first client. The second client takes part if the recipe needs two.
 trait Scenario: Fn(Client, Client) -> Rest + Copy + Send + 'static {}
@@ -144,12 +145,23 @@ async fn take_part(client: &Client, name: &str, vote: Vote) -> Result<bool, Reci
 
 /// Explores a scenario. The checks are those of the recipes that it uses.
 fn explore(checks: &[Check], scenario: impl Scenario) {
-    let runs = usize::try_from(RUNS_PER_SEED * seed_count()).unwrap();
+    let seeds = usize::try_from(seed_count()).unwrap();
     for (seed, gives_up) in [(1, false), (3, true)] {
+        if !is_selected("ZNODE_TEST_SEED", &seed.to_string()) {
+            continue;
+        }
         let test = |world| carry_out(world, checks, Box::new(scenario), gives_up);
-        let explored = simulation(seed).run_limit(runs).explore(test);
+        let singles = simulation(seed).run_limit(RUNS_PER_SEED * seeds).delay_limit(seeds);
+        let explored = singles.pair_limit(pair_count()).explore(test);
         assert!(explored.requests > 2, "nothing was done: {explored}");
     }
+}
+
+/// Returns whether a variable selects this exploration. `ZNODE_EXPLORATION_RUN` fails in each
+/// exploration that lacks its run, so a test with several of them must leave the others out.
+fn is_selected(variable: &str, value: &str) -> bool {
+    let selected = std::env::var(variable).ok();
+    std::env::var_os("ZNODE_EXPLORATION_RUN").is_none() || selected.is_none_or(|it| it == value)
 }
 
 /// Joins, takes all parts one after the other, and leaves.
@@ -182,8 +194,9 @@ const CHECKED: &[(&str, &str, &[Check])] = &[
 
 /// Explores one half of the catalogue, so that two threads can share the work.
 fn explore_uses(half: usize) {
-    for it in USES.iter().skip(half).step_by(2) {
-        println!("{it}");
+    let uses = USES.iter().skip(half).step_by(2);
+    for it in uses.filter(|it| is_selected("ZNODE_TEST_USE", it.name)) {
+        println!("ZNODE_TEST_USE={}", it.name);
         let checked = CHECKED.iter().find(|(name, ..)| Use::named(name).name == it.name);
         let (_, path, checks) = *checked.unwrap_or(&("", "/cut/use", &[]));
         explore(checks, move |client, _| it.run(&client, path));

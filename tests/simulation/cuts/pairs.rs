@@ -299,7 +299,8 @@ fn a_transaction_survives_each_fault() {
 }
 
 async fn decide_together(client: Client, other: Client, vote: Vote) -> Result<(), Failure> {
-    let transactions = TwoPhaseCommit::new(&client, TRANSACTIONS).with_patience(2 * SECOND);
+    // The patience outlasts a late request, which would otherwise abort the transaction.
+    let transactions = TwoPhaseCommit::new(&client, TRANSACTIONS).with_patience(6 * SECOND);
     let proposal = async {
         let proposal = transactions.propose("one", ["ours", "theirs"], "").await?;
         Ok::<_, RecipeError>(proposal.outcome().await?.is_committed())
