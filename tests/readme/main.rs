@@ -5,6 +5,7 @@
 
 mod cluster;
 mod explored;
+mod explored_fencing;
 mod explored_service;
 mod guarded;
 mod lock;
