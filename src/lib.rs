@@ -264,5 +264,13 @@ pub use types::utc;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::framework::late::{LATE_MAX, SendMark};
+    pub use crate::framework::sweeper::{Companion, Leftover, Ownership};
+    pub use crate::framework::witness::node::{MakeParent, Witness};
+    pub use crate::framework::witness::proof::{Finding, Proof, ProofStep, Proved, write};
     pub use crate::ops::{check_transaction, op_len};
+
+    /// Returns the access control list that `client` gives to new nodes.
+    pub fn default_acl(client: &crate::Client) -> &[crate::Acl] {
+        &client.default_acl
+    }
 }

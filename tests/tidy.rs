@@ -13,6 +13,7 @@ const FOLDERS: [&str; 5] = ["src", "recipes/src", "testing-server/src", "cli/src
 const PURE: &[&str] = &[
     "src/error/refusals.rs",
     "src/framework/transact/attempt.rs",
+    "src/framework/witness/proof.rs",
     "src/types/random.rs",
     "src/sasl/",
     "src/session/",
@@ -27,6 +28,7 @@ const PURE: &[&str] = &[
     "testing-server/src/dev/fault_disk/",
     "recipes/src/node/sequence",
     "recipes/src/node/layout.rs",
+    "recipes/src/node/witness/chain",
     "recipes/src/node/witness/verdict.rs",
     "recipes/src/cache/mirror",
     "recipes/src/counter/contention.rs",

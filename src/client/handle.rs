@@ -15,7 +15,8 @@ pub(crate) struct Handle {
     pub(crate) shared: Arc<Shared>,
     /// The runtime of the session's task.
     pub(super) runtime: Runtime,
-    closer: Arc<Closer>,
+    /// `None` if this handle does not keep the session open.
+    closer: Option<Arc<Closer>>,
     /// The last field, because its drop waits for the end of the session.
     owner: Option<Arc<Owner>>,
 }
@@ -26,7 +27,7 @@ struct Closer(Arc<Shared>);
 
 impl Handle {
     pub(super) fn new(shared: Arc<Shared>, runtime: Runtime, owner: Option<Arc<Owner>>) -> Self {
-        Self { closer: Arc::new(Closer(Arc::clone(&shared))), shared, runtime, owner }
+        Self { closer: Some(Arc::new(Closer(Arc::clone(&shared)))), shared, runtime, owner }
     }
 
     pub(crate) fn close(&self) {
@@ -65,6 +66,13 @@ impl Client {
         self.with_owner(None)
     }
 
+    /// Returns a clone that does not keep the session open.
+    pub(crate) fn weak(&self) -> Self {
+        let (shared, runtime) = (Arc::clone(&self.handle.shared), self.handle.runtime.clone());
+        let handle = Handle { shared, runtime, closer: None, owner: None };
+        Self { handle: Arc::new(handle), ..self.clone() }
+    }
+
     /// Returns the value of type `T` that all handles of this session share. The value must not
     /// keep a `Client` for longer than the program does, or the session would never be closed. Only
     /// the recipes use this method.
@@ -87,7 +95,7 @@ impl Client {
         let handle = Handle {
             shared: Arc::clone(shared),
             runtime: runtime.clone(),
-            closer: Arc::clone(closer),
+            closer: closer.clone(),
             owner: new.cloned(),
         };
         Self { handle: Arc::new(handle), ..self.clone() }

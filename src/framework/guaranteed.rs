@@ -46,7 +46,7 @@ impl Client {
         }
     }
 
-    pub(super) fn spawn_delete(&self, path: &str) -> JoinHandle<Result<(), Error>> {
+    fn spawn_delete(&self, path: &str) -> JoinHandle<Result<(), Error>> {
         let client = self.for_background().without_deadline();
         let path = path.to_owned();
         let mut reply = client.delete(&path, Version::ANY);

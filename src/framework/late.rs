@@ -11,6 +11,7 @@ use std::sync::atomic::Ordering::Acquire;
 use std::time::Duration;
 
 use crate::client::Client;
+use crate::types::moment::Moment;
 
 /// For how long the library expects a late write. The leader drops a frozen follower after
 /// `syncLimit` ticks, which are 10 seconds in the sample configuration. Such a follower closes its
@@ -20,19 +21,27 @@ pub const LATE_MAX: Duration = Duration::from_secs(5 * 60);
 /// The moment before a write is sent.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct SendMark {
-    silences: u64,
+    /// The time of the newest silence before the write, in nanoseconds of the session's clock.
+    silent_at: u64,
 }
 
 impl SendMark {
     /// Marks the present moment. Call this before the write is queued.
     pub fn new(client: &Client) -> Self {
-        Self { silences: client.shared().silences.load(Acquire) }
+        Self { silent_at: client.shared().silent_at.load(Acquire) }
+    }
+
+    /// Returns a mark for all writes that can still be late.
+    pub(super) fn of_recent_writes(client: &Client) -> Self {
+        Self {
+            silent_at: (Moment::START + client.shared().age().saturating_sub(LATE_MAX)).as_nanos(),
+        }
     }
 
     /// Returns whether a write that was sent after this mark, and has lost its reply, may be
     /// executed late. That is so if the client has given up a silent connection or handshake since.
     /// Call this after a server has answered again.
     pub fn may_be_late(self, client: &Client) -> bool {
-        client.shared().silences.load(Acquire) != self.silences
+        Self::new(client).silent_at > self.silent_at
     }
 }

@@ -15,6 +15,7 @@
 //! | `proven`, `protected`, `witness` | writes whose outcome is found out after a lost reply |
 //! | `late` | whether a write without a reply can still be executed |
 //! | `guaranteed` | deletions that a background task completes |
+//! | `sweeper` | the task that deletes nodes after a refused deletion or a late write |
 //! | `update`, `watch_data`, `typed` | updates, streams of values, and values of your own types |
 //! | `transact` | transactions that are repeated if other clients change what they have read |
 //! | `quota` | quotas, stored where ZooKeeper's own tools store them |
@@ -48,7 +49,7 @@ mod retry_idempotent;
 
 mod proven;
 
-mod witness;
+pub(crate) mod witness;
 
 mod guaranteed;
 
@@ -63,6 +64,7 @@ pub(crate) mod late;
 pub(crate) mod resends;
 pub(crate) mod retry;
 mod sequence_counter;
+pub(crate) mod sweeper;
 
 pub use create_or_set::Stored;
 pub use parents::Parents;

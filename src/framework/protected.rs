@@ -3,8 +3,11 @@
 
 use std::mem;
 
+use super::ephemeral_budget::Reservation;
 use super::guid;
+use super::late::SendMark;
 use super::resends::Resends;
+use super::sweeper::Leftover;
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind, Outcome};
@@ -23,9 +26,12 @@ impl Client {
     /// sequential node by the GUID among the children of the parent, and any other node by its
     /// path. The client accepts an ephemeral node only if the node belongs to this session, and a
     /// persistent node only if the node is newer than the call. If there is no such node, the
-    /// client sends the request again, because the lost request cannot take effect any more. If the
-    /// client finds the node, the returned metadata shows the node's state at the time of this
-    /// search.
+    /// client sends the request again, with a new GUID. If the client finds the node, the returned
+    /// metadata shows the node's state at the time of this search.
+    ///
+    /// If the client has left a silent server, that server may still execute the
+    /// [late request](crate::manual::sessions#late-requests). A background task deletes that second
+    /// node within seconds. Use [`multi_proven`](Self::multi_proven) if no client may ever see it.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -56,12 +62,16 @@ impl Client {
         path::validate_sequential(path)
             .map_err(|invalid| Error::invalid_path("create", invalid))?;
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
-        let prefix = format!("{parent}/{}", self.protected_name(name));
-        let mut protected = Protected {
-            node: Node { client: self.clone(), seen: self.last_zxid(), prefix, mode },
-            state: State::Absent,
-        };
-        protected.create(data.as_ref()).await
+        let mut resends = Resends::new();
+        loop {
+            let prefix = format!("{parent}/{}", self.protected_name(name));
+            let node = Node::new(self, prefix, mode, self.last_zxid());
+            let state = State::Creating(self.create(&node.prefix, data.as_ref(), mode));
+            match (Protected { node, state }).created().await? {
+                Ok(created) => return Ok(created),
+                Err(error) => resends.pause(self, error).await?,
+            }
+        }
     }
 
     /// Looks for a node when the reply to its `create` was lost, and returns the node if the
@@ -76,7 +86,8 @@ impl Client {
     ///
     /// This method returns an ephemeral node only if the node belongs to this session, and a
     /// persistent node only if the node is newer than `seen`. If there is no such node, it returns
-    /// `None`. In this case, the `create` cannot take effect later.
+    /// `None`. In this case, the `create` cannot take effect later. If it can, because the client has
+    /// left a silent server in the last five minutes, the method returns an error instead.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -96,7 +107,8 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// A server's refusal, or the end of the session.
+    /// A server's refusal, or the end of the session. `ConnectionLoss` with the outcome `Unknown` if
+    /// the node is missing, but a [late request](crate::manual::sessions#late-requests) may create it.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
@@ -106,7 +118,12 @@ impl Client {
         mode: CreateMode,
         seen: Zxid,
     ) -> Result<Option<Created>, Error> {
-        Node { client: self.clone(), seen, prefix: path.to_owned(), mode }.find().await
+        let found = Node::new(self, path.to_owned(), mode, seen).find().await?;
+        if found.is_none() && SendMark::of_recent_writes(self).may_be_late(self) {
+            let lost = Error::new(ErrorKind::ConnectionLoss, "create", Outcome::Unknown);
+            return Err(lost.with_path(Some(path)));
+        }
+        Ok(found)
     }
 
     /// Returns a unique name in Curator's form: `_c_<uuid>-<name>`. Do not use this name as a
@@ -141,6 +158,7 @@ struct Node {
     /// The path of the node, without the number if it is sequential.
     prefix: String,
     mode: CreateMode,
+    mark: SendMark,
 }
 
 #[derive(Debug)]
@@ -154,37 +172,21 @@ enum State {
 }
 
 impl Protected {
-    async fn create(&mut self, data: &[u8]) -> Result<Created, Error> {
-        let mut resends = Resends::new();
-        loop {
-            let Node { client, prefix, mode, .. } = &self.node;
-            self.state = State::Creating(client.create(prefix, data, *mode));
-            let error = match self.created().await {
-                Ok(created) => return Ok(created),
-                Err(error) => error,
-            };
-            if Resends::needs_check(&error) {
-                let found = self.node.find().await;
-                let found = found.map_err(|error| error.unproven("create", &self.node.prefix))?;
-                self.state = State::Absent;
-                if let Some(created) = found {
-                    return Ok(created);
-                }
-            }
-            resends.pause(&self.node.client, error).await?;
-        }
-    }
-
-    /// Waits for the answer to the create, and records whether a node may exist without the
-    /// caller's knowledge.
-    async fn created(&mut self) -> Result<Created, Error> {
+    /// Waits for the result of the create. The inner error means that the node was not created.
+    async fn created(mut self) -> Result<Result<Created, Error>, Error> {
         let State::Creating(reply) = &mut self.state else {
             unreachable!("it is asked right after the create");
         };
         let created = reply.await;
         let is_unknown = created.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown);
         self.state = if is_unknown { State::Unknown } else { State::Absent };
-        created
+        if !created.as_ref().is_err_and(Resends::needs_check) {
+            return Ok(created);
+        }
+        let found = self.node.find_or_sweep().await;
+        let found = found.map_err(|error| error.unproven("create", &self.node.prefix))?;
+        self.state = State::Absent;
+        Ok(found.map_or(created, Ok))
     }
 }
 
@@ -201,11 +203,28 @@ impl Drop for Protected {
 }
 
 impl Node {
-    /// Finds the node if a create without an answer was executed.
-    ///
-    /// The `sync` makes the answer final: requests that the lost connection has carried to the
-    /// leader come before it, and none can come after it, because the session has moved to another
-    /// connection.
+    fn new(client: &Client, prefix: String, mode: CreateMode, seen: Zxid) -> Self {
+        Self { client: client.clone(), seen, prefix, mode, mark: SendMark::new(client) }
+    }
+
+    /// Finds the node as [`find`](Self::find) does. If it is missing but may be created late, leaves
+    /// it to the sweeper.
+    async fn find_or_sweep(&self) -> Result<Option<Created>, Error> {
+        let found = self.find().await?;
+        if found.is_none() && self.mark.may_be_late(&self.client) {
+            self.sweep(Leftover::late);
+        }
+        Ok(found)
+    }
+
+    fn sweep(&self, leftover: fn(&Client, &str, Reservation) -> Leftover) {
+        let node = leftover(&self.client, &self.prefix, Reservation::default());
+        let node = if self.mode.is_sequential() { node.sequential() } else { node };
+        if self.mode.is_ephemeral() { node } else { node.persistent(self.seen) }.sweep();
+    }
+
+    /// Finds the node if a create without an answer was executed. The `sync` lets the requests come
+    /// first that the lost connection has carried to the leader.
     ///
     /// Two clients with the same seed generate equal GUIDs, and the node of an ending session may
     /// have the same GUID (CURATOR-498, CURATOR-604). So an ephemeral node counts only if this
@@ -254,25 +273,17 @@ impl Node {
             State::Absent => return,
             State::Creating(reply) => match reply.await {
                 Ok(created) => Ok(Some(created)),
-                Err(error) if error.outcome() == Outcome::Unknown => self.find().await,
-                Err(error) => Err(error),
+                Err(error) if error.outcome() == Outcome::Unknown => self.find_or_sweep().await,
+                Err(_) => return,
             },
-            State::Unknown => self.find().await,
+            State::Unknown => self.find_or_sweep().await,
         };
-        let gone = match found {
-            Ok(Some(Created { path, .. })) => self.client.spawn_delete(&path).await,
-            Ok(None) => return,
-            Err(error) => Ok(Err(error)),
+        let deleted = match found {
+            Ok(Some(Created { path, .. })) => self.client.delete_guaranteed(&path).await,
+            found => found.map(drop),
         };
-        let session_id = self.client.session_id();
-        let path = self.prefix;
-        let error = match gone {
-            Ok(Ok(())) => {
-                return tracing::debug!(%session_id, path, "deleted the node of a cancelled create");
-            }
-            Ok(Err(error)) => error.to_string(),
-            Err(error) => error.to_string(),
-        };
-        tracing::debug!(%session_id, path, error, "cannot delete the node of a cancelled create");
+        if deleted.is_err_and(|error| error.kind() != ErrorKind::NoNode) {
+            self.sweep(Leftover::refused);
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Writes whose outcome the client finds out after a lost reply. It reports success or failure only
 //! if that is certain.
 
+use super::late::SendMark;
 use super::resends::Resends;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
@@ -22,8 +23,11 @@ impl Client {
     /// | is ephemeral, and belongs to this session | this call has created it | success |
     /// | is in any other state | | `ConnectionLoss` with the outcome `Unknown` |
     ///
-    /// So use this method for ephemeral nodes: for them, the last line of the table applies only if
-    /// another client creates or deletes a node at the same path at the same moment. If one session
+    /// The last line also applies to a missing node if the client has left a silent server, which may
+    /// still execute the [late request](crate::manual::sessions#late-requests).
+    ///
+    /// So use this method for ephemeral nodes: for them, the last line of the table otherwise applies
+    /// only if another client creates or deletes a node at the same path at the same moment. If one session
     /// makes several calls for one path at the same time, each of them may conclude that it has
     /// created the node. For persistent nodes, [`create_protected`](Self::create_protected) is more
     /// often certain of the outcome, and [`multi_proven`](Self::multi_proven) is always certain.
@@ -66,6 +70,7 @@ impl Client {
         let seen = self.last_zxid();
         let mut resends = Resends::new();
         loop {
+            let mark = SendMark::new(self);
             let lost = match self.create(path, data, mode).await {
                 Err(error) if Resends::needs_check(&error) => error,
                 Err(error) => {
@@ -75,14 +80,18 @@ impl Client {
                 done => return done,
             };
             match self.synced(path).await.map_err(|error| error.unproven(NAME, path))? {
-                None => resends.pause(self, lost).await?,
-                Some(stat) if stat.czxid <= seen => {
+                None if !mark.may_be_late(self) => resends.pause(self, lost).await?,
+                Some(stat) if stat.czxid <= seen && !mark.may_be_late(self) => {
                     return Err(Error::rejected(NAME, ErrorCode::NodeExists).with_path(Some(path)));
                 }
-                Some(stat) if stat.ephemeral_owner == self.session_id() && mode.is_ephemeral() => {
+                Some(stat)
+                    if stat.czxid > seen
+                        && stat.ephemeral_owner == self.session_id()
+                        && mode.is_ephemeral() =>
+                {
                     return Ok(Created { path: path.to_owned(), stat });
                 }
-                Some(_) => return Err(lost),
+                _ => return Err(lost),
             }
         }
     }
@@ -132,12 +141,15 @@ impl Client {
 
         let data = data.as_ref();
         let seen = self.last_zxid();
-        let mut resends = Resends::new();
+        let (mut resends, mut late) = (Resends::new(), None);
         loop {
+            let mark = SendMark::new(self);
             let lost = match self.set_data(path, data, read.version).await {
                 Err(error) if Resends::needs_check(&error) => error,
                 Err(error) => {
-                    resends.pause(self, error).await?;
+                    // An attempt that succeeds makes a late one fail. A refusal proves nothing.
+                    let paused = resends.pause(self, error).await;
+                    paused.map_err(|refusal| late.take().unwrap_or(refusal))?;
                     continue;
                 }
                 done => return done,
@@ -164,12 +176,13 @@ impl Client {
             if stat.version != read.version {
                 return Err(lost);
             }
+            late = mark.may_be_late(self).then(|| lost.clone()).or(late);
             resends.pause(self, lost).await?;
         }
     }
 
     /// Returns the metadata of a node after a `sync`, so that all earlier requests are included.
-    pub(super) async fn synced(&self, path: &str) -> Result<Option<Stat>, Error> {
+    pub(crate) async fn synced(&self, path: &str) -> Result<Option<Stat>, Error> {
         self.retry_idempotent(|| {
             let (sync, exists) = (self.sync(path), self.exists(path));
             async {

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 
 use self::attempt::{Attempt, Found, Refusal, Write};
+use super::late::SendMark;
 use super::resends::Resends;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
@@ -379,9 +380,11 @@ impl Client {
         if attempt.only_reads() && self.are_missing(&attempt).await {
             attempt.omit_proofs();
         }
-        let mut resends = Resends::new();
+        // The error of an attempt that may be executed late. A commit that succeeds makes that
+        // attempt fail, but a refusal proves nothing.
+        let (mut resends, mut late) = (Resends::new(), None);
         loop {
-            let ops = attempt.ops();
+            let (ops, mark) = (attempt.ops(), SendMark::new(self));
             if ops.is_empty() {
                 return Ok(None);
             }
@@ -396,10 +399,17 @@ impl Client {
             {
                 return Err(error.within(NAME));
             }
+            if Resends::needs_check(&error) && mark.may_be_late(self) && !attempt.only_reads() {
+                late = Some(error.clone().within(NAME));
+            }
             let (Some(index), Some(path)) = (error.op_index(), error.path()) else {
-                resends.pause(self, error.within(NAME)).await?;
+                let paused = resends.pause(self, error.within(NAME)).await;
+                paused.map_err(|refusal| late.take().unwrap_or(refusal))?;
                 continue;
             };
+            if let Some(lost) = late {
+                return Err(lost);
+            }
             match attempt.refused(error.kind(), index, path) {
                 Refusal::Conflict => return Ok(Some(error.into_conflict(NAME))),
                 Refusal::ParentMissing => {}
@@ -452,7 +462,7 @@ impl Client {
         }
     }
 
-    /// Returns whether a commit whose reply was lost was certainly not executed, and never will be.
+    /// Returns whether a commit whose reply was lost was not executed so far.
     /// That is certain if, after a `sync`, a node that the commit changes is still as it was read.
     async fn is_unexecuted(&self, attempt: &Attempt) -> Result<bool, Error> {
         let Some((path, found)) = attempt.changed() else { return Ok(attempt.only_reads()) };

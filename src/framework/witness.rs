@@ -1,21 +1,21 @@
 //! Transactions that create a witness node, which shows after a lost reply whether they were
 //! executed.
 
-use std::mem;
+pub(crate) mod node;
+pub(crate) mod proof;
+
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::Instrument;
 
-use super::ephemeral_budget::Reservation;
+use self::node::Witness;
 use super::resends::Resends;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::ops::{Op, OpResult};
-use crate::proto::{SessionId, Zxid};
+use crate::proto::Zxid;
 use crate::session::Ending;
-use crate::types::create_mode::CreateMode;
-use crate::types::path;
 
 const NAME: &str = "multi_proven";
 
@@ -43,6 +43,11 @@ impl Client {
     /// each transaction costs a second write, and other clients should not watch the children of
     /// `witnesses`.
     ///
+    /// If the client has left a silent server, that server may still execute the transaction. Before
+    /// it repeats the transaction, the client then creates a node with the name of the witness, so
+    /// that the [late request](crate::manual::sessions#late-requests) fails. That node stays for five
+    /// minutes.
+    ///
     /// A session has at most 256 of these witnesses, and further calls wait. Beyond 128 concurrent
     /// calls, the transactions are sent in any order.
     ///
@@ -66,9 +71,10 @@ impl Client {
     /// # Errors
     /// As [`multi`](Self::multi). The witness is created by an additional operation after `ops`. If
     /// this operation has failed, [`op_index`](Error::op_index) is equal to the number of `ops`.
-    /// The outcome is `Unknown` in two cases only: the session ends before the outcome is certain,
-    /// or ten replies were lost and the transaction was not executed. In the second case the
-    /// request may be too large for the server, which then closes the connection.
+    /// The outcome is `Unknown` in three cases only: the session ends before the outcome is certain;
+    /// the node against a late request cannot be created; or ten replies were lost and the
+    /// transaction was not executed. In the last case the request may be too large for the server,
+    /// which then closes the connection.
     ///
     /// # Cancel safety
     /// If the future is dropped, a queued transaction is executed completely or not at all; a
@@ -79,12 +85,11 @@ impl Client {
         witnesses: &str,
     ) -> Result<Zxid, Error> {
         let ops: Vec<Op> = ops.into_iter().collect();
-        let path = path::join(witnesses, &self.protected_name("witness"));
         let slots = self.session_local::<Slots>();
         if let Ok(slot) = Arc::clone(&slots.of_callers).try_acquire_owned() {
-            return self.commit_with_witness(ops, path, slot).await;
+            return self.commit_with_witness(&ops, witnesses, slot).await;
         }
-        let client = self.for_background();
+        let (client, witnesses) = (self.for_background(), witnesses.to_owned());
         let commit = async move {
             let slot = Arc::clone(&slots.of_tasks).acquire_owned();
             let slot = match client.deadline {
@@ -92,9 +97,8 @@ impl Client {
                 None => Ok(slot.await),
             };
             let slot = slot.map_err(|_| Error::refused(NAME, ErrorKind::Timeout))?;
-            client
-                .commit_with_witness(ops, path, slot.expect("the semaphore is never closed"))
-                .await
+            let slot = slot.expect("the semaphore is never closed");
+            client.commit_with_witness(&ops, &witnesses, slot).await
         };
         let committed = self.runtime().spawn_owned(commit.in_current_span()).await;
         // The task ends when the client's runtime shuts down, which also ends the session.
@@ -103,37 +107,40 @@ impl Client {
 
     async fn commit_with_witness(
         &self,
-        mut ops: Vec<Op>,
-        path: String,
+        ops: &[Op],
+        parent: &str,
         slot: OwnedSemaphorePermit,
     ) -> Result<Zxid, Error> {
-        ops.push(Op::create(&path, "", CreateMode::Ephemeral));
-        let (reservation, slot) = (Reservation::witness(self, &path)?, Some(slot));
-        let mut witness =
-            Witness { client: self.clone(), path, may_exist: false, reservation, slot };
+        let mut call =
+            Call { client: self.clone(), witness: None, is_unknown: true, slot: Some(slot) };
         let mut resends = Resends::new();
         loop {
-            let reply = self.multi(ops.iter().cloned());
-            witness.may_exist = true;
-            let error = match reply.await {
-                Ok(results) => return zxid(&results),
+            let witness = call.witness.insert(Witness::new(self, parent)?);
+            let error = match self.multi(ops.iter().cloned().chain([witness.write(0)])).await {
+                Ok(results) => {
+                    call.is_unknown = false;
+                    return zxid(&results);
+                }
                 Err(error) => error,
             };
-            witness.may_exist = error.outcome() == Outcome::Unknown;
             if Resends::needs_check(&error) {
-                let found = self.synced(&witness.path).await;
-                let found = found.map_err(|error| error.unproven(NAME, &witness.path))?;
-                if let Some(stat) = found.filter(|stat| self.owns(stat.ephemeral_owner)) {
-                    return Ok(stat.czxid);
+                let proved = witness.prove(self, 0, 1, None).await;
+                let proved = proved.map_err(|error| error.unproven(NAME, witness.path()))?;
+                let Some(proved) = proved else { return Err(error) };
+                let czxid = witness.czxid();
+                if let Some(fence) = call.witness.take_if(|_| proved.is_fenced) {
+                    fence.keep_as_fence(self);
                 }
-                witness.may_exist = false;
+                if proved.executed > 0 {
+                    call.is_unknown = false;
+                    return Ok(czxid);
+                }
+            } else if error.outcome() == Outcome::Unknown {
+                return Err(error);
             }
+            call.witness = None;
             resends.pause(self, error).await?;
         }
-    }
-
-    fn owns(&self, owner: SessionId) -> bool {
-        owner == self.session_id()
     }
 }
 
@@ -145,23 +152,23 @@ fn zxid(results: &[OpResult]) -> Result<Zxid, Error> {
     Ok(witness.stat.czxid)
 }
 
-/// The witness node of a transaction, which exists if the transaction was executed. Dropping this
-/// value deletes the node.
-struct Witness {
+/// What a call has to clean up. Dropping this value deletes the witness.
+struct Call {
     client: Client,
-    path: String,
-    may_exist: bool,
-    reservation: Reservation,
+    /// `None` while no witness can exist.
+    witness: Option<Witness>,
+    /// Whether the creation of the witness has no result.
+    is_unknown: bool,
     slot: Option<OwnedSemaphorePermit>,
 }
 
-impl Drop for Witness {
+impl Drop for Call {
     fn drop(&mut self) {
-        if self.may_exist && !self.client.state().is_terminal() {
-            let deletion = self.client.delete_guaranteed(&self.path);
-            let (reservation, slot) = (mem::take(&mut self.reservation), self.slot.take());
+        if let Some(witness) = self.witness.take().filter(|_| !self.client.state().is_terminal()) {
+            let (deletion, slot) =
+                (witness.delete(&self.client, self.is_unknown), self.slot.take());
             drop(self.client.runtime().spawn(async move {
-                reservation.release(&deletion.await);
+                deletion.await;
                 drop(slot);
             }));
         }

@@ -380,7 +380,9 @@ impl SendTask {
                 }
                 Output::Disconnect => self.link = Link::Down,
                 Output::Unconfirmed(why) => {
-                    self.shared.silences.fetch_add(why.is_silence().into(), Ordering::Release);
+                    if why.is_silence() {
+                        self.shared.silent_at.store(now.as_nanos(), Ordering::Release);
+                    }
                     self.shared.attempt_failed(self.session.host(), why);
                 }
                 Output::Established(new) => self.shared.set_established(new, self.session.host()),

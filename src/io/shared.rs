@@ -61,8 +61,9 @@ pub(crate) struct Shared {
     /// Has a receiver in each [`SessionHold`].
     holds: watch::Sender<()>,
     last_zxid: AtomicI64,
-    /// The number of connections and handshakes that were given up, because the server was silent.
-    pub(crate) silences: AtomicU64,
+    /// When the session last gave up a connection or a handshake because the server was silent, in
+    /// nanoseconds of that clock.
+    pub(crate) silent_at: AtomicU64,
     next_watcher: AtomicU64,
     random: Mutex<Random>,
     /// The statistics of the session. They are allocated separately, because the task of the
@@ -141,7 +142,7 @@ impl Shared {
             lifetime: Lifetime::new(),
             holds: watch::Sender::new(()),
             last_zxid: AtomicI64::new(0),
-            silences: AtomicU64::new(0),
+            silent_at: AtomicU64::new(0),
             next_watcher: AtomicU64::new(WatcherId::DEFAULT.0 + 1),
             random: Mutex::new(Random::new(seed)),
             stats: Box::default(),

@@ -12,7 +12,10 @@ use super::view::View;
 use super::{Shared, Supervisor, SupervisorEvent};
 use crate::client::Client;
 use crate::client::watcher::OneshotWatcher;
-use crate::error::{Error, ErrorKind};
+use crate::error::{Error, ErrorKind, Outcome};
+use crate::framework::ephemeral_budget::Reservation;
+use crate::framework::late::SendMark;
+use crate::framework::sweeper::{Leftover, Ownership};
 use crate::proto::{ErrorCode, SessionId, Stat, Version};
 use crate::types::create_mode::CreateMode;
 use crate::types::path::Path;
@@ -62,6 +65,9 @@ pub(super) struct Keeping {
     taken_by: Option<SessionId>,
     /// Whether the node was registered in an earlier session, and does not exist in this one yet.
     is_interrupted: bool,
+    ownership: Option<Ownership>,
+    /// The client of a create that has no reply, and the moment before the first such create.
+    unanswered: Option<(Client, SendMark)>,
 }
 
 /// The task of deleting a registered node in one session, after its handle was dropped.
@@ -106,7 +112,14 @@ impl EphemeralSpec {
     }
 
     pub(super) fn keeping(self, shared: Weak<Shared>, is_interrupted: bool) -> Keeping {
-        Keeping { spec: self, shared, taken_by: None, is_interrupted }
+        Keeping {
+            spec: self,
+            shared,
+            taken_by: None,
+            is_interrupted,
+            ownership: None,
+            unanswered: None,
+        }
     }
 
     pub(super) fn withdrawal(self) -> Withdrawal {
@@ -126,8 +139,15 @@ impl Registration for Keeping {
         if !ancestors.knows_parent(client, path) {
             ancestors.remember(client, path).await?;
         }
+        self.ownership.get_or_insert_with(|| Ownership::new(client, path));
         for _ in 0..RACES_MAX {
-            match client.create(path, data, CreateMode::Ephemeral).await {
+            let is_first = self.unanswered.is_none();
+            self.unanswered.get_or_insert_with(|| (client.weak(), SendMark::new(client)));
+            let created = client.create(path, data, CreateMode::Ephemeral).await;
+            if is_first && !created.as_ref().is_err_and(|it| it.outcome() == Outcome::Unknown) {
+                self.unanswered = None;
+            }
+            match created {
                 Err(error) if error.kind() == ErrorKind::NoNode => {
                     ancestors.restore(client, path, view.default_acl(), error).await?;
                     continue;
@@ -191,6 +211,21 @@ impl Registration for Keeping {
 
     fn refused(&self, error: Error) -> SupervisorEvent {
         SupervisorEvent::EphemeralRefused { path: self.spec.path.as_str().to_owned(), error }
+    }
+}
+
+/// A create without a reply may be executed after the node was withdrawn.
+impl Drop for Keeping {
+    fn drop(&mut self) {
+        let Some((client, mark)) = self.unanswered.take() else { return };
+        let EphemeralSpec { path, data, .. } = self.spec.clone();
+        drop(client.runtime().clone().spawn(async move {
+            let has_server = client.retry_idempotent(|| client.exists("/")).await.is_ok();
+            if has_server && mark.may_be_late(&client) {
+                let node = Leftover::late(&client, path.as_str(), Reservation::default());
+                node.with_data(&data).sweep();
+            }
+        }));
     }
 }
 

@@ -1,0 +1,49 @@
+//! The paths at which handles of a session want to have a node.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::client::Client;
+
+/// Keeps the sweeper from deleting the node at a path, until this value is dropped. A handle needs
+/// it if an earlier request, or another handle, can have given up a node with the same name.
+#[derive(Debug)]
+pub struct Ownership {
+    owners: Arc<Owners>,
+    /// The path on the server.
+    path: String,
+}
+
+/// The number of owners of each path.
+#[derive(Debug, Default)]
+struct Owners(Mutex<BTreeMap<String, usize>>);
+
+impl Ownership {
+    /// Takes the path. Call this before the node is created.
+    pub fn new(client: &Client, path: &str) -> Self {
+        let (owners, path) = (client.session_local::<Owners>(), client.chroot.full(path));
+        *owners.lock().entry(path.to_string()).or_default() += 1;
+        Self { owners, path: path.into_owned() }
+    }
+}
+
+impl Drop for Ownership {
+    fn drop(&mut self) {
+        let mut owners = self.owners.lock();
+        if let Some(count @ 2..) = owners.get_mut(&self.path) {
+            *count -= 1;
+        } else {
+            owners.remove(&self.path);
+        }
+    }
+}
+
+impl Owners {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, usize>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) fn is_owned(client: &Client, path: &str) -> bool {
+    client.session_local::<Owners>().lock().contains_key(&*client.chroot.full(path))
+}

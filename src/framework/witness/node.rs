@@ -1,0 +1,145 @@
+//! A witness: an ephemeral node that each transaction of a chain writes. After lost replies, it
+//! shows which of them were executed.
+
+use std::mem;
+
+use futures::future::BoxFuture;
+
+use super::proof::{Finding, Proof, ProofStep, Proved, write};
+use crate::client::Client;
+use crate::error::{Error, ErrorKind};
+use crate::framework::ephemeral_budget::Reservation;
+use crate::framework::late::SendMark;
+use crate::framework::resends::Resends;
+use crate::framework::sweeper::Leftover;
+use crate::ops::Op;
+use crate::proto::Zxid;
+use crate::types::path;
+
+/// Creates the missing parent of a witness, and returns whether it exists now.
+pub type MakeParent<'a> = &'a (dyn Fn() -> BoxFuture<'static, bool> + Sync);
+
+/// A witness that exists, or that the first transaction of its chain creates.
+#[derive(Debug)]
+pub struct Witness {
+    path: String,
+    /// The moment before the oldest transaction without a result was sent.
+    mark: SendMark,
+    /// The transaction that has created the node, if a proof has read it.
+    czxid: Zxid,
+    reservation: Reservation,
+}
+
+impl Witness {
+    /// Chooses the name of a witness below `parent`.
+    ///
+    /// # Errors
+    /// `QuotaExceeded` if the session has no room for the node.
+    pub fn new(client: &Client, parent: &str) -> Result<Self, Error> {
+        let path = path::join(parent, &client.protected_name("witness"));
+        let reservation = Reservation::witness(client, &path)?;
+        Ok(Self { path, mark: SendMark::new(client), czxid: Zxid::ZERO, reservation })
+    }
+
+    /// Records that all earlier transactions have a result. Call this before the next one is sent.
+    pub fn begin(&mut self, client: &Client) {
+        self.mark = SendMark::new(client);
+    }
+
+    /// Returns the last operation of the transaction that has `position` predecessors.
+    pub fn write(&self, position: i32) -> Op {
+        write(&self.path, position, "")
+    }
+
+    pub(super) fn path(&self) -> &str {
+        &self.path
+    }
+
+    pub(super) fn czxid(&self) -> Zxid {
+        self.czxid
+    }
+
+    /// Finds out how many of `sent` transactions were executed, of which `known` certainly were.
+    /// Returns `None` if that cannot be proved: another client has deleted the witness, or the
+    /// fence cannot be written.
+    ///
+    /// # Errors
+    /// The end of the session, or a server's refusal of the read.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the outcome is unknown, and the witness has to be deleted.
+    pub async fn prove(
+        &mut self,
+        client: &Client,
+        known: i32,
+        sent: i32,
+        mut make_parent: Option<MakeParent<'_>>,
+    ) -> Result<Option<Proved>, Error> {
+        let client = &client.plain();
+        let (mut proof, mut resends) = (Proof::new(known, sent), Resends::new());
+        let mut refused_at = None;
+        loop {
+            let finding = self.read(client, proof.needs_data()).await?;
+            let executed = match proof.found(finding, self.mark.may_be_late(client)) {
+                ProofStep::Done(proved) => return Ok(Some(proved)),
+                ProofStep::Fence(executed) if refused_at != Some(executed) => executed,
+                ProofStep::Fence(_) | ProofStep::Deleted => return Ok(None),
+            };
+            let Err(error) = client.multi(proof.fence(&self.path)).await else {
+                return Ok(Some(Proved { executed, is_fenced: true }));
+            };
+            if error.is_session_over() {
+                return Err(error);
+            }
+            let has_parent_now = match make_parent.take_if(|_| error.is_parent_missing()) {
+                Some(make) => make().await,
+                None => false,
+            };
+            // After a refusal, only a late transaction or fence changes what the next read finds.
+            if !has_parent_now && resends.pause(client, error).await.is_err() {
+                refused_at = Some(executed);
+            }
+        }
+    }
+
+    async fn read(&mut self, client: &Client, needs_data: bool) -> Result<Finding, Error> {
+        let found = client.synced(&self.path).await?;
+        let Some(stat) = found.filter(|stat| stat.ephemeral_owner == client.session_id()) else {
+            return Ok(Finding::Missing);
+        };
+        self.czxid = stat.czxid;
+        if !needs_data {
+            return Ok(Finding::Witness(stat.version));
+        }
+        match client.retry_idempotent(|| client.get_data(&self.path)).await {
+            Err(error) if error.kind() == ErrorKind::NoNode => Ok(Finding::Missing),
+            read => read.map(|(data, stat)| Finding::of(&data, stat.version)),
+        }
+    }
+
+    /// Leaves a fence in place while late transactions are possible.
+    pub fn keep_as_fence(self, client: &Client) {
+        Leftover::fence(client, &self.path, self.reservation).sweep();
+    }
+
+    /// Queues the deletion of the witness. The future waits for it. If the creation of the witness
+    /// `is_unknown`, and may be late, the sweeper then looks for the node.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the deletion continues, but nothing looks for a late witness.
+    pub fn delete(
+        mut self,
+        client: &Client,
+        is_unknown: bool,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        let (client, deletion) = (client.for_background(), client.delete_guaranteed(&self.path));
+        async move {
+            let (deleted, reservation) = (deletion.await, mem::take(&mut self.reservation));
+            if is_unknown && self.mark.may_be_late(&client) {
+                Leftover::late(&client, &self.path, reservation).sweep();
+            } else {
+                reservation.release(&deleted);
+            }
+        }
+    }
+}
