@@ -8,12 +8,16 @@
 //!
 //! | file | duty |
 //! |---|---|
-//! | `chain` | the waiting and the sent transactions of a handle |
-//! | `verdict` | decides what has become of each transaction |
+//! | `chain` | the state machine: which transaction is sent next, and what has become of each |
+//! | `verdict` | what the error of one transaction means |
+//! | `sender` | sends what the chain has decided |
 //! | `task` | waits for the replies, so that a future that is not polled stops no other call |
 //! | `slots` | limits the number of a session's witnesses |
+//!
+//! The client has the node of a witness, and the proof after lost replies (`framework/witness/`).
 
 mod chain;
+mod sender;
 mod slots;
 mod task;
 mod verdict;
@@ -24,9 +28,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use tokio::sync::{Notify, mpsc, oneshot};
+use tracing::Span;
 use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome, Reply, Stat};
 
-use self::chain::{Chain, Transaction};
+use self::chain::Chain;
+use self::sender::{Sender, Transaction};
 use crate::error::RecipeError;
 
 /// Executes the transactions of a recipe exactly once, in the order of the calls. Dropping this
@@ -43,7 +49,7 @@ struct Shared {
     /// The path of the parent of the witness.
     parent: String,
     make_parents: Option<MakeParents>,
-    chain: Mutex<Chain>,
+    sender: Mutex<Sender>,
     /// Wakes the task.
     changed: Notify,
 }
@@ -78,10 +84,10 @@ impl Witnesses {
     /// Creates a handle whose witness is a child of `parent`. With `make_parents`, a transaction
     /// that lacks a parent is repeated, and keeps its position among the others.
     pub(crate) fn new(client: &Client, parent: &str, make_parents: Option<MakeParents>) -> Self {
-        let (chain, changed) = Default::default();
-        let parent = parent.to_owned();
+        let sender = Mutex::new(Sender::new(Chain::new(parent, make_parents.is_some())));
+        let (parent, changed) = (parent.to_owned(), Notify::new());
         let shared =
-            Shared { client: client.for_background(), parent, make_parents, chain, changed };
+            Shared { client: client.for_background(), parent, make_parents, sender, changed };
         Self { shared: Arc::new(shared), client: client.clone() }
     }
 
@@ -92,8 +98,9 @@ impl Witnesses {
     /// Returns the client's error if a server refuses the transaction, with the index of the
     /// operation that failed. The index after the last operation belongs to the witness; `NoNode`
     /// then means that its parent is missing. `ConnectionLoss` is returned only after 10 attempts.
-    /// The outcome is `Unknown` if the session ends before the result is known, or if another
-    /// client deletes the witness after a lost reply. There is one exception: if the reply to the
+    /// The outcome is `Unknown` if the session ends before the result is known, if another client
+    /// deletes the witness after a lost reply, or if the transaction may be late and no fence can be
+    /// written. There is one exception: if the reply to the
     /// creation of the witness is lost and another client deletes it immediately, this is not
     /// detected, and the transactions are executed again.
     ///
@@ -106,7 +113,7 @@ impl Witnesses {
         required: Option<WitnessId>,
     ) -> Result<Committed, RecipeError> {
         let (caller, result) = oneshot::channel();
-        self.push(Transaction::new(ops, required, caller));
+        self.push(Transaction { ops, required, read: None, span: Span::current(), caller });
         self.shared.result(result).await
     }
 
@@ -120,9 +127,8 @@ impl Witnesses {
     ) -> Result<Option<Read>, RecipeError> {
         let (caller, result) = oneshot::channel();
         let (sent, mut reads) = mpsc::unbounded_channel();
-        let mut transaction = Transaction::new(ops, None, caller);
-        transaction.read = Some((path.to_owned(), sent));
-        self.push(transaction);
+        let (read, span) = (Some((path.to_owned(), sent)), Span::current());
+        self.push(Transaction { ops, required: None, read, span, caller });
         Ok(match self.shared.result(result).await? {
             Committed::Answered(_) | Committed::Unheard => {
                 std::iter::from_fn(|| reads.try_recv().ok()).last()
@@ -132,7 +138,10 @@ impl Witnesses {
     }
 
     fn push(&self, transaction: Transaction) {
-        let needs_task = self.shared.change(|chain| chain.push(&self.shared, transaction));
+        let needs_task = self.shared.change(|sender| {
+            sender.chain.push(transaction);
+            !std::mem::replace(&mut sender.has_task, true)
+        });
         if needs_task {
             drop(self.client.runtime().spawn(task::run(Arc::clone(&self.shared))));
         }
@@ -144,7 +153,7 @@ impl Witnesses {
     /// same name and version. To write only the parent that was read, call this method before the
     /// read, and require its result in [`commit`](Self::commit).
     pub(crate) fn current(&self) -> Option<WitnessId> {
-        self.shared.chain().current()
+        self.shared.sender().chain.current()
     }
 
     /// Creates a witness, unless one exists or its parent is missing.
@@ -167,13 +176,13 @@ impl Witnesses {
     }
 
     /// Keeps the witness during one change that reads and then commits. Otherwise, thousands of
-    /// handles would displace each other's witnesses, and none could commit. A handle makes one
-    /// such change at a time.
+    /// handles would displace each other's witnesses, and none could commit. Several changes can
+    /// keep it at once; another handle can get the slot whenever one of them ends.
     ///
     /// The caller's future may not be polled, so this ends after a session timeout without a
     /// transaction.
     pub(crate) fn keep(&self) -> KeptWitness<'_> {
-        self.shared.change(Chain::begin_change);
+        self.shared.change(|sender| sender.changes += 1);
         KeptWitness(&self.shared)
     }
 }
@@ -181,7 +190,7 @@ impl Witnesses {
 impl Drop for Witnesses {
     fn drop(&mut self) {
         // The deletion is queued here, so that the program's next request can delete the parent.
-        self.shared.change(|chain| chain.delete_witness(&self.shared));
+        self.shared.change(|sender| sender.chain.retire());
     }
 }
 
@@ -193,18 +202,29 @@ impl fmt::Debug for Witnesses {
 
 impl Drop for KeptWitness<'_> {
     fn drop(&mut self) {
-        self.0.change(|chain| chain.kept_for = None);
+        self.0.change(|sender| {
+            sender.changes -= 1;
+            sender.ended_changes += 1;
+        });
     }
 }
 
 impl Shared {
-    fn chain(&self) -> MutexGuard<'_, Chain> {
-        self.chain.lock().unwrap_or_else(PoisonError::into_inner)
+    fn sender(&self) -> MutexGuard<'_, Sender> {
+        self.sender.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Changes the chain, and wakes the task.
-    fn change<T>(&self, change: impl FnOnce(&mut Chain) -> T) -> T {
-        let result = change(&mut self.chain());
+    /// Changes the state, and does what the chain then decides.
+    fn step<T>(&self, change: impl FnOnce(&mut Sender) -> T) -> T {
+        let mut sender = self.sender();
+        let result = change(&mut sender);
+        sender.flush(&self.client, &self.parent);
+        result
+    }
+
+    /// Makes a [`step`](Self::step) for a caller, and wakes the task.
+    fn change<T>(&self, change: impl FnOnce(&mut Sender) -> T) -> T {
+        let result = self.step(change);
         self.changed.notify_one();
         result
     }
@@ -216,11 +236,7 @@ impl Shared {
         result.await.unwrap_or_else(|_| Err(self.runtime_ended(Outcome::Unknown)))
     }
 
-    fn failed(&self, error: Error) -> RecipeError {
-        RecipeError::client(&self.parent, error)
-    }
-
     fn runtime_ended(&self, outcome: Outcome) -> RecipeError {
-        self.failed(Error::new(ErrorKind::Closed, "multi", outcome))
+        RecipeError::client(&self.parent, Error::new(ErrorKind::Closed, "multi", outcome))
     }
 }

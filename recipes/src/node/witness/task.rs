@@ -1,53 +1,38 @@
-//! The task of a handle: waits for a slot and for replies, and repeats transactions. It runs while
-//! the handle has a witness or a transaction.
+//! The task of a handle: waits for a slot, and for what its chain needs. It runs while the handle
+//! has a witness or a transaction.
 
 use std::sync::Arc;
 
-use tracing::Instrument;
-use znode::{Error, ErrorKind, Outcome};
+use futures::FutureExt;
+use tracing::{Instrument, Span};
+use znode::__private::MakeParent;
+use znode::Outcome;
 
-use super::chain::{Sent, Transaction};
+use super::Shared;
+use super::chain::{End, Need};
+use super::sender::Sent;
 use super::slots::Slot;
-use super::verdict::{Verdict, judge, needs_proof};
-use super::{Committed, Shared};
-use crate::node::read_after_sync::find_own;
-use crate::support::retry::{ATTEMPTS_MAX, Pauses};
-
-/// The maximum number of transactions in one round. Between two rounds, no transaction is under
-/// way, and another handle can get the slot. Apache's servers accept 1,000 requests at a time.
-const WINDOW_MAX: usize = 1_024;
-/// The number of transactions after which a witness is replaced, so that its version never
-/// overflows.
-const CHAIN_MAX: i32 = i32::MAX / 2;
+use super::verdict::Failure;
+use crate::support::retry::Pauses;
 
 struct Task {
     shared: Arc<Shared>,
-    /// The maximum number of transactions in the next round. It shrinks when transactions have to
-    /// be repeated, so that frequent failures do not multiply the requests.
-    window: usize,
     pauses: Pauses,
     is_finished: bool,
-}
-
-/// A transaction whose reply was an error.
-struct Failed {
-    transaction: Transaction,
-    position: i32,
-    error: Error,
 }
 
 /// Returns the task of a handle.
 pub(super) fn run(shared: Arc<Shared>) -> impl Future<Output = ()> + Send {
     // This is dropped even if the task has never run.
-    let mut task = Task { shared, window: WINDOW_MAX, pauses: Pauses::new(), is_finished: false };
+    let mut task = Task { shared, pauses: Pauses::new(), is_finished: false };
     async move {
         while !task.is_finished {
             let slot = Slot::acquire(&task.shared.client).await;
             // Boxed, because thousands of tasks can wait for a slot.
             Box::pin(task.use_slot(slot)).await;
-            let mut chain = task.shared.chain();
-            chain.has_task = !chain.waiting.is_empty();
-            task.is_finished = !chain.has_task;
+            let mut sender = task.shared.sender();
+            sender.has_task = sender.chain.has_waiting();
+            task.is_finished = !sender.has_task;
         }
     }
 }
@@ -56,25 +41,23 @@ impl Task {
     /// Executes transactions with one witness, and then deletes it.
     async fn use_slot(&mut self, mut slot: Slot) {
         let shared = Arc::clone(&self.shared);
-        let mut kept_for = shared.chain().kept_for;
+        let mut kept_for = shared.sender().kept_for();
         loop {
-            let is_busy = shared.chain().begin_round(&shared, self.window);
-            if !is_busy && shared.chain().witness.is_some() {
+            shared.step(|sender| sender.chain.begin_round());
+            if shared.step(|sender| sender.replies.is_empty() && sender.chain.has_witness()) {
                 self.idle(&mut slot).await;
             }
             self.finish_round().await;
-            let mut chain = shared.chain();
-            if chain.kept_for.is_none() || chain.kept_for != kept_for {
+            let before = std::mem::replace(&mut kept_for, shared.sender().kept_for());
+            if kept_for.is_none() || kept_for != before {
                 slot.offer();
             }
-            kept_for = chain.kept_for;
-            let is_usable = chain.witness.as_ref().is_some_and(|it| it.executed < CHAIN_MAX);
-            if slot.is_recalled() || !is_usable {
-                chain.delete_witness(&shared);
+            if slot.is_recalled() || !shared.sender().chain.has_witness() {
                 break;
             }
         }
-        let deletion = shared.chain().deletion.take();
+        shared.step(|sender| sender.chain.retire());
+        let deletion = shared.sender().deletion.take();
         if let Some(deletion) = deletion {
             deletion.await;
         }
@@ -82,7 +65,7 @@ impl Task {
 
     /// Waits until the handle is used or dropped, or until its slot is recalled.
     async fn idle(&self, slot: &mut Slot) {
-        let (client, is_kept) = (&self.shared.client, self.shared.chain().kept_for.is_some());
+        let (client, is_kept) = (&self.shared.client, self.shared.sender().changes > 0);
         let recalled = async {
             if is_kept {
                 client.runtime().sleep(client.session_timeout()).await;
@@ -96,117 +79,71 @@ impl Task {
         }
     }
 
-    /// Waits for all replies. Afterwards, each transaction has its result or waits again.
+    /// Waits for everything that the chain needs, until the round is over.
     async fn finish_round(&mut self) {
-        let (mut failed, mut sent) = (Vec::new(), 0);
-        loop {
-            let next = self.shared.chain().next_sent(!failed.is_empty());
-            let Some(Sent { transaction, position, reply }) = next else { break };
-            sent += 1;
-            match reply.await {
-                Ok(mut results) => {
-                    if let Some(witness) = &mut self.shared.chain().witness {
-                        witness.executed = position + 1;
-                    }
-                    results.pop();
-                    transaction.resolve(Ok(Committed::Answered(results)));
-                }
-                Err(error) => failed.push(Failed { transaction, position, error }),
-            }
-        }
-        let mut repeated = 0;
-        if let Some(first) = failed.first() {
-            let span = first.transaction.span.clone();
-            repeated = Box::pin(self.settle(failed).instrument(span)).await;
-        }
-        let resolved = sent - repeated;
-        self.window = if repeated == 0 { self.window * 2 } else { resolved }.clamp(1, WINDOW_MAX);
-        if resolved > 0 {
-            self.pauses = Pauses::new();
-        } else if repeated > 0 {
-            self.pauses.next(&self.shared.client).await;
-        }
-    }
-
-    /// Gives each failed transaction its result, or makes it wait again. Returns how many wait.
-    async fn settle(&self, failed: Vec<Failed>) -> usize {
         let shared = &*self.shared;
-        let proof = self.count_executed(failed.iter().any(|it| needs_proof(&it.error))).await;
-        let executed = proof.clone().unwrap_or(None);
-        let verdict =
-            |it: &Failed| judge(&it.error, it.position, it.transaction.ops.len(), executed);
-        let verdicts: Vec<Verdict> = failed.iter().map(verdict).collect();
-        let is_bad = verdicts.iter().any(|it| matches!(it, Verdict::Unknown | Verdict::BadWitness));
-        self.rewind(executed.filter(|_| !is_bad));
-        let parents = match &shared.make_parents {
-            Some(make) if failed.iter().any(|it| it.error.is_parent_missing()) => {
-                Some(make().await)
+        let mut first_failed: Option<Span> = None;
+        loop {
+            let (need, sent) = shared.step(|sender| {
+                let sent = sender.replies.pop_front();
+                if sent.is_none() {
+                    sender.chain.close_round();
+                }
+                (sender.chain.need(), sent)
+            });
+            let span = || first_failed.clone().unwrap_or_else(Span::none);
+            match (need, sent) {
+                (_, Some(Sent { reply, ops, span })) => {
+                    let mut reply = reply.await.map_err(|error| Failure::new(error, ops));
+                    reply.iter_mut().for_each(|results| results.truncate(ops));
+                    first_failed = first_failed.or(Some(span).filter(|_| reply.is_err()));
+                    shared.step(|sender| sender.chain.replied(reply));
+                }
+                (Need::Proof { known, sent }, None) => {
+                    Box::pin(prove(shared, known, sent).instrument(span())).await;
+                }
+                (Need::Parents, None) => {
+                    let made = match &shared.make_parents {
+                        Some(make) => make().instrument(span()).await,
+                        None => Ok(()),
+                    };
+                    shared.step(|sender| sender.chain.parents_made(&made));
+                }
+                (Need::NextRound { was_futile: true }, None) => {
+                    return self.pauses.next(&shared.client).await;
+                }
+                (Need::NextRound { .. } | Need::Reply, None) => return self.pauses = Pauses::new(),
             }
-            _ => None,
-        };
-        let mut repeated = Vec::new();
-        for (Failed { mut transaction, error, .. }, verdict) in failed.into_iter().zip(verdicts) {
-            transaction.losses += usize::from(verdict == Verdict::Lost);
-            transaction.lacked_room =
-                error.kind() == ErrorKind::Overloaded && error.outcome() == Outcome::NotSent;
-            let result = match (verdict, parents.as_ref().filter(|_| error.is_parent_missing())) {
-                (Verdict::Executed, _) => Ok(Committed::Unheard),
-                (Verdict::Unknown, _) => {
-                    Err(shared.failed(proof.clone().err().unwrap_or(error)).but_unknown())
-                }
-                (Verdict::Refused, None) => Err(shared.failed(error)),
-                (Verdict::Refused, Some(Err(of_parents))) => Err(of_parents.clone()),
-                (Verdict::Lost | Verdict::Repeat, _)
-                    if transaction.read.is_some() && error.kind() == ErrorKind::ConnectionLoss =>
-                {
-                    Ok(Committed::NoWitness)
-                }
-                (Verdict::Lost, _) if transaction.losses == ATTEMPTS_MAX => {
-                    Err(shared.failed(error))
-                }
-                (Verdict::Refused, Some(Ok(())))
-                | (Verdict::Lost | Verdict::Repeat | Verdict::BadWitness, _) => {
-                    repeated.push(transaction);
-                    continue;
-                }
-            };
-            transaction.resolve(result);
         }
-        let (count, mut chain) = (repeated.len(), shared.chain());
-        repeated.into_iter().rev().for_each(|it| chain.waiting.push_front(it));
-        count
     }
+}
 
-    /// Returns how many transactions have written the witness, or `None` if it was deleted.
-    async fn count_executed(&self, are_replies_lost: bool) -> Result<Option<i32>, Error> {
-        let known = self.shared.chain().witness.as_ref().map(|it| (it.path.clone(), it.executed));
-        let Some((path, executed)) = known else { return Ok(None) };
-        if !are_replies_lost {
-            return Ok(Some(executed));
+/// Finds out which transactions were executed, and tells the chain.
+async fn prove(shared: &Shared, known: i32, sent: i32) {
+    let node = shared.sender().node.take();
+    let Some(Ok(mut node)) = node else { return shared.step(|it| it.chain.proved(Ok(None))) };
+    let make = shared.make_parents.as_ref().map(|make| || make().map(|it| it.is_ok()).boxed());
+    let make = make.as_ref().map(|make| -> MakeParent<'_> { make });
+    let count = node.prove(&shared.client, known, sent, make).await;
+    shared.step(|sender| {
+        sender.node = Some(Ok(node));
+        // The handle was dropped meanwhile.
+        if !sender.chain.has_witness() {
+            sender.end_witness(&shared.client, End::Delete { is_unknown: true });
         }
-        Ok(match find_own(&self.shared.client, &path).await? {
-            Some(stat) => stat.version.0.checked_add(1),
-            None => (executed == 0).then_some(0),
-        })
-    }
-
-    /// Lets the chain continue behind its executed transactions. Without that number, it ends.
-    fn rewind(&self, executed: Option<i32>) {
-        let mut chain = self.shared.chain();
-        match (executed, &mut chain.witness) {
-            (Some(0), witness) => *witness = None,
-            (Some(executed), Some(witness)) => {
-                (witness.executed, witness.sent) = (executed, executed);
-            }
-            _ => chain.delete_witness(&self.shared),
-        }
-    }
+        sender.chain.proved(count);
+    });
 }
 
 impl Drop for Task {
     fn drop(&mut self) {
         if !self.is_finished {
-            self.shared.chain().abort(&self.shared);
+            let mut sender = self.shared.sender();
+            for transaction in sender.chain.abort() {
+                transaction.resolve(Err(self.shared.runtime_ended(Outcome::NotSent)));
+            }
+            sender.replies.clear();
+            sender.has_task = false;
         }
     }
 }

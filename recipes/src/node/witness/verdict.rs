@@ -1,6 +1,33 @@
-//! Decides what has become of a transaction of a chain whose reply was an error. No IO.
+//! Decides what has become of one transaction of a chain whose reply was an error. No IO.
 
 use znode::{Error, ErrorKind, Outcome};
+
+/// The error of a transaction, and what it means for the chain.
+#[derive(Debug, Clone)]
+pub(super) struct Failure {
+    pub(super) cause: Cause,
+    /// Whether the transaction has failed because a node that it creates has no parent.
+    pub(super) lacks_parent: bool,
+    pub(super) error: Error,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    /// The reply was lost. The witness shows whether the transaction was executed.
+    Lost,
+    /// The transaction may have been executed, and the client cannot ask any more.
+    Unknown,
+    /// The connection was lost before the transaction was sent.
+    Unsent,
+    /// The client's queue had no room.
+    NoRoom,
+    /// The server was overloaded.
+    Throttled,
+    /// The server has refused the write to the witness.
+    Witness,
+    /// Any other refusal.
+    Refused,
+}
 
 /// What has become of a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,30 +46,41 @@ pub(super) enum Verdict {
     BadWitness,
 }
 
-/// Returns whether the witness must be read to judge a transaction with this error.
-pub(super) fn needs_proof(error: &Error) -> bool {
-    error.kind() == ErrorKind::ConnectionLoss && error.outcome() == Outcome::Unknown
+impl Failure {
+    /// Classifies the error of a transaction that has `ops` operations before that of the witness.
+    pub(super) fn new(error: Error, ops: usize) -> Self {
+        let cause = match (error.kind(), error.outcome()) {
+            (ErrorKind::ConnectionLoss, Outcome::Unknown) => Cause::Lost,
+            (_, Outcome::Unknown) => Cause::Unknown,
+            (ErrorKind::ConnectionLoss, _) => Cause::Unsent,
+            (ErrorKind::Overloaded, Outcome::NotSent) => Cause::NoRoom,
+            (ErrorKind::Overloaded, _) => Cause::Throttled,
+            _ if error.op_index() == Some(ops) => Cause::Witness,
+            _ => Cause::Refused,
+        };
+        Self { cause, lacks_parent: error.is_parent_missing(), error }
+    }
 }
 
-/// Judges the transaction that has `position` predecessors, and `ops` operations before its write
-/// to the witness. `executed` is the number of the chain's executed transactions, if it is known.
-pub(super) fn judge(error: &Error, position: i32, ops: usize, executed: Option<i32>) -> Verdict {
-    if error.outcome() == Outcome::Unknown {
-        return match executed.filter(|_| needs_proof(error)) {
-            None => Verdict::Unknown,
-            Some(executed) if position < executed => Verdict::Executed,
-            Some(executed) if position == executed => Verdict::Lost,
-            Some(_) => Verdict::Repeat,
-        };
+impl Verdict {
+    /// Returns whether the version of the witness cannot be relied on any more.
+    pub(super) fn ends_chain(self) -> bool {
+        matches!(self, Self::Unknown | Self::BadWitness)
     }
-    if matches!(error.kind(), ErrorKind::ConnectionLoss | ErrorKind::Overloaded) {
-        Verdict::Repeat
-    } else if position == 0 || error.op_index() != Some(ops) {
-        Verdict::Refused
-    } else if executed.is_some_and(|executed| position > executed) {
-        Verdict::Repeat
-    } else {
-        Verdict::BadWitness
+}
+
+/// Judges the transaction that has `position` predecessors. `executed` is the number of the chain's
+/// executed transactions, if it is known.
+pub(super) fn judge(cause: Cause, position: i32, executed: Option<i32>) -> Verdict {
+    match (cause, executed) {
+        (Cause::Unknown, _) | (Cause::Lost, None) => Verdict::Unknown,
+        (Cause::Lost, Some(executed)) if position < executed => Verdict::Executed,
+        (Cause::Lost, Some(executed)) if position == executed => Verdict::Lost,
+        (Cause::Lost | Cause::Unsent | Cause::NoRoom | Cause::Throttled, _) => Verdict::Repeat,
+        (Cause::Refused, _) => Verdict::Refused,
+        (Cause::Witness, _) if position == 0 => Verdict::Refused,
+        (Cause::Witness, Some(executed)) if position > executed => Verdict::Repeat,
+        (Cause::Witness, _) => Verdict::BadWitness,
     }
 }
 
@@ -51,17 +89,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_of_the_witness_divides_a_chain_with_lost_replies() {
-        let lost = Error::new(ErrorKind::ConnectionLoss, "multi", Outcome::Unknown);
-        let verdicts = [4, 5, 6].map(|position| judge(&lost, position, 1, Some(5)));
-        assert_eq!(verdicts, [Verdict::Executed, Verdict::Lost, Verdict::Repeat]);
-        assert_eq!(judge(&lost, 5, 1, None), Verdict::Unknown);
-    }
-
-    #[test]
     fn end_of_the_session_keeps_the_outcome_of_each_request() {
         let expired = |outcome| Error::new(ErrorKind::SessionExpired, "multi", outcome);
-        assert_eq!(judge(&expired(Outcome::Unknown), 5, 1, Some(5)), Verdict::Unknown);
-        assert_eq!(judge(&expired(Outcome::NotSent), 6, 1, None), Verdict::Refused);
+        assert_eq!(Failure::new(expired(Outcome::Unknown), 1).cause, Cause::Unknown);
+        assert_eq!(Failure::new(expired(Outcome::NotSent), 1).cause, Cause::Refused);
     }
 }

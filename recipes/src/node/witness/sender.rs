@@ -1,0 +1,138 @@
+//! Sends the transactions of a chain, and executes its other outputs. Callers and the task do that
+//! under one lock, so the order of the requests is certain.
+
+use std::collections::VecDeque;
+
+use futures::future::{BoxFuture, Either, FutureExt, Ready, ready};
+use tokio::sync::{mpsc, oneshot};
+use tracing::Span;
+use znode::__private::Witness;
+use znode::{Client, Error, Op, OpResult, Reply};
+
+use super::chain::{Attempt, Call, Chain, End, Output, Repetition};
+use super::{Committed, Read, WitnessId};
+use crate::error::RecipeError;
+
+/// The state of a handle.
+pub(super) struct Sender {
+    pub(super) chain: Chain<Transaction>,
+    /// The node of the chain's witness, or why the session has no room for it. The task has the node
+    /// during a proof.
+    pub(super) node: Option<Result<Witness, Error>>,
+    /// One for each transaction that the chain has sent.
+    pub(super) replies: VecDeque<Sent>,
+    /// The deletion of the previous witness, which needs its slot until then.
+    pub(super) deletion: Option<BoxFuture<'static, ()>>,
+    /// The number of running changes that [keep](super::Witnesses::keep) the witness.
+    pub(super) changes: usize,
+    /// The number of such changes that have ended.
+    pub(super) ended_changes: u64,
+    pub(super) has_task: bool,
+}
+
+/// The operations of one call.
+pub(super) struct Transaction {
+    pub(super) ops: Vec<Op>,
+    pub(super) required: Option<WitnessId>,
+    /// The path that is read directly before each attempt, and the receiver of the replies.
+    pub(super) read: Option<(String, mpsc::UnboundedSender<Read>)>,
+    pub(super) span: Span,
+    pub(super) caller: oneshot::Sender<Result<Committed, RecipeError>>,
+}
+
+/// An attempt that waits for its reply.
+pub(super) struct Sent {
+    pub(super) reply: Either<Reply<Vec<OpResult>>, Ready<Result<Vec<OpResult>, Error>>>,
+    /// The number of operations before that of the witness.
+    pub(super) ops: usize,
+    pub(super) span: Span,
+}
+
+impl Sender {
+    pub(super) fn new(chain: Chain<Transaction>) -> Self {
+        let (node, replies, deletion) = (None, VecDeque::new(), None);
+        Self { chain, node, replies, deletion, changes: 0, ended_changes: 0, has_task: false }
+    }
+
+    /// Does everything that the chain has decided.
+    pub(super) fn flush(&mut self, client: &Client, parent: &str) {
+        self.execute_outputs(client);
+        while let Some(attempt) = self.chain.poll_send() {
+            let node = self.node.get_or_insert_with(|| Witness::new(client, parent));
+            let Transaction { ops, span, .. } = attempt.call;
+            let reply = match node {
+                Ok(node) => Either::Left(span.in_scope(|| send(client, node, &attempt))),
+                Err(error) => Either::Right(ready(Err(error.clone()))),
+            };
+            self.replies.push_back(Sent { reply, ops: ops.len(), span: span.clone() });
+        }
+        self.execute_outputs(client);
+    }
+
+    fn execute_outputs(&mut self, client: &Client) {
+        while let Some(output) = self.chain.poll_output() {
+            match output {
+                Output::Resolve(transaction, result) => transaction.resolve(result),
+                Output::EndWitness(end) => self.end_witness(client, end),
+            }
+        }
+    }
+
+    pub(super) fn end_witness(&mut self, client: &Client, end: End) {
+        let Some(Ok(node)) = self.node.take() else { return };
+        match end {
+            End::Delete { is_unknown } if !client.state().is_terminal() => {
+                self.deletion = Some(node.delete(client, is_unknown).boxed());
+            }
+            End::Fence => node.keep_as_fence(client),
+            End::Forget | End::Delete { .. } => {}
+        }
+    }
+
+    /// Returns a number that changes when one of the changes ends that keep the witness, or `None`
+    /// if there is no such change.
+    pub(super) fn kept_for(&self) -> Option<u64> {
+        (self.changes > 0).then_some(self.ended_changes)
+    }
+}
+
+fn send(
+    client: &Client,
+    node: &mut Witness,
+    attempt: &Attempt<'_, Transaction>,
+) -> Reply<Vec<OpResult>> {
+    if attempt.is_first {
+        node.begin(client);
+    }
+    // The client's queue may never have room for two requests. The earlier read has to do then.
+    if let Some((path, caller)) = attempt.call.read.as_ref().filter(|_| !attempt.lacked_room) {
+        drop(caller.send(client.get_data(path)));
+    }
+    client.multi(attempt.call.ops.iter().cloned().chain([node.write(attempt.position)]))
+}
+
+impl Transaction {
+    /// Returns the result to the caller, if that still waits.
+    pub(super) fn resolve(self, result: Result<Committed, RecipeError>) {
+        drop(self.span);
+        drop(self.caller.send(result));
+    }
+}
+
+impl Call for Transaction {
+    fn is_cancelled(&self) -> bool {
+        self.caller.is_closed()
+    }
+
+    fn required(&self) -> Option<WitnessId> {
+        self.required
+    }
+
+    fn repetition(&self) -> Repetition {
+        match &self.read {
+            Some(_) => Repetition::Never,
+            None if self.ops.is_empty() => Repetition::Always,
+            None => Repetition::AfterProof,
+        }
+    }
+}
