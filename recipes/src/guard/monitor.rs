@@ -10,7 +10,8 @@ use std::{fmt, mem};
 
 use futures::future::{BoxFuture, FutureExt, OptionFuture, Shared};
 use tokio::sync::oneshot;
-use znode::{Client, ErrorKind, EventType, StateListener};
+use znode::__private::Leftover;
+use znode::{Client, ErrorKind, EventType, Reservation, StateListener};
 
 use super::lost::LostReason;
 use super::options::LockOptions;
@@ -148,8 +149,8 @@ impl SessionWatch {
         }
         match client.delete_guaranteed(path).await {
             Err(error) if error.kind() != ErrorKind::NoNode && !error.is_session_over() => {
-                let what = "cannot delete the node of a lost lock; it blocks other clients";
-                tracing::warn!(session_id = %client.session_id(), %path, %error, "{what}");
+                // The guard still has the reservation.
+                Leftover::refused(client, path, Reservation::default()).sweep_after(&error);
             }
             _ => {}
         }

@@ -430,6 +430,8 @@ where
         Ok(flow) => {
             let is_last = flow.is_break();
             match tenure.end().release().await {
+                // The deletion is repeated in the background, and the next node waits for it.
+                Err(refused) if !is_last && !refused.is_session_over() => Ok(None),
                 // The result of the work counts, even if the leadership was lost at the time when
                 // the work returned it.
                 Err(error) if error.kind() != LockErrorKind::LockLost => Err(error),

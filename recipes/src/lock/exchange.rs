@@ -1,7 +1,8 @@
 //! Exchanges the queue node of a client that holds or wants a lock for another node with the same
 //! sequence number, so that the client keeps its place in the queue.
 
-use znode::{CreateMode, Error, ErrorKind, Op, Resends, Version, Zxid};
+use znode::__private::{Leftover, SendMark};
+use znode::{CreateMode, Error, ErrorKind, Op, Resends, Reservation, Version, Zxid};
 
 use super::acquire::LockQueue;
 use crate::error::LockError;
@@ -20,8 +21,7 @@ impl LockQueue {
     /// `LockLost` if the old node does not exist. `Client` with the client's own error; in this
     /// case the old node is deleted.
     pub(super) async fn replace(&self, old: QueueNode, mode: Mode) -> Result<QueueNode, LockError> {
-        let path = self.successor_path(&old, mode)?;
-        self.make(&path, &old, |old, version| Op::delete(old, version)).await?;
+        let (path, _) = self.make(&old, mode, |old, version| Op::delete(old, version)).await?;
         // Keep the old token. Waiting contenders have higher tokens than the old node, but lower
         // ones than the new node, and a later holder must have a higher token.
         let new = QueueNode::existing(&self.client, path, old.token());
@@ -41,8 +41,8 @@ impl LockQueue {
         &self,
         ours: &QueueNode,
     ) -> Result<Option<QueueNode>, LockError> {
-        let path = self.successor_path(ours, Mode::Exclusive)?;
-        let czxid = self.make(&path, ours, |old, version| Op::check(old, version)).await?;
+        let check = |old: &str, version| Op::check(old, version);
+        let (path, czxid) = self.make(ours, Mode::Exclusive, check).await?;
         let new = QueueNode::existing(&self.client, path, czxid);
         let siblings = new.siblings().await.map_err(|error| self.exchange_error(error))?;
         let contenders = self.naming.contenders(siblings.iter(), &self.options.names);
@@ -66,22 +66,23 @@ impl LockQueue {
     }
 
     /// Creates a queue node in one transaction with `about`, an operation on the old node. If that
-    /// operation fails, the node is not created. Returns the `czxid` of the new node.
+    /// operation fails, the node is not created. Returns the path and the `czxid` of the new node.
     ///
     /// If another client has written to the old node, the new node gets its data. So a request to
     /// release the lock is not lost.
     async fn make(
         &self,
-        path: &str,
         old: &QueueNode,
+        mode: Mode,
         about: fn(&str, Version) -> Op,
-    ) -> Result<Zxid, LockError> {
+    ) -> Result<(String, Zxid), LockError> {
         let (mut resends, mut races) = (Resends::new(), races());
         let (mut data, mut version) = (self.options.data.to_vec(), Version(0));
         loop {
-            let create = Op::create(path, &data, CreateMode::Ephemeral);
+            let (path, sent_at) = (self.successor_path(old, mode)?, SendMark::new(&self.client));
+            let create = Op::create(&path, &data, CreateMode::Ephemeral);
             // A version above 0 tells the next exchange that the data was written.
-            let write = (version != Version(0)).then(|| Op::set_data(path, &data, Version::ANY));
+            let write = (version != Version(0)).then(|| Op::set_data(&path, &data, Version::ANY));
             let ops = [about(old.path(), version), create].into_iter().chain(write);
             let answer = self.client.multi(ops).await;
             match answer {
@@ -97,7 +98,7 @@ impl LockQueue {
                 }
                 Ok(results) => match results.get(1) {
                     Some(znode::OpResult::Created(created)) => {
-                        return Ok(created.stat.czxid);
+                        return Ok((path, created.stat.czxid));
                     }
                     _ => return Err(LockError::unexpected(&self.path)),
                 },
@@ -107,9 +108,9 @@ impl LockQueue {
                 Err(error) => {
                     let failed = |error| self.exchange_error(error);
                     if Resends::needs_check(&error)
-                        && let Some(czxid) = self.find(path).await.map_err(failed)?
+                        && let Some(czxid) = self.find(&path, sent_at).await.map_err(failed)?
                     {
-                        return Ok(czxid);
+                        return Ok((path, czxid));
                     }
                     resends.pause(&self.client, error).await.map_err(failed)?;
                 }
@@ -124,9 +125,13 @@ impl LockQueue {
     }
 
     /// Returns the `czxid` of a new queue node if it exists, after the reply to its create request
-    /// was lost.
-    async fn find(&self, path: &str) -> Result<Option<Zxid>, Error> {
-        Ok(find_own(&self.client, path).await?.map(|stat| stat.czxid))
+    /// was lost. If that request may still be executed, leaves the node to the sweeper.
+    async fn find(&self, path: &str, sent_at: SendMark) -> Result<Option<Zxid>, Error> {
+        let found = find_own(&self.client, path).await?;
+        if found.is_none() && sent_at.may_be_late(&self.client) {
+            Leftover::late(&self.client, path, Reservation::existing(&self.client, path)).sweep();
+        }
+        Ok(found.map(|stat| stat.czxid))
     }
 }
 

@@ -13,7 +13,7 @@ use crate::support::retry::none_without_node;
 /// with their session.
 const NODES_MAX: usize = 16;
 
-/// The names of a candidate's most recent nodes, without their sequence numbers. Each contains a
+/// How the names of a candidate's most recent nodes begin. Each contains most of a
 /// GUID. Clones share the names.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CandidateNodes(Arc<Mutex<VecDeque<String>>>);
@@ -25,7 +25,7 @@ impl CandidateNodes {
         if prefixes.len() == NODES_MAX {
             prefixes.pop_front();
         }
-        prefixes.push_back(node.name().to_owned());
+        prefixes.push_back(node.stem().to_owned());
         node
     }
 

@@ -4,7 +4,7 @@ use std::iter::once;
 use std::mem;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures::FutureExt;
+use znode::__private::{self, Leftover, Ownership, SendMark};
 use znode::{
     Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Parents, Resends, Reservation,
     Version, Zxid,
@@ -32,6 +32,12 @@ pub(crate) struct OwnedNode {
     /// itself probably breaks the connection, so the next call fails after one lost reply.
     is_disruptive: bool,
     was_resent: bool,
+    /// The moment before the newest create request.
+    sent_at: SendMark,
+    /// Keeps the sweeper from the path while this handle wants a node. A claim has its mark instead.
+    ownership: Option<Ownership>,
+    /// Takes back the other operations of a create request that is executed late.
+    undo: Option<__private::Companion>,
 }
 
 /// An operation that accompanies the deletion, and the node that it is about. The operation is left
@@ -91,7 +97,15 @@ impl OwnedNode {
             reservation: Reservation::default(),
             is_disruptive: false,
             was_resent: false,
+            sent_at: SendMark::default(),
+            ownership: None,
+            undo: None,
         }
+    }
+
+    /// Sets the operation that accompanies the deletion of a node which a late request has created.
+    pub(crate) fn set_undo(&mut self, undo: Option<__private::Companion>) {
+        self.undo = undo;
     }
 
     pub(crate) fn path(&self) -> &str {
@@ -155,31 +169,35 @@ impl OwnedNode {
     /// # Cancel safety
     /// As [`enter`](Self::enter).
     pub(crate) async fn enter_with(&mut self, data: &[u8], others: &[Op]) -> Result<bool, Error> {
-        drop(mem::take(&mut self.reservation));
-        self.reservation = Reservation::node(&self.client, &self.path)?;
         let seen = self.client.last_zxid();
-        let data = match &self.whose {
-            PathSharing::Marked(mark) => mark.as_bytes(),
-            PathSharing::Ours | PathSharing::Sessions => data,
-        };
+        self.take_path();
         self.was_resent = false;
-        let mut resends = Resends::new();
+        let (mut resends, mut has_late_twin) = (Resends::new(), false);
         let made = loop {
-            self.state = State::Unknown(seen);
-            let error = match self.create(data, others, seen).await {
+            drop(mem::take(&mut self.reservation));
+            self.reservation = Reservation::node(&self.client, &self.path)?;
+            (self.state, self.sent_at) = (State::Unknown(seen), SendMark::new(&self.client));
+            let error = match self
+                .create(self.whose.mark().map_or(data, str::as_bytes), others, seen)
+                .await
+            {
                 Ok(state) => break Some(state),
-                Err(error) if error.kind() == ErrorKind::NodeExists && is_of_node(&error) => {
-                    break None;
-                }
                 Err(error) => error,
             };
+            let exists = error.kind() == ErrorKind::NodeExists && is_of_node(&error);
             let is_lost = Resends::needs_check(&error);
-            if is_lost {
-                match self.find(seen).await? {
-                    Found::Ours(czxid) => break Some(State::QueuePosition(czxid)),
-                    Found::Others => break None,
-                    Found::Nothing => {}
+            if is_lost || exists && has_late_twin {
+                let found = self.find(seen).await?;
+                if is_lost && !matches!(found, Found::Ours(_)) {
+                    has_late_twin |= self.sweep_if_late(data);
                 }
+                match found {
+                    Found::Ours(czxid) => break Some(State::QueuePosition(czxid)),
+                    Found::Nothing if is_lost => {}
+                    Found::Nothing | Found::Others => break None,
+                }
+            } else if exists {
+                break None;
             } else if error.outcome() == Outcome::Unknown {
                 return Err(error);
             }
@@ -194,6 +212,27 @@ impl OwnedNode {
         self.state = made.unwrap_or(State::Absent);
         self.is_disruptive = false;
         Ok(made.is_some())
+    }
+
+    fn take_path(&mut self) {
+        if self.whose.mark().is_none() && self.ownership.is_none() {
+            self.ownership = Some(Ownership::new(&self.client, &self.path));
+        }
+    }
+
+    /// Tells the sweeper of the newest create request, if that may still be executed. A claim then
+    /// gets a new mark, and any other node is deleted only after this handle has given up its path.
+    fn sweep_if_late(&mut self, data: &[u8]) -> bool {
+        let may_be_late = self.sent_at.may_be_late(&self.client);
+        if may_be_late {
+            let node = Leftover::late(&self.client, &self.path, mem::take(&mut self.reservation));
+            let data = self.whose.mark().map_or(data, str::as_bytes);
+            node.with_data(data).with_companion(self.undo.clone()).sweep();
+            if let PathSharing::Marked(mark) = &mut self.whose {
+                *mark = self.client.guid();
+            }
+        }
+        may_be_late
     }
 
     /// Returns whether the newest call has sent its create request more than once. Then a read that
@@ -237,8 +276,9 @@ impl OwnedNode {
     /// the node was already deleted.
     ///
     /// # Errors
-    /// Returns the client's error if a server refuses the request, or if the session ends. The end
-    /// of the session also deletes the node.
+    /// Returns the client's error if a server refuses the request, or if the session ends. After a
+    /// refusal, the deletion is repeated in the background. The end of the session also deletes the
+    /// node.
     ///
     /// # Cancel safety
     /// If the future is dropped, the deletion continues in the background.
@@ -280,18 +320,7 @@ impl OwnedNode {
             return;
         }
         if let Some(leaving) = self.departure(companion) {
-            let (path, session_id) = (mem::take(&mut self.path), self.client.session_id());
-            drop(self.client.runtime().spawn(async move {
-                match leaving.await {
-                    // The end of the session deletes the node, too.
-                    Err(error) if !error.is_session_over() => {
-                        let what = "cannot delete a node that this client no longer needs; the \
-                                    node stays until the session ends";
-                        tracing::warn!(%session_id, path, %error, "{what}");
-                    }
-                    left => then(left.unwrap_or(false)),
-                }
-            }));
+            drop(self.client.runtime().spawn(async move { then(leaving.await.unwrap_or(false)) }));
         }
     }
 
@@ -302,30 +331,47 @@ impl OwnedNode {
         companion: Companion,
     ) -> Option<impl Future<Output = Result<bool, Error>> + Send + use<>> {
         let state = mem::replace(&mut self.state, State::Absent);
+        self.ownership = None;
         if let State::Absent = state {
             return None;
         }
-        let mark = match &self.whose {
-            PathSharing::Marked(mark) => Some(mark.clone()),
-            PathSharing::Ours | PathSharing::Sessions => None,
-        };
+        let mark = self.whose.mark().map(str::to_owned);
         let is_certain =
             matches!((&self.whose, state), (PathSharing::Ours, State::QueuePosition(_)))
                 && companion.is_none();
         let (client, path) = (self.client.for_background(), self.path.clone());
         // `delete_guaranteed` queues its first request when it is called.
         let deleting = is_certain.then(|| client.delete_guaranteed(&path));
-        let reservation = mem::take(&mut self.reservation);
-        let departure = async move {
-            let Some(deleting) = deleting else {
-                return delete_ours(&client, &path, state, mark.as_deref(), companion).await;
+        let (reservation, sent_at) = (mem::take(&mut self.reservation), self.sent_at);
+        let undo = self.undo.clone();
+        Some(async move {
+            let deleted = match deleting {
+                Some(deleting) => match deleting.await {
+                    Err(error) if error.kind() == ErrorKind::NoNode => Ok(false),
+                    deleted => deleted.map(|()| true),
+                },
+                None => delete_ours(&client, &path, state, mark.as_deref(), companion).await,
             };
-            match deleting.await {
-                Err(error) if error.kind() == ErrorKind::NoNode => Ok(false),
-                deleted => deleted.map(|()| true),
+            let node = match (state, &deleted) {
+                (State::QueuePosition(czxid), Err(_)) => {
+                    Leftover::refused(&client, &path, reservation).with_czxid(czxid)
+                }
+                (State::Unknown(_), Ok(false)) if sent_at.may_be_late(&client) => {
+                    Leftover::late(&client, &path, reservation).with_companion(undo)
+                }
+                (_, Err(_)) => Leftover::late(&client, &path, reservation),
+                (_, Ok(_)) => return deleted,
+            };
+            let node = match (state, &mark) {
+                (State::Unknown(_), Some(mark)) => node.with_data(mark.as_bytes()),
+                _ => node,
+            };
+            match &deleted {
+                Ok(_) => node.sweep(),
+                Err(error) => node.sweep_after(error),
             }
-        };
-        Some(departure.inspect(|deleted| reservation.release(deleted)))
+            deleted
+        })
     }
 
     /// Returns whether this handle certainly has no node.
@@ -356,6 +402,7 @@ impl OwnedNode {
 
     /// Makes the handle own a node that this session has created before.
     pub(crate) fn adopt(&mut self, czxid: Zxid) {
+        self.take_path();
         self.reservation = Reservation::existing(&self.client, &self.path);
         self.state = State::QueuePosition(czxid);
     }
@@ -448,6 +495,15 @@ async fn delete_with(client: &Client, path: &str, other: Option<&Op>) -> Result<
 /// operation.
 fn is_of_node(error: &Error) -> bool {
     error.op_index().unwrap_or(0) == 0
+}
+
+impl PathSharing {
+    fn mark(&self) -> Option<&str> {
+        match self {
+            Self::Marked(mark) => Some(mark),
+            Self::Ours | Self::Sessions => None,
+        }
+    }
 }
 
 impl State {

@@ -10,7 +10,8 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
-use futures::TryFutureExt;
+use futures::future::{TryFutureExt, ready};
+use znode::__private::{Companion, Leftover, SendMark};
 use znode::{
     Client, Created, Error, ErrorKind, Op, OpResult, Outcome, Parents, Path, Reply, Reservation,
     Version, Zxid,
@@ -28,7 +29,7 @@ use crate::support::runtime::Runtime;
 /// handle exists from before the creation of the node until the node is certainly deleted.
 ///
 /// Dropping it never blocks: a background task continues the deletion until the node does not exist
-/// or the session has ended. If the client was detached from its session, the node stays, and a
+/// or the session has ended, also after a refusal. If the client was detached from its session, the node stays, and a
 /// warning is logged. Then the client that resumes the session decides what happens to the node.
 #[derive(Debug)]
 pub(crate) struct QueueNode {
@@ -51,6 +52,11 @@ struct Node {
     client: Client,
     /// The path of the node without its sequence number: `<parent>/_c_<uuid>-<marker>`.
     prefix: String,
+    /// The position in `prefix` of the digits of the GUID that change after a request that may be
+    /// late.
+    variable_at: usize,
+    /// The moment before the newest create request.
+    mark: SendMark,
     /// As which kind of node missing parents are created. `None` if they are not created.
     parents: Option<Parents>,
     state: State,
@@ -107,8 +113,11 @@ impl QueueNode {
         mode: Mode,
         options: &NameOptions,
     ) -> Self {
-        let name = naming.prefix(options, mode, &client.guid());
-        let mut queue_node = Self::absent(client, znode::path::join(parent.as_str(), &name));
+        let guid = client.guid();
+        let prefix = znode::path::join(parent.as_str(), &naming.prefix(options, mode, &guid));
+        let variable_at = prefix.rfind(last_group(&guid)).expect("each layout has the whole GUID");
+        let mut queue_node = Self::absent(client, prefix);
+        queue_node.node.variable_at = variable_at;
         queue_node.node.parents = Some(options.layout.parents());
         queue_node
     }
@@ -131,7 +140,9 @@ impl QueueNode {
         let (client, state) = (client.clone(), State::Absent);
         let node = Node {
             client,
+            variable_at: prefix.len(),
             prefix,
+            mark: SendMark::default(),
             parents: None,
             state,
             reservation: Reservation::default(),
@@ -144,8 +155,9 @@ impl QueueNode {
     /// Deletes the node, and waits until it certainly does not exist any more.
     ///
     /// # Errors
-    /// Returns the client's error if a server refuses the request, or if the session ends. The end
-    /// of the session also deletes the node.
+    /// Returns the client's error if a server refuses the request, or if the session ends. After a
+    /// refusal, the deletion is repeated in the background. The end of the session also deletes the
+    /// node.
     ///
     /// # Cancel safety
     /// If the future is dropped, the deletion continues in the background.
@@ -175,6 +187,11 @@ impl QueueNode {
     /// Returns the name of the node, which is the last component of its path.
     pub(crate) fn name(&self) -> &str {
         name(self.path())
+    }
+
+    /// Returns how the names of all nodes of this handle begin, and those of no other handle.
+    pub(crate) fn stem(&self) -> &str {
+        name(&self.node.prefix[..self.node.variable_at])
     }
 
     /// Returns the path of the parent, whose children are the queue nodes of all contenders.
@@ -233,20 +250,8 @@ impl Drop for QueueNode {
         if let Some(mut rest) = self.node.take_for_cleanup() {
             drop(self.runtime().spawn(async move {
                 let (path, session_id) = (rest.prefix.clone(), rest.client.session_id());
-                match rest.removed().await {
-                    Err(error) if !error.is_session_over() => tracing::warn!(
-                        %session_id,
-                        path,
-                        %error,
-                        "cannot delete this client's node in a queue; other clients may wait for \
-                         this node until the session ends"
-                    ),
-                    // The end of the session deletes the node, too.
-                    removal => {
-                        let what = "this client has left a queue";
-                        tracing::debug!(%session_id, path, ?removal, "{what}");
-                    }
-                }
+                let removal = rest.removed().await;
+                tracing::debug!(%session_id, path, ?removal, "this client has left a queue");
             }));
         }
     }
@@ -283,9 +288,31 @@ impl Node {
                     let client = &self.client;
                     client.retry_idempotent_write(|| client.sync("/")).await?;
                 }
+                Err(error) => {
+                    self.give_up(&error);
+                    return Err(error);
+                }
                 removed => return removed,
             }
         }
+    }
+
+    /// Leaves the node to the sweeper, because a server has refused a request with this error.
+    fn give_up(&mut self, error: &Error) {
+        let (client, reservation) = (&self.client, mem::take(&mut self.reservation));
+        let node = match mem::replace(&mut self.state, State::Absent) {
+            State::Absent => return,
+            _ if error.is_session_over() => return,
+            State::Creating(_) | State::Unknown => {
+                Leftover::late(client, &self.prefix, reservation).sequential()
+            }
+            State::QueuePosition { path, .. }
+            | State::Leaving { path, .. }
+            | State::Lingering { path, .. } => Leftover::refused(client, &path, reservation),
+        };
+        let removal = self.tombstone.as_ref().and_then(Tombstone::removal);
+        let companion = removal.map(|op| Companion::new(move |_| ready(Some(op.clone()))));
+        node.with_companion(companion).sweep_after(error);
     }
 
     async fn remove(&mut self) -> Result<Removal, Error> {
@@ -347,7 +374,7 @@ impl Node {
         missing: Removal,
     ) -> Option<Result<Removal, Error>> {
         let end = match answered {
-            Ok(()) => Ok(Removal::Removed),
+            Ok(()) => Removal::Removed,
             Err(error) if error.op_index() == Some(1) => {
                 tracing::warn!(
                     session_id = %self.client.session_id(),
@@ -363,12 +390,11 @@ impl Node {
                 }
                 return None;
             }
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(missing),
-            Err(error) => Err(error),
+            Err(error) if error.kind() == ErrorKind::NoNode => missing,
+            Err(error) => return Some(Err(error)),
         };
-        mem::take(&mut self.reservation).release(&end);
-        self.state = State::Absent;
-        Some(end)
+        (self.state, self.reservation) = (State::Absent, Reservation::default());
+        Some(Ok(end))
     }
 
     /// Moves the node out of this handle, for a background task that completes its deletion.
@@ -399,7 +425,18 @@ impl Node {
         let (prefix, tombstone) = (mem::take(&mut self.prefix), self.tombstone.take());
         let (client, parents) = (self.client.for_background(), self.parents);
         let reservation = mem::take(&mut self.reservation);
-        Some(Self { client, prefix, parents, state, reservation, tombstone, second_list: None })
+        let (variable_at, mark, second_list) = (self.variable_at, self.mark, None);
+        Some(Self {
+            client,
+            prefix,
+            variable_at,
+            mark,
+            parents,
+            state,
+            reservation,
+            tombstone,
+            second_list,
+        })
     }
 
     fn parent(&self) -> &str {
@@ -414,4 +451,9 @@ impl Node {
 /// Returns the last component of a path.
 fn name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
+}
+
+/// Returns the twelve digits at the end of a GUID, which all layouts write in the same way.
+fn last_group(guid: &str) -> &str {
+    guid.rsplit('-').next().unwrap_or(guid)
 }

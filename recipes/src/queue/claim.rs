@@ -1,9 +1,10 @@
 //! Claims items: only the client that has the claim to an item delivers it.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use znode::__private::Companion;
 use znode::{Client, CreateMode, Error, ErrorKind, Op, Outcome, Parents, Stat, Version};
 
 use super::backlog::{Candidate, Delay};
@@ -213,6 +214,7 @@ impl UndeliveredClaim {
                 [Op::create(&path, "", CreateMode::Persistent), Op::delete(path, Version::ANY)]
             });
             let ops: Vec<Op> = ops.collect();
+            self.node.set_undo(self.counts.then(|| undo_late_attempt(&item)));
             // The client sends the read after the claim, so it returns the claimed item.
             let read = async { client.get_data(&item).await };
             let error = match tokio::join!(self.node.enter_with(b"", &ops), read) {
@@ -309,4 +311,16 @@ async fn undo_attempt(client: &Client, claim: &OwnedNode, item: &str) -> Result<
         }
         _ => Ok(()),
     }
+}
+
+/// Returns what raises the version of an item when the sweeper deletes a late claim to it.
+fn undo_late_attempt(item: &str) -> Companion {
+    let item: Arc<str> = item.into();
+    Companion::new(move |client| {
+        let item = Arc::clone(&item);
+        async move {
+            let (data, stat) = client.retry_idempotent(|| client.get_data(&item)).await.ok()?;
+            Some(Op::set_data(&*item, data, stat.version))
+        }
+    })
 }

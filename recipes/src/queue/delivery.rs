@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use znode::__private::SendMark;
 use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version};
 
 use super::consumer::Consumer;
@@ -218,9 +219,12 @@ impl Delivery {
         let removed =
             [&*self.node.path, self.claim.path()].map(|path| Op::delete(path, Version::ANY));
         let ops: Vec<Op> = removed.into_iter().chain(operations.iter().cloned()).collect();
-        let (mut attempt, mut refused) = (1, Pauses::new());
-        loop {
-            self.check_item().await?;
+        let (mut attempt, mut refused, mut late) = (1, Pauses::new(), None);
+        let error = loop {
+            if let Err(error) = self.check_item().await {
+                break error;
+            }
+            let sent_at = SendMark::new(client);
             let failed = match client.multi(ops.iter().cloned()).await {
                 Ok(results) => {
                     self.claim.forget();
@@ -241,14 +245,24 @@ impl Delivery {
                         self.claim.forget();
                         return Ok(Vec::new());
                     }
-                    Ok(false) if attempt == ATTEMPTS_MAX => return Err(self.failed(failed)),
-                    Ok(false) => attempt += 1,
-                    Err(error) => return Err(self.failed(error).but_unknown()),
+                    Ok(false) if attempt == ATTEMPTS_MAX => break self.failed(failed),
+                    Ok(false) => {
+                        attempt += 1;
+                        late = sent_at.may_be_late(client).then_some(failed).or(late);
+                    }
+                    Err(error) => break self.failed(error).but_unknown(),
                 },
-                ErrorKind::NoNode if is_of_removal => return Err(self.lost()),
-                _ => return Err(self.failed(failed)),
+                ErrorKind::NoNode if is_of_removal => break self.lost(),
+                _ => break self.failed(failed),
             }
-        }
+        };
+        // The item can be removed only once, so an attempt that succeeds makes a late one fail. But
+        // a failure proves nothing: the late attempt may have caused it, or may still come.
+        Err(match late {
+            Some(_) if error.is_session_over() => error.but_unknown(),
+            Some(lost) => self.failed(lost),
+            None => error,
+        })
     }
 
     /// Puts the item back into the queue, because it could not be processed. No client takes the

@@ -169,7 +169,8 @@ impl Coordinator {
                         return Ok(());
                     }
                     losses += 1;
-                    if losses == LOSSES_MAX {
+                    // Nothing would keep a late request from proposing the transaction again.
+                    if losses == LOSSES_MAX || coordinator.may_be_late() {
                         return Err(failed(error));
                     }
                 }

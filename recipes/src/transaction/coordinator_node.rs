@@ -3,6 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use znode::__private::{Leftover, SendMark};
 use znode::{Client, Error, ErrorKind, Op, Reservation, Version};
 
 use crate::node::read_after_sync::find_own;
@@ -24,6 +25,8 @@ pub(super) struct CoordinatorNode {
     /// Whether the coordinator's node was already deleted, or never created.
     is_empty: AtomicBool,
     reservation: Reservation,
+    /// A moment before the request that creates the node.
+    created_after: SendMark,
 }
 
 impl CoordinatorNode {
@@ -42,7 +45,8 @@ impl CoordinatorNode {
         let path = znode::path::join(transaction, &format!("{COORDINATOR}-{}", client.guid()));
         let (client, is_empty) = (client.clone(), AtomicBool::new(false));
         let reservation = Reservation::node(&client, &path)?;
-        Ok(Self { client, path, is_proven: false, is_empty, reservation })
+        let created_after = SendMark::new(&client);
+        Ok(Self { client, path, is_proven: false, is_empty, reservation, created_after })
     }
 
     /// Records that the parent node is a transaction. The caller must have read the parent after it
@@ -59,6 +63,11 @@ impl CoordinatorNode {
     /// earlier requests.
     pub(super) async fn is_taken(&self) -> Result<bool, Error> {
         find_own(&self.client, &self.path).await.map(|found| found.is_some())
+    }
+
+    /// Returns whether a request that creates the node, and has lost its reply, may be executed late.
+    pub(super) fn may_be_late(&self) -> bool {
+        self.created_after.may_be_late(&self.client)
     }
 
     /// Records that the coordinator's node does not exist, because the server has refused to create
@@ -85,6 +94,7 @@ impl Drop for CoordinatorNode {
         }
         let (client, path) = (self.client.for_background(), std::mem::take(&mut self.path));
         let (is_proven, reservation) = (self.is_proven, std::mem::take(&mut self.reservation));
+        let created_after = self.created_after;
         drop(self.client.runtime().spawn(async move {
             let left = match client.retry_idempotent_write(|| find_own(&client, &path)).await {
                 Ok(Some(_)) if is_proven => leave(&client, &path).await,
@@ -92,13 +102,13 @@ impl Drop for CoordinatorNode {
                     .retry_idempotent_write(|| client.delete(&path, Version::ANY))
                     .await
                     .map(drop),
+                Ok(None) if created_after.may_be_late(&client) => {
+                    return Leftover::late(&client, &path, reservation).sweep();
+                }
                 found => found.map(drop),
             };
-            reservation.release(&left);
-            if let Err(error) = left {
-                let session_id = client.session_id();
-                let what = "cannot delete the node of a transaction's coordinator";
-                tracing::debug!(%session_id, path, %error, "{what}");
+            if let Some(error) = left.err().filter(|error| error.kind() != ErrorKind::NoNode) {
+                Leftover::refused(&client, &path, reservation).sweep_after(&error);
             }
         }));
     }

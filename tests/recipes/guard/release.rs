@@ -277,7 +277,7 @@ async fn releasing_a_guard_with_an_unreadable_node_ends_its_task() {
     fixture.nothing_left().await;
 }
 
-/// The node blocks other clients until the session ends, so the operator must be informed.
+/// The node blocks other clients while the refusal lasts, so the operator must be informed.
 #[tokio::test]
 async fn lock_node_that_the_client_may_not_delete_causes_a_warning() {
     let fixture = Fixture::start().await;

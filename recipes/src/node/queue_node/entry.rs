@@ -1,16 +1,18 @@
 //! Creates a queue node, finds it again after a lost reply, and lists the other contenders.
 
 use std::iter::successors;
+use std::mem;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::{FutureExt, OptionFuture, join, join_all};
+use znode::__private::{Leftover, SendMark};
 use znode::refusals::ErrorClass;
 use znode::{
     ChildNames, Client, CreateMode, Created, Error, ErrorKind, Outcome, Parents, Path, Reply,
     Resends, Reservation,
 };
 
-use super::{Node, QueueNode, State, name};
+use super::{Node, QueueNode, State, last_group, name};
 use crate::node::exhaustion;
 use crate::node::read_after_sync::{find_own, read_after_sync};
 use crate::support::retry::none_without_node;
@@ -109,6 +111,9 @@ impl QueueNode {
                 if matches!(node.state, State::QueuePosition { .. }) {
                     return self.siblings().await;
                 }
+                // The sweeper may have taken the reservation.
+                drop(mem::take(&mut node.reservation));
+                node.reservation = Reservation::sequential(&node.client, &node.prefix, 1)?;
             }
             resends.pause(&node.client, error).await?;
         }
@@ -127,6 +132,7 @@ impl QueueNode {
 impl Node {
     fn create(&mut self, data: &[u8]) {
         let mode = CreateMode::EphemeralSequential;
+        self.mark = SendMark::new(&self.client);
         self.state = State::Creating(self.client.create(&self.prefix, data, mode));
     }
 
@@ -159,6 +165,7 @@ impl Node {
     }
 
     /// Finds out whether a create request without a reply was executed, and records the result.
+    /// If it may still be executed, the sweeper gets its name, and the next request gets another one.
     pub(super) async fn find(&mut self) -> Result<(), Error> {
         if !matches!(self.state, State::Unknown) {
             return Ok(());
@@ -175,6 +182,14 @@ impl Node {
             }
         }
         self.state = State::Absent;
+        if self.mark.may_be_late(client) {
+            Leftover::late(client, &self.prefix, mem::take(&mut self.reservation))
+                .sequential()
+                .sweep();
+            let guid = client.guid();
+            let digits = last_group(&guid);
+            self.prefix.replace_range(self.variable_at..self.variable_at + digits.len(), digits);
+        }
         Ok(())
     }
 }

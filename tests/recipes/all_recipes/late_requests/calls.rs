@@ -1,0 +1,169 @@
+//! Single calls whose writes are late.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use tokio::time::sleep;
+use znode::{CreateMode, Op, Outcome, Parents, Version};
+use znode_recipes::{Counter, Group, Queue};
+use znode_testing::TestingCluster;
+
+use super::{Addresses, CLEANUP_MAX, Ensemble, Relayed, has_no_ephemeral};
+
+async fn start() -> (Relayed, TestingCluster) {
+    let (ensemble, cluster) = Ensemble::ours().await;
+    let run = ensemble.connect(Addresses::Balancer).await;
+    run.client.ensure_path("/a", Parents::Persistent).await.unwrap();
+    (run, cluster)
+}
+
+async fn children(run: &Relayed, path: &str) -> Vec<String> {
+    run.observer.sync("/").await.unwrap();
+    run.observer.get_children(path).await.unwrap()
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_puts_happen_once_wherever_the_server_freezes() {
+    let (run, _cluster) = start().await;
+    Queue::new(&run.client, "/a/queue").put("first").await.unwrap();
+    let mut items = 1;
+    for answered in [0, 1, 7] {
+        let queue = Queue::new(&run.client, "/a/queue");
+        sleep(Duration::from_secs(1)).await; // virtual: the previous witness is deleted
+        run.relay.freeze_after(answered);
+        try_join_all((0..50).map(|_| queue.put("x"))).await.unwrap();
+        assert!(run.thaw().await);
+        items += 50;
+        assert_eq!(children(&run, "/a/queue").await.len(), items);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn addition_to_an_existing_counter_happens_once() {
+    let (run, _cluster) = start().await;
+    Counter::<i64>::new(&run.observer, "/a/n").add(5).await.unwrap();
+    let counter = Counter::<i64>::new(&run.client, "/a/n");
+    for sum in [6, 7] {
+        run.relay.freeze_after(0);
+        assert_eq!(counter.add(1).await.unwrap(), sum);
+        run.thaw().await;
+    }
+    run.observer.sync("/").await.unwrap();
+    assert_eq!(Counter::<i64>::new(&run.observer, "/a/n").get().await.unwrap(), 7);
+}
+
+#[tokio::test(start_paused = true)]
+async fn fence_of_a_proven_transaction_stays_for_five_minutes() {
+    let (run, _cluster) = start().await;
+    run.relay.freeze_after(0);
+    let mail = Op::create("/mail-", "x", CreateMode::PersistentSequential);
+    run.client.multi_proven([mail], "/a").await.unwrap();
+    sleep(Duration::from_secs(290)).await; // virtual: the clock is paused
+    assert!(run.thaw().await);
+    assert_eq!(run.nodes().await.len(), 1);
+    assert_eq!(children(&run, "/a").await.len(), 1);
+    sleep(Duration::from_secs(10) + CLEANUP_MAX).await; // virtual: the clock is paused
+    assert_eq!(children(&run, "/a").await.len(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn fence_does_not_keep_its_session_open() {
+    let (run, _cluster) = start().await;
+    run.relay.freeze_after(0);
+    run.client.multi_proven([], "/a").await.unwrap();
+    let Relayed { client, observer, .. } = run;
+    drop(client);
+    sleep(Duration::from_secs(1)).await; // virtual: the clock is paused
+    assert!(observer.get_children("/a").await.unwrap().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_protected_node_is_deleted() {
+    use CreateMode::{Ephemeral, EphemeralSequential, Persistent, PersistentSequential};
+    let (run, _cluster) = start().await;
+    for mode in [Ephemeral, EphemeralSequential, Persistent, PersistentSequential] {
+        run.relay.freeze_after(0);
+        let created = run.client.create_protected("/a/b-", "", mode).await.unwrap();
+        assert!(run.thaw().await);
+        sleep(CLEANUP_MAX).await; // virtual: the clock is paused
+        assert_eq!(children(&run, "/a").await, [znode::path::name(&created.path)]);
+        run.observer.delete(&created.path, Version::ANY).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn create_that_may_be_late_has_an_unknown_outcome() {
+    let (run, _cluster) = start().await;
+    let (client, mode) = (&run.client, CreateMode::Ephemeral);
+    let seen = client.last_zxid();
+    run.relay.freeze_after(0);
+    let proven = client.create_proven("/a/b", "", mode).await;
+    let found = client.find_protected("/a/b", mode, seen).await;
+    assert_eq!(
+        [proven.unwrap_err().outcome(), found.unwrap_err().outcome()],
+        [Outcome::Unknown; 2]
+    );
+    assert!(run.thaw().await);
+    assert_eq!(children(&run, "/a").await, ["b"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn conditional_writes_happen_once() {
+    let (run, _cluster) = start().await;
+    let read = run.client.exists("/a").await.unwrap().unwrap();
+    run.relay.freeze_after(0);
+    run.client.set_data_proven("/a", "x", &read).await.unwrap();
+    run.thaw().await;
+    run.client.retry_idempotent_write(|| run.client.multi([Op::check("/a", 1)])).await.unwrap();
+    run.relay.freeze_after(0);
+    let append = async |tx: znode::TransactionContext| {
+        tx.set("/a", [&tx.get("/a").await?.unwrap()[..], b"y"].concat());
+        Ok::<_, znode::Error>(())
+    };
+    run.client.transact(append).await.unwrap();
+    assert!(run.thaw().await);
+    assert_eq!(run.nodes().await, ["/a = [120, 121]"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_claim_neither_keeps_its_item_nor_counts_as_an_attempt() {
+    let (run, _cluster) = start().await;
+    let rival = Queue::new(&run.observer, "/a/queue");
+    rival.put("x").await.unwrap();
+    run.relay.freeze_after(0);
+    let delivery = Queue::new(&run.client, "/a/queue").take().await.unwrap();
+    delivery.nack_after(Duration::ZERO).await.unwrap();
+    assert!(run.thaw().await);
+    let delivery = rival.take_timeout(CLEANUP_MAX).await.unwrap();
+    assert_eq!(delivery.map(|it| it.attempts()), Some(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn member_that_has_joined_again_keeps_its_node() {
+    let (run, _cluster) = start().await;
+    let group = Group::new(&run.client, "/a");
+    run.relay.freeze_after(0);
+    group.join("one", "x").await.unwrap().leave().await.unwrap();
+    let member = group.join("one", "x").await.unwrap();
+    run.observer.sync("/").await.unwrap();
+    let before = run.observer.exists("/a/one").await.unwrap().unwrap();
+    sleep(4 * CLEANUP_MAX).await; // virtual: the clock is paused
+    assert_eq!(run.observer.exists("/a/one").await.unwrap(), Some(before));
+    member.leave().await.unwrap();
+    assert!(run.thaw().await);
+    assert_eq!(run.wrong_nodes(CLEANUP_MAX, has_no_ephemeral).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn withdrawn_node_of_a_supervisor_does_not_return() {
+    let (ensemble, _cluster) = Ensemble::ours().await;
+    let (run, supervisor) = ensemble.supervise(Addresses::Balancer).await;
+    run.relay.freeze_after(0);
+    let node = supervisor.ephemeral("/a", "x").unwrap();
+    let exists = |nodes: &[String]| !has_no_ephemeral(nodes);
+    assert_eq!(run.wrong_nodes(4 * CLEANUP_MAX, exists).await, None);
+    drop(node);
+    assert_eq!(run.wrong_nodes(CLEANUP_MAX, has_no_ephemeral).await, None);
+    assert!(run.thaw().await);
+    assert_eq!(run.wrong_nodes(CLEANUP_MAX, has_no_ephemeral).await, None);
+}
