@@ -110,6 +110,10 @@ impl Begun<'_> {
         let waited = self.program.now() - self.at;
         match error.kind() {
             ErrorKind::ConnectionLoss => self.was_disconnected(),
+            ErrorKind::NoAuth => error.path().is_some_and(|path| {
+                let node = self.program.absolute(path);
+                run.facts.forbids_deletions(znode::path::parent(&node).unwrap(), self.at)
+            }),
             ErrorKind::Overloaded => run.swarm.is_throttled,
             ErrorKind::Timeout => {
                 habits.request_deadline.is_some_and(|limit| waited >= limit)

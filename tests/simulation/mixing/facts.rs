@@ -21,6 +21,8 @@ pub(super) struct Facts {
     history: Mutex<Arc<History>>,
     /// The nodes that the [operator](super::operator) has tried to delete.
     deleted: Mutex<Vec<String>>,
+    /// The node below which the operator has forbidden deletions, and until when.
+    prohibition: Mutex<Option<(String, Duration)>>,
 }
 
 /// The newest committed state of the ensemble.
@@ -34,8 +36,8 @@ impl Facts {
     pub(super) fn new(world: World) -> Self {
         let (era, restored) = world.era();
         let history = Mutex::new(Arc::new(History::new(restored)));
-        let facts =
-            Self { world, era, committed: Mutex::default(), history, deleted: Mutex::default() };
+        let (committed, deleted, prohibition) = Default::default();
+        let facts = Self { world, era, committed, history, deleted, prohibition };
         // Starts the recording.
         facts.history();
         facts
@@ -52,6 +54,16 @@ impl Facts {
     /// Notes that the operator is about to delete these nodes.
     pub(super) fn note_deletions(&self, paths: &[String]) {
         locked(&self.deleted).extend_from_slice(paths);
+    }
+
+    /// Notes that the children of `parent` may not be deleted, until the time `end`.
+    pub(super) fn note_prohibition(&self, parent: &str, end: Duration) {
+        *locked(&self.prohibition) = Some((parent.to_owned(), end));
+    }
+
+    /// Returns whether the children of `parent` could not be deleted at `time` or later.
+    pub(super) fn forbids_deletions(&self, parent: &str, time: Duration) -> bool {
+        locked(&self.prohibition).as_ref().is_some_and(|(path, end)| path == parent && *end >= time)
     }
 
     /// Returns all writes that were committed during the run.
@@ -83,7 +95,9 @@ impl Facts {
 
     /// Returns whether no fault was injected so far, so that each request is answered at once.
     pub(super) fn is_calm(&self) -> bool {
-        !self.any(|_, fault| *fault != Fault::MendAll) && locked(&self.deleted).is_empty()
+        !self.any(|_, fault| *fault != Fault::MendAll)
+            && locked(&self.deleted).is_empty()
+            && locked(&self.prohibition).is_none()
     }
 
     /// Returns by how much the wall clocks of the servers may differ, or may have been changed.

@@ -8,7 +8,7 @@
 //! |---|---|
 //! | [`swarm`] | what a seed draws |
 //! | [`program`] | a program with a supervisor, which uses its recipes concurrently |
-//! | [`operator`] | an operator who deletes several nodes of a lock together |
+//! | [`operator`] | an operator who deletes several nodes of a lock together, or forbids deletions |
 //! | [`calls`], [`handles`] | how a program cancels calls, keeps handles, and waits for them to converge |
 //! | [`past`] | nodes that were made in advance, nested recipes, and reaped containers |
 //! | [`errors`], [`excuses`] | the causes that errors need, and the exceptions that the manual makes |
@@ -174,7 +174,10 @@ async fn judge(world: World, swarm: Swarm) -> (u64, BTreeSet<Excuse>) {
     let programs = programs.map(|number| world.spawn(program::run(runs.clone(), number)));
     let programs: Vec<_> = programs.collect();
     if swarm.has_operator {
-        drop(world.spawn(operator::run(runs.clone())));
+        drop(world.spawn(operator::delete_neighbours(runs.clone())));
+    }
+    if swarm.forbids_deletions {
+        drop(world.spawn(operator::forbid_deletions(runs.clone())));
     }
     let uses = try_join_all(programs).await.unwrap().into_iter().sum();
     let mut excused = BTreeSet::new();

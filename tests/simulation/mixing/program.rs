@@ -9,6 +9,7 @@ use futures::FutureExt;
 use tokio::time::{sleep, timeout};
 use znode::{Client, ConnectOptions, Parents, Supervisor, Zxid};
 use znode_recipes::{Layout, LockOptions};
+use znode_testing::NodeView;
 
 use super::facts::Committed;
 use super::handles::Handles;
@@ -16,7 +17,7 @@ use super::history::History;
 use super::swarm::{Chroot, Habits, Recipe};
 use super::{
     CALLS_END, POLL, ROOT, Run, Runs, WORK_ENDS, barriers, commits, counters, leaders, locked,
-    locks, past, progress, queues, registrations, rooted, settings, transactions, watches,
+    locks, past, progress, queues, registrations, rooted, settings, transactions, views, watches,
 };
 use crate::SECOND;
 
@@ -188,7 +189,10 @@ impl Program {
         loop {
             let (session, mut left) = (self.client().session_id(), Vec::new());
             for server in world.cluster().ids().into_iter().map(|id| world.cluster().server(id)) {
-                left.extend(server.ephemerals().await.remove(&session).unwrap_or_default());
+                for path in server.ephemerals().await.remove(&session).unwrap_or_default() {
+                    let node = server.node(&path).await.unwrap();
+                    left.extend((!self.may_stay(&node)).then_some(path));
+                }
                 let watches = server.watches().await.into_iter();
                 let watches = watches.filter(|watch| watch.session == session);
                 left.extend(watches.map(|watch| format!("a watch on {}", watch.path)));
@@ -198,6 +202,15 @@ impl Program {
             assert!(world.elapsed() - since < CLEANUP_MAX, "a program has left behind {name}");
             sleep(POLL).await; // virtual: the clock is paused
         }
+    }
+
+    /// Returns whether a node is a witness that blocks no client, and that the manual lets stay: a
+    /// fence against late requests, or one whose deletion was refused.
+    fn may_stay(&self, node: &NodeView) -> bool {
+        let parent = znode::path::parent(&node.path).unwrap();
+        node.path.ends_with("witness")
+            && (views::text(node).starts_with("fence")
+                || self.run.facts.forbids_deletions(parent, Duration::ZERO))
     }
 
     /// Returns the client of the present session.

@@ -116,6 +116,8 @@ pub(super) struct Swarm {
     pub(super) has_outages: bool,
     /// Whether an operator deletes neighbours in the queues of locks.
     pub(super) has_operator: bool,
+    /// Whether an operator forbids deletions below the parents of locks and members for some time.
+    pub(super) forbids_deletions: bool,
     pub(super) recipes: Vec<Recipe>,
     pub(super) programs: Vec<Habits>,
     pub(super) has_kazoo_layout: bool,
@@ -210,10 +212,11 @@ impl Swarm {
         for habits in programs.iter_mut().filter(|_| tick == APACHE_TICK) {
             habits.session_timeout *= 2;
         }
+        let has_restores = random.once_in(8);
         Self {
             tick,
             servers: *random.pick(&[1, 3]),
-            faults: faults(random, count),
+            faults: faults(random, count, has_restores),
             has_outages: random.once_in(2),
             // The pauses after throttled requests are longer than a rush.
             is_throttled: has_only_locks && !recipes.contains(&Recipe::Rush) && random.once_in(2),
@@ -244,6 +247,8 @@ impl Swarm {
             has_witness: random.once_in(2),
             edits_once_in: *random.pick(&[1, 3, 6]),
             has_operator: random.once_in(3),
+            // A restore could bring the prohibition back.
+            forbids_deletions: !has_restores && random.once_in(4),
         }
     }
 
@@ -299,7 +304,7 @@ fn view(random: &mut Random, times: u64) -> View {
     View { is_private: random.once_in(times), is_compressed: random.once_in(2 * times) }
 }
 
-fn faults(random: &mut Random, clients: usize) -> Faults {
+fn faults(random: &mut Random, clients: usize, has_restores: bool) -> Faults {
     /// The probability of each kind as "once in", and the method that adds it.
     type Kind = (u64, fn(Faults, Duration) -> Faults);
     let kinds: [Kind; 7] = [
@@ -309,13 +314,14 @@ fn faults(random: &mut Random, clients: usize) -> Faults {
         (3, |faults, every| faults.with_deletions(ROOT, every)),
         (6, |faults, every| faults.with_wiped_servers(2 * every)),
         (6, |faults, every| faults.with_member_changes(2 * every)),
-        (8, |faults, every| faults.with_restores(4 * every)),
+        (3, Faults::with_late_requests),
     ];
     let mut faults = Faults::random().until(FAULTS_END).clients(clients).every(1_000 * FAULTS_END);
     if !random.once_in(4) {
         faults = faults.without_expiry();
     }
-    for (times, add) in kinds {
+    let restores: Kind = (1, |faults, every| faults.with_restores(4 * every));
+    for (times, add) in kinds.into_iter().chain(has_restores.then_some(restores)) {
         if random.once_in(times) {
             faults = add(faults, Duration::from_millis(*random.pick(&[500, 1_000, 2_000])));
         }
