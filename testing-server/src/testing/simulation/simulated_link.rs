@@ -384,7 +384,8 @@ impl Greeting {
     fn push_bytes(&mut self, bytes: &[u8]) -> Option<SessionId> {
         let len = bytes.len().min(Self::LEN - self.0.len());
         self.0.extend_from_slice(&bytes[..len]);
-        if len == 0 || self.0.len() < Self::LEN {
+        // The reply to a four-letter word is text. The length of a frame begins with a zero.
+        if len == 0 || self.0.len() < Self::LEN || self.0[0] != 0 {
             return None;
         }
         let id = self.0[12..].try_into().ok().map(|id| SessionId(i64::from_be_bytes(id)));
@@ -473,5 +474,6 @@ mod tests {
         assert_eq!(at.and_then(|at| told[at]), Some(SessionId(0x102)));
         assert_eq!((at, told.iter().flatten().count()), (Some(19), 1));
         assert_eq!(Greeting::default().push_bytes(&[0; 40]), None);
+        assert_eq!(Greeting::default().push_bytes(b"Zookeeper version: 3.9.6"), None);
     }
 }
