@@ -24,6 +24,8 @@
 //! - Futures are lazy and `Send`: nothing happens before they are polled. Futures that acquire
 //!   locks or leaderships are also `'static`; the others borrow their recipe. Dropping a future at
 //!   any await leaves no node, watch or waiter behind, even if its request is still under way.
+//! - A future that is not polled keeps at most what it has asked for: its lock, its permits or its
+//!   item. As with tokio's types, it blocks nothing else.
 //! - A handle from `new` works in one session, and one from `supervised` in all sessions of a
 //!   supervisor. No write that may have happened is repeated in another session, and no node of
 //!   another session is mistaken for a node of this client.

@@ -7,6 +7,7 @@ use znode::{Client, Supervisor};
 use super::entrance::{Entrance, members};
 use super::inside::Inside;
 use crate::error::RecipeError;
+use crate::support::in_task::in_task;
 use crate::support::per_session::{PerSession, SessionState};
 
 /// A barrier at which members wait for each other before and after each step of their work. No
@@ -122,7 +123,9 @@ impl DoubleBarrier {
     /// # Cancel safety
     /// If the future is dropped, the member's node is deleted in the background.
     pub async fn enter(&self) -> Result<Inside, RecipeError> {
-        self.0.wait(Entrance::enter).await
+        // The other members wait until the last one has counted them.
+        let runtime = self.0.settings().client.runtime();
+        self.0.wait(|entrance| in_task(runtime, entrance.enter())).await
     }
 
     /// Waits for at most `limit` until enough members are present, and enters the barrier with
@@ -144,7 +147,8 @@ impl DoubleBarrier {
         let runtime = self.0.settings().client.runtime();
         let begun = runtime.now();
         let entered = self.0.wait_until(begun.checked_add(limit), |entrance| {
-            entrance.enter_timeout(limit.saturating_sub(runtime.now() - begun), limit)
+            let left = limit.saturating_sub(runtime.now() - begun);
+            in_task(runtime, entrance.enter_timeout(left, limit))
         });
         Ok(entered.await?.flatten())
     }

@@ -10,6 +10,7 @@ use znode::{ErrorKind, Version, Zxid};
 use super::entrance::{Entrance, READY, members, name};
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
+use crate::support::in_task::in_task;
 use crate::support::recipe_span::RecipeSpan;
 
 /// A member that is inside a [`DoubleBarrier`](crate::DoubleBarrier). Dropping this value deletes
@@ -103,7 +104,10 @@ impl Inside {
     /// # Cancel safety
     /// If the future is dropped, the member still leaves, in the background.
     pub async fn leave(self) -> Result<(), RecipeError> {
-        RecipeSpan::begin("leave", &self.barrier.path).run(pin!(self.leave_together())).await
+        // The other members wait for the deletion of this member's node.
+        let barrier = Arc::clone(&self.barrier);
+        let leaving = async { in_task(barrier.client.runtime(), self.leave_together()).await };
+        RecipeSpan::begin("leave", &barrier.path).run(pin!(leaving)).await
     }
 
     async fn leave_together(mut self) -> Result<(), RecipeError> {

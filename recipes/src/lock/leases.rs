@@ -23,6 +23,7 @@ use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::read_after_sync::{find_own, read_after_sync};
 use crate::node::sequence::Naming;
+use crate::support::in_task::in_task;
 use crate::support::retry::races;
 use crate::support::uninterrupted::Uninterrupted;
 
@@ -95,17 +96,38 @@ impl Leases {
     /// Acquires `count` leases together, or none. Returns `None` if they are not free and `wait`
     /// does not allow the request to wait.
     ///
+    /// All clients wait for the mutex, so a task holds it. The guards are made in the caller's own
+    /// poll, which may come much later.
+    pub(super) async fn acquire(
+        self: Arc<Self>,
+        count: u32,
+        wait: Wait,
+    ) -> Result<Option<Vec<Guard>>, LockError> {
+        let (client, leases) = (&self.queue.client, Arc::clone(&self));
+        let creating = async move { leases.create(count, wait).await };
+        let Some(nodes) = in_task(client.runtime(), creating).await? else { return Ok(None) };
+        if let Some(lease) = nodes.first().filter(|_| self.options.strict) {
+            // All leases share the deadline of their session, so one renewal is enough.
+            let renewed = renew(client, lease.path()).await;
+            renewed.map_err(|error| LockError::guarded(&self.semaphore, error))?;
+        }
+        self.queue.check_session().await?;
+        Ok(Some(nodes.into_iter().map(|lease| self.guard(lease)).collect()))
+    }
+
+    /// Waits until `count` leases are free, and creates their nodes.
+    ///
     /// Only the request at the head of the queue reads the leases; all others wait behind it. A
     /// request for one lease stays at the head until a lease is free, since no smaller request
     /// could be granted before. A request for several leases leaves the queue if some leases are
     /// free, but too few, so that smaller requests can have them. It joins the queue again when
     /// enough leases are free, or after [`CHANGES_MAX`] changes. Meanwhile it holds a second mutex,
     /// for which all other requests for several leases wait, so that these keep their order.
-    pub(super) async fn acquire(
+    async fn create(
         self: &Arc<Self>,
         count: u32,
         wait: Wait,
-    ) -> Result<Option<Vec<Guard>>, LockError> {
+    ) -> Result<Option<Vec<QueueNode>>, LockError> {
         let mut steps_aside = 0;
         let mut first_of_several = None;
         loop {
@@ -314,20 +336,12 @@ impl Leases {
         self: &Arc<Self>,
         head: Guard,
         count: u32,
-    ) -> Result<Option<Vec<Guard>>, LockError> {
+    ) -> Result<Option<Vec<QueueNode>>, LockError> {
         let (runtime, leases) = (head.runtime(), Arc::clone(self));
         let (head, held_lock) = head.disarm();
         drop(held_lock);
-        // The first poll sends the transaction, so other clients do not depend on later polls.
         let making = async move { leases.make(head, count).await };
-        let made = Uninterrupted::new(&runtime, making).await?;
-        if let Some(lease) = made.iter().flatten().next().filter(|_| self.options.strict) {
-            // All leases share the deadline of their session, so one renewal is enough.
-            let renewed = renew(&self.queue.client, lease.path()).await;
-            renewed.map_err(|error| LockError::guarded(&self.semaphore, error))?;
-        }
-        self.queue.check_session().await?;
-        Ok(made.map(|leases| leases.into_iter().map(|lease| self.guard(lease)).collect()))
+        Uninterrupted::new(&runtime, making).await
     }
 
     async fn make(&self, head: QueueNode, count: u32) -> Result<Option<Vec<QueueNode>>, LockError> {

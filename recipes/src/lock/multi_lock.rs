@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{Either, FutureExt, select, select_all};
+use futures::future::{Either, FutureExt, join_all, select, select_all};
 use futures::stream::{FuturesUnordered, StreamExt};
 
 use super::acquire::LockQueue;
@@ -383,7 +383,7 @@ impl MultiGuard {
         Ok(GuardedClient::of_several(validities, checks, first.lock_path(), grace))
     }
 
-    /// Releases all locks in reverse order, one after the other.
+    /// Releases all locks in reverse order. The requests are sent together.
     ///
     /// # Errors
     /// The error of [`Guard::release`] for the first lock that cannot be released. The other locks
@@ -392,11 +392,7 @@ impl MultiGuard {
     /// # Cancel safety
     /// If the future is dropped, the remaining locks are released in the background.
     pub async fn release(mut self) -> Result<(), LockError> {
-        let mut released = Ok(());
-        while let Some(guard) = self.guards.0.pop() {
-            released = released.and(guard.release().await);
-        }
-        released
+        join_all(self.guards.0.drain(..).rev().map(Guard::release)).await.into_iter().collect()
     }
 }
 

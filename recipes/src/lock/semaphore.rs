@@ -35,6 +35,9 @@ use crate::support::recipe_span::RecipeSpan;
 /// free. A request for more permits than the present limit blocks no other request.
 /// (Curator acquires several permits one by one, and blocks all other requests meanwhile.)
 ///
+/// A request goes on while its future is not polled. It then keeps the permits that it is granted,
+/// and blocks no other permits.
+///
 /// Each permit is a [`Guard`]: it has a token, reports its loss, and allows guarded writes. Several
 /// permits can be held at the same time. So a token does not show that its holder is the only one.
 /// It only shows which permits were granted earlier: they have lower tokens.

@@ -2,6 +2,7 @@
 //! tasks can wait for.
 
 pub(crate) mod catch_up;
+pub(crate) mod in_task;
 pub(crate) mod interruption;
 pub(crate) mod observed;
 pub(crate) mod per_session;
