@@ -10,7 +10,7 @@ use znode_recipes::{
     Layout, LeaderLatch, LeaderSelector, LockOptions, Mutex, ReadWriteLock, Semaphore,
 };
 
-use crate::Others;
+use crate::{LOCAL_QUEUE, Others};
 
 /// The connection to the referee.
 struct RefereeConnection {
@@ -53,8 +53,9 @@ pub(crate) async fn contend(
     let options = LockOptions::new().layout(layout);
     let mut connection = RefereeConnection::to(&referee).await;
     match (others, recipe) {
-        (_, "mutex") => {
+        (_, "mutex" | LOCAL_QUEUE) => {
             let mutex = Mutex::new(&client, path).with_options(options);
+            let mutex = if recipe == LOCAL_QUEUE { mutex.with_local_queue() } else { mutex };
             loop {
                 let guard = mutex.lock().await.unwrap();
                 connection.turn("alone", guard.token()).await;

@@ -23,6 +23,12 @@ use referee::Referee;
 /// The number of contenders of each implementation for each recipe.
 const CONTENDERS: usize = 2;
 
+/// The recipe of our contenders that have a local queue. The others use their plain mutex beside it.
+const LOCAL_QUEUE: &str = "local-queue";
+
+/// The number of our contenders that share one local queue: more than it has nodes.
+const CALLERS: usize = 6;
+
 /// The time between two faults.
 const FAULT_INTERVAL: Duration = Duration::from_millis(700);
 
@@ -48,6 +54,7 @@ fn start(others: Others, connect: &str, recipe: &str, path: &str, referee: &str)
             command
         }
     };
+    let recipe = if recipe == LOCAL_QUEUE { "mutex" } else { recipe };
     command.args([connect, recipe, path, referee]);
     command.stdin(Stdio::piped()).kill_on_drop(true).spawn().unwrap()
 }
@@ -76,8 +83,15 @@ async fn contend_with(others: Others, recipes: &[&'static str]) {
     for i in 0..CONTENDERS * recipes.len() {
         let client = soon(cluster.connect()).await.unwrap();
         let recipe = recipes[i % recipes.len()];
-        let contending = contend(client, others, recipe, path.clone(), referee.address());
-        ours.push(spawn(contending));
+        for _ in 0..if recipe == LOCAL_QUEUE { CALLERS } else { 1 } {
+            ours.push(spawn(contend(
+                client.clone(),
+                others,
+                recipe,
+                path.clone(),
+                referee.address(),
+            )));
+        }
     }
     // The Java virtual machine starts slowly.
     let contenders = processes.len() + ours.len();
@@ -120,6 +134,12 @@ async fn our_mutex_and_curators_mutex_are_never_held_at_the_same_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Curator"]
+async fn our_local_queues_and_curators_mutex_take_turns() {
+    contend_with(Others::Curator, &[LOCAL_QUEUE]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Curator"]
 async fn our_read_write_lock_and_curators_read_write_lock_exclude_each_other() {
     contend_with(Others::Curator, &["write", "read"]).await;
 }
@@ -140,6 +160,12 @@ async fn our_latch_and_curators_latch_elect_one_leader_at_a_time() {
 #[ignore = "needs kazoo"]
 async fn our_mutex_and_kazoos_lock_are_never_held_at_the_same_time() {
     contend_with(Others::Kazoo, &["mutex"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kazoo"]
+async fn our_local_queues_and_kazoos_lock_take_turns() {
+    contend_with(Others::Kazoo, &[LOCAL_QUEUE, "mutex"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,6 +5,7 @@ mod exchange;
 mod ignored;
 mod leases;
 mod limit;
+mod local_queue;
 mod multi_lock;
 mod mutex;
 mod patience;

@@ -16,7 +16,7 @@ use crate::node::sequence::Naming;
 use crate::support::per_session::PerSession;
 
 /// A distributed exclusive lock at a path of the ensemble. It is fair: clients get the lock in the
-/// order in which they have requested it.
+/// order in which they have requested it, unless they have a [local queue](Self::with_local_queue).
 ///
 /// It is compatible with Curator's `InterProcessMutex`. Each contender is an ephemeral sequential
 /// node `_c_<uuid>-lock-<number>` below the path, and missing parents are created as containers. So
@@ -84,13 +84,14 @@ use crate::support::per_session::PerSession;
 #[derive(Debug, Clone)]
 pub struct Mutex {
     pub(super) queue: PerSession<LockQueue>,
+    has_local_queue: bool,
 }
 
 impl Mutex {
     /// Returns the lock at `path`. An invalid path is reported by the first request for the lock.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
         let queue = LockQueue::new(client, path.into(), Naming::LOCK, Mode::Exclusive);
-        Self { queue: PerSession::new(queue) }
+        Self { queue: PerSession::new(queue), has_local_queue: false }
     }
 
     /// Returns the lock at `path`, for all sessions of a supervisor. A service can keep this handle.
@@ -100,13 +101,14 @@ impl Mutex {
     /// [`try_lock`](Self::try_lock), wait for a session for at most one session timeout, and then
     /// fail with the client's `Timeout`. A guard ends with its session.
     pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
-        Self { queue: Self::new(&supervisor.client(), path).queue.supervised(supervisor) }
+        let plain = Self::new(&supervisor.client(), path);
+        Self { queue: plain.queue.supervised(supervisor), ..plain }
     }
 
     /// Sets the options of the lock.
     #[must_use]
     pub fn with_options(self, options: LockOptions) -> Self {
-        Self { queue: self.queue.with(|queue| queue.options = options) }
+        Self { queue: self.queue.with(|queue| queue.options = options), ..self }
     }
 
     /// Sets a lock-delay: how long the next holder should wait if this holder dies without
@@ -139,7 +141,46 @@ impl Mutex {
     /// ```
     #[must_use]
     pub fn with_lock_delay(self, delay: Duration) -> Self {
-        Self { queue: self.queue.with(|queue| queue.lock_delay = Some(delay)) }
+        Self { queue: self.queue.with(|queue| queue.lock_delay = Some(delay)), ..self }
+    }
+
+    /// Lets the calls of one session wait in this process, where they share a few nodes. Choose it
+    /// if many tasks wait for one lock at the same time, above all with a time limit.
+    ///
+    /// The calls of [`lock`](Self::lock) and [`lock_within`](Self::lock_within) form one local queue,
+    /// also through different handles, if these have the same session, chroot, path, default access
+    /// control list, options and lock-delay. It keeps up to four nodes in the queue of the lock, and
+    /// never more than it has callers. When one of them has the lock, the oldest caller takes it.
+    /// So a grant costs about five requests with any number of callers, and a caller that gives up
+    /// costs none while four others wait. Each guard still has its own node and token, and other
+    /// clients of the lock need not know of the option.
+    ///
+    /// The lock is then no longer granted in the order of all requests:
+    ///
+    /// - Beyond four callers each, sessions take turns, however many callers they have. Beside many
+    ///   callers without this option, a local queue gets a small share of the grants.
+    /// - If the oldest caller is not polled for 100 ms after the grant, a later one can take the
+    ///   lock. The oldest caller keeps its place. But a caller that has taken the lock keeps it,
+    ///   also during the round trips for a strict guard or a lock-delay.
+    /// - [`try_lock`](Self::try_lock), [`queue`](Self::queue), a limit of zero and a
+    ///   [`MultiLock`](crate::MultiLock) create their own nodes, and so pass the callers that have
+    ///   none yet. [`participants`](Self::participants) lists only nodes.
+    ///
+    /// If the servers refuse a node, the newest caller gets the error. When a caller gives up or is
+    /// dropped, a node that is no longer needed is deleted in the background.
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
+    /// use std::time::Duration;
+    ///
+    /// // In each of hundreds of request handlers:
+    /// let stock = znode_recipes::Mutex::new(&client, "/locks/stock").with_local_queue();
+    /// stock.lock_within(Duration::from_millis(100)).await?.release().await
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_local_queue(self) -> Self {
+        Self { has_local_queue: true, ..self }
     }
 
     /// Returns the path of the lock.
@@ -163,8 +204,12 @@ impl Mutex {
     /// background, even if the node is still being created (kazoo#732, CURATOR-79). The contenders
     /// behind it keep their places, and only the next contender is notified.
     pub fn lock(&self) -> impl Future<Output = Result<Guard, LockError>> + Send + use<> {
-        let queue = self.queue.clone();
-        async move { request(&queue, Wait::UntilAcquired, acquire).await.map(granted) }
+        let mutex = self.clone();
+        async move {
+            request(&mutex.queue, Wait::UntilAcquired, |it, wait| mutex.acquire(it, wait))
+                .await
+                .map(granted)
+        }
     }
 
     /// Acquires the lock if no other client holds it or waits for it. Otherwise returns `None`, and
@@ -186,8 +231,8 @@ impl Mutex {
     pub fn try_lock(
         &self,
     ) -> impl Future<Output = Result<Option<Guard>, LockError>> + Send + use<> {
-        let queue = self.queue.clone();
-        async move { request(&queue, Wait::Never, acquire).await }
+        let mutex = self.clone();
+        async move { request(&mutex.queue, Wait::Never, |it, wait| mutex.acquire(it, wait)).await }
     }
 
     /// Waits for the lock, and fails if other clients still have it after `limit`.
@@ -208,8 +253,8 @@ impl Mutex {
         &self,
         limit: Duration,
     ) -> impl Future<Output = Result<Guard, LockError>> + Send + use<> {
-        let queue = self.queue.clone();
-        async move { within(&queue, limit, acquire).await }
+        let mutex = self.clone();
+        async move { within(&mutex.queue, limit, |it, wait| mutex.acquire(it, wait)).await }
     }
 
     /// Waits for the lock for at most `limit`. Returns `None` if it was not acquired by then.
@@ -297,8 +342,11 @@ impl Mutex {
             None => Ok(false),
         }
     }
-}
 
-async fn acquire(queue: Arc<LockQueue>, wait: Wait) -> Result<Option<Guard>, LockError> {
-    queue.acquire_with(wait).await
+    async fn acquire(&self, queue: Arc<LockQueue>, wait: Wait) -> Result<Option<Guard>, LockError> {
+        match self.has_local_queue && wait != Wait::Never {
+            true => queue.acquire_in_local_queue(wait).await,
+            false => queue.acquire_with(wait).await,
+        }
+    }
 }

@@ -1,0 +1,290 @@
+//! A mutex with a local queue: its order, its costs, and callers that give up or are not polled.
+
+use std::cell::RefCell;
+use std::time::Duration;
+
+use futures::future::{join_all, try_join_all};
+use futures::{FutureExt, StreamExt, stream};
+use tokio::time::{sleep, timeout};
+use znode::{Acl, Client, ConnectOptions, ErrorKind, Perms, Supervisor, Version};
+use znode_recipes::{Guard, LockError, LockErrorKind, LockOptions, Mutex};
+use znode_testing::{Fault, Simulation, World};
+use znode_tests::support::{in_time, is_pending};
+
+const LOCK: &str = "/lock";
+const MILLISECOND: Duration = Duration::from_millis(1);
+const ROUND_TRIP: Duration = Duration::from_millis(20);
+
+/// Runs a test with client 0, which is one [`ROUND_TRIP`] from the servers, and client 1.
+fn simulate(test: impl AsyncFn(World, Client, Client)) {
+    let test = &test;
+    Simulation::new(1).without_sockets().run(|world| async move {
+        let (ours, theirs) = (world.connect().await.unwrap(), world.connect().await.unwrap());
+        theirs.ensure_path(LOCK, znode::Parents::Persistent).await.unwrap();
+        world.apply(Fault::SlowLink(0, ROUND_TRIP / 2)).await;
+        test(world, ours, theirs).await;
+    });
+}
+
+fn local(client: &Client) -> Mutex {
+    Mutex::new(client, LOCK).with_local_queue()
+}
+
+/// Returns a request that was polled once.
+fn parked(mutex: &Mutex) -> impl Future<Output = Result<Guard, LockError>> + Unpin + use<> {
+    let mut request = mutex.lock().boxed();
+    assert!(is_pending(&mut request));
+    request
+}
+
+/// Returns the paths of the lock's nodes, once the work in the background has ended.
+async fn nodes(client: &Client) -> Vec<String> {
+    sleep(20 * ROUND_TRIP).await; // virtual: the clock is paused
+    Mutex::new(client, LOCK).participants().await.unwrap()
+}
+
+#[test]
+fn callers_are_granted_in_their_order_each_with_its_own_token() {
+    simulate(async |_, ours, theirs| {
+        let grants = RefCell::new(Vec::new());
+        let call = async |number| {
+            let guard = local(&ours).lock().await?;
+            grants.borrow_mut().push((number, guard.token()));
+            guard.release().await
+        };
+        try_join_all((0..20).map(call)).await.unwrap();
+        let grants = grants.into_inner();
+        assert!(grants.is_sorted_by(|one, next| one.0 < next.0 && one.1 < next.1), "{grants:?}");
+        assert_eq!(nodes(&theirs).await.len(), 0);
+    });
+}
+
+#[test]
+fn nodes_follow_the_number_of_callers_up_to_four() {
+    simulate(async |world, ours, theirs| {
+        let _held = Mutex::new(&theirs, LOCK).lock().await.unwrap();
+        let mut callers: Vec<_> = (0..50).map(|_| parked(&local(&ours))).collect();
+        let (before, requests) = (nodes(&theirs).await, world.requests(0));
+        assert_eq!(before.len(), 5);
+        callers.drain(..46);
+        assert_eq!(nodes(&theirs).await, before);
+        assert_eq!(world.requests(0), requests, "callers that give up cost nothing");
+        while callers.pop().is_some() {
+            assert_eq!(nodes(&theirs).await, before[..=callers.len()]);
+        }
+    });
+}
+
+#[test]
+fn handles_with_other_settings_share_no_nodes() {
+    simulate(async |_, ours, theirs| {
+        let _held = Mutex::new(&theirs, LOCK).lock().await.unwrap();
+        let readable = ours.with_default_acl(vec![Acl::read_only()]);
+        let handles = [
+            local(&ours),
+            local(&ours.with_deadline(ROUND_TRIP)),
+            local(&readable),
+            Mutex::new(&ours.with_chroot(LOCK).unwrap(), "/").with_local_queue(),
+            local(&ours).with_options(LockOptions::new().data("name")),
+            local(&ours).with_lock_delay(ROUND_TRIP),
+        ];
+        let _callers: Vec<_> = handles.iter().cycle().take(60).map(parked).collect();
+        assert_eq!(nodes(&theirs).await.len(), 1 + 5 * 4);
+    });
+}
+
+#[test]
+fn overloaded_lock_changes_hands_with_few_requests() {
+    simulate(async |world, ours, _| {
+        let (end, requests) = (world.elapsed() + 50 * ROUND_TRIP, world.requests(0));
+        let work = async |_| {
+            let mut grants = 0;
+            while world.elapsed() < end {
+                let acquired = in_time(local(&ours).lock_within(5 * ROUND_TRIP)).await;
+                if let Some(guard) = acquired.unwrap() {
+                    guard.release().await.unwrap();
+                    grants += 1;
+                }
+            }
+            grants
+        };
+        let grants: u64 = join_all((0..200).map(work)).await.into_iter().sum();
+        let requests = world.requests(0) - requests;
+        assert!(grants >= 20 && requests <= 6 * grants, "{grants} grants, {requests} requests");
+    });
+}
+
+#[test]
+fn free_lock_is_granted_with_any_limit_in_one_round_trip() {
+    simulate(async |world, ours, _| {
+        for limit in [Duration::ZERO, Duration::from_nanos(1), MILLISECOND, Duration::MAX] {
+            for callers in [1, 9] {
+                let began = world.elapsed();
+                let mut calls: Vec<_> =
+                    (0..callers).map(|_| local(&ours).lock_within(limit).boxed()).collect();
+                calls.iter_mut().for_each(|call| assert!(is_pending(call)));
+                let guard = calls.remove(0).await.unwrap();
+                assert!(world.elapsed() - began < 2 * ROUND_TRIP, "{limit:?}");
+                drop((guard, calls));
+                assert_eq!(nodes(&ours).await.len(), 0);
+            }
+        }
+    });
+}
+
+#[test]
+fn held_lock_fails_each_timed_caller_and_leaves_no_node() {
+    simulate(async |world, ours, theirs| {
+        let _held = Mutex::new(&theirs, LOCK).lock().await.unwrap();
+        let began = world.elapsed();
+        for failed in join_all((0..9).map(|_| local(&ours).lock_within(MILLISECOND))).await {
+            assert_eq!(failed.unwrap_err().kind(), LockErrorKind::Timeout);
+        }
+        assert!(world.elapsed() - began < 6 * ROUND_TRIP);
+        assert_eq!(nodes(&theirs).await.len(), 1);
+    });
+}
+
+/// Each node waits only for nodes whose callers are giving up.
+#[test]
+fn sessions_with_one_impatient_caller_each_do_not_leave_the_lock_free() {
+    simulate(async |world, _, _| {
+        let mut clients = Vec::new();
+        for number in 2..12 {
+            clients.push(world.connect().await.unwrap());
+            world.apply(Fault::SlowLink(number, ROUND_TRIP / 2)).await;
+        }
+        let call = async |number: u32| {
+            sleep(number * ROUND_TRIP / 2).await; // virtual: the clock is paused
+            let mutex = local(&clients[number as usize % clients.len()]);
+            in_time(mutex.lock_within(MILLISECOND)).await.unwrap().is_some()
+        };
+        assert!(join_all((0..80).map(call)).await[30..60].contains(&true));
+    });
+}
+
+#[test]
+fn loop_over_a_buffered_stream_can_take_the_lock_itself() {
+    simulate(async |_, ours, _| {
+        let once = async |_| drop(local(&ours).lock().await.unwrap());
+        let rounds = stream::iter(0..20).map(once).buffered(8).then(|()| once(0)).count();
+        assert_eq!(timeout(500 * ROUND_TRIP, rounds).await, Ok(20));
+    });
+}
+
+#[test]
+fn parked_callers_delay_the_others_once_and_keep_their_places() {
+    simulate(async |world, ours, _| {
+        let mut callers: Vec<_> = (0..100).map(|_| parked(&local(&ours))).collect();
+        let began = world.elapsed();
+        local(&ours).lock().await.unwrap().release().await.unwrap();
+        let guard = local(&ours).lock().await.unwrap();
+        assert!(world.elapsed() - began < 10 * ROUND_TRIP);
+        let mut newest = parked(&local(&ours));
+        assert!(is_pending(&mut callers[0]));
+        drop(guard);
+        sleep(4 * ROUND_TRIP).await; // virtual: the clock is paused
+        assert!(is_pending(&mut newest));
+        drop(callers.remove(0).now_or_never().unwrap().unwrap());
+    });
+}
+
+#[test]
+fn untaken_node_that_an_operator_has_deleted_grants_nothing() {
+    simulate(async |_, ours, theirs| {
+        let _parked = parked(&local(&ours));
+        let untaken = nodes(&theirs).await.remove(0);
+        let waiting = parked(&Mutex::new(&theirs, LOCK));
+        theirs.delete(&untaken, Version::ANY).await.unwrap();
+        let _held = waiting.await.unwrap();
+        assert_eq!(nodes(&theirs).await.len(), 2);
+        assert!(in_time(local(&ours).lock_within(9 * ROUND_TRIP)).await.unwrap().is_none());
+    });
+}
+
+#[test]
+fn untaken_node_leaves_the_record_of_a_dead_holder() {
+    simulate(async |world, ours, theirs| {
+        let dead = local(&theirs).with_lock_delay(ROUND_TRIP).lock().await.unwrap();
+        world.apply(Fault::Expire(1)).await;
+        let mutex = local(&ours).with_lock_delay(ROUND_TRIP);
+        let caller = parked(&mutex);
+        assert_eq!(nodes(&ours).await.len(), 1);
+        drop(caller);
+        let guard = mutex.lock().await.unwrap();
+        assert_eq!(guard.unclean_death().unwrap().holder().token(), dead.token());
+    });
+}
+
+#[test]
+fn strict_guard_of_a_node_that_has_waited_has_a_deadline() {
+    simulate(async |_, ours, _| {
+        let caller = parked(&local(&ours).with_options(LockOptions::new().strict()));
+        sleep(3 * ours.session_timeout()).await; // virtual: the clock is paused
+        assert!(caller.await.unwrap().run(sleep(ROUND_TRIP)).await.is_ok());
+    });
+}
+
+#[test]
+fn end_of_the_session_reaches_each_caller() {
+    simulate(async |world, ours, _| {
+        // The first node is granted, but not taken.
+        let callers: Vec<_> = (0..50).map(|_| parked(&local(&ours))).collect();
+        assert_eq!(nodes(&ours).await.len(), 4);
+        world.apply(Fault::Expire(0)).await;
+        znode_tests::support::state_is(&ours, znode::State::Expired).await;
+        for ended in join_all(callers).await {
+            assert!(ended.unwrap_err().is_session_over());
+        }
+    });
+}
+
+#[test]
+fn supervised_callers_go_on_in_the_next_session() {
+    simulate(async |world, _, theirs| {
+        let options = world.linked(ConnectOptions::new());
+        let supervisor = Supervisor::connect(options, &world.cluster().connect_string()).await;
+        let mutex = Mutex::supervised(&supervisor.unwrap(), LOCK).with_local_queue();
+        let held = Mutex::new(&theirs, LOCK).lock().await.unwrap();
+        let callers = try_join_all((0..9).map(async |_| mutex.lock().await?.release().await));
+        let expire = async {
+            let before = nodes(&theirs).await;
+            world.apply(Fault::Expire(2)).await;
+            assert!(!nodes(&theirs).await.contains(&before[1]));
+            held.release().await
+        };
+        tokio::try_join!(callers, expire).unwrap();
+    });
+}
+
+#[test]
+fn refusal_reaches_each_caller_and_is_not_remembered() {
+    simulate(async |_, ours, theirs| {
+        let acl = |perms| [Acl::new(perms, "world", "anyone").unwrap()];
+        let allow = |perms| theirs.set_acl(LOCK, &acl(perms), Version::ANY);
+        allow(Perms::READ | Perms::ADMIN).await.unwrap();
+        let _parked = parked(&local(&ours));
+        for refused in join_all((0..9).map(|_| local(&ours).lock())).await {
+            assert_eq!(refused.unwrap_err().client_error().unwrap().kind(), ErrorKind::NoAuth);
+        }
+        allow(Perms::ALL).await.unwrap();
+        local(&ours).lock().await.unwrap().release().await.unwrap();
+        let invalid = Mutex::new(&ours, "lock").with_local_queue().lock().await;
+        assert_eq!(invalid.unwrap_err().kind(), LockErrorKind::InvalidPath);
+    });
+}
+
+#[test]
+fn end_of_the_runtime_reaches_each_caller() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let (_server, _held, callers) = runtime.block_on(async {
+        let server = znode_testing::TestingServer::start().await.unwrap();
+        let mutex = local(&server.connect().await.unwrap());
+        let held = mutex.lock().await.unwrap();
+        (server, held, (0..9).map(|_| parked(&mutex)).collect::<Vec<_>>())
+    });
+    drop(runtime);
+    for ended in futures::executor::block_on(join_all(callers)) {
+        assert!(ended.unwrap_err().is_session_over());
+    }
+}
