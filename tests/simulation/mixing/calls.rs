@@ -1,8 +1,8 @@
-//! How a program waits: it may cancel a call at any await, and keeps long-lived handles for some
-//! time, or until they agree with the servers in the end.
+//! How a program waits: it may park or cancel a call at any await, and keeps long-lived handles
+//! for some time, or until they agree with the servers in the end.
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -16,6 +16,9 @@ use super::facts::Committed;
 use super::program::Program;
 use super::{CALLS_END, POLL, WORK_ENDS};
 use crate::SECOND;
+
+/// The longest time for which a call is not polled.
+const PARKED_MAX: Duration = Duration::from_secs(1);
 
 /// What a program knows about a change that it has asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -42,20 +45,32 @@ pub(super) struct Stay<'a> {
 }
 
 impl Program {
-    /// Awaits a call, or drops it at one of its first awaits and returns `None`.
+    /// Awaits a call. May park it at one of its first awaits, or drop it and return `None`.
     pub(super) async fn call<T>(&self, call: impl Future<Output = T>) -> Option<T> {
-        if !self.sometimes(self.habits.cancels) {
-            return Some(call.await);
+        let mut call = pin!(call);
+        if self.sometimes(self.habits.parks && !self.is_ending()) {
+            if let Some(output) = self.begin_polling(call.as_mut()).await {
+                return Some(output);
+            }
+            self.run.world.random_pause(PARKED_MAX).await;
         }
-        let (mut call, mut polls) = (pin!(call), self.below(7));
-        // The call is dropped after it was woken, so its reply may have arrived.
+        match self.sometimes(self.habits.cancels) {
+            true => self.begin_polling(call).await,
+            false => Some(call.await),
+        }
+    }
+
+    /// Polls a call a few times, and returns its result if that was enough.
+    async fn begin_polling<T>(&self, mut call: Pin<&mut impl Future<Output = T>>) -> Option<T> {
+        let mut polls = self.below(7);
+        // The polls may end after the call was woken, so its reply may have arrived.
         poll_fn(|cx| match polls.checked_sub(1) {
             None => Poll::Ready(None),
             Some(left) => {
                 polls = left;
                 let polled = call.as_mut().poll(cx).map(Some);
-                let is_dropped_now = polled.is_pending() && left == 0 && self.below(2) == 0;
-                if is_dropped_now { Poll::Ready(None) } else { polled }
+                let ends_now = polled.is_pending() && left == 0 && self.below(2) == 0;
+                if ends_now { Poll::Ready(None) } else { polled }
             }
         })
         .await

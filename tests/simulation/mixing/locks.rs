@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::join_all;
 use znode::Zxid;
 use znode_recipes::{
     Guard, LockError, Mode, MultiLock, Mutex, ReadGuard, ReadWriteLock, Semaphore, Upgrade,
@@ -12,6 +13,7 @@ use znode_recipes::{
 use znode_tests::support::in_time;
 
 use super::ROOT;
+use super::calls::at_once;
 use super::excuses::Excuse;
 use super::handles::make;
 use super::holders::{Access, Grant, Hold};
@@ -31,15 +33,33 @@ pub(super) struct Endings {
 }
 
 pub(super) async fn mutex(program: &Program) -> Option<()> {
+    let callers = if program.habits.has_local_queue { program.pick(&[1, 2, 6]) } else { 1 };
+    join_all((0..callers).map(|_| use_mutex(program))).await.into_iter().collect()
+}
+
+async fn use_mutex(program: &Program) -> Option<()> {
     let mutex = kept_mutex(program);
     let guard = match program.patience() {
-        None => program.acquire(mutex.lock()).await?,
+        None => program.acquire(behind_parked_request(program, &mutex)).await?,
         Some(Duration::ZERO) => program.lock_call(mutex.try_lock()).await??,
         Some(limit) => program.acquire(in_time(mutex.lock_within(limit))).await??,
     };
     use_guards(program, &[&guard], Kind::Lock).await;
     outlast(program, &guard, mutex.lock()).await;
     release(program, nodes(program, [&guard]), guard.release()).await
+}
+
+/// Waits for the mutex. In a local queue, an older request that is never polled again must not
+/// block this one. A request that needs round trips to make its guard could keep the lock.
+async fn behind_parked_request(program: &Program, mutex: &Mutex) -> Result<Guard, LockError> {
+    let (habits, mut parked) = (&program.habits, Box::pin(mutex.lock()));
+    let may_keep_lock = habits.is_strict || program.run.swarm.has_lock_delay;
+    if program.sometimes(habits.parks && habits.has_local_queue && !may_keep_lock)
+        && let Some(ended) = at_once(&mut parked)
+    {
+        return ended;
+    }
+    mutex.lock().await
 }
 
 pub(super) async fn read_write(program: &Program) -> Option<()> {
@@ -142,9 +162,15 @@ pub(super) fn shared_semaphore(
     make!(program, Semaphore::with_shared_limit | supervised_with_shared_limit(below, limit, seed))
 }
 
+/// Gives a mutex the options of a program.
+pub(super) fn with_habits(program: &Program, mutex: Mutex) -> Mutex {
+    let mutex = mutex.with_options(program.lock_options());
+    if program.habits.has_local_queue { mutex.with_local_queue() } else { mutex }
+}
+
 fn kept_mutex(program: &Program) -> Mutex {
     program.kept(MUTEX, || {
-        let mutex = make!(program, Mutex(MUTEX)).with_options(program.lock_options());
+        let mutex = with_habits(program, make!(program, Mutex(MUTEX)));
         if program.run.swarm.has_lock_delay { mutex.with_lock_delay(SECOND / 2) } else { mutex }
     })
 }

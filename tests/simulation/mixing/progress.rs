@@ -11,7 +11,7 @@ use znode_recipes::{Guard, LockError, LostReason, Mutex, Semaphore};
 use znode_testing::Fault;
 use znode_tests::support::in_time;
 
-use super::locks::{Kind, shared_semaphore, use_guards};
+use super::locks::{Kind, shared_semaphore, use_guards, with_habits};
 use super::program::Program;
 use super::{FAULTS_END, POLL, locked, rooted};
 
@@ -38,7 +38,7 @@ pub(super) async fn rush(program: &Program) -> Option<()> {
     program.until_ending().await;
     let (client, world) = (program.client(), &program.run.world);
     let path = program.path(&format!("/rush-{}", client.guid()));
-    let mutex = Mutex::new(&client, &path).with_options(program.lock_options());
+    let mutex = with_habits(program, Mutex::new(&client, &path));
     let semaphore = Semaphore::new(&client, &path, program.run.swarm.permits);
     let (kind, gap) = (program.below(4), ROUND_TRIP / program.pick(&[2, 3]));
     let call = async |number: u32| {

@@ -149,6 +149,10 @@ pub(super) struct Habits {
     pub(super) idle_max: Duration,
     /// Drops futures at any await.
     pub(super) cancels: bool,
+    /// Leaves futures unpolled for some time, at any await.
+    pub(super) parks: bool,
+    /// Gives its mutexes a local queue, and uses it from several tasks.
+    pub(super) has_local_queue: bool,
     /// Uses the methods that wait for a limited time or not at all.
     pub(super) gives_up: bool,
     /// Drops handles instead of releasing them, and removes items instead of working on them.
@@ -285,6 +289,8 @@ impl Habits {
             work_max: Duration::from_millis(*random.pick(&[0, 300, 1_000, 2_000, 3_000])),
             idle_max: Duration::from_millis(*random.pick(&[500, 2_000])),
             cancels: random.once_in(3),
+            parks: random.once_in(3),
+            has_local_queue: random.once_in(2),
             gives_up: random.once_in(3),
             drops: random.once_in(3),
             asks: random.once_in(2),
