@@ -14,6 +14,7 @@ mod leaving;
 mod listings;
 mod missing_chroot;
 mod owned_nodes;
+mod parked;
 mod permissions;
 mod recovery_log;
 mod refusals;
