@@ -12,9 +12,7 @@ use znode_recipes::{Barrier, CountdownLatch, DoubleBarrier, Inside, RecipeErrorK
 use znode_testing::TestingServer;
 use znode_tests::support::{Task, spawn};
 
-use crate::fixture::{
-    CUTS, Fixture, Wire, dropped_at_every_await, is_pending, reconnect, soon, state_is,
-};
+use crate::fixture::{CUTS, Fixture, Wire, is_pending, reconnect, soon, state_is};
 
 const GATE: &str = "/barriers/gate";
 const DOUBLE: &str = "/barriers/double";
@@ -492,9 +490,16 @@ async fn enter_and_leave_of_a_double_barrier_can_be_dropped_at_every_await() {
     let other = fixture.connect().await;
     let both = async |client: &Client| double(client, 1).enter().await?.leave().await;
     for cut in [None, Some((CUTS[0], OpCode::Create2))] {
-        let clean = async || nothing_left(&fixture, &other).await;
-        let dropped = dropped_at_every_await(&fixture, cut, both, clean).await;
-        assert!(dropped > 2, "nothing was dropped");
+        for requests in 1..100 {
+            let (client, wire) = fixture.connect_wired().await;
+            cut.inspect(|(cut, op)| cut(&wire, *op));
+            let ended = wire.drop_after(requests, both(&client)).await.transpose().unwrap();
+            nothing_left(&fixture, &other).await;
+            if ended.is_some() {
+                assert!(requests > 5, "nothing was dropped");
+                break;
+            }
+        }
     }
 }
 

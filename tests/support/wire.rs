@@ -220,8 +220,7 @@ impl Wire {
 
     /// Returns the number of requests that were forwarded, without pings.
     pub fn requests(&self) -> usize {
-        let counts = self.counts.borrow();
-        counts.requests.values().sum::<usize>() - counts.of(OpCode::Ping)
+        self.counts.borrow().without_pings()
     }
 
     /// Returns the number of forwarded requests of an operation.
@@ -243,6 +242,16 @@ impl Wire {
     #[track_caller]
     pub fn until(&self, op: OpCode, count: usize) -> impl Future<Output = ()> {
         self.until_counted(move |counts| counts.of(op) >= count)
+    }
+
+    /// Awaits a call, but drops it and returns `None` once this number of requests has been
+    /// forwarded. That also reaches the awaits of a call that works in a task.
+    pub async fn drop_after<F: Future>(&self, requests: usize, call: F) -> Option<F::Output> {
+        tokio::select! {
+            biased;
+            output = call => Some(output),
+            () = self.until_counted(|counts| counts.without_pings() >= requests) => None,
+        }
     }
 
     /// Waits until the client has tried to connect this number of times.
@@ -279,6 +288,10 @@ impl Wire {
 }
 
 impl Counts {
+    fn without_pings(&self) -> usize {
+        self.requests.values().sum::<usize>() - self.of(OpCode::Ping)
+    }
+
     /// Returns the number of forwarded requests of an operation.
     fn of(&self, op: OpCode) -> usize {
         self.requests.get(&op.code()).copied().unwrap_or_default()

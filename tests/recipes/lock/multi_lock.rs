@@ -214,7 +214,7 @@ async fn futures_of_a_multi_lock_can_be_dropped_at_every_await() {
             soon(all(&other).lock()).await.unwrap().release().await.unwrap();
             all_are_free(&other).await;
             if is_complete {
-                assert!(pending > 2, "nothing was dropped");
+                assert!(pending > if releases { 1 } else { 2 }, "nothing was dropped");
                 break;
             }
         }

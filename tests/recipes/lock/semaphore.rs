@@ -11,7 +11,7 @@ use znode::{Client, CreateMode, Version};
 use znode_recipes::{Guard, LockErrorKind, LostReason, Mutex, Permits, Semaphore};
 use znode_testing::{ClusterSpec, Simulation, TestingServer};
 
-use crate::fixture::{Fixture, delete, drop_at, is_pending, reconnect, soon};
+use crate::fixture::{Fixture, delete, is_pending, reconnect, soon};
 use znode_tests::support::{Task, Wire, in_time, size, spawn};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -476,13 +476,14 @@ async fn dropping_a_request_for_a_permit_leaves_no_lease_node() {
             let count = if is_held { 2 } else { 1 };
             let wanted = semaphore(&client, 3).acquire_many(count);
             // The other client releases its permits while this one waits.
+            let watched = wire.clone();
             let release = spawn(async move {
                 if is_held {
-                    wire.until(OpCode::GetChildren2, 1).await;
+                    watched.until(OpCode::GetChildren2, 1).await;
                 }
                 held.release().await
             });
-            let output = soon(drop_at(pending, wanted)).await;
+            let output = wire.drop_after(pending, wanted).await;
             let is_complete = output.is_some();
             drop(output.transpose().unwrap());
             release.abort();
