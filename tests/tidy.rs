@@ -32,6 +32,7 @@ const PURE: &[&str] = &[
     "recipes/src/node/witness/verdict.rs",
     "recipes/src/cache/mirror",
     "recipes/src/counter/contention.rs",
+    "recipes/src/lock/local_queue/callers.rs",
     "recipes/src/lock/patience.rs",
     "recipes/src/member/member_names.rs",
     "recipes/src/partition/assignment.rs",

@@ -3,10 +3,11 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use futures::TryFutureExt;
 use znode::{Client, ErrorKind, Parents, Version};
 use znode_recipes::{
-    CloseMode, ColdStandby, HotStandby, LeaderLatch, LeaderSelector, LockOptions, MultiLock, Mutex,
-    ReadWriteLock, ReentrantGuard, Semaphore, Shift, Upgrade,
+    CloseMode, ColdStandby, Guard, HotStandby, LeaderLatch, LeaderSelector, LockOptions, MultiLock,
+    Mutex, ReadWriteLock, ReentrantGuard, Semaphore, Shift, Upgrade,
 };
 
 use super::{Begun, MOMENT, finish_with, keep};
@@ -41,6 +42,14 @@ pub(super) async fn strict_mutex(client: Client, path: String) -> Begun {
         lost.await;
         released
     })
+}
+
+pub(super) async fn local_queue(client: Client, path: String) -> Begun {
+    let mutex = Mutex::new(&client, path).with_local_queue();
+    let once = || in_task(&client, mutex.lock_within(GUARD).and_then(Guard::release));
+    tokio::try_join!(once(), once())?;
+    let guard = mutex.lock().await?;
+    finish_with(async { guard.release().await })
 }
 
 pub(super) async fn reentrant_guard(client: Client, path: String) -> Begun {

@@ -1,6 +1,8 @@
 //! Locks and elections whose clients, servers and connections fail at random. There are never two
 //! holders or two leaders.
 
+mod local_queue;
+
 use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex as Std};
 use std::time::Duration;
