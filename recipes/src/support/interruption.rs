@@ -107,12 +107,12 @@ impl<E: SessionError> Interruption<E> {
         Ok(())
     }
 
-    /// Waits for the next session, and then until its server accepts writes. Without this, a
-    /// session that begins at a read-only server would refuse the attempts of all recipes.
+    /// Waits for the next session that accepts writes, if `error` has ended this one.
     async fn next_session(&mut self, error: E) -> Result<(), E> {
-        self.sessions.next_after(error).await?;
+        if !(error.is_session_over() && self.sessions.advance_to_writable().await) {
+            return Err(error);
+        }
         self.forget();
-        self.sessions.client().until_writable().await;
         Ok(())
     }
 

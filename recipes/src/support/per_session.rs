@@ -3,6 +3,7 @@
 //! A call uses the session that is current when it begins, and no write that may have happened is
 //! repeated in another session. A handle without a supervisor has only one state.
 
+use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::stream::{BoxStream, Stream};
@@ -24,16 +25,16 @@ pub(crate) trait SessionState: Send + Sync + 'static {
 }
 
 /// The inside of a recipe's handle. Clones share the state of each session.
-#[derive(Debug)]
 pub(crate) struct PerSession<T> {
     /// With a supervisor, this is only the model for the states, and sends no request.
     first: Arc<T>,
-    supervised: Option<Arc<Supervised<T>>>,
+    /// `None` without a supervisor.
+    states: Option<Arc<States<T>>>,
 }
 
-#[derive(Debug)]
-struct Supervised<T> {
-    supervisor: Supervisor,
+/// The sessions of a supervised handle, and the state for the newest one that a call has used.
+struct States<T> {
+    sessions: Sessions,
     newest: Mutex<Option<Current<T>>>,
 }
 
@@ -43,13 +44,12 @@ type Current<T> = (u64, Arc<T>);
 impl<T: SessionState> PerSession<T> {
     /// Creates a handle for the session of `state` alone.
     pub(crate) fn new(state: T) -> Self {
-        Self { first: Arc::new(state), supervised: None }
+        Self { first: Arc::new(state), states: None }
     }
 
     /// Returns a handle with the same settings for all sessions of `supervisor`, with its view.
     pub(crate) fn supervised(self, supervisor: &Supervisor) -> Self {
-        let supervised = Supervised { supervisor: supervisor.clone(), newest: Mutex::new(None) };
-        Self { supervised: Some(Arc::new(supervised)), ..self }
+        self.in_sessions(Sessions::of_supervisor(supervisor))
     }
 
     /// Changes the settings of this handle, and not those of its clones.
@@ -58,8 +58,8 @@ impl<T: SessionState> PerSession<T> {
         T: Clone,
     {
         change(Arc::make_mut(&mut self.first));
-        match self.supervised.take() {
-            Some(old) => self.supervised(&old.supervisor),
+        match self.states.take() {
+            Some(old) => self.in_sessions(old.sessions.clone()),
             None => self,
         }
     }
@@ -139,31 +139,35 @@ impl<T: SessionState> PerSession<T> {
     }
 
     pub(crate) fn supervisor(&self) -> Option<&Supervisor> {
-        self.supervised.as_ref().map(|supervised| &supervised.supervisor)
+        self.states.as_ref()?.sessions.supervisor()
     }
 
     /// Returns the sessions of this handle, beginning with the present one.
     pub(crate) fn sessions(&self) -> Sessions {
-        match &self.supervised {
-            Some(supervised) => Sessions::of_supervisor(&supervised.supervisor),
+        match &self.states {
+            Some(states) => states.sessions.at_current_session(),
             None => Sessions::of_client(self.first.client()),
         }
     }
 
+    fn in_sessions(self, sessions: Sessions) -> Self {
+        Self { states: Some(Arc::new(States { sessions, newest: Mutex::new(None) })), ..self }
+    }
+
     /// Returns the state for the newest session, which may have ended, or may not be open yet.
     fn present(&self) -> Current<T> {
-        let Some(supervised) = &self.supervised else { return (0, Arc::clone(&self.first)) };
-        let mut newest = supervised.newest.lock().unwrap_or_else(PoisonError::into_inner);
-        let session = supervised.supervisor.session();
-        newest.take_if(|(generation, _)| *generation != session.generation);
-        let begin = || (session.generation, Arc::new(self.first.in_session(&session.client)));
+        let Some(states) = &self.states else { return (0, Arc::clone(&self.first)) };
+        let mut newest = states.newest.lock().unwrap_or_else(PoisonError::into_inner);
+        let session = states.sessions.at_current_session();
+        newest.take_if(|(generation, _)| *generation != session.generation());
+        let begin = || (session.generation(), Arc::new(self.first.in_session(session.client())));
         newest.get_or_insert_with(begin).clone()
     }
 
     /// Returns whether a call has to wait for a session. One with an invalid path fails at once.
     fn lacks_session(&self, state: &T) -> bool {
         let client = state.client();
-        self.supervised.is_some()
+        self.states.is_some()
             && (client.state().is_terminal() || client.session_id() == SessionId::NONE)
             && znode::path::validate(state.path()).is_ok()
     }
@@ -171,29 +175,28 @@ impl<T: SessionState> PerSession<T> {
     /// Waits for an open session, other than that of the generation `ended`. Returns the last
     /// session if there will be none, and `None` at `deadline`.
     async fn opened(&self, ended: Option<u64>, deadline: Option<Instant>) -> Option<Current<T>> {
-        let Some(supervised) = &self.supervised else { return Some(self.present()) };
-        let sessions = self.sessions();
-        let waiting = async {
-            sessions.until_opened().await;
-            let generation = sessions.generation();
-            if ended == Some(generation) || sessions.client().state().is_terminal() {
-                supervised.supervisor.next_session(generation).await;
+        if self.states.is_some() {
+            let sessions = self.sessions();
+            let runtime = sessions.client().runtime().clone();
+            let waiting = sessions.until_open(ended);
+            match deadline {
+                Some(at) => runtime.timeout_at(at, waiting).await.ok()?,
+                None => waiting.await,
             }
-            if ended.is_some() {
-                // A read-only server would refuse the call that begins again.
-                supervised.supervisor.client().until_writable().await;
-            }
-            self.present()
-        };
-        match deadline {
-            Some(at) => sessions.client().runtime().timeout_at(at, waiting).await.ok(),
-            None => Some(waiting.await),
         }
+        Some(self.present())
+    }
+}
+
+/// Shows the path and the sessions. What the state remembers is of no use in a program's log.
+impl<T: SessionState> fmt::Debug for PerSession<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} in {:?}", self.first.path(), self.sessions())
     }
 }
 
 impl<T> Clone for PerSession<T> {
     fn clone(&self) -> Self {
-        Self { first: Arc::clone(&self.first), supervised: self.supervised.clone() }
+        Self { first: Arc::clone(&self.first), states: self.states.clone() }
     }
 }

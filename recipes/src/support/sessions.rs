@@ -1,6 +1,8 @@
 //! The sessions in which a recipe works: only the session of a client, or all sessions of a
 //! supervisor, one after the other.
 
+use std::fmt;
+
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
 use znode::{Client, Error, SessionId, Supervisor};
 
@@ -9,13 +11,13 @@ use crate::error::{LockError, LockErrorKind, RecipeError, RecipeErrorKind};
 
 /// The session in which a recipe works. If there is a supervisor, the recipe can continue in the
 /// next session.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct Sessions {
     client: Client,
     supervised: Option<Supervised>,
 }
 
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 struct Supervised {
     supervisor: Supervisor,
     generation: u64,
@@ -66,13 +68,12 @@ impl Sessions {
     /// Returns the client for a call that only reads. Between two sessions, waits for the next one
     /// for at most one session timeout, and then returns the client whose session has ended.
     pub(crate) async fn reader(&self) -> Client {
-        let Self { client, supervised } = self.at_current_session();
-        let Some(ended) = supervised.filter(|_| client.state().is_terminal()) else {
-            return client;
-        };
-        let next = ended.supervisor.next_session(ended.generation);
-        let next = client.runtime().timeout(client.session_timeout(), next).await;
-        next.ok().flatten().map_or(client, |next| next.client)
+        let mut sessions = self.at_current_session();
+        if sessions.client.state().is_terminal() {
+            let (runtime, limit) = (self.client.runtime(), sessions.client.session_timeout());
+            _ = runtime.timeout(limit, sessions.advance()).await;
+        }
+        sessions.client
     }
 
     pub(crate) fn client(&self) -> &Client {
@@ -89,6 +90,10 @@ impl Sessions {
     pub(crate) fn is_final(&self, error: &impl SessionError) -> bool {
         let is_closed = |it: &Supervised| it.supervisor.state() == znode::State::Closed;
         error.is_session_over() && self.supervised.as_ref().is_some_and(is_closed)
+    }
+
+    pub(crate) fn supervisor(&self) -> Option<&Supervisor> {
+        self.supervised.as_ref().map(|supervised| &supervised.supervisor)
     }
 
     pub(crate) fn is_supervised(&self) -> bool {
@@ -116,13 +121,48 @@ impl Sessions {
     /// # Cancel safety
     /// Cancel safe: `self` keeps its session until the next one exists.
     pub(crate) async fn next_after<E: SessionError>(&mut self, error: E) -> Result<(), E> {
-        let Some(supervised) = self.supervised.as_mut().filter(|_| error.is_session_over()) else {
-            return Err(error);
+        if error.is_session_over() && self.advance().await { Ok(()) } else { Err(error) }
+    }
+
+    /// Waits for an open session, unless there will be none. If work begins again, `ended` is the
+    /// generation in which it has failed, and the session must be a later one that accepts writes.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: it only waits.
+    pub(crate) async fn until_open(mut self, ended: Option<u64>) {
+        self.until_opened().await;
+        if ended == Some(self.generation()) || self.client.state().is_terminal() {
+            self.advance().await;
+        }
+        if ended.is_some() {
+            self.client.until_writable().await;
+        }
+    }
+
+    /// Waits for the next session, and then until its server accepts writes: a read-only server
+    /// would refuse the work that begins again. Returns whether there is a next session.
+    ///
+    /// # Cancel safety
+    /// As [`advance`](Self::advance).
+    pub(crate) async fn advance_to_writable(&mut self) -> bool {
+        let has_next = self.advance().await;
+        if has_next {
+            self.client.until_writable().await;
+        }
+        has_next
+    }
+
+    /// Waits for a later session, and continues with it. Returns `false` if there will be none.
+    ///
+    /// # Cancel safety
+    /// Cancel safe: `self` keeps its session until the next one exists.
+    async fn advance(&mut self) -> bool {
+        let Some(Supervised { supervisor, generation }) = &mut self.supervised else {
+            return false;
         };
-        let next = supervised.supervisor.next_session(supervised.generation).await;
-        let Some(next) = next else { return Err(error) };
-        (self.client, supervised.generation) = (next.client, next.generation);
-        Ok(())
+        let Some(next) = supervisor.next_session(*generation).await else { return false };
+        (self.client, *generation) = (next.client, next.generation);
+        true
     }
 
     /// Waits for the deletion `first` in this session. If the session ends before a server has
@@ -140,9 +180,10 @@ impl Sessions {
         first: impl Future<Output = Result<(), Error>>,
         again: impl Fn(Client) -> F,
     ) -> Result<(), Error> {
-        let Some(Supervised { supervisor, generation }) = &mut self.supervised else {
+        if !self.is_supervised() {
             return first.await;
-        };
+        }
+        let (runtime, limit) = (self.client.runtime().clone(), self.client.session_timeout());
         let mut ended = None;
         let deleting = async {
             let mut deleted = first.await;
@@ -150,15 +191,25 @@ impl Sessions {
                 && error.is_session_over()
             {
                 ended = Some(error.clone());
-                let Some(next) = supervisor.next_session(*generation).await else { break };
-                *generation = next.generation;
-                next.client.until_writable().await;
-                deleted = again(next.client.without_deadline()).await;
+                if !self.advance_to_writable().await {
+                    break;
+                }
+                deleted = again(self.client.without_deadline()).await;
             }
             deleted
         };
-        let deleted = self.client.runtime().timeout(self.client.session_timeout(), deleting).await;
+        let deleted = runtime.timeout(limit, deleting).await;
         deleted.unwrap_or_else(|_| Err(ended.unwrap_or_else(|| Error::timeout("delete"))))
+    }
+}
+
+/// Shows the supervisor, or else the client.
+impl fmt::Debug for Sessions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.supervisor() {
+            Some(supervisor) => supervisor.fmt(f),
+            None => self.client.fmt(f),
+        }
     }
 }
 
