@@ -47,7 +47,7 @@ use crate::types::path::{self, InvalidPath, Path};
 /// }
 /// # }
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Error {
     kind: ErrorKind,
     op: &'static str,

@@ -29,6 +29,7 @@ mod view;
 mod watch;
 mod watched;
 
+use std::fmt;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -91,7 +92,7 @@ pub use watch::SupervisedWatcher;
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Supervisor {
     shared: Arc<Shared>,
     view: View,
@@ -309,6 +310,18 @@ impl Supervisor {
         }
         // The task has ended without an answer: after another call, or with its runtime.
         closed.await.unwrap_or_else(|_| confirm_end(&self.client()))
+    }
+}
+
+impl fmt::Debug for Supervisor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let SupervisedSession { client, generation } = self.session();
+        f.debug_struct("Supervisor")
+            .field("session_id", &client.session_id())
+            .field("generation", &generation)
+            .field("state", &self.state())
+            .field("chroot", client.chroot())
+            .finish_non_exhaustive()
     }
 }
 

@@ -3,6 +3,7 @@
 use super::instance::{Origin, ServiceInstance, ServiceType};
 use crate::error::RecipeError;
 use crate::member::{NodeStates, PersistentNode};
+use crate::support::debug::debug_fields;
 
 /// A handle that keeps an instance of a service registered; see
 /// [`Discovery::register`](crate::Discovery::register).
@@ -26,12 +27,13 @@ use crate::member::{NodeStates, PersistentNode};
 /// registration.unregister().await
 /// # }
 /// ```
-#[derive(Debug)]
 #[must_use = "dropping it unregisters an instance of type Dynamic"]
 pub struct Registration {
     node: PersistentNode,
     instance: ServiceInstance,
 }
+
+debug_fields!(Registration: node);
 
 impl Registration {
     pub(super) fn new(node: PersistentNode, instance: ServiceInstance) -> Self {

@@ -44,7 +44,7 @@ use crate::node::sequence::Refusal;
 /// }
 /// # let _ = describe;
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct LockError {
     kind: LockErrorKind,
     path: Option<Box<str>>,
@@ -328,6 +328,13 @@ impl fmt::Display for LockErrorKind {
                  effect"
             }
         })
+    }
+}
+
+/// Shows the message and the kind, because `unwrap` and a `main` that fails print this form.
+impl fmt::Debug for LockError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self} ({:?})", self.kind)
     }
 }
 

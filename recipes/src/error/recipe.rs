@@ -43,7 +43,7 @@ use crate::error::{LockError, LockErrorKind};
 /// }
 /// # let _ = describe;
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct RecipeError {
     kind: RecipeErrorKind,
     path: Box<str>,
@@ -311,6 +311,13 @@ impl fmt::Display for RecipeErrorKind {
             Self::Client => "a request to a server failed",
             Self::Protocol => "the server, or a proxy, has sent an invalid answer",
         })
+    }
+}
+
+/// Shows the message and the kind, because `unwrap` and a `main` that fails print this form.
+impl fmt::Debug for RecipeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{self} ({:?})", self.kind)
     }
 }
 

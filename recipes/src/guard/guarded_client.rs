@@ -14,6 +14,7 @@ use super::deferred_writes::DeferredWrite;
 use super::lost::LostReason;
 use super::validity::Validity;
 use crate::error::LockError;
+use crate::support::debug::debug_fields;
 
 /// A client whose writes take effect only while a lock is held. A former holder cannot change
 /// anything, even if it does not know of the loss yet or its request arrives late.
@@ -47,7 +48,7 @@ use crate::error::LockError;
 /// As with [`Client`](znode::Client), an operation is queued when it is called, and dropping its
 /// future does not cancel the request. Writes that are [deferred](Self::with_grace) are the
 /// exception: they are not sent if the future is dropped.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct GuardedClient {
     /// The locks that must all be held. There is at least one.
     validities: Arc<[Validity]>,
@@ -58,6 +59,8 @@ pub struct GuardedClient {
     /// How long writes can wait for a connection.
     grace: Option<Duration>,
 }
+
+debug_fields!(GuardedClient: lock);
 
 /// A future that resolves with the answer to a guarded write. The write is already queued, or it is
 /// [deferred](GuardedClient::with_grace) until the client is connected again.

@@ -16,6 +16,7 @@ use super::selector::serve;
 use super::standby::{HotStandby, Shift};
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
+use crate::support::debug::debug_fields;
 use crate::support::interruption::{Interruption, Refusals, is_transient};
 use crate::support::sessions::Sessions;
 
@@ -50,13 +51,15 @@ use crate::support::sessions::Sessions;
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct ColdStandby {
     sessions: Sessions,
     group: Arc<str>,
     id: Arc<str>,
     options: LockOptions,
 }
+
+debug_fields!(ColdStandby: group, id, sessions);
 
 /// What an instance remembers from one search for a free job to the next.
 #[derive(Debug, Default)]

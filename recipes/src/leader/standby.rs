@@ -14,6 +14,7 @@ use crate::guard::lock_order;
 use crate::guard::{Guard, LockOptions};
 use crate::lock::acquire::Wait;
 use crate::node::queue_node::QueueNode;
+use crate::support::debug::debug_fields;
 use crate::support::interruption::Interruption;
 
 /// The name of the child of a job's node below which the instances wait in a queue.
@@ -85,12 +86,14 @@ pub struct HotStandby {
 /// }
 /// # let _ = count;
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Shift {
     path: Arc<str>,
     term: Term,
     saved: Option<Arc<[u8]>>,
 }
+
+debug_fields!(Shift: path);
 
 impl Shift {
     /// Returns the path of the job.

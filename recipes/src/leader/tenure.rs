@@ -8,6 +8,7 @@ use znode::SessionHold;
 use crate::guard::validity::Validity;
 use crate::guard::{Guard, LostReason};
 use crate::node::queue_node::QueueNode;
+use crate::support::debug::debug_fields;
 use crate::support::runtime::AbortOnDrop;
 
 /// The guard of a leader while its work runs.
@@ -29,8 +30,10 @@ type KeptNode = (QueueNode, SessionHold, AbortOnDrop<()>);
 
 /// The leaderships under which the clones of a selector run work. There can be several, because
 /// lost ones stay until their futures are polled again.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub(super) struct Leaderships(Arc<Mutex<Vec<Weak<Validity>>>>);
+
+debug_fields!(Leaderships: );
 
 impl Leaderships {
     /// Adds the leadership of `guard`, until the returned value is dropped.

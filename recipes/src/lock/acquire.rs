@@ -17,6 +17,7 @@ use crate::guard::{Guard, LockOptions, REVOKE, Terms, tombstone};
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{ContenderNode, Naming};
+use crate::support::debug::debug_fields;
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
 
@@ -30,7 +31,7 @@ const PLACES_MAX: usize = 3;
 const DELETION_COUNTS_FOR: Duration = Duration::from_secs(60);
 
 /// The queue of the clients that want a lock, and how this client joins it.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct LockQueue {
     /// The client for the lock's own nodes. It has no deadline and does not compress data.
     pub(crate) client: Client,
@@ -45,6 +46,8 @@ pub(crate) struct LockQueue {
     /// the next holder to wait for this time if this client does not release the lock.
     pub(crate) lock_delay: Option<Duration>,
 }
+
+debug_fields!(LockQueue: path);
 
 /// The result of one attempt to acquire a lock, with one queue node.
 pub(super) enum Attempt<T> {

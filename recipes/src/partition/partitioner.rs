@@ -19,6 +19,7 @@ use crate::lock::acquire::LockQueue;
 use crate::member::child;
 use crate::node::sequence::Naming;
 use crate::node::{Layout, Mode};
+use crate::support::debug::debug_fields;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::sessions::Sessions;
 
@@ -91,7 +92,7 @@ const SETTLING: Duration = Duration::from_secs(1);
 /// # What it costs
 /// A member has one watch on the list of members, and each part costs what a
 /// [`Mutex`](crate::Mutex) does.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Partitioner {
     sessions: Sessions,
     path: Arc<str>,
@@ -99,6 +100,8 @@ pub struct Partitioner {
     options: LockOptions,
     terms: Terms,
 }
+
+debug_fields!(Partitioner: path, sessions);
 
 impl Partitioner {
     /// Creates a partitioner for these parts, with its nodes below `path`. Sends no request.

@@ -3,6 +3,7 @@
 
 pub(crate) mod catch_up;
 pub(crate) mod in_task;
+pub(crate) mod debug;
 pub(crate) mod interruption;
 pub(crate) mod observed;
 pub(crate) mod per_session;

@@ -13,6 +13,7 @@ use super::record::{Header, Record, decode_vote, encode_vote};
 use super::rules::{Intent, Plan, Step, StoredVote, View, next};
 use crate::error::RecipeError;
 use crate::node::read_after_sync::read_after_sync;
+use crate::support::debug::debug_fields;
 use crate::support::retry::Pauses;
 
 /// How often the connection may be lost during one write before the caller gets an error. The write
@@ -27,7 +28,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(4);
 type Read = Option<(Vec<u8>, Stat)>;
 
 /// Sends the requests of one participant, or of the coordinator, in a transaction.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(super) struct ParticipantIo {
     client: Client,
     /// The path of the transaction.
@@ -39,6 +40,8 @@ pub(super) struct ParticipantIo {
     /// transaction with the same id.
     own: Arc<str>,
 }
+
+debug_fields!(ParticipantIo: path);
 
 /// What a client knows about a transaction after it has done what it wanted to do.
 #[derive(Debug, Clone)]

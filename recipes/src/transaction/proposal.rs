@@ -10,6 +10,7 @@ use super::participant_io::ParticipantIo;
 use super::retention;
 use super::rules::Intent;
 use crate::error::RecipeError;
+use crate::support::debug::debug_fields;
 use crate::support::recipe_span::RecipeSpan;
 
 /// The coordinator's handle for a transaction, which [`propose`](crate::TwoPhaseCommit::propose) or
@@ -30,7 +31,6 @@ use crate::support::recipe_span::RecipeSpan;
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug)]
 #[must_use = "dropping it leaves the transaction to its participants"]
 pub struct Proposal {
     io: ParticipantIo,
@@ -39,6 +39,8 @@ pub struct Proposal {
     /// Has run once the caller has got the decision.
     seen: Once,
 }
+
+debug_fields!(Proposal: io);
 
 impl Proposal {
     pub(super) fn new(io: ParticipantIo, coordinator: CoordinatorNode) -> Self {
