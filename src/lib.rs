@@ -263,6 +263,7 @@ pub use types::utc;
 /// What only the packages of this project use. It is no interface, and changes without notice.
 #[doc(hidden)]
 pub mod __private {
+    pub use crate::connect::options::service::contender_name;
     pub use crate::framework::late::{LATE_MAX, SendMark};
     pub use crate::framework::sweeper::{Companion, Leftover, Ownership};
     pub use crate::framework::witness::node::{MakeParent, Witness};

@@ -50,7 +50,7 @@ fn unconfirmed(error: io::Error, scheme: Scheme, is_new: bool) -> io::Error {
 }
 
 /// Returns whether the other side has closed the connection.
-fn is_closed(error: &io::Error) -> bool {
+pub(super) fn is_closed(error: &io::Error) -> bool {
     matches!(
         error.kind(),
         io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe

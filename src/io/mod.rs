@@ -26,6 +26,7 @@ mod meters;
 pub(crate) mod observer;
 pub(crate) mod own_thread;
 pub(crate) mod probe;
+mod questions;
 mod recent_need;
 pub(crate) mod reconnect_jitter;
 pub(crate) mod runtime;

@@ -1,5 +1,5 @@
-//! Probes a server without opening a session: whether it can be reached, and whether it accepts
-//! writes.
+//! Probes a server without opening a session: whether it can be reached, whether it accepts writes,
+//! and whether it leads.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+use super::attempt::is_closed;
 use super::shared::Shared;
 use super::transport::Connecting;
 use crate::connect::connect_string::HostPort;
@@ -15,6 +16,9 @@ use crate::session::Probed;
 /// How long a probed server may take to accept the connection and answer. The lookup of its
 /// addresses before that does not count.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// How long a question waits for its answer, before the server can be asked again.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The maximum number of bytes that a probe reads of the server's answer. The relevant part is in
 /// the first 400 bytes.
@@ -44,6 +48,27 @@ pub(crate) async fn probe(shared: Arc<Shared>, host: HostPort) -> ProbeResult {
     ProbeResult { host, addresses, found }
 }
 
+/// Returns whether a server leads, or `None` if it shows no sign of life. Looks up its addresses
+/// unless they are known.
+pub(super) async fn question(
+    shared: Arc<Shared>,
+    host: HostPort,
+    known: Option<Vec<SocketAddr>>,
+) -> Option<bool> {
+    let asking = async {
+        let addresses = match known {
+            Some(addresses) => addresses,
+            None => shared.resolve(&host).await.ok()?,
+        };
+        match ask(shared.connect(&host, addresses)).await {
+            Ok(answer) => Some(mode(&String::from_utf8_lossy(&answer)) == Some("leader")),
+            // A server does this at its limit of connections.
+            Err(error) => is_closed(&error).then_some(false),
+        }
+    };
+    tokio::time::timeout(QUESTION_TIMEOUT, asking).await.ok().flatten()
+}
+
 pub(crate) async fn ask(connecting: Connecting) -> std::io::Result<Vec<u8>> {
     let mut wire = connecting.await?;
     wire.write_all(b"srvr").await?;
@@ -53,9 +78,14 @@ pub(crate) async fn ask(connecting: Connecting) -> std::io::Result<Vec<u8>> {
     Ok(answer)
 }
 
+/// Returns the role in a server's answer to `srvr`, such as `leader`.
+fn mode(answer: &str) -> Option<&str> {
+    answer.lines().find_map(|line| line.strip_prefix("Mode: "))
+}
+
 fn parse_mode(answer: &[u8]) -> Probed {
     let answer = String::from_utf8_lossy(answer);
-    match answer.lines().find_map(|line| line.strip_prefix("Mode: ")) {
+    match mode(&answer) {
         Some("read-only") => Probed::ReadOnly,
         Some(_) => Probed::Writable,
         None if answer.is_empty() || answer.contains("not currently serving") => {

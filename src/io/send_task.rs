@@ -19,6 +19,7 @@ use super::logins::Logins;
 use super::lookups::Lookups;
 use super::observer::{Observer, PendingRequest};
 use super::probe::{ProbeResult, probe};
+use super::questions::Questions;
 use super::recent_need::RecentNeed;
 use super::reconnect_jitter::ReconnectJitter;
 use super::shared::Shared;
@@ -55,6 +56,8 @@ enum Event {
     /// A lookup has ended, and has found this number of addresses.
     LookedUp(HostPort, io::Result<usize>),
     Probed(ProbeResult),
+    /// A server has answered a question, and has said whether it leads.
+    Answered(HostPort, bool),
     SaslReturned(SaslResult),
     /// New submissions, or a timer. Each turn of the task handles both in any case.
     None,
@@ -78,6 +81,7 @@ pub(crate) struct SendTask {
     need: RecentNeed,
     /// The running probe of another server.
     probe: Option<Probe>,
+    questions: Questions,
     shared: Arc<Shared>,
     clock: Clock,
     timer: Pin<Box<Sleep>>,
@@ -112,12 +116,18 @@ impl SendTask {
             batch: Batch::default(),
             need: RecentNeed::default(),
             probe: None,
+            questions: Questions::default(),
             last_step: shared.new_last_step(),
             shared,
             clock,
             timer: Box::pin(tokio::time::sleep_until(clock.instant(Moment::START))),
             armed: Moment::START,
         }
+    }
+
+    /// Makes the session leave a silent server for another one of `hosts`.
+    pub(crate) fn leave_silent_server(&mut self, hosts: Vec<HostPort>) {
+        self.session.leave_silent_server(hosts);
     }
 
     /// Runs until the session has ended. Every request gets an answer or an error.
@@ -140,6 +150,9 @@ impl SendTask {
                 () = &mut self.timer => Event::None,
                 event = prepared(&mut self.lookups, &mut self.logins, &mut self.probe, self.clock),
                     if is_preparing => event,
+                (host, leads) = self.questions.next(), if !self.questions.is_empty() => {
+                    Event::Answered(host, leads)
+                }
             };
             match event {
                 Event::Link(event) => self.feed_link(event),
@@ -163,6 +176,9 @@ impl SendTask {
                         self.lookups.insert(now, &host, addresses);
                     }
                     self.session.step(now, Input::Probed(host, found), &mut self.out);
+                }
+                Event::Answered(host, leads) => {
+                    self.session.question_answered(self.clock.now(), &host, leads);
                 }
                 Event::SaslReturned(result) => {
                     let input = Input::SaslReturned(result);
@@ -359,6 +375,7 @@ impl SendTask {
                         tap.connecting(&host);
                     }
                     let addresses = self.lookups.take(&host);
+                    self.questions.connecting(&host, &addresses);
                     self.link = Link::Connecting(self.shared.connect(&host, addresses));
                 }
                 Output::Probe(host) => {
@@ -405,6 +422,9 @@ impl SendTask {
                     self.watchers.notify(watcher, notice, &self.shared);
                 }
             }
+        }
+        for host in self.out.questions.drain(..).filter(|_| ending.is_none()) {
+            self.questions.start(&self.shared, host);
         }
         self.release_memory();
         self.observer.publish(self.session.figures());

@@ -78,6 +78,8 @@ pub(crate) struct Shared {
     pub(crate) tick: Option<Duration>,
     /// Whether the client stops connecting as soon as no server can be used.
     pub(crate) fail_fast: bool,
+    /// The default data of the nodes of locks and elections.
+    pub(crate) contender_name: String,
     pub(crate) purpose: Purpose,
     pub(crate) handover: Handover,
     /// Whether `transact` has logged its warning about a missing witness.
@@ -150,6 +152,7 @@ impl Shared {
             request_len_max: FRAME_LEN_MAX,
             tick: None,
             fail_fast: false,
+            contender_name: String::new(),
             purpose: Purpose::Standalone,
             handover: Handover::default(),
             has_warned_of_witness: AtomicBool::new(false),

@@ -29,7 +29,7 @@ const FUTILE_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 impl<R> Session<R> {
     pub(super) fn connected(&mut self, now: Moment, out: &mut Outbox<R>) {
-        let Phase::Connecting(Connecting { deadline }) = self.phase else {
+        let Phase::Connecting(Connecting { deadline, .. }) = self.phase else {
             return;
         };
         self.phase = Phase::Handshaking(Handshaking { deadline, sent_at: now });
@@ -218,20 +218,12 @@ impl<R> Session<R> {
                 let attempt = self.postponed.next(&mut *self.hosts);
                 self.resolve(now, attempt, out);
             }
-            Phase::Connecting(Connecting { deadline })
+            Phase::Connecting(Connecting { deadline, .. })
             | Phase::Handshaking(Handshaking { deadline, .. })
             | Phase::Authenticating(Authenticating { deadline, .. })
                 if now >= *deadline =>
             {
-                out.push(Output::Unconfirmed(match &self.phase {
-                    Phase::Connecting(_) => Unconfirmed::NoConnection,
-                    Phase::Authenticating(phase) if phase.asked.is_none() => Unconfirmed::NoToken,
-                    _ => Unconfirmed::NoAnswer,
-                }));
-                self.late_attempts = self.late_attempts.saturating_add(1);
-                self.postponed.add(&self.host, self.hosts.size());
-                out.push(Output::Disconnect);
-                self.try_next(now, out);
+                self.give_up_attempt(now, out);
             }
             Phase::Connected(connected) => {
                 if now >= connected.dead_at(self.timers.read()) {
@@ -249,6 +241,22 @@ impl<R> Session<R> {
             }
             _ => {}
         }
+        if now >= self.inquiry_deadline() {
+            self.inquire(now, out);
+        }
+    }
+
+    /// Gives up an attempt to connect whose server has not answered in time.
+    pub(super) fn give_up_attempt(&mut self, now: Moment, out: &mut Outbox<R>) {
+        out.push(Output::Unconfirmed(match &self.phase {
+            Phase::Connecting(_) => Unconfirmed::NoConnection,
+            Phase::Authenticating(phase) if phase.asked.is_none() => Unconfirmed::NoToken,
+            _ => Unconfirmed::NoAnswer,
+        }));
+        self.late_attempts = self.late_attempts.saturating_add(1);
+        self.postponed.add(&self.host, self.hosts.size());
+        out.push(Output::Disconnect);
+        self.try_next(now, out);
     }
 
     /// Handles a pause of the process. The session could not send pings during the pause, so the

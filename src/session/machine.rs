@@ -8,6 +8,7 @@ use super::cut_answers::CutAnswers;
 use super::fallback::{Create2, PersistentSupport};
 use super::handshake::Identity;
 use super::input::{Config, Input, Limits, Request, WatchEffect};
+use super::inquiry::Inquiry;
 use super::outgoing::{Outgoing, Waiting as Queued};
 use super::output::{Answer, Cause, Ending, Failure, Figures, Outbox, Output};
 use super::pending::Pending;
@@ -54,6 +55,8 @@ pub struct Session<R> {
     pub(super) late_attempts: u32,
     /// The newest value of [`Input::Urgent`].
     pub(super) is_urgent: bool,
+    /// `None` unless the session leaves silent servers.
+    pub(super) inquiry: Option<Inquiry>,
     /// The pause before the next search for a better server.
     pub(super) search_pause: Duration,
     pub(super) timers: Timers,
@@ -124,6 +127,7 @@ impl<R> Session<R> {
             futile_connections: 0,
             late_attempts: 0,
             is_urgent: false,
+            inquiry: None,
             search_pause: SEARCH_PAUSE_MIN,
             timers,
             validity: Validity::new(config.tick),
@@ -199,7 +203,7 @@ impl<R> Session<R> {
     /// input.
     pub fn next_deadline(&self) -> Moment {
         let session = || self.timers.lost_at().min(self.timers.give_up_at());
-        match &self.phase {
+        let of_phase = match &self.phase {
             Phase::Waiting(waiting) => self.attempt_at(waiting).min(session()),
             Phase::Resolving(resolving) => resolving.next_at.min(session()),
             Phase::Preparing => session(),
@@ -212,7 +216,8 @@ impl<R> Session<R> {
                 dead.min(ping).min(connected.search_at).min(self.silence_deadline(connected))
             }
             Phase::Over(_) => Moment::NEVER,
-        }
+        };
+        of_phase.min(self.inquiry_deadline())
     }
 
     /// Returns how the session has ended, or `None` if it has not.

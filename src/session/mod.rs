@@ -30,6 +30,7 @@
 //! | `shutdown` | the last requests of a session whose task stops |
 //! | `timers` | pings, read timeouts, and when a silent session counts as lost |
 //! | `urgency` | leaves a silent server early, while the program has a strict guard |
+//! | `inquiry` | leaves a silent server early, if it ignores a question while another server leads |
 //! | `validity` | the time until which the leader certainly keeps the session |
 //!
 //! This module uses no clock, no socket, no `.await` and no unordered iteration. Its only
@@ -42,6 +43,7 @@ mod fallback;
 mod frames;
 mod handshake;
 pub mod input;
+mod inquiry;
 mod machine;
 mod older_multi;
 mod outgoing;

@@ -256,11 +256,14 @@ pub enum Notice {
 pub struct Outbox<R> {
     list: Vec<Output<R>>,
     bytes: Vec<u8>,
+    /// The servers to send `srvr` to, each on a new connection. Their order among the actions does
+    /// not matter. The answers go to `Session::question_answered`.
+    pub(crate) questions: Vec<HostPort>,
 }
 
 impl<R> Default for Outbox<R> {
     fn default() -> Self {
-        Self { list: Vec::new(), bytes: Vec::new() }
+        Self { list: Vec::new(), bytes: Vec::new(), questions: Vec::new() }
     }
 }
 
@@ -275,7 +278,7 @@ impl<R: fmt::Debug> fmt::Debug for Outbox<R> {
 impl<R> Outbox<R> {
     /// Returns whether there are no actions.
     pub fn is_empty(&self) -> bool {
-        self.list.is_empty()
+        self.list.is_empty() && self.questions.is_empty()
     }
 
     /// Removes and returns all actions, and returns the bytes to send. Each `Send` among the

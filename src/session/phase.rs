@@ -42,6 +42,7 @@ pub(super) struct Resolving {
 /// The connection is being established.
 #[derive(Debug)]
 pub(super) struct Connecting {
+    pub(super) began_at: Moment,
     /// When the session gives up this server and tries the next one.
     pub(super) deadline: Moment,
 }

@@ -70,6 +70,7 @@ impl<R> Session<R> {
         if hosts.is_empty() {
             return;
         }
+        self.update_inquiry(&hosts);
         for removed in self.lookups.extract_if(.., |host| !hosts.contains(host)) {
             out.push(Output::CancelResolve(removed));
         }

@@ -61,7 +61,7 @@ impl<R> Session<R> {
     pub(super) fn connect(&mut self, now: Moment, out: &mut Outbox<R>) {
         let servers = self.hosts.size().max(self.addresses.min(ADDRESSES_TRIED));
         let deadline = now + self.timers.attempt(now, servers).min(self.attempt_max());
-        self.phase = Phase::Connecting(Connecting { deadline });
+        self.phase = Phase::Connecting(Connecting { began_at: now, deadline });
         out.push(Output::Connect(self.host.clone()));
     }
 

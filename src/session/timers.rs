@@ -31,6 +31,7 @@ pub(super) struct Timers {
     /// rest of the check.
     read: Duration,
     ping: Duration,
+    ping_max: Duration,
     /// When the client gives up if no server has confirmed the session; `NEVER` once one has.
     give_up_at: Moment,
     /// When the newest packet was sent that a server has answered; `NEVER` before a server has
@@ -44,18 +45,33 @@ pub(super) struct Timers {
 impl Timers {
     pub(super) fn new(now: Moment, timeout: Duration, connect_timeout: Duration) -> Self {
         let give_up_at = now + connect_timeout;
-        let (read, ping) = parts(timeout);
+        let (read, ping) = parts(timeout, PING_MAX);
         let (answered_at, spared_until) = (Moment::NEVER, Moment::START);
         let requested = timeout;
-        Self { requested, timeout, read, ping, give_up_at, answered_at, spared_until }
+        Self {
+            requested,
+            timeout,
+            read,
+            ping,
+            ping_max: PING_MAX,
+            give_up_at,
+            answered_at,
+            spared_until,
+        }
     }
 
     /// Records that a server has confirmed the session and granted `timeout`. The connect request
     /// was sent at `sent_at`.
     pub(super) fn confirmed(&mut self, timeout: Duration, sent_at: Moment) {
         self.timeout = timeout;
-        (self.read, self.ping) = parts(timeout);
+        (self.read, self.ping) = parts(timeout, self.ping_max);
         self.answered_at = sent_at;
+    }
+
+    /// Sets the longest time without a request before a ping. `None` is the usual one.
+    pub(super) fn limit_ping(&mut self, max: Option<Duration>) {
+        self.ping_max = max.unwrap_or(PING_MAX);
+        (self.read, self.ping) = parts(self.timeout, self.ping_max);
     }
 
     /// Records that the client is connected, so the time limit for connecting does not apply any
@@ -133,7 +149,7 @@ impl Timers {
     }
 
     /// Returns how long the client may send nothing before a ping is due: ⅓ of the session timeout,
-    /// but at most 10 s.
+    /// but at most 10 s, or its [limit](Self::limit_ping).
     pub(super) fn ping(&self) -> Duration {
         self.ping
     }
@@ -141,6 +157,6 @@ impl Timers {
 
 /// Returns how long a connection may be silent, and how long the client may send nothing on it, for
 /// a session timeout.
-fn parts(timeout: Duration) -> (Duration, Duration) {
-    (timeout.saturating_mul(2) / 3, (timeout / 3).min(PING_MAX))
+fn parts(timeout: Duration, ping_max: Duration) -> (Duration, Duration) {
+    (timeout.saturating_mul(2) / 3, (timeout / 3).min(ping_max))
 }

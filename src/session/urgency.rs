@@ -17,7 +17,7 @@ const SILENCE_MIN: Duration = Duration::from_millis(1500);
 
 /// The time for reading what has arrived, after the silence was noticed. If the process itself was
 /// paused, the answer may be waiting in the socket.
-const LAST_READ: Duration = Duration::from_millis(50);
+pub(super) const LAST_READ: Duration = Duration::from_millis(50);
 
 /// The number of bytes above which a request explains a silence: it may still be on its way.
 const LONG_REQUEST: usize = 64 * 1024;

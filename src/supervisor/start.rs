@@ -1,11 +1,34 @@
 //! Starts a supervisor before it has a session.
 
 use super::{Missed, Supervisor};
+use crate::connect::config::ConnectConfig;
 use crate::connect::options::ConnectOptions;
 use crate::error::Error;
 use crate::io::state_log::Purpose;
 
 impl Supervisor {
+    /// [Starts](Self::start) the supervisor of a service, with the settings of the
+    /// [`ZNODE_*` variables](ConnectConfig::from_env). What they do not set comes from the preset
+    /// [`for_service`](ConnectOptions::for_service).
+    ///
+    /// ```no_run
+    /// # fn example() -> Result<(), znode::Error> {
+    /// // ZNODE_CONNECT=zk1:2181,zk2:2181,zk3:2181/billing ZNODE_TICK_TIME=2s
+    /// let supervisor = znode::Supervisor::from_env()?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`ConnectConfig::from_env`] and of [`start`](Self::start).
+    ///
+    /// # Panics
+    /// In a tokio runtime without time or IO.
+    pub fn from_env() -> Result<Self, Error> {
+        let config = ConnectConfig::from_env()?;
+        Self::start(config.options().for_service(), config.connect_string())
+    }
+
     /// Returns a supervisor at once, and opens its first session in the background. Use this for a
     /// service that must start while no server can be reached.
     ///

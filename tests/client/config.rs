@@ -66,6 +66,24 @@ fn durations_have_a_unit_or_are_seconds() {
 }
 
 #[test]
+fn settings_win_over_the_preset_for_services() {
+    let preset = |timeout, leaves| {
+        let options = ConnectOptions::new().for_service();
+        options.session_timeout(Duration::from_secs(timeout)).leave_silent_server(leaves)
+    };
+    for (settings, expected) in [
+        (json!({ "connect": "zk" }), preset(30, true)),
+        (json!({ "connect": "zk", "session_timeout": 10 }), preset(10, true)),
+        (json!({ "connect": "zk", "leave_silent_server": false }), preset(30, false)),
+    ] {
+        for config in [from_json(&settings), from_vars(&settings)] {
+            let options = config.unwrap().options().for_service();
+            assert_eq!(format!("{options:?}"), format!("{expected:?}"));
+        }
+    }
+}
+
+#[test]
 fn wrong_settings_are_refused_by_both_sources_without_their_values() {
     for (servers, key, value, part) in [
         ("localhost", "tls_root", json!("hidden"), "unknown"),

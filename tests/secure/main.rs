@@ -6,6 +6,7 @@
 //! | `fixture` | a server with a secure port |
 //! | `certificates` | which certificates client and server accept from each other |
 //! | `client_log` | what is logged when a connection, a session or a lock is lost |
+//! | `frozen_server` | clients that leave a frozen follower of Apache's ensemble |
 //! | `java_client` | the certificates that Java's client accepts |
 //! | `key_stores` | formats of certificates and keys for clients, and files that change |
 //! | `program_end` | locks of programs that end without closing their client |
@@ -23,6 +24,7 @@
 mod certificates;
 mod client_log;
 mod fixture;
+mod frozen_server;
 mod java_client;
 mod key_stores;
 mod program_end;

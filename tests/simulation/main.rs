@@ -19,6 +19,7 @@ mod queues;
 mod read_only;
 mod shards;
 mod shrinking;
+mod silent_servers;
 mod supervised;
 mod timeline;
 

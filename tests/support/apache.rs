@@ -69,6 +69,12 @@ impl ApacheEnsemble {
         ensemble
     }
 
+    /// Sends a signal, such as `-STOP`, to the server with this number.
+    pub fn signal(&self, server: usize, name: &str) {
+        let pid = fs::read_to_string(self.directory.path().join(format!("{server}/pid"))).unwrap();
+        assert!(Command::new("kill").args([name, pid.trim()]).status().unwrap().success());
+    }
+
     /// Runs a command of the script for all servers at once. Returns whether it has succeeded.
     pub fn on_each_server(&self, command: &str) -> bool {
         let running = ["1", "2", "3"].map(|server| {

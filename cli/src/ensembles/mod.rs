@@ -49,6 +49,7 @@ Credentials are never on the command line. They are settings in the section of t
   session_timeout = \"30s\"
   tick_time = \"2s\"                   (the tickTime of the servers)
   request_len_max = 1048575          (the jute.maxbuffer of the servers)
+  leave_silent_server = true         (leaves a frozen server after about 2 s)
   create_chroot = true
 With --connect or ZNODE_CONNECT, settings come from environment variables instead: ZNODE_AUTH for
 auth, ZNODE_TLS_ROOTS for tls_roots, and so on. A setting that would have no effect is refused.";

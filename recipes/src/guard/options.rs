@@ -3,6 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use znode::__private::contender_name;
+use znode::Client;
+
 use crate::node::{Layout, NameOptions};
 
 /// The default for how much faster the leader's clock may run than the client's, in parts per
@@ -153,10 +156,16 @@ impl LockOptions {
 
     /// Sets the data of this client's nodes in the queues of locks, for people and tools that
     /// inspect the nodes. Curator writes the client's address there, kazoo an identifier. No client
-    /// depends on this data.
+    /// depends on this data. Without data, a client with the preset
+    /// [`for_service`](znode::ConnectOptions::for_service) writes its host and its process.
     pub fn data(mut self, data: impl AsRef<[u8]>) -> Self {
         self.data = data.as_ref().into();
         self
+    }
+
+    /// Returns the data for a node of `client` in the queue of a lock.
+    pub(crate) fn node_data<'a>(&'a self, client: &'a Client) -> &'a [u8] {
+        if self.data.is_empty() { contender_name(client).as_bytes() } else { &self.data }
     }
 }
 

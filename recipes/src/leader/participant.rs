@@ -24,7 +24,8 @@ use crate::support::retry::Pauses;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Participant {
-    /// The id of the participant; empty if none was set.
+    /// The id of the participant; if none was set, empty, or the name that
+    /// [`for_service`](znode::ConnectOptions::for_service) gives it.
     pub id: String,
     /// The path of the participant's node.
     pub path: String,

@@ -41,7 +41,8 @@ impl LockQueue {
         let failed = |error| self.client_error(error);
         let (runtime, names) = (self.client.runtime(), &self.options.names);
         let (began, mut waiter, mut watch) = (runtime.now(), Waiter::new(patience), None);
-        let mut children = node.enter(&self.options.data).await.map_err(failed)?;
+        let mut children =
+            node.enter(self.options.node_data(&self.client)).await.map_err(failed)?;
         loop {
             let warn = |child: &str| ignored::warn_once(&self.client, &self.path, child);
             let Predecessors { of, position } =

@@ -19,8 +19,8 @@ use std::path::PathBuf;
 
 use self::security::Features;
 use self::values::{
-    AUTH, CONNECT, CONNECT_TIMEOUT, CREATE_CHROOT, ConfigValues, Kind, REQUEST_LEN_MAX,
-    SESSION_TIMEOUT, TICK_TIME,
+    AUTH, CONNECT, CONNECT_TIMEOUT, CREATE_CHROOT, ConfigValues, Kind, LEAVE_SILENT_SERVER,
+    REQUEST_LEN_MAX, SESSION_TIMEOUT, TICK_TIME,
 };
 use super::connect_string::ConnectString;
 use super::options::ConnectOptions;
@@ -47,7 +47,7 @@ use crate::error::{Error, ErrorKind};
 /// |---|---|
 /// | `connect` | the [connect string](ConnectString). All other settings are optional |
 /// | `session_timeout`, `connect_timeout`, `tick_time` | a duration such as `500ms`, `1.5s`, `2m` |
-/// | `create_chroot` | `true` or `false` |
+/// | `leave_silent_server`, `create_chroot` | `true` or `false` |
 /// | `request_len_max` | a number of bytes |
 /// | `auth` | an identity such as `digest:user:password`; with serde also a list of several |
 /// | `sasl_user`, `sasl_password` | a login by DIGEST-MD5 |
@@ -142,7 +142,8 @@ impl ConnectConfig {
         &self.connect_string
     }
 
-    /// Returns the options that the settings describe. You can change them, and add others.
+    /// Returns the options that the settings describe. You can change them, and add others, such as
+    /// [`for_service`](ConnectOptions::for_service).
     ///
     /// Each call reads the files with secrets. If that fails, connecting with these options fails
     /// with `InvalidConfig`.
@@ -157,6 +158,9 @@ impl ConnectConfig {
         }
         if let Some(tick) = values.duration(TICK_TIME) {
             options = options.tick_time(tick);
+        }
+        if values.contains(LEAVE_SILENT_SERVER) {
+            options = options.leave_silent_server(values.is_on(LEAVE_SILENT_SERVER));
         }
         if let Some(bytes) = values.bytes(REQUEST_LEN_MAX) {
             options = options.request_len_max(bytes);

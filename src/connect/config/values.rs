@@ -13,6 +13,7 @@ pub const SESSION_TIMEOUT: &str = "session_timeout";
 /// The name of the setting for the connect timeout.
 pub const CONNECT_TIMEOUT: &str = "connect_timeout";
 pub(super) const TICK_TIME: &str = "tick_time";
+pub(super) const LEAVE_SILENT_SERVER: &str = "leave_silent_server";
 pub(super) const CREATE_CHROOT: &str = "create_chroot";
 pub(super) const REQUEST_LEN_MAX: &str = "request_len_max";
 pub(super) const AUTH: &str = "auth";
@@ -32,6 +33,7 @@ pub const SETTINGS: &[(&str, Kind)] = &[
     (SESSION_TIMEOUT, Kind::Duration),
     (CONNECT_TIMEOUT, Kind::Duration),
     (TICK_TIME, Kind::Tick),
+    (LEAVE_SILENT_SERVER, Kind::Flag),
     (CREATE_CHROOT, Kind::Flag),
     (REQUEST_LEN_MAX, Kind::Bytes),
     (AUTH, Kind::Identities),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 
-use super::{ConnectOptions, Hosts};
+use super::{ConnectOptions, Hosts, SESSION_TIMEOUT};
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::client::session_ticket::SessionTicket;
@@ -234,7 +234,9 @@ impl ConnectOptions {
         let resumed = self.resume.as_ref().map_or(SessionId::NONE, SessionTicket::session_id);
         let is_secure = ensemble.hosts().iter().any(|host| host.scheme() == Scheme::Tls);
         let scheme = if is_secure { Scheme::Tls } else { Scheme::Tcp };
-        let mut shared = Shared::new(connector, scheme, resumed, self.session_timeout, !seed);
+        let session_timeout = self.session_timeout.unwrap_or(SESSION_TIMEOUT);
+        let mut shared = Shared::new(connector, scheme, resumed, session_timeout, !seed);
+        shared.contender_name = self.contender_name();
         shared.slow_request = self.slow_request;
         shared.request_len_max = self.limits.request_len_max;
         shared.tick = self.tick;
@@ -247,7 +249,7 @@ impl ConnectOptions {
         let shared = Arc::new(shared);
         let config = Config {
             hosts: self.hosts.provider(ensemble.hosts().to_vec(), seed),
-            session_timeout: self.session_timeout,
+            session_timeout,
             connect_timeout: self.connect_timeout,
             read_only: self.read_only,
             resume: self.resume.as_ref().map(SessionTicket::resume),
@@ -257,7 +259,10 @@ impl ConnectOptions {
         };
         let tap = self.tap.as_ref().map(|tap| FrameDecoder::new(Arc::clone(&tap.0)));
         let jitter = ReconnectJitter::new(self.reconnect_jitter, seed.rotate_left(16));
-        let task = SendTask::new(config, Arc::clone(&shared), tap, jitter);
+        let mut task = SendTask::new(config, Arc::clone(&shared), tap, jitter);
+        if self.leave_silent_server == Some(true) {
+            task.leave_silent_server(ensemble.hosts().to_vec());
+        }
         runtime.spawn_session(task.run());
         // A session that shares its runtime runs in the background of another handle.
         let owner = if self.runtime.is_some() { None } else { runtime.new_owner(&shared) };

@@ -3,6 +3,7 @@
 pub(crate) mod background;
 mod connect;
 mod replace;
+pub(crate) mod service;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -88,7 +89,10 @@ const LIMITS: Limits = Limits {
 #[derive(Debug, Clone)]
 #[must_use = "options do nothing until `connect`"]
 pub struct ConnectOptions {
-    session_timeout: Duration,
+    /// `None` in this field and the next means that the preset may choose.
+    session_timeout: Option<Duration>,
+    leave_silent_server: Option<bool>,
+    names_contenders: bool,
     connect_timeout: Duration,
     /// `None` means TCP, or the link to a simulated server.
     connector: Option<Arc<dyn Connector>>,
@@ -138,10 +142,12 @@ impl Default for ConnectOptions {
 
 impl ConnectOptions {
     /// Creates options with the defaults: connections by TCP, and 10 seconds each for the session
-    /// timeout and the connect timeout.
+    /// timeout and the connect timeout. A service adds [`for_service`](Self::for_service).
     pub fn new() -> Self {
         Self {
-            session_timeout: SESSION_TIMEOUT,
+            session_timeout: None,
+            leave_silent_server: None,
+            names_contenders: false,
             connect_timeout: CONNECT_TIMEOUT,
             connector: None,
             #[cfg(feature = "__tls")]
@@ -173,7 +179,7 @@ impl ConnectOptions {
     /// ephemeral nodes. The servers limit the timeout, and [`Client::session_timeout`] returns the
     /// one that was granted.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
-        self.session_timeout = timeout;
+        self.session_timeout = Some(timeout);
         self
     }
 

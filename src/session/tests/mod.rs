@@ -4,6 +4,7 @@ mod connecting;
 mod ending;
 mod growth;
 mod hostile;
+mod inquiry;
 mod older;
 mod rebalance;
 mod requests;
@@ -135,6 +136,7 @@ impl Pair {
                 }
             }
         }
+        self.log.extend(self.out.questions.drain(..).map(|host| format!("ask {host}")));
         self.out.clear(0);
         for host in found {
             self.step(Input::Resolved { host, addresses: 1 });

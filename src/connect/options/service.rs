@@ -1,0 +1,84 @@
+//! The options for a service: the preset, and what it consists of.
+
+use std::time::Duration;
+use std::{env, fs, process};
+
+use super::ConnectOptions;
+use crate::client::Client;
+use crate::io::task::HOOKS;
+
+/// The session timeout of a service. With Apache's sample configuration, the servers need more than
+/// 10 s to replace a silent leader, and the session has to outlast that.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
+
+impl ConnectOptions {
+    /// Adds what a long-running service needs. Options that the program or its configuration sets,
+    /// before or after this call, keep their values.
+    ///
+    /// - The [session timeout](Self::session_timeout) is 30 seconds, so that sessions and locks
+    ///   outlast a frozen leader. After a crash, other clients wait this long for the locks.
+    /// - The client [leaves a silent server](Self::leave_silent_server).
+    /// - The nodes of locks and elections contain `HOST:PID`, unless the program gives them data or
+    ///   an id. So `znode holders` shows who holds a lock. The host name is that of the kernel on
+    ///   Linux. Elsewhere it is the variable `COMPUTERNAME` or `HOSTNAME`, or else `unknown-host`.
+    ///
+    /// Set [`tick_time`](Self::tick_time) yourself: strict guards rest on it, so it is never
+    /// guessed. [`Supervisor::from_env`](crate::Supervisor::from_env) uses this preset.
+    ///
+    /// ```no_run
+    /// # fn example(config: znode::ConnectConfig) -> Result<(), znode::Error> {
+    /// let options = config.options().for_service();
+    /// let supervisor = znode::Supervisor::start(options, config.connect_string())?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn for_service(mut self) -> Self {
+        self.session_timeout.get_or_insert(SESSION_TIMEOUT);
+        self.leave_silent_server.get_or_insert(true);
+        self.names_contenders = true;
+        self
+    }
+
+    /// Sets whether the client leaves a frozen server after about two seconds. By default, it waits
+    /// for two thirds of the session timeout.
+    ///
+    /// If a request, a ping or an attempt to connect has had no answer for a second, the client
+    /// sends `srvr` to its server on a second connection. A server that is only slow answers that,
+    /// and the client stays. Otherwise the client asks the other servers, and leaves if one of them
+    /// leads. An idle client pings every two seconds.
+    ///
+    /// When the client leaves, the outcome of its pending writes is unknown. So a follower that
+    /// pauses for some seconds fails requests that would otherwise only be late.
+    ///
+    /// The list of servers must name each server, including the leader. With a single name or
+    /// address, the option has no effect.
+    pub fn leave_silent_server(mut self, enabled: bool) -> Self {
+        self.leave_silent_server = Some(enabled);
+        self
+    }
+
+    /// Returns the default data of the nodes of locks and elections.
+    pub(super) fn contender_name(&self) -> String {
+        if !self.names_contenders {
+            String::new()
+        } else if HOOKS.get().is_some() {
+            // A seed must repeat the same bytes in each process.
+            "simulation:1".to_owned()
+        } else {
+            format!("{}:{}", host_name(), process::id())
+        }
+    }
+}
+
+/// Returns the data for the client's nodes in locks and elections, if the program gives none.
+pub fn contender_name(client: &Client) -> &str {
+    &client.shared().contender_name
+}
+
+/// Returns the name of this host. The standard library has no function for that.
+fn host_name() -> String {
+    let kernel = cfg!(target_os = "linux").then(|| fs::read_to_string("/proc/sys/kernel/hostname"));
+    let name = kernel.and_then(Result::ok);
+    let name = name.or_else(|| env::var("COMPUTERNAME").or_else(|_| env::var("HOSTNAME")).ok());
+    name.as_deref().map_or("unknown-host", str::trim).to_owned()
+}
