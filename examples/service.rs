@@ -2,14 +2,14 @@
 //! an election, follows its configuration and works on a queue. All of this continues in a new
 //! session when a session has ended. At SIGTERM or Ctrl+C, the service stops cleanly.
 //!
-//! `cargo run --example service -- zk1:2181,zk2:2181 host-1`
+//! `ZNODE_CONNECT=zk1:2181,zk2:2181 ZNODE_TICK_TIME=2s cargo run --example service -- host-1`
 
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, Shared};
 use tokio::time::{sleep, timeout};
-use znode::{ConnectOptions, NodeValue, Supervisor};
+use znode::{NodeValue, Supervisor};
 use znode_recipes::{Group, LeaderSelector, Queue, Term};
 
 /// The longest time for which the service finishes its work when it is stopped. Orchestrators kill
@@ -23,9 +23,7 @@ type Stop = Shared<BoxFuture<'static, ()>>;
 
 #[tokio::main]
 async fn main() -> Result<(), Error> {
-    let mut arguments = std::env::args().skip(1);
-    let servers = arguments.next().unwrap_or_else(|| "127.0.0.1:2181".to_owned());
-    let id = arguments.next().unwrap_or_else(|| format!("host-{}", std::process::id()));
+    let id = std::env::args().nth(1).unwrap_or_else(|| format!("host-{}", std::process::id()));
 
     #[cfg(unix)]
     let mut terminated = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
@@ -37,17 +35,12 @@ async fn main() -> Result<(), Error> {
             Ok(()) = tokio::signal::ctrl_c() => {}
         }
     };
-    serve(&servers, &id, signal.boxed().shared()).await
+    serve(Supervisor::from_env()?, &id, signal.boxed().shared()).await
 }
 
 /// Runs the service until it is stopped, or until one of its parts fails for good. It uses neither
-/// signals nor arguments, so a test can run it under exploration.
-pub(crate) async fn serve(servers: &str, id: &str, stop: Stop) -> Result<(), Error> {
-    // Servers need more than 10 s to replace a silent leader, and the session must outlast that.
-    let options = ConnectOptions::new()
-        .session_timeout(Duration::from_secs(30))
-        .tick_time(Duration::from_secs(2));
-    let supervisor = Supervisor::start(options, servers)?;
+/// signals nor variables, so a test can run it under exploration.
+pub(crate) async fn serve(supervisor: Supervisor, id: &str, stop: Stop) -> Result<(), Error> {
     let _servers = supervisor.follow_config(); // members of the ensemble may be replaced
     let mut events = supervisor.events();
     tokio::spawn(async move {

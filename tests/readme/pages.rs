@@ -140,6 +140,14 @@ fn rust_code_of_every_page_is_tested() {
 }
 
 #[test]
+fn program_of_the_checklist_is_short() {
+    let text = page("docs/production.md").text;
+    let lines = text.split("```").nth(1).unwrap().lines().skip(1).map(str::trim);
+    let code = lines.filter(|line| !line.is_empty() && !line.starts_with("//")).count();
+    assert!((10..=30).contains(&code), "{code} lines");
+}
+
+#[test]
 fn explored_lock_is_that_of_the_readme() {
     let readme = page("README.md").text;
     let function = readme.split("\n\n").find(|text| text.starts_with("async fn invoice_run"));

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use tokio::time::sleep;
+use znode::{ConnectOptions, Supervisor};
 use znode_recipes::{Group, LeaderSelector, Queue};
 use znode_testing::Simulation;
 use znode_tests::catalogue::pair_count;
@@ -29,8 +30,10 @@ fn example_service_works_after_each_fault_and_stops_cleanly() {
 
         let (stop, stopped) = oneshot::channel::<()>();
         let stopped = stopped.map(drop).boxed().shared();
-        let running = world
-            .program(|servers| async move { service::serve(&servers, "host-1", stopped).await });
+        let running = world.program(|servers| async move {
+            let supervisor = Supervisor::start(ConnectOptions::new().for_service(), &servers)?;
+            service::serve(supervisor, "host-1", stopped).await
+        });
         sleep(RECOVERY).await;
         let has_crashed = running.is_finished();
         if !has_crashed {

@@ -19,7 +19,8 @@ impl Service {
     /// Starts the program as `host-1`.
     pub fn start(program: &str, connect_string: &str) -> Self {
         let child = Command::new(program)
-            .args([connect_string, "host-1"])
+            .arg("host-1")
+            .env("ZNODE_CONNECT", connect_string)
             .stdout(Stdio::null())
             .kill_on_drop(true)
             .spawn();

@@ -2,7 +2,7 @@
 //! calls the others through a balanced client, changes carts under locks, and runs a job while it
 //! leads. It starts without ZooKeeper, survives outages, and stops cleanly at SIGTERM or Ctrl+C.
 //!
-//! `cargo run -p znode-web-service -- 127.0.0.1:2181 127.0.0.1:8081`
+//! `ZNODE_CONNECT=127.0.0.1:2181 cargo run -p znode-web-service -- 127.0.0.1:8081`
 
 mod job;
 mod replicas;
@@ -21,7 +21,7 @@ use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tower::BoxError;
-use znode::{ConnectOptions, Supervisor};
+use znode::Supervisor;
 use znode_recipes::{Discovery, LeaderSelector, ServiceInstance};
 
 use replicas::Replicas;
@@ -34,8 +34,8 @@ const SERVICE: &str = "web";
 /// after some time: Kubernetes after 30 s.
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-const USAGE: &str = "usage: web-service CONNECT_STRING IP:PORT, where IP is an address at which \
-                     the other replicas reach this one";
+const USAGE: &str = "usage: web-service IP:PORT, where IP is an address at which the other \
+                     replicas reach this one; ZNODE_CONNECT names the servers";
 
 /// The state that all parts of a replica share.
 struct App {
@@ -61,18 +61,14 @@ async fn main() -> ExitCode {
 
 async fn run() -> Result<(), BoxError> {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
-    let [servers, address] = arguments.as_slice() else { return Err(USAGE.into()) };
+    let [address] = arguments.as_slice() else { return Err(USAGE.into()) };
     let address = address.parse().ok().filter(|it: &SocketAddr| !it.ip().is_unspecified());
     let address = address.ok_or(USAGE)?;
     let stop = CancellationToken::new();
     cancel_at_signal(stop.clone())?;
 
     // This does not wait for ZooKeeper, and neither does anything else before the server runs.
-    // Servers need more than 10 s to replace a silent leader, and the session must outlast that.
-    let options = ConnectOptions::new()
-        .session_timeout(Duration::from_secs(30))
-        .tick_time(Duration::from_secs(2));
-    let supervisor = Supervisor::start(options, servers)?;
+    let supervisor = Supervisor::from_env()?;
     let mut events = supervisor.events();
     tokio::spawn(async move {
         while let Some(event) = events.recv().await {

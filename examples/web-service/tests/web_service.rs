@@ -31,7 +31,8 @@ impl Replica {
         // Other replicas still call this port after the process was killed.
         let address = reserved_address();
         let mut command = Command::new(PROGRAM);
-        command.args([connect_string, &address]).stdout(Stdio::piped()).kill_on_drop(true);
+        command.arg(&address).env("ZNODE_CONNECT", connect_string);
+        command.stdout(Stdio::piped()).kill_on_drop(true);
         let mut process = command.spawn().unwrap();
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let first = soon(lines.next_line()).await.unwrap();
@@ -198,12 +199,15 @@ async fn replica_that_has_never_had_a_session_stops_cleanly() {
 #[tokio::test]
 async fn invalid_arguments_end_the_program_with_a_message() {
     let server = reserved_address();
-    for (arguments, message) in [
-        (&[&*server][..], "usage"),
-        (&[&*server, "0.0.0.0:0"], "usage"),
-        (&["127.0.0.1:port", "127.0.0.1:0"], "connect string"),
+    for (servers, arguments, message) in [
+        (&*server, &[][..], "usage"),
+        (&*server, &["0.0.0.0:0"], "usage"),
+        ("127.0.0.1:port", &["127.0.0.1:0"], "connect string"),
+        ("", &["127.0.0.1:0"], "ZNODE_CONNECT is not set"),
     ] {
-        let output = soon(Command::new(PROGRAM).args(arguments).output()).await.unwrap();
+        let mut command = Command::new(PROGRAM);
+        let output = soon(command.env("ZNODE_CONNECT", servers).args(arguments).output());
+        let output = output.await.unwrap();
         let printed = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success() && printed.contains(message), "{printed}");
     }
