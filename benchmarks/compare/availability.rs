@@ -85,12 +85,11 @@ async fn begin(
     let mut driver = Driver::start(program, parent)?;
     for ensemble in ensembles {
         for (row, path) in rows(program, round) {
-            if let Workload::LocksKept { fault, timeout, .. }
-            | Workload::WritePause { fault, timeout } = row.workload
+            if let Some((fault, setup)) = row.workload.fault()
                 && fault == ensemble.fault
             {
                 driver
-                    .run(row.workload, &ensemble.addresses.join(","), &path, timeout.into())
+                    .run(row.workload, &ensemble.addresses.join(","), &path, setup.timeout())
                     .await?;
             }
         }

@@ -10,9 +10,6 @@ pub(crate) const DELAYS: [Duration; 2] = [Duration::from_millis(2), Duration::fr
 /// A round trip beside which the work of clients and servers hardly counts.
 pub(crate) const LONG_DELAY: Duration = Duration::from_millis(200);
 
-/// The session timeouts with which the clients meet each fault, in seconds.
-const TIMEOUTS: [u32; 2] = [10, 30];
-
 /// A table of the page.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Section {
@@ -47,8 +44,8 @@ pub(crate) enum Workload {
     NewLock,
     DeployReceived,
     DeploySent,
-    LocksKept { fault: Fault, timeout: u32, is_strict: bool },
-    WritePause { fault: Fault, timeout: u32 },
+    LocksKept { fault: Fault, setup: Setup, holders: Holders },
+    WritePause { fault: Fault, setup: Setup },
     Reads { tasks: u32 },
     Start,
     Failover,
@@ -63,6 +60,23 @@ pub(crate) enum Fault {
     KilledLeader,
     FrozenFollower,
     FrozenLeader,
+}
+
+/// The options with which the clients meet a fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Setup {
+    /// The default session timeout of znode.
+    Default,
+    /// znode's preset for services. The other client gets its session timeout.
+    Service,
+}
+
+/// What the holders of locks do during a fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Holders {
+    Idle,
+    Writing,
+    Strict,
 }
 
 /// A workload, and the round trip that the proxy adds, if the clients connect through one.
@@ -154,10 +168,28 @@ impl Fault {
     }
 
     fn workloads(self) -> impl Iterator<Item = Workload> {
-        TIMEOUTS.into_iter().flat_map(move |timeout| {
-            let kept = |is_strict| Workload::LocksKept { fault: self, timeout, is_strict };
-            [kept(false), kept(true), Workload::WritePause { fault: self, timeout }]
+        [Setup::Default, Setup::Service].into_iter().flat_map(move |setup| {
+            let kept = [Holders::Idle, Holders::Writing, Holders::Strict]
+                .map(|holders| Workload::LocksKept { fault: self, setup, holders });
+            kept.into_iter().chain([Workload::WritePause { fault: self, setup }])
         })
+    }
+}
+
+impl Setup {
+    /// Returns the session timeout in seconds.
+    pub(crate) fn timeout(self) -> f64 {
+        match self {
+            Self::Default => 10.0,
+            Self::Service => 30.0,
+        }
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Default => "default",
+            Self::Service => "service",
+        }
     }
 }
 
@@ -192,7 +224,7 @@ impl Workload {
 
     /// Returns the programs that have this workload. The only recipe of zookeeper-client is a lock.
     pub(crate) fn programs(self) -> Vec<Program> {
-        if let Self::LocksKept { is_strict: true, .. } = self {
+        if let Self::LocksKept { holders: Holders::Strict, .. } = self {
             return vec![Program::Znode];
         }
         let has_lock_only = |program: &Program| *program == Program::ZookeeperClient;
@@ -213,14 +245,25 @@ impl Workload {
             Self::Reads { tasks } => ("reads", tasks),
             Self::NewLock => ("new-lock", 1),
             Self::DeployReceived | Self::DeploySent => ("provider", 2_000),
-            Self::LocksKept { is_strict: false, .. } => ("holders", 6),
-            Self::LocksKept { is_strict: true, .. } => ("strict-holders", 6),
+            Self::LocksKept { holders: Holders::Idle, .. } => ("holders", 6),
+            Self::LocksKept { holders: Holders::Writing, .. } => ("writing-holders", 6),
+            Self::LocksKept { holders: Holders::Strict, .. } => ("strict-holders", 6),
             Self::WritePause { .. } => ("writers", 3),
             Self::Start => ("start", 1),
             Self::Failover => ("failover", 1),
             Self::Memory => ("memory", 1),
             Self::ServerReads => ("get", 8),
             Self::ServerWrites => ("set", 8),
+        }
+    }
+
+    /// Returns the fault of a workload of availability, and the options of its clients.
+    pub(crate) fn fault(self) -> Option<(Fault, Setup)> {
+        match self {
+            Self::LocksKept { fault, setup, .. } | Self::WritePause { fault, setup } => {
+                Some((fault, setup))
+            }
+            _ => None,
         }
     }
 
@@ -264,12 +307,16 @@ impl Row {
             Workload::NewLock => "lock on a new path",
             Workload::DeployReceived => "rolling deploy, bytes received",
             Workload::DeploySent => "rolling deploy, bytes sent",
-            Workload::LocksKept { fault, timeout, is_strict } => {
-                let locks = if is_strict { "strict locks" } else { "locks" };
-                &format!("{}, timeout {timeout} s: {locks} kept", fault.name())
+            Workload::LocksKept { fault, setup, holders } => {
+                let locks = match holders {
+                    Holders::Idle => "idle locks",
+                    Holders::Writing => "locks of writers",
+                    Holders::Strict => "strict locks",
+                };
+                &format!("{}, {}: {locks} kept", fault.name(), setup.name())
             }
-            Workload::WritePause { fault, timeout } => {
-                &format!("{}, timeout {timeout} s: pause of writes", fault.name())
+            Workload::WritePause { fault, setup } => {
+                &format!("{}, {}: pause of writes", fault.name(), setup.name())
             }
             Workload::Start => "start of a test server",
             Workload::Failover => "failover of a test cluster",

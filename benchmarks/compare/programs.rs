@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use znode_benchmarks::{Error, Figure};
 
-use crate::plan::{Program, Section, Workload};
+use crate::plan::{Program, Section, Setup, Workload};
 use crate::servers::APACHE;
 
 /// The script that gets and runs the other clients.
@@ -51,8 +51,10 @@ impl Driver {
         path: &str,
         seconds: f64,
     ) -> Result<f64, Error> {
+        let is_service = matches!(workload.fault(), Some((_, Setup::Service)));
+        let prefix = if is_service && self.program == Program::Znode { "service-" } else { "" };
         let (workload, count) = workload.request();
-        self.ask(&format!("{workload} {address} {path} {count} {seconds}\n")).await
+        self.ask(&format!("{prefix}{workload} {address} {path} {count} {seconds}\n")).await
     }
 
     /// Returns the present result of the workload that runs in the background at this path.

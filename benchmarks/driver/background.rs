@@ -33,31 +33,38 @@ impl Background {
     }
 
     /// Opens sessions, each of which takes a lock of its own.
-    pub(crate) async fn holders(round: &Round, options: LockOptions) -> Outcome<Self> {
+    pub(crate) async fn holders(
+        round: &Round,
+        options: &ConnectOptions,
+        lock: LockOptions,
+    ) -> Outcome<Self> {
         let mut holders = Vec::new();
-        for (nth, supervisor) in spread(round).await?.into_iter().enumerate() {
+        for (nth, supervisor) in spread(round, options).await?.into_iter().enumerate() {
             let mutex = Mutex::new(&supervisor.client(), format!("{}/{nth}", round.path));
-            holders.push((supervisor, mutex.with_options(options.clone()).lock().await?));
+            holders.push((supervisor, mutex.with_options(lock.clone()).lock().await?));
         }
         Ok(Self::Holders(holders))
     }
 
+    /// Lets the sessions of holders write until the process ends.
+    pub(crate) fn writing(self, round: &Round) -> Self {
+        if let Self::Holders(holders) = &self {
+            for (supervisor, _) in holders {
+                tokio::spawn(write(supervisor.clone(), round.path.clone(), || {}));
+            }
+        }
+        self
+    }
+
     /// Opens sessions that write until the process ends.
-    pub(crate) async fn writers(round: &Round) -> Outcome<Self> {
+    pub(crate) async fn writers(round: &Round, options: &ConnectOptions) -> Outcome<Self> {
         let mut writers = Vec::new();
-        for supervisor in spread(round).await? {
-            let path = round.path.clone();
-            supervisor.client().ensure_path(&path, Parents::Persistent).await?;
+        for supervisor in spread(round, options).await? {
+            supervisor.client().ensure_path(&round.path, Parents::Persistent).await?;
             let times = Arc::new(StdMutex::new(vec![now()]));
             writers.push(Arc::clone(&times));
-            tokio::spawn(async move {
-                loop {
-                    if supervisor.client().set_data(&path, "", Version::ANY).await.is_ok() {
-                        times.lock().unwrap_or_else(PoisonError::into_inner).push(now());
-                    }
-                    sleep(WRITE_PAUSE).await;
-                }
-            });
+            let record = move || times.lock().unwrap_or_else(PoisonError::into_inner).push(now());
+            tokio::spawn(write(supervisor, round.path.clone(), record));
         }
         Ok(Self::Writers(writers))
     }
@@ -93,11 +100,20 @@ impl Background {
     }
 }
 
+/// Writes to a node again and again, and calls `acknowledged` after each success.
+async fn write(supervisor: Supervisor, path: String, acknowledged: impl Fn()) {
+    loop {
+        if supervisor.client().set_data(&path, "", Version::ANY).await.is_ok() {
+            acknowledged();
+        }
+        sleep(WRITE_PAUSE).await;
+    }
+}
+
 /// Opens equally many sessions at each of three servers. The first byte of a session's id is the
 /// number of its first server. `compare` limits the time.
-async fn spread(round: &Round) -> Outcome<Vec<Supervisor>> {
-    let options =
-        ConnectOptions::new().session_timeout(round.length).tick_time(Duration::from_secs(2));
+async fn spread(round: &Round, options: &ConnectOptions) -> Outcome<Vec<Supervisor>> {
+    let options = options.clone().session_timeout(round.length).tick_time(Duration::from_secs(2));
     let server = |supervisor: &Supervisor| supervisor.client().session_id().0 >> 56;
     let mut sessions = Vec::new();
     while sessions.len() < round.count {

@@ -7,7 +7,7 @@ mod workloads;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use znode::Client;
+use znode::{Client, ConnectOptions};
 use znode_recipes::{Counter, LeaderLatch, LockOptions, Mutex, SimpleQueue};
 
 use crate::background::Background;
@@ -38,11 +38,17 @@ fn main() -> Outcome<()> {
 }
 
 async fn begin(round: &Round) -> Outcome<Background> {
-    match round.workload.as_str() {
+    let (workload, options) = match round.workload.strip_prefix("service-") {
+        Some(workload) => (workload, ConnectOptions::new().for_service()),
+        None => (round.workload.as_str(), ConnectOptions::new()),
+    };
+    let holders = |lock| Background::holders(round, &options, lock);
+    match workload {
         "provider" => Background::provider(round).await,
-        "holders" => Background::holders(round, LockOptions::new()).await,
-        "strict-holders" => Background::holders(round, LockOptions::new().strict()).await,
-        "writers" => Background::writers(round).await,
+        "holders" => holders(LockOptions::new()).await,
+        "writing-holders" => Ok(holders(LockOptions::new()).await?.writing(round)),
+        "strict-holders" => holders(LockOptions::new().strict()).await,
+        "writers" => Background::writers(round, &options).await,
         other => Err(format!("znode has no workload {other}").into()),
     }
 }

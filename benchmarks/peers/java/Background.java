@@ -48,7 +48,7 @@ record Background(String address, String path, int count, double timeoutSeconds)
         };
     }
 
-    Callable<Double> holders() throws Exception {
+    Callable<Double> holders(boolean areWriting) throws Exception {
         List<Callable<Boolean>> holders = new ArrayList<>();
         for (CuratorFramework client : spread()) {
             AtomicBoolean isLost = new AtomicBoolean();
@@ -56,6 +56,9 @@ record Background(String address, String path, int count, double timeoutSeconds)
                     (ignored, state) -> isLost.compareAndSet(false, state == ConnectionState.LOST));
             InterProcessMutex mutex = new InterProcessMutex(client, path + "/" + holders.size());
             mutex.acquire();
+            if (areWriting) {
+                write(client, () -> {});
+            }
             String node = mutex.getParticipantNodes().iterator().next();
             holders.add(() -> !isLost.get() && client.checkExists().forPath(node) != null && !isLost.get());
         }
@@ -74,19 +77,24 @@ record Background(String address, String path, int count, double timeoutSeconds)
             client.create().orSetData().forPath(path);
             Pauses pauses = new Pauses();
             writers.add(pauses);
-            Peer.THREADS.submit(() -> {
-                while (true) {
-                    try {
-                        client.setData().forPath(path, new byte[0]);
-                        pauses.end();
-                    } catch (Exception failed) {
-                        // The pause continues.
-                    }
-                    Thread.sleep(WRITE_PAUSE_MS);
-                }
-            });
+            write(client, pauses::end);
         }
         return () -> writers.stream().mapToDouble(Pauses::takeLongestMs).max().orElseThrow();
+    }
+
+    /** Writes again and again in the background, and calls `acknowledged` after each success. */
+    private void write(CuratorFramework client, Runnable acknowledged) {
+        Peer.THREADS.submit(() -> {
+            while (true) {
+                try {
+                    client.setData().forPath(path, new byte[0]);
+                    acknowledged.run();
+                } catch (Exception failed) {
+                    // The pause continues.
+                }
+                Thread.sleep(WRITE_PAUSE_MS);
+            }
+        });
     }
 
     /** Opens equally many sessions at each of three servers. `compare` limits the time. */

@@ -75,7 +75,8 @@ public final class Peer {
             case "counter" -> counter();
             case "new-lock" -> newLock();
             case "provider" -> keep(background.provider());
-            case "holders" -> keep(background.holders());
+            case "holders" -> keep(background.holders(false));
+            case "writing-holders" -> keep(background.holders(true));
             case "writers" -> keep(background.writers());
             case "report" -> REPORTS.get(path).call();
             case "start" -> TestServers.start(seconds);
