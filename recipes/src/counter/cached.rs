@@ -5,6 +5,7 @@ use super::blocks::{Block, Blocks};
 use super::format::Number;
 use super::number::Counter;
 use crate::error::RecipeError;
+use crate::support::debug::debug_fields;
 
 /// Generates unique numbers with a [`Counter`]. One request reserves a whole block of numbers, so
 /// most calls of [`next`](Self::next) take no request. Two clients never get the same number if
@@ -24,12 +25,14 @@ use crate::error::RecipeError;
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct CachedCounter<N> {
     counter: Counter<N>,
     block: N,
     blocks: Blocks,
 }
+
+debug_fields!(CachedCounter<N>: counter);
 
 impl<N: Number> CachedCounter<N> {
     /// Creates a handle that reserves `block` numbers of `counter` at a time. With a

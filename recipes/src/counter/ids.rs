@@ -7,6 +7,7 @@ use znode::{Client, Supervisor};
 use super::blocks::{Block, Blocks};
 use super::number::Counter;
 use crate::error::RecipeError;
+use crate::support::debug::debug_fields;
 use crate::support::runtime::wall_clock;
 
 /// The number of low bits of an id that distinguish the ids of one millisecond. The other bits are
@@ -37,7 +38,7 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 /// before. The time between the two is then shorter than the time for which a process [uses a
 /// block](Self::with_age_max), one second by default. No id is returned twice, even if a clock is
 /// set back.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct UniqueIds {
     /// Stores the end of the last reserved block.
     counter: Counter<i64>,
@@ -45,6 +46,8 @@ pub struct UniqueIds {
     age_max: Duration,
     blocks: Blocks,
 }
+
+debug_fields!(UniqueIds: counter);
 
 impl UniqueIds {
     /// Creates a handle that reserves ids with the node at `path`. The path is validated when it is

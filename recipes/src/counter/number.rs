@@ -11,6 +11,7 @@ use super::format::Number;
 use super::values::Values;
 use crate::error::RecipeError;
 use crate::node::Layout;
+use crate::support::debug::debug_fields;
 use crate::support::per_session::{PerSession, SessionState};
 
 /// A number in a node that several clients change. Each successful change takes effect exactly
@@ -50,12 +51,14 @@ use crate::support::per_session::{PerSession, SessionState};
 /// the servers delete after their last child. So the first write into an empty node that has or had
 /// children adds the persistent child `znode-anchor`. Delete such a node with
 /// [`Client::delete_all`]. If you create the node in advance, make it persistent.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Counter<N> {
     cell: PerSession<Cell>,
     layout: Layout,
     number: PhantomData<fn() -> N>,
 }
+
+debug_fields!(Counter<N>: cell);
 
 impl<N: Number> Counter<N> {
     /// Creates a handle to the number at `path`. If the node is missing or empty, the number is
