@@ -50,6 +50,7 @@ pub(super) async fn run(runs: Runs, number: usize) -> u64 {
     let (world, habits) = (&run.world, &run.swarm.programs[number]);
     let options =
         ConnectOptions::new().session_timeout(habits.session_timeout).tick_time(run.swarm.tick);
+    let options = options.leave_silent_server(habits.leaves_silent_server);
     let options = world.linked(options.create_chroot(true).auth("digest", "mixed:secret"));
     let chroot = if habits.chroot == Chroot::InConnectString { ROOT } else { "" };
     let servers = format!("{}{chroot}", world.cluster().connect_string());

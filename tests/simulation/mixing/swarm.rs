@@ -139,6 +139,7 @@ pub(super) struct Swarm {
 #[derive(Debug, Clone)]
 pub(super) struct Habits {
     pub(super) session_timeout: Duration,
+    pub(super) leaves_silent_server: bool,
     pub(super) chroot: Chroot,
     pub(super) request_deadline: Option<Duration>,
     pub(super) is_supervised: bool,
@@ -302,6 +303,7 @@ impl Habits {
             replaces_handles: random.once_in(2),
             works_in_tasks: random.once_in(2),
             selects: random.once_in(2),
+            leaves_silent_server: random.once_in(2),
         }
     }
 }
