@@ -6,7 +6,7 @@ use futures::future::join_all;
 use futures::{FutureExt, StreamExt};
 use tokio::time::{sleep, timeout};
 use znode::{Client, ConnectOptions, Version};
-use znode_recipes::{LeaderLatch, LockOptions, Mutex};
+use znode_recipes::{LeaderLatch, LockOptions, Mutex, Semaphore};
 use znode_testing::{ClusterSpec, Fault, Simulation, World};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -152,6 +152,8 @@ fn preset_names_only_contenders_without_data() {
             let client = world.connect_with(options).await.unwrap();
             let guard = Mutex::new(&client, "/lock").lock().await.unwrap();
             assert_eq!(data(&client, guard.path()).await, name);
+            let permit = Semaphore::new(&client, "/permits", 2).acquire().await.unwrap();
+            assert_eq!(data(&client, permit.path()).await, name);
             let latch = LeaderLatch::new(&client, "/leader").with_id("ours");
             let candidacy = latch.join();
             candidacy.until_leader().await.unwrap();

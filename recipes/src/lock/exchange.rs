@@ -77,7 +77,7 @@ impl LockQueue {
         about: fn(&str, Version) -> Op,
     ) -> Result<(String, Zxid), LockError> {
         let (mut resends, mut races) = (Resends::new(), races());
-        let (mut data, mut version) = (self.options.data.to_vec(), Version(0));
+        let (mut data, mut version) = (self.options.node_data(&self.client).to_vec(), Version(0));
         loop {
             let (path, sent_at) = (self.successor_path(old, mode)?, SendMark::new(&self.client));
             let create = Op::create(&path, &data, CreateMode::Ephemeral);

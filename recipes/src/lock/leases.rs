@@ -350,7 +350,8 @@ impl Leases {
         let prefix = znode::path::join(self.parent.as_str(), &name);
         let reserved = znode::Reservation::sequential(client, &prefix, count);
         let _until_created = reserved.map_err(|error| self.failed(error))?;
-        let create = || Op::create(&prefix, &options.data, CreateMode::EphemeralSequential);
+        let create =
+            || Op::create(&prefix, options.node_data(client), CreateMode::EphemeralSequential);
         if count > 1 {
             let checked = check_transaction(client, &vec![&create(); count as usize]).await;
             checked.map_err(|error| self.failed(error))?;
