@@ -17,6 +17,7 @@ use super::inside::Inside;
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
 use crate::node::read_after_sync::read_after_sync;
+use crate::support::debug::debug_fields;
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::races;
@@ -25,7 +26,6 @@ use crate::support::retry::races;
 pub(super) const READY: &str = "ready";
 
 /// A double barrier in one session.
-#[derive(Debug)]
 pub(super) struct Entrance {
     pub(super) client: Client,
     pub(super) path: Arc<str>,
@@ -34,6 +34,8 @@ pub(super) struct Entrance {
     /// The sessions in which this handle and its clones may have members.
     sessions: Arc<Mutex<Vec<SessionId>>>,
 }
+
+debug_fields!(Entrance: path);
 
 /// Counts how often members of one handle and its clones have left while others may have been
 /// inside.

@@ -11,6 +11,7 @@ use super::entrance::{Entrance, READY, members, name};
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
 use crate::support::in_task::in_task;
+use crate::support::debug::debug_fields;
 use crate::support::recipe_span::RecipeSpan;
 
 /// A member that is inside a [`DoubleBarrier`](crate::DoubleBarrier). Dropping this value deletes
@@ -25,7 +26,6 @@ use crate::support::recipe_span::RecipeSpan;
 /// inside.leave().await
 /// # }
 /// ```
-#[derive(Debug)]
 #[must_use = "dropping it makes the member leave"]
 pub struct Inside {
     barrier: Arc<Entrance>,
@@ -33,6 +33,8 @@ pub struct Inside {
     /// Whether this member knows that all members of its round have left.
     is_round_over: bool,
 }
+
+debug_fields!(Inside: barrier);
 
 /// What a member that leaves the barrier does next.
 #[derive(Debug, PartialEq, Eq)]

@@ -16,6 +16,7 @@ use crate::guard::lock_order;
 use crate::guard::validity::Validity;
 use crate::guard::{Guard, GuardState, GuardedClient, LockOptions, Lost, Sequencer};
 use crate::node::sequence::Naming;
+use crate::support::debug::debug_fields;
 use crate::support::interruption::Interruption;
 
 /// An election whose leader runs some work. Several instances of a program wait in a queue, and the
@@ -85,7 +86,7 @@ pub struct LeaderSelector {
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Term {
     client: GuardedClient,
     sequencer: Sequencer,
@@ -93,6 +94,8 @@ pub struct Term {
     stopping: StopSignal,
     _claim: Claim,
 }
+
+debug_fields!(Term: sequencer);
 
 /// Tells the work whether it should end: the value is `true` once the caller has asked for that,
 /// and the channel is closed once the caller does not wait for the work any more. `None` if the

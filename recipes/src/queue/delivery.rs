@@ -55,7 +55,6 @@ use crate::support::uninterrupted::Uninterrupted;
 /// println!("delivered {} times, {} parts", delivery.attempts(), delivery.items().len());
 /// # }
 /// ```
-#[derive(Debug)]
 #[must_use = "dropping it gives the item back"]
 pub struct Delivery {
     paths: QueuePaths,
@@ -81,6 +80,12 @@ pub(super) struct DeadLetters {
 impl DeadLetters {
     pub(super) fn new(queue: &Queue, attempts_max: u32) -> Self {
         Self { paths: queue.0.settings().paths.clone(), attempts_max: attempts_max.max(1) }
+    }
+}
+
+impl std::fmt::Debug for Delivery {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Delivery").field("path", &self.path()).finish_non_exhaustive()
     }
 }
 

@@ -5,6 +5,7 @@ mod basics;
 mod between_sessions;
 mod compressed;
 mod cuts;
+mod debug;
 mod existing_nodes;
 mod harsh_servers;
 mod kept_handles;
