@@ -314,10 +314,13 @@ impl fmt::Display for RecipeErrorKind {
     }
 }
 
-/// Shows the message and the kind, because `unwrap` and a `main` that fails print this form.
+/// Shows the message and the kinds, because `unwrap` and a `main` that fails print this form.
 impl fmt::Debug for RecipeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{self} ({:?})", self.kind)
+        match self.client_error() {
+            Some(cause) => write!(f, "{self} ({:?}, {:?})", self.kind, cause.kind()),
+            None => write!(f, "{self} ({:?})", self.kind),
+        }
     }
 }
 
