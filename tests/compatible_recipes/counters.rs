@@ -1,8 +1,10 @@
-//! Counters that our clients, Curator's and kazoo's use together: each sum is reached exactly once.
+//! Counters that our clients, Curator's, kazoo's and those of our newest release use together: each
+//! sum is reached exactly once.
 
 use futures::StreamExt;
 use futures::future::join_all;
-use znode_recipes::{Counter, Layout, Number};
+use znode::{Client, Version};
+use znode_recipes::{Counter, Layout, Mutex, Number};
 use znode_tests::support::{reach, soon};
 
 use crate::Fixture;
@@ -10,22 +12,33 @@ use crate::worker::{Others, Worker};
 
 /// How often each client adds one.
 const TIMES: usize = 150;
+/// The number of tasks among which each of our clients divides that.
+const TASKS: usize = 3;
 
 /// Adds with two of our counters and all workers at once. Returns the sum.
 async fn add_up<N: Number + Into<i64>>(
     fixture: &Fixture,
-    counter: impl Fn(&znode::Client) -> Counter<N>,
+    counter: impl Fn(&Client) -> Counter<N>,
     workers: &mut [Worker],
 ) -> N {
+    let ours = [counter(&fixture.connect().await), counter(&fixture.connect().await)];
+    let one = N::ZERO.successor().expect("one follows zero");
+    let add = async |counter: &Counter<N>| counter.add(one).await.unwrap().into();
+    let all = add_beside(workers, &ours, add).await;
+    let sum = soon(ours[0].get()).await.unwrap();
+    assert_eq!(sum.into(), all);
+    sum
+}
+
+/// Lets our handles and all workers add at once. Checks their sums, and returns the last one.
+async fn add_beside<H>(workers: &mut [Worker], ours: &[H], add: impl AsyncFn(&H) -> i64) -> i64 {
     for worker in &mut *workers {
         worker.send(&format!("add {TIMES}")).await;
     }
-    let ours = [counter(&fixture.connect().await), counter(&fixture.connect().await)];
-    let one = N::ZERO.successor().expect("one follows zero");
-    let adding = ours.iter().map(|counter| async move {
-        let mut sums: Vec<i64> = Vec::new();
-        for _ in 0..TIMES {
-            sums.push(soon(counter.add(one)).await.unwrap().into());
+    let adding = ours.iter().flat_map(|handle| [handle; TASKS]).map(async |handle| {
+        let mut sums = Vec::new();
+        for _ in 0..TIMES / TASKS {
+            sums.push(soon(add(handle)).await);
         }
         sums
     });
@@ -38,11 +51,44 @@ async fn add_up<N: Number + Into<i64>>(
         }));
     }
     sums.sort_unstable();
-    let all = i64::try_from(TIMES * (workers.len() + 2)).unwrap();
+    let all = i64::try_from(TIMES * (workers.len() + ours.len())).unwrap();
     assert_eq!(sums, (1..=all).collect::<Vec<_>>());
-    let sum = soon(ours[0].get()).await.unwrap();
-    assert_eq!(sum.into(), all);
-    sum
+    all
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Curator and a program of the newest release"]
+async fn our_counter_works_together_with_that_of_the_newest_release_and_curators() {
+    let mut fixture = Fixture::open().await;
+    while let Some(path) = fixture.next_path() {
+        let mut workers = [
+            fixture.worker(Others::Released, "long", &path).await,
+            fixture.worker(Others::Released, "long", &path).await,
+            fixture.worker(Others::Curator, "long", &path).await,
+        ];
+        add_up(&fixture, |client| Counter::<i64>::new(client, &path), &mut workers).await;
+    }
+}
+
+/// The holders write without a condition, so two holders at once would reach a sum twice.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a program of the newest release"]
+async fn our_mutex_and_that_of_the_newest_release_keep_a_number_exact() {
+    let mut fixture = Fixture::open().await;
+    while let Some(path) = fixture.next_path() {
+        fixture.create_parent(&path).await;
+        let mut workers = [fixture.worker(Others::Released, "locked", &path).await];
+        let (plain, hot) = (fixture.connect().await, fixture.connect().await);
+        let ours = [(&plain, Mutex::new(&plain, &path)), (&hot, Mutex::new(&hot, &path))];
+        let add = async |(client, mutex): &(&Client, Mutex)| {
+            let guard = mutex.lock().await.unwrap();
+            let sum = Counter::<i64>::new(client, &path).get().await.unwrap() + 1;
+            client.set_data(&path, sum.to_be_bytes(), Version::ANY).await.unwrap();
+            guard.release().await.unwrap();
+            sum
+        };
+        add_beside(&mut workers, &ours, add).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

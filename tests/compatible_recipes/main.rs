@@ -2,8 +2,9 @@
 //! containers at once. Each addition counts once, each item is taken once, no client passes a
 //! barrier alone, no part has two owners, and all clients see all members.
 //!
-//! `tests/interop/compatible_recipes.sh` installs Curator and kazoo, and runs these tests. It sets
-//! `ZNODE_TEST_SECONDS` to the number of seconds for which each test repeats its work.
+//! `tests/interop/compatible_recipes.sh` installs Curator and kazoo, builds a program of our newest
+//! release, and runs these tests. It sets `ZNODE_TEST_SECONDS` to the number of seconds for which
+//! each test repeats its work.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
 mod barriers;

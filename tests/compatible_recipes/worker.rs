@@ -1,4 +1,4 @@
-//! A process that uses Curator or kazoo, and follows the test's commands.
+//! A process that uses Curator, kazoo or our newest release, and follows the test's commands.
 
 use std::process::Stdio;
 
@@ -12,6 +12,7 @@ use znode_tests::support::{soon, spawn};
 pub(crate) enum Others {
     Curator,
     Kazoo,
+    Released,
 }
 
 /// An item that was taken out of a queue.
@@ -48,6 +49,7 @@ impl Worker {
                 command.arg(format!("{interop}/kazoo_worker.py"));
                 command
             }
+            Others::Released => Command::new(std::env::var("ZNODE_TEST_RELEASED").unwrap()),
         };
         command.args([connect, recipe, path]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.kill_on_drop(true).spawn().unwrap();

@@ -6,6 +6,7 @@
 #   programs.sh compile REVISION     compile those of one revision
 #   programs.sh revisions            print the released revisions
 #   programs.sh write REVISION DIR   let a released revision store data as in stored/, into DIR
+#   programs.sh worker               build worker.rs with the newest released revision, and print its path
 #
 # The sources come from the git history, so a shallow clone is not enough.
 set -euo pipefail
@@ -66,6 +67,24 @@ MANIFEST
     rm -f "$directory/znode-server.lock"
     # The server fills a new log with 64 MiB of zeros. The first 4 KiB behind the last record are kept.
     perl -0777 -pi -e 's/\0{4096}\K\0+\z//' "$directory"/version-2/log.*
+}
+
+worker() {
+    unpack "${REVISIONS[-1]}"
+    mkdir "$old/worker"
+    cp tests/released/worker.rs "$old/Cargo.lock" "$old/worker"
+    cat >"$old/worker/Cargo.toml" <<'MANIFEST'
+package = { name = "released-worker", edition = "2024" }
+workspace = {}
+bin = [{ name = "released-worker", path = "worker.rs" }]
+
+[dependencies]
+tokio = { version = "1", features = ["macros", "rt-multi-thread"] }
+znode = { path = ".." }
+znode-recipes = { path = "../recipes" }
+MANIFEST
+    cargo build --quiet --manifest-path "$old/worker/Cargo.toml"
+    echo "$CARGO_TARGET_DIR/debug/released-worker"
 }
 
 # In 19e53ab, the tests of the server belong to its package. Here they get one of their own.
@@ -131,6 +150,7 @@ case "${1:-}:$#" in
 :0) for revision in "${REVISIONS[@]}"; do compile "$revision"; done ;;
 compile:2) compile "$2" ;;
 revisions:1) printf '%s\n' "${REVISIONS[@]}" ;;
+worker:1) worker ;;
 write:3) write "$2" "$3" ;;
 *)
     sed -n '2,/^[^#]/s/^# \{0,1\}//p' tests/released/programs.sh >&2
