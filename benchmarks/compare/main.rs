@@ -4,6 +4,7 @@
 //! Run this in the root of the repository, on Linux. It needs Java with Maven, and Python.
 
 mod availability;
+mod contention;
 mod deploy;
 mod page;
 mod plan;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 
+use crate::contention::{Contest, Measure};
+
 /// The round trips that the proxy adds for the recipes.
 pub(crate) const DELAYS: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(20)];
 
@@ -14,6 +16,7 @@ pub(crate) const LONG_DELAY: Duration = Duration::from_millis(200);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(crate) enum Section {
     Recipes,
+    Contention,
     Costs,
     Availability,
     Client,
@@ -41,6 +44,7 @@ pub(crate) enum Workload {
     Election,
     Queue,
     Counter,
+    Contention(Contest, Measure),
     NewLock,
     DeployReceived,
     DeploySent,
@@ -87,8 +91,9 @@ pub(crate) struct Row {
 }
 
 impl Section {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Recipes,
+        Self::Contention,
         Self::Costs,
         Self::Availability,
         Self::Client,
@@ -102,7 +107,9 @@ impl Section {
         match self {
             Self::Recipes => &[Znode, Curator, Kazoo, ZookeeperClient],
             Self::Client => &[Znode, ZookeeperClient, TokioZookeeper],
-            Self::Costs | Self::Availability | Self::TestServers => &[Znode, Curator],
+            Self::Contention | Self::Costs | Self::Availability | Self::TestServers => {
+                &[Znode, Curator]
+            }
             Self::Server => &[ZnodeServer, Apache],
         }
     }
@@ -111,6 +118,7 @@ impl Section {
     pub(crate) fn title(self) -> &'static str {
         match self {
             Self::Recipes => "Recipes",
+            Self::Contention => "Contention",
             Self::Costs => "Costs",
             Self::Availability => "Availability",
             Self::Client => "Client",
@@ -130,13 +138,14 @@ impl Section {
 
     /// Returns whether its figures depend on the speed of Apache's server.
     pub(crate) fn needs_warm_apache(self) -> bool {
-        matches!(self, Self::Recipes | Self::Server)
+        matches!(self, Self::Recipes | Self::Contention | Self::Server)
     }
 
     pub(crate) fn rows(self) -> Vec<Row> {
         use Workload::*;
         let workloads = match self {
             Self::Recipes => vec![HandOver, FreeLock, Election, Queue, Counter],
+            Self::Contention => Contest::workloads(),
             Self::Costs => {
                 let lock = Row { workload: NewLock, delay: Some(LONG_DELAY) };
                 return vec![lock, Row::direct(DeployReceived), Row::direct(DeploySent)];
@@ -214,6 +223,7 @@ impl Workload {
             Self::HandOver | Self::FreeLock | Self::Election | Self::Queue | Self::Counter => {
                 Section::Recipes
             }
+            Self::Contention(..) => Section::Contention,
             Self::NewLock | Self::DeployReceived | Self::DeploySent => Section::Costs,
             Self::LocksKept { .. } | Self::WritePause { .. } => Section::Availability,
             Self::Reads { .. } => Section::Client,
@@ -242,6 +252,7 @@ impl Workload {
             Self::Election => ("election", 3),
             Self::Queue => ("queue", 10),
             Self::Counter => ("counter", 1),
+            Self::Contention(contest, _) => contest.request(),
             Self::Reads { tasks } => ("reads", tasks),
             Self::NewLock => ("new-lock", 1),
             Self::DeployReceived | Self::DeploySent => ("provider", 2_000),
@@ -268,7 +279,10 @@ impl Workload {
     }
 
     pub(crate) fn more_is_better(self) -> bool {
-        self.is_rate() || matches!(self, Self::LocksKept { .. })
+        match self {
+            Self::Contention(_, measure) => measure != Measure::Requests,
+            _ => self.is_rate() || matches!(self, Self::LocksKept { .. }),
+        }
     }
 
     /// Returns whether its figures are operations a second.
@@ -280,6 +294,9 @@ impl Workload {
     pub(crate) fn unit(self) -> (&'static str, f64) {
         match self {
             Self::Memory => ("MiB", 1.0),
+            Self::Contention(_, Measure::Rate) => ("/s", 1.0),
+            Self::Contention(_, Measure::LeastShare) => ("%", 1.0),
+            Self::Contention(_, Measure::Requests) => ("requests", 1.0),
             Self::DeployReceived | Self::DeploySent => ("kB", 1e3),
             Self::LocksKept { .. } => ("%", 1.0),
             Self::WritePause { .. } => ("s", 1e3),
@@ -302,6 +319,7 @@ impl Row {
             Workload::Election => "failover of a leader",
             Workload::Queue => "queue",
             Workload::Counter => "counter",
+            Workload::Contention(contest, measure) => &contest.title(measure),
             Workload::Reads { tasks: 1 } => "reads of 1 task",
             Workload::Reads { tasks } => &format!("reads of {tasks} tasks"),
             Workload::NewLock => "lock on a new path",

@@ -62,6 +62,11 @@ impl Driver {
         self.ask(&format!("report - {path} 0 0\n")).await
     }
 
+    /// Returns how many operations a session has completed in the last round of contention.
+    pub(crate) async fn completed(&mut self, session: u32) -> Result<f64, Error> {
+        self.ask(&format!("completed - - {session} 0\n")).await
+    }
+
     async fn ask(&mut self, line: &str) -> Result<f64, Error> {
         self.input.write_all(line.as_bytes()).await?;
         let name = self.program.name();

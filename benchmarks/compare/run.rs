@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use znode::Client;
 use znode_benchmarks::{Error, Figure};
 
+use crate::contention::{Contest, SESSIONS};
 use crate::plan::{DELAYS, LONG_DELAY, Program, Row, Section, Workload};
 use crate::programs::{Driver, bench};
 use crate::servers::{Directory, Server};
@@ -87,7 +88,7 @@ pub(crate) async fn measure(options: &Options) -> Result<Results, Error> {
             run.ours = Some(Server::ours(&directory.0).await?);
         }
         for row in options.only.iter().flat_map(|section| section.rows()) {
-            // One deploy or fault gives the results of several rows.
+            // One contest, deploy or fault gives the results of several rows.
             let rounds = run.results.cells.get(&(row, Program::Znode)).map_or(0, Vec::len);
             if rounds > usize::try_from(round)? {
                 continue;
@@ -148,8 +149,33 @@ impl Run<'_> {
                 self.ensembles = Some(ensembles);
                 Ok(samples)
             }
+            Workload::Contention(contest, _) => self.contest(row, contest, programs).await,
             _ => self.row(row, programs).await,
         }
+    }
+
+    /// Runs a round of a contest with each program, while the other one is idle.
+    async fn contest(
+        &mut self,
+        row: Row,
+        contest: Contest,
+        programs: &[Program],
+    ) -> Result<Vec<Sample>, Error> {
+        let mut samples = Vec::new();
+        for &program in programs {
+            let mut driver = self.take_driver(row.workload, program).await?;
+            let before = self.apache.requests().await?;
+            let rate = self.drive(&mut driver, row.workload, self.seconds).await?;
+            let requests = self.apache.requests().await? - before;
+            let mut completed = Vec::new();
+            for session in 0..SESSIONS {
+                completed.push(driver.completed(session).await?);
+            }
+            self.drivers.insert((Section::Contention, program), driver);
+            let figures = contest.figures(rate, &completed, requests);
+            samples.extend(figures.map(|(workload, it)| (Row::direct(workload), program, it)));
+        }
+        Ok(samples)
     }
 
     /// Runs a round of a row with each program. Records nothing if one of them fails.

@@ -5,7 +5,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use znode::{Client, CreateMode};
 use znode_benchmarks::Error;
@@ -65,6 +66,15 @@ impl Server {
     async fn connect(address: SocketAddr, process: Process) -> Result<Self, Error> {
         let client = Client::connect(&address.to_string()).await?;
         Ok(Self { address, client, _process: process })
+    }
+
+    /// Returns how many requests the server has received since its start.
+    pub(crate) async fn requests(&self) -> Result<f64, Error> {
+        let (mut stream, mut reply) = (TcpStream::connect(self.address).await?, String::new());
+        stream.write_all(b"srvr").await?;
+        stream.read_to_string(&mut reply).await?;
+        let count = reply.lines().find_map(|line| line.strip_prefix("Received: ")?.parse().ok());
+        Ok(count.ok_or_else(|| format!("the reply to srvr has no number of requests: {reply}"))?)
     }
 
     /// Creates a node for one round, and returns its path.

@@ -2,6 +2,7 @@
 //! same with other clients.
 
 mod background;
+mod contention;
 mod workloads;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -11,6 +12,7 @@ use znode::{Client, ConnectOptions};
 use znode_recipes::{Counter, LeaderLatch, LockOptions, Mutex, SimpleQueue};
 
 use crate::background::Background;
+use crate::contention::Completed;
 use crate::workloads::{Locker, Meter, Outcome, Round, Session, await_children, now};
 
 /// The data of an item.
@@ -21,6 +23,7 @@ const SETTLE: Duration = Duration::from_millis(10);
 
 fn main() -> Outcome<()> {
     let mut begun = BTreeMap::<String, Background>::new();
+    let mut completed = Completed::default();
     workloads::serve(async |round| match round.workload.as_str() {
         "reads" => workloads::reads::<Client>(round).await,
         "hand-over" => workloads::hand_over::<Client>(round).await,
@@ -28,6 +31,8 @@ fn main() -> Outcome<()> {
         "election" => election(round).await,
         "queue" => queue(round).await,
         "counter" => counter(round).await,
+        hot if hot.starts_with("hot-") => completed.measure(round).await,
+        "completed" => completed.of(round.count),
         "new-lock" => new_lock(round).await,
         "report" => begun.get(&round.path).ok_or("no workload has this path")?.report().await,
         _ => {

@@ -67,9 +67,15 @@ public final class Peer {
 
     private double run(String workload) throws Exception {
         Background background = new Background(address, path, count, seconds);
+        Contention contention = new Contention(this::open, path, count, seconds);
         double result = switch (workload) {
             case "hand-over" -> handOver();
             case "free-lock" -> freeLock();
+            case "hot-counter" -> contention.counter();
+            // Curator's lock has no local queue.
+            case "hot-lock", "hot-local-lock" -> contention.lock(false);
+            case "hot-timed-lock", "hot-local-timed-lock" -> contention.lock(true);
+            case "completed" -> Contention.COMPLETED.get(count);
             case "election" -> election();
             case "queue" -> queue();
             case "counter" -> counter();
