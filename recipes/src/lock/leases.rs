@@ -5,7 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use znode::__private::check_transaction;
+use znode::__private::{Leftover, SendMark, check_transaction};
 use znode::{
     ChildNames, Client, CreateMode, Error, ErrorKind, Op, OpResult, Path, Reply, Resends, Version,
     Zxid,
@@ -357,6 +357,13 @@ impl Leases {
             checked.map_err(|error| self.failed(error))?;
         }
         let (mut races, mut resends) = (races(), Resends::new());
+        // Only one attempt can delete `head`. That may be a late one, whose leases have no owner.
+        let sent_at = SendMark::new(client);
+        let sweep_late_leases = || {
+            if sent_at.may_be_late(client) {
+                Leftover::late(client, &prefix, znode::Reservation::default()).sequential().sweep();
+            }
+        };
         loop {
             let leave = Op::delete(head.path(), Version::ANY);
             let ops = std::iter::once(leave).chain((0..count).map(|_| create()));
@@ -370,7 +377,10 @@ impl Leases {
                     return Ok(Some(self.contenders(made)));
                 }
                 Err(error) if error.kind() == ErrorKind::NoNode => match error.op_index() {
-                    Some(0) => return Ok(None),
+                    Some(0) => {
+                        sweep_late_leases();
+                        return Ok(None);
+                    }
                     _ => {
                         races.pause(client, self.failed(error)).await?;
                         self.make_parent().await?;
@@ -386,7 +396,8 @@ impl Leases {
                             return Ok((leases.len() == count as usize).then_some(leases));
                         }
                     }
-                    resends.pause(client, error).await.map_err(|error| self.failed(error))?;
+                    let paused = resends.pause(client, error).await;
+                    paused.inspect_err(|_| sweep_late_leases()).map_err(|it| self.failed(it))?;
                 }
             }
         }

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::TryFutureExt;
-use znode::{Client, CreateMode, Error, ErrorKind, OneshotWatcher, Parents, Version};
+use znode::{Client, CreateMode, Error, ErrorKind, OneshotWatcher, Parents};
 
 use crate::counter::Counter;
 use crate::error::LockError;
-use crate::support::retry::{make_parent, races};
+use crate::support::retry::{Pauses, make_parent, races};
 
 /// The maximum number of leases of a semaphore.
 #[derive(Debug, Clone)]
@@ -52,13 +52,15 @@ impl Limit {
     pub(super) async fn write(&self, client: &Client, limit: u32) -> Result<bool, LockError> {
         let Self::Shared { path, .. } = self else { return Ok(false) };
         let data = encode(limit);
-        let mut races = races();
+        let (mut races, mut conflicts) = (races(), Pauses::new());
         loop {
-            read_or_seed(client, path, limit, || client.get_data(path)).await?;
-            // Writing the same limit twice is harmless.
-            let write = || client.set_data(path, data, Version::ANY);
+            let (_, read) = read_or_seed(client, path, limit, || client.get_data(path)).await?;
+            // Writing the same limit twice is harmless. The version keeps a late request from
+            // overwriting the next limit.
+            let write = || client.set_data(path, data, read.version);
             match client.retry_idempotent(write).await {
                 Ok(_) => return Ok(true),
+                Err(error) if error.kind() == ErrorKind::BadVersion => conflicts.next(client).await,
                 Err(error) if error.kind() == ErrorKind::NoNode => {
                     let error = LockError::client(path, error);
                     races.pause(client, error).await?;
