@@ -152,4 +152,6 @@ pub use znode_testing_macros::test;
 #[doc(hidden)]
 pub mod __private {
     pub use crate::testing::late_relay::LateRelay;
+    #[cfg(feature = "simulation")]
+    pub use crate::testing::simulation::world::injection::late_transactions;
 }

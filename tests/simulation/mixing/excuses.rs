@@ -4,6 +4,7 @@
 use std::ops::RangeBounds;
 
 use znode::Zxid;
+use znode_testing::__private::late_transactions;
 
 use super::{Run, locked};
 
@@ -42,11 +43,13 @@ pub(super) enum Excuse {
     /// `docs/znode-server.md`: after a restore, "restart the programs that use it". Programs that
     /// go on instead only have to show the restored data in their next session.
     NoRestart,
+    /// `docs/sessions.md`: "a late write to a name that is used again hits the successor".
+    LateDeletion,
 }
 
 impl Run {
-    /// Returns whether the operator has deleted `node` in one of the transactions of `span`. A `*`
-    /// in the path stands for any text.
+    /// Returns whether the operator has deleted `node` in one of the transactions of `span`, or a
+    /// late request that meant an earlier node of this name. A `*` in the path stands for any text.
     pub(super) fn excuses(&self, excuse: Excuse, node: &str, span: impl RangeBounds<Zxid>) -> bool {
         let Some(history) = self.history() else { return true };
         let matches = |path: &str| match node.split_once('*') {
@@ -54,7 +57,17 @@ impl Run {
             None => path == node,
         };
         let mut deletions = history.forced.iter();
-        self.excuses_if(excuse, deletions.any(|(zxid, path)| span.contains(zxid) && matches(path)))
+        if self.excuses_if(excuse, deletions.any(|(zxid, it)| span.contains(zxid) && matches(it))) {
+            return true;
+        }
+        let late = late_transactions(&self.world);
+        let mut paths =
+            history.paths(node.split('*').next().unwrap()).filter(|(it, _)| matches(it));
+        let hits_successor = paths.any(|(_, writes)| {
+            let mut of_successors = writes.iter().filter(|write| write.node.is_none()).skip(1);
+            of_successors.any(|write| span.contains(&write.zxid) && late.contains(&write.zxid))
+        });
+        self.excuses_if(Excuse::LateDeletion, hits_successor)
     }
 
     /// Returns `applies`, and notes that the run has needed the excuse.

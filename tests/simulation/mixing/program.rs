@@ -11,6 +11,7 @@ use znode::{Client, ConnectOptions, Parents, Supervisor, Zxid};
 use znode_recipes::{Layout, LockOptions};
 use znode_testing::NodeView;
 
+use super::excuses::Excuse;
 use super::facts::Committed;
 use super::handles::Handles;
 use super::history::History;
@@ -206,12 +207,14 @@ impl Program {
     }
 
     /// Returns whether a node is a witness that blocks no client, and that the manual lets stay: a
-    /// fence against late requests, or one whose deletion was refused.
+    /// fence against late requests, one whose deletion was refused, or a late one whose fence the
+    /// operator has deleted.
     fn may_stay(&self, node: &NodeView) -> bool {
         let parent = znode::path::parent(&node.path).unwrap();
         node.path.ends_with("witness")
             && (views::text(node).starts_with("fence")
-                || self.run.facts.forbids_deletions(parent, Duration::ZERO))
+                || self.run.facts.forbids_deletions(parent, Duration::ZERO)
+                || self.run.excuses(Excuse::Witness, &node.path, ..node.stat.czxid))
     }
 
     /// Returns the client of the present session.

@@ -111,7 +111,11 @@ pub(super) fn audit(run: &Run, history: &History) {
         let is_whole = commits.is_empty() || commits.len() >= call.writes.len();
         assert!(is_whole, "a part of a transaction is missing");
         commits.dedup();
-        if !call.writes.is_empty() {
+        // Without its witness, a commit whose reply was lost seems not to have happened.
+        let witness = format!("{}/*-witness", rooted(PARENT));
+        let is_unproven = commits.len() > usize::from(Effect::of(&call.result) != Effect::Refused)
+            && run.excuses(Excuse::Witness, &witness, call.since..call.ended);
+        if !call.writes.is_empty() && !is_unproven {
             Effect::of(&call.result).check(commits.len(), "a transaction");
         }
         let Ok(found) = &call.result else { continue };

@@ -22,6 +22,8 @@ pub(super) struct Eras {
     last: Zxid,
     /// The operator's transactions in the present era.
     forced: BTreeSet<Zxid>,
+    /// The transactions of late requests in the present era.
+    pub(super) late: Vec<Zxid>,
 }
 
 impl Eras {
@@ -45,6 +47,7 @@ impl Eras {
         self.restored = replica.last_processed;
         self.last = self.restored;
         self.forced.clear();
+        self.late.clear();
         let nodes = subtree(replica, "/").into_iter().filter_map(|path| {
             let node = replica.node_view(&path)?;
             Some(Write { zxid: node.stat.mzxid, path, node: Some(node), is_forced: false })

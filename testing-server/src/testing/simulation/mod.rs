@@ -13,7 +13,7 @@ mod shrink;
 mod simulated_link;
 mod timeline;
 mod timeline_file;
-mod world;
+pub(crate) mod world;
 
 use std::any::Any;
 use std::cell::Cell;

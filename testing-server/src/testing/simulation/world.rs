@@ -1,6 +1,6 @@
 //! [`World`]: the test's access to a running simulation.
 
-mod injection;
+pub(crate) mod injection;
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
+use znode::Zxid;
 
 use super::World;
 use crate::testing::simulation::faults::{Fault, Plan};
@@ -112,7 +113,9 @@ impl World {
         let has_frozen = link.relay.has_frozen();
         let delivery = link.relay.thaw(self.cluster().connector());
         if has_frozen {
-            tokio::spawn(delivery.boxed());
+            let world = self.clone();
+            let record = move |late: Vec<Zxid>| world.inner.operator.eras().late.extend(late);
+            tokio::spawn(delivery.map(record).boxed());
         }
     }
 
@@ -137,6 +140,10 @@ impl World {
             // A change must not be cancelled while it has stopped a server.
             let _servers = self.inner.operator.servers.lock().await;
             std::mem::take(&mut self.lock().member_changes).iter().for_each(JoinHandle::abort);
+        }
+        // All servers are restarted, so the requests in their sockets are lost.
+        for link in self.links() {
+            drop(link.relay.thaw(self.cluster().connector()));
         }
         let rebuilt = self.inner.operator.rebuild(self.cluster(), restores).await;
         if let Some(recording) = self.inner.journal.recording() {
@@ -229,4 +236,9 @@ impl World {
         }
         self.change(|state| state.is_over = true);
     }
+}
+
+/// Returns the transactions that servers have made of late requests in the present era.
+pub fn late_transactions(world: &World) -> Vec<Zxid> {
+    world.inner.operator.eras().late.clone()
 }
