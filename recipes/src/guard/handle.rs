@@ -458,8 +458,8 @@ impl Guard {
     ///
     /// # Errors
     /// - `LockLost` if the lock was already lost, so that there was nothing to release;
-    /// - `Client` if the server refuses to delete the node. The node is then deleted when the
-    ///   session ends.
+    /// - `Client` if the server refuses to delete the node. The deletion is then repeated in the
+    ///   background.
     ///
     /// # Cancel safety
     /// If the future is dropped, polled or not, the lock is released in the background. (Curator
