@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use super::Client;
-//DEL
 use crate::error::Error;
 use crate::types::acl::Acl;
 use crate::types::path::Path;

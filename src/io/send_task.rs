@@ -126,7 +126,7 @@ impl SendTask {
     }
 
     /// Makes the session leave a silent server for another one of `hosts`.
-    pub(crate) fn leave_silent_server(&mut self, hosts: Vec<HostPort>) {
+    pub(crate) fn leave_silent_server(&mut self, hosts: &[HostPort]) {
         self.session.leave_silent_server(hosts);
     }
 

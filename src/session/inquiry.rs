@@ -62,10 +62,10 @@ enum Stage {
 
 impl<R> Session<R> {
     /// Makes the session leave a silent server for another one of `hosts`, which are all servers.
-    pub(crate) fn leave_silent_server(&mut self, hosts: Vec<HostPort>) {
+    pub(crate) fn leave_silent_server(&mut self, hosts: &[HostPort]) {
         let (pause, paused_until) = (Duration::ZERO, Moment::START);
         self.inquiry = Some(Inquiry { hosts: Vec::new(), question: None, pause, paused_until });
-        self.update_inquiry(&hosts);
+        self.update_inquiry(hosts);
     }
 
     /// Handles the answer of a server to one of the [`questions`](Outbox::questions). A server that

@@ -202,7 +202,7 @@ async fn invalid_arguments_end_the_program_with_a_message() {
     for (servers, arguments, message) in [
         (&*server, &[][..], "usage"),
         (&*server, &["0.0.0.0:0"], "usage"),
-        ("127.0.0.1:port", &["127.0.0.1:0"], "connect string"),
+        ("127.0.0.1:port", &["127.0.0.1:0"], "expected 1 to 65535"),
         ("", &["127.0.0.1:0"], "ZNODE_CONNECT is not set"),
     ] {
         let mut command = Command::new(PROGRAM);

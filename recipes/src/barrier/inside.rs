@@ -10,8 +10,8 @@ use znode::{ErrorKind, Version, Zxid};
 use super::entrance::{Entrance, READY, members, name};
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
-use crate::support::in_task::in_task;
 use crate::support::debug::debug_fields;
+use crate::support::in_task::in_task;
 use crate::support::recipe_span::RecipeSpan;
 
 /// A member that is inside a [`DoubleBarrier`](crate::DoubleBarrier). Dropping this value deletes

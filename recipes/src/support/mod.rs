@@ -2,8 +2,8 @@
 //! tasks can wait for.
 
 pub(crate) mod catch_up;
-pub(crate) mod in_task;
 pub(crate) mod debug;
+pub(crate) mod in_task;
 pub(crate) mod interruption;
 pub(crate) mod observed;
 pub(crate) mod per_session;

@@ -261,7 +261,7 @@ impl ConnectOptions {
         let jitter = ReconnectJitter::new(self.reconnect_jitter, seed.rotate_left(16));
         let mut task = SendTask::new(config, Arc::clone(&shared), tap, jitter);
         if self.leave_silent_server == Some(true) {
-            task.leave_silent_server(ensemble.hosts().to_vec());
+            task.leave_silent_server(ensemble.hosts());
         }
         runtime.spawn_session(task.run());
         // A session that shares its runtime runs in the background of another handle.

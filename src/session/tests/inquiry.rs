@@ -8,7 +8,7 @@ const MS: Duration = Duration::from_millis(1);
 fn asking(servers: u16) -> (Pair, HostPort, Vec<HostPort>) {
     let hosts: Vec<_> = (1..=servers).map(|port| HostPort::new("zk", port)).collect();
     let mut pair = Pair::new(Config { hosts: ring(1..servers + 1), ..config() });
-    pair.session.leave_silent_server(hosts.clone());
+    pair.session.leave_silent_server(&hosts);
     pair.step(Input::Connected);
     pair.greet(7, 30_000);
     pair.inbox.clear();

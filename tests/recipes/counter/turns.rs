@@ -1,4 +1,5 @@
 //! Clients that change one number at the same time take turns.
+#![allow(clippy::disallowed_methods, reason = "the clock is a paused one")]
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
 //! A call of a number, a value or a configuration whose future is not polled stops no other call.
+#![allow(clippy::disallowed_methods, reason = "the clock is a paused one")]
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -42,7 +42,10 @@ async fn hold(
     let write = async move { world.external_write(&client, "store", effect).await };
     match style {
         Style::InRun => guard.run(write).await.ok(),
-        Style::AfterLookAtStrictGuard if guard.state() == GuardState::Held => Some(write.await),
+        Style::AfterLookAtStrictGuard if guard.state() == GuardState::Held => {
+            write.await;
+            Some(())
+        }
         Style::AfterLookAtStrictGuard => None,
         Style::InTask => tokio::spawn(guard.run(write)).await.ok()?.ok(),
         Style::AfterLongWork => {

@@ -51,9 +51,9 @@ pub(super) fn run(queue: LockQueue, shared: Shared) -> impl Future<Output = ()> 
         let mut nodes = Nodes { queue: &queue, shared: &end.0, waiting: Vec::new(), offer: None };
         poll_fn(|cx| {
             while nodes.step(cx) {}
-            Poll::Pending
+            Poll::<()>::Pending
         })
-        .await
+        .await;
     }
 }
 

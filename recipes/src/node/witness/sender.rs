@@ -40,9 +40,12 @@ pub(super) struct Transaction {
     pub(super) caller: oneshot::Sender<Result<Committed, RecipeError>>,
 }
 
+/// The error of an attempt for whose witness the session has no room.
+type Unsent = Ready<Result<Vec<OpResult>, Error>>;
+
 /// An attempt that waits for its reply.
 pub(super) struct Sent {
-    pub(super) reply: Either<Reply<Vec<OpResult>>, Ready<Result<Vec<OpResult>, Error>>>,
+    pub(super) reply: Either<Reply<Vec<OpResult>>, Unsent>,
     /// The number of operations before that of the witness.
     pub(super) ops: usize,
     pub(super) span: Span,

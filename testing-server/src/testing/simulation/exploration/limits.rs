@@ -86,6 +86,7 @@ mod tests {
     use super::*;
 
     /// Returns the numbers of plain faults, delays and pairs for 10 possible runs of each kind.
+    #[expect(clippy::needless_pass_by_value, reason = "the settings return values")]
     fn room(simulation: Simulation) -> [usize; 3] {
         let of = |fate| (1..=10).map(move |number| Target { fate, client: 0, number });
         let possible = of(Fate::LateRequest).chain(of(Fate::Crash)).collect();
