@@ -44,6 +44,8 @@ impl Leftover {
     pub fn sweep_after(self, error: &Error) {
         if !self.client.state().is_terminal() {
             tracing::warn!(
+                // Only the recipes call this method, and filters of the log name their package.
+                target: "znode_recipes::node",
                 session_id = %self.client.session_id(),
                 path = self.path,
                 %error,

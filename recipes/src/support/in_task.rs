@@ -69,6 +69,7 @@ mod tests {
     use super::*;
 
     /// Returns work that was polled once, and that passes a message on.
+    #[expect(clippy::needless_pass_by_value, reason = "the result must not borrow the runtime")]
     fn relay(runtime: Runtime) -> (oneshot::Sender<u8>, impl Future, oneshot::Receiver<u8>) {
         let ((first, waiting), (last, end)) = (oneshot::channel(), oneshot::channel());
         let mut work = Box::pin(in_task(&runtime, async { last.send(waiting.await.unwrap()) }));
