@@ -11,6 +11,6 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 make_venv
 tests/interop/curator.sh fetch
 ZNODE_TEST_SECONDS="${1:?compatible_locks.sh SECONDS}" ZNODE_TEST_PYTHON="$venv/bin/python" \
-    cargo test --locked -q --test compatible_locks -- --ignored --nocapture --test-threads=1
+    cargo test --locked -q --test interop compatible_locks:: -- --ignored --nocapture --test-threads=1
 ZNODE_TEST_PYTHON="$venv/bin/python" \
     cargo test --locked -q --test program other_holders -- --ignored --test-threads=1

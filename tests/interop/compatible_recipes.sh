@@ -14,4 +14,4 @@ tests/interop/curator.sh fetch
 ZNODE_TEST_RELEASED=$(tests/released/programs.sh worker)
 export ZNODE_TEST_RELEASED
 ZNODE_TEST_SECONDS="${1:?compatible_recipes.sh SECONDS}" ZNODE_TEST_PYTHON="$venv/bin/python" \
-    cargo test --locked -q --test compatible_recipes -- --ignored --nocapture --test-threads=2
+    cargo test --locked -q --test interop compatible_recipes:: -- --ignored --nocapture --test-threads=2

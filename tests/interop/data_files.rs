@@ -3,8 +3,6 @@
 //! `tests/interop/files.sh` runs this test, and then lets Java's tools read the files. They stay in
 //! the directory that `ZNODE_TEST_FILES` names.
 
-#![expect(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -18,7 +18,7 @@ stop() {
 trap stop EXIT
 
 lib="$(tests/interop/zookeeper.sh fetch | sed -n 's/^Apache ZooKeeper jars: //p')"
-ZNODE_TEST_FILES="$dir" cargo test --locked -q --test data_files -- --ignored
+ZNODE_TEST_FILES="$dir" cargo test --locked -q --test interop data_files:: -- --ignored
 
 # Runs one of the tools, and fails if it reports any problem.
 tool() {

@@ -1,5 +1,4 @@
 //! Three of Apache's servers survive the end of a session that has used recipes very heavily.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
 use std::time::Duration;
 

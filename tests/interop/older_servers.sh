@@ -3,7 +3,7 @@
 #
 #   older_servers.sh [RELEASE…]      by default 3.4.14, 3.5.10, 3.6.4 and 3.8.0
 #
-# The suite `older_servers` runs on each release. Since 3.6, the suites `client` and `recipes` run, too.
+# The tests in `older_servers/` run on each release. Since 3.6, the suites `client` and `recipes` run, too.
 # `older_servers.txt` lists their tests that need something that a release lacks. These tests are
 # skipped, and each is printed with what it needs.
 
@@ -43,7 +43,7 @@ export ZK_VERSION ZNODE_TEST_CONNECT
 for ZK_VERSION in "$@"; do
     echo "--- Apache ZooKeeper $ZK_VERSION"
     ZNODE_TEST_CONNECT=$(tests/interop/zookeeper.sh start "$dir" forceSync=no)
-    cargo test --locked -q --test older_servers -- --ignored
+    cargo test --locked -q --test interop older_servers:: -- --ignored
     if ! is_before "$ZK_VERSION" "$FULL_SUITES_SINCE"; then
         run_suite client
         run_suite recipes

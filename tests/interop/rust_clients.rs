@@ -3,7 +3,6 @@
 //!
 //! `.ci/long rust-clients` builds their contender in `tests/interop/rust_contender`, and runs the
 //! test with the path of that program in `ZNODE_TEST_RUST_CONTENDER`.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
 use std::pin::pin;
 use std::process::Stdio;

@@ -9,8 +9,8 @@
 # masked: ports, dates and session ids. Zxids must be the same. Events and the output of `whoami`
 # have no fixed order, so each of them is compared separately.
 #
-# Then zkCli and our shell execute the same commands, those of cli/tests/shell/commands.txt, each on a
-# fresh server of each kind. They must leave the same nodes.
+# Then zkCli and our shell execute the same commands, those of cli/tests/program/shell_commands/commands.txt,
+# each on a fresh server of each kind. They must leave the same nodes.
 
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
@@ -168,7 +168,7 @@ list_nodes() {
 }
 
 same_nodes() {
-    local kind lines server commands=cli/tests/shell/commands.txt
+    local kind lines server commands=cli/tests/program/shell_commands/commands.txt
     cargo build --locked -q --example shell
     for kind in theirs ours; do
         start_fresh "$kind"

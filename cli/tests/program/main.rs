@@ -24,6 +24,7 @@ mod released;
 mod restore;
 mod round_trip;
 mod shell;
+mod shell_commands;
 #[cfg(target_os = "linux")]
 mod terminal;
 mod transfer;

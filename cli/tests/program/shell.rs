@@ -1,4 +1,4 @@
-//! `shell` as a program. `tests/shell` tests its commands.
+//! `shell` as a program. `shell_commands` tests its commands.
 
 use std::process::Stdio;
 use std::time::Duration;

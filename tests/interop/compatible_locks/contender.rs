@@ -10,7 +10,7 @@ use znode_recipes::{
     Layout, LeaderLatch, LeaderSelector, LockOptions, Mutex, ReadWriteLock, Semaphore,
 };
 
-use crate::{LOCAL_QUEUE, Others};
+use super::{LOCAL_QUEUE, Others};
 
 /// The connection to the referee.
 struct RefereeConnection {

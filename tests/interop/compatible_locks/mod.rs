@@ -4,7 +4,6 @@
 //!
 //! `tests/interop/compatible_locks.sh` installs Curator and kazoo, and runs these tests. It sets
 //! `ZNODE_TEST_SECONDS` to the number of seconds for which the contenders of each test compete.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
 mod contender;
 mod referee;

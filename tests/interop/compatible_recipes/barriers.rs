@@ -5,8 +5,8 @@ use znode::{Client, ErrorKind};
 use znode_recipes::{Barrier, DoubleBarrier, Inside};
 use znode_tests::support::{Task, soon, spawn};
 
-use crate::Fixture;
-use crate::worker::{Others, Worker};
+use super::Fixture;
+use super::worker::{Others, Worker};
 
 /// The number of rounds with the same processes.
 const ROUNDS: usize = 8;

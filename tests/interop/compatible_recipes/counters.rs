@@ -7,8 +7,8 @@ use znode::{Client, Version};
 use znode_recipes::{Counter, Layout, Mutex, Number};
 use znode_tests::support::{reach, soon};
 
-use crate::Fixture;
-use crate::worker::{Others, Worker};
+use super::Fixture;
+use super::worker::{Others, Worker};
 
 /// How often each client adds one.
 const TIMES: usize = 150;

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use znode_recipes::{Discovery, InstanceChanges, ServiceInstance, ServiceType, Strategy, UriSpec};
 use znode_tests::support::soon;
 
-use crate::Fixture;
-use crate::worker::Others;
+use super::Fixture;
+use super::worker::Others;
 
 const SERVICE: &str = "billing";
 

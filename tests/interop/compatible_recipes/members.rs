@@ -9,8 +9,8 @@ use znode::{Client, EventType, Version};
 use znode_recipes::{Group, GroupChanges, Layout, NodeState, NodeStates, PersistentNode, TtlNode};
 use znode_tests::support::soon;
 
-use crate::Fixture;
-use crate::worker::Others;
+use super::Fixture;
+use super::worker::Others;
 
 /// Waits until our node reaches a state.
 async fn becomes(states: &mut NodeStates, is_it: impl Fn(&NodeState) -> bool) {

@@ -5,7 +5,6 @@
 //! `tests/interop/compatible_recipes.sh` installs Curator and kazoo, builds a program of our newest
 //! release, and runs these tests. It sets `ZNODE_TEST_SECONDS` to the number of seconds for which
 //! each test repeats its work.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
 mod barriers;
 mod counters;

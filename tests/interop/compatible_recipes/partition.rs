@@ -10,8 +10,8 @@ use znode::{Client, CreateMode, Version};
 use znode_recipes::{Part, Partitioner, Share, ShareStates};
 use znode_tests::support::{Task, soon, spawn};
 
-use crate::Fixture;
-use crate::worker::{Others, Worker};
+use super::Fixture;
+use super::worker::{Others, Worker};
 
 const PARTS: [&str; 5] = ["a", "b", "c", "d", "e"];
 

@@ -10,8 +10,8 @@ use znode::Client;
 use znode_recipes::{Item, Layout, Queue, ShardedQueue, SimpleQueue};
 use znode_tests::support::soon;
 
-use crate::Fixture;
-use crate::worker::{Others, Taken, Worker};
+use super::Fixture;
+use super::worker::{Others, Taken, Worker};
 
 /// The number of items that each client puts at a time. It is odd, since Curator's client puts two
 /// items into one node.

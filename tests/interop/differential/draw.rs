@@ -3,9 +3,9 @@
 
 use znode::proto::{AclRecord, Perms, Version};
 
-use crate::generate::{Generator, open};
-use crate::plan::ROOT;
-use crate::weighted::Weighted;
+use super::generate::{Generator, open};
+use super::plan::ROOT;
+use super::weighted::Weighted;
 
 /// What an access control list contains for the `digest` identity `u1:p1`.
 const U1: &str = "u1:WNTJwmZcThkREOqx3w0GgqBfwKk=";

@@ -7,10 +7,10 @@ use znode::proto::{
     ConnectRequest, ConnectResponse, Decoder, JutePut, OpCode, ReplyHeader, Xid, Zxid,
 };
 
-use crate::link::{Link, Received};
-use crate::plan::{Action, End, Handshake, Kind, Password, Pipeline, Request, Resume, SLOTS};
-use crate::render::Scale;
-use crate::variations::{self, Credentials};
+use super::link::{Link, Received};
+use super::plan::{Action, End, Handshake, Kind, Password, Pipeline, Request, Resume, SLOTS};
+use super::render::Scale;
+use super::variations::{self, Credentials};
 
 /// The default session timeout, which is longer than a stream.
 const TIMEOUT_MS: i32 = 60_000;
@@ -85,7 +85,7 @@ impl<'a> Driver<'a> {
     pub(crate) fn with_watches(address: &'a str, root: &'a str) -> Self {
         let mut driver = Self::new(address, root);
         driver.prologue();
-        driver.batch(0, &crate::generate::some_watches());
+        driver.batch(0, &super::generate::some_watches());
         driver
     }
 
@@ -98,7 +98,7 @@ impl<'a> Driver<'a> {
     /// to that.
     fn prologue(&mut self) -> i64 {
         self.handshake(0, &Handshake::new(), &[]);
-        let create = crate::generate::create_root();
+        let create = super::generate::create_root();
         self.batch(0, std::slice::from_ref(&create));
         self.seen
     }

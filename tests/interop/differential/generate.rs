@@ -5,8 +5,8 @@ use znode::Random;
 use znode::proto::requests::*;
 use znode::proto::{AclRecord, Encode, OpCode, Perms};
 
-use crate::plan::{Action, Damage, Handshake, Kind, Password, ROOT, Request, Resume, SLOTS};
-use crate::weighted::Weighted;
+use super::plan::{Action, Damage, Handshake, Kind, Password, ROOT, Request, Resume, SLOTS};
+use super::weighted::Weighted;
 
 /// Draws `len` actions. With `quotas`, the stream sets quotas, and sends each request only after
 /// the last reply, because Apache updates the usage later than it replies.

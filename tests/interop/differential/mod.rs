@@ -35,7 +35,6 @@
 //! - The four-letter word `hash`: the digest of the tree includes the times of the nodes.
 //! - The lines of `envi` and `conf` about Java and directories.
 //! - Times, and the state of `/` and ZooKeeper's own nodes before the stream.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
 mod draw;
 mod drive;

@@ -3,9 +3,9 @@
 use znode::proto::OpCode;
 use znode::proto::requests::{PathRequest, SaslRequest};
 
-use crate::generate::{Generator, Nothing};
-use crate::plan::{Action, End, Handshake, Kind, Pipeline, Request, Resume, SLOTS};
-use crate::weighted::Weighted;
+use super::generate::{Generator, Nothing};
+use super::plan::{Action, End, Handshake, Kind, Pipeline, Request, Resume, SLOTS};
+use super::weighted::Weighted;
 
 /// The number of requests in a pipeline.
 const REQUESTS: usize = 60;

@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use znode::proto::requests::*;
 use znode::proto::{Encode, JutePut, MultiHeader, OpCode, Version, Zxid};
 
-use crate::generate::{Generator, Nothing, open};
-use crate::plan::{ROOT, Request};
-use crate::weighted::Weighted;
+use super::generate::{Generator, Nothing, open};
+use super::plan::{ROOT, Request};
+use super::weighted::Weighted;
 
 impl Generator {
     pub(crate) fn write(&mut self) -> Request {

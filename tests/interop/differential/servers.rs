@@ -7,8 +7,8 @@ use tempfile::TempDir;
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster, TestingServer};
 use znode_tests::support::{Apache, zookeeper_script};
 
-use crate::shrink::Pair;
-use crate::words::ask;
+use super::shrink::Pair;
+use super::words::ask;
 
 /// The settings that `zookeeper.sh` gives to Apache's server. The digest is that of `super:secret`.
 const SCRIPT_LINES: &str = "tickTime=100\nminSessionTimeout=200\nmaxSessionTimeout=60000\n\

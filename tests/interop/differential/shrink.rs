@@ -5,8 +5,8 @@ use std::fmt;
 use std::thread;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::drive::{SILENT, Side, Transcript, play};
-use crate::plan::{Action, ROOT};
+use super::drive::{SILENT, Side, Transcript, play};
+use super::plan::{Action, ROOT};
 
 /// How often a stream may be repeated to remove actions, and then to remove requests.
 const TRIES_MAX: usize = 300;

@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 
 use znode::proto::OpCode;
 
-use crate::plan::{End, Pipeline, Request};
+use super::plan::{End, Pipeline, Request};
 
 /// The bodies of the `auth` requests that a connection has sent.
 pub(crate) type Credentials = BTreeSet<Vec<u8>>;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::drive::Driver;
-use crate::link::Link;
+use super::drive::Driver;
+use super::link::Link;
 
 /// Four-letter words whose complete replies are compared, in this order. The two words that reset
 /// statistics come last.

@@ -3,7 +3,6 @@
 //! `tests/interop/older_servers.sh` starts the server, and names it in `ZNODE_TEST_CONNECT` and its
 //! release in `ZK_VERSION`. Each test has a new session, which has to find out what the server
 //! lacks. Where the server lacks an operation, the test checks the error.
-#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
 mod pipelines;
 mod recipes;

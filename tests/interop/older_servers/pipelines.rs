@@ -8,7 +8,7 @@ use znode::{
 };
 use znode_tests::support::soon;
 
-use crate::{connect, is_since};
+use super::{connect, is_since};
 
 const PERSISTENT: CreateMode = CreateMode::Persistent;
 

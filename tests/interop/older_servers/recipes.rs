@@ -5,7 +5,7 @@ use znode::{Client, ErrorKind};
 use znode_tests::catalogue::{USES, Use};
 use znode_tests::support::{GUARD, soon};
 
-use crate::{connect, is_since};
+use super::{connect, is_since};
 
 /// Checks that the use succeeds, or fails with `Unimplemented` if the server is too old.
 async fn check(recipe: &Use, client: &Client) {

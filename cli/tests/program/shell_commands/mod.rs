@@ -2,7 +2,6 @@
 //!
 //! `tests/interop/zkcli.sh` executes `commands.txt` with `zkCli`, too. The shell and `zkCli` must
 //! create the same nodes.
-#![allow(clippy::unwrap_used, reason = "a test that cannot go on says where it stood")]
 
 use std::io;
 use std::time::Duration;
