@@ -1,0 +1,64 @@
+//! Exploration of two deposits, with and without the fence.
+
+#![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
+
+use std::sync::{Arc, Mutex};
+
+use rusqlite::Connection;
+use znode::Client;
+use znode_testing::World;
+
+use crate::account::{Database, Error, deposit};
+use crate::sqlite::{open, query};
+
+struct TestDatabase {
+    world: World,
+    client: Client,
+    sqlite: Arc<Mutex<Connection>>,
+    is_fenced: bool,
+}
+
+impl Database for TestDatabase {
+    async fn update(&self, sql: &str, values: Vec<i64>) -> Result<Option<i64>, Error> {
+        let sql = if self.is_fenced { sql.into() } else { sql.replace("WHERE token = ?1", "") };
+        let sqlite = Arc::clone(&self.sqlite);
+        let arrive = move || query(&sqlite.lock().unwrap(), &sql, &values);
+        self.world.external_write(&self.client, "update the account", arrive).await
+    }
+}
+
+fn explore_two_deposits(is_fenced: bool) {
+    znode_testing::explore(async |world| {
+        let sqlite = Arc::new(Mutex::new(open()?));
+        let rivals = [10, 50].map(|sum| {
+            let (for_program, sqlite) = (world.clone(), Arc::clone(&sqlite));
+            world.program(move |servers| async move {
+                let client = Client::connect(&servers).await?;
+                let db = TestDatabase { world: for_program, client, sqlite, is_fenced };
+                deposit(&db.client, &db, sum).await.map(|()| sum)
+            })
+        });
+        let mut confirmed = 100;
+        for rival in rivals {
+            match rival.await {
+                Some(Ok(sum)) => confirmed += sum,
+                failed => assert!(world.has_fault(), "{failed:?}"),
+            }
+        }
+        world.after_faults().await;
+        let balance = query(&sqlite.lock().unwrap(), "SELECT balance FROM account", &[]);
+        assert!(balance.unwrap() >= Some(confirmed), "a deposit is lost");
+        Ok(())
+    });
+}
+
+#[test]
+#[should_panic = "a deposit is lost"]
+fn lock_alone_loses_a_deposit() {
+    explore_two_deposits(false);
+}
+
+#[test]
+fn fence_keeps_each_deposit() {
+    explore_two_deposits(true);
+}
