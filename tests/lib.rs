@@ -16,6 +16,9 @@ pub mod manual {
     #[doc = include_str!("../docs/first-steps.md")]
     pub struct FirstSteps;
 
+    #[doc = include_str!("../docs/leaders.md")]
+    pub struct Leaders;
+
     #[doc = include_str!("../docs/locks.md")]
     pub struct Locks;
 

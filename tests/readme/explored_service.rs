@@ -2,24 +2,33 @@
 
 use std::time::Duration;
 
-use tokio::time::sleep;
 use znode::{ConnectOptions, Supervisor};
-use znode_recipes::{PersistentNode, RecipeError};
+use znode_recipes::{Queue, RecipeError};
 
 async fn serve(servers: String) -> Result<(), RecipeError> {
-    let supervisor = Supervisor::start(ConnectOptions::new(), &servers)?;
-    let _node = PersistentNode::supervised(&supervisor, "/online", "")?;
-    std::future::pending().await
+    let supervisor = Supervisor::start(ConnectOptions::new().for_service(), &servers)?;
+    let mut mails = Queue::supervised(&supervisor, "/mails").deliveries();
+    while let Some(mail) = mails.recv().await {
+        if let Err(error) = async { mail?.ack().await }.await {
+            eprintln!("{error}");
+        }
+    }
+    Ok(())
 }
 
 #[test]
-fn running_service_is_online() {
+fn service_empties_its_queue() {
     znode_testing::explore(async |world| {
-        let service = world.program(serve);
-        sleep(Duration::from_secs(30)).await; // virtual: the clock is paused
-        world.after_faults().await;
-        let node = world.connect().await?.exists("/online").await?;
-        assert_eq!(node.is_some(), !service.is_finished());
+        let mails = Queue::new(&world.connect().await?, "/mails");
+        mails.put("to Ada").await?;
+        let mut service = world.program(serve);
+        while mails.item_count().await? > 0 {
+            tokio::time::sleep(Duration::from_secs(5)).await; // virtual time
+            if service.is_finished() {
+                assert!(service.await.is_none(), "the service has ended without a crash");
+                service = world.program(serve); // as an orchestrator does
+            }
+        }
         Ok(())
     });
 }

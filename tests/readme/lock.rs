@@ -1,23 +1,31 @@
-//! A lock whose holder stops when it is lost.
+//! The program of the README, with the address of a test server in place of its own.
 
-use znode::Client;
+use znode::{Client, CreateMode};
 use znode_recipes::Mutex;
 
-async fn invoice_run(zookeeper: &str) -> Result<(), Box<dyn std::error::Error>> {
-    let client = Client::connect(zookeeper).await?; // "zk1:2181,zk2:2181/billing"
-    let guard = Mutex::new(&client, "/locks/invoice-run").lock().await?;
-    // Fails if the lock is lost, which stops the work, or if the work fails.
-    guard.run(send_invoices(guard.token().0)).await??;
-    Ok(()) // dropping the guard releases the lock
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let client = Client::connect(ADDRESS.wait()).await?;
+
+    // Waits until no other program holds this lock.
+    let guard = Mutex::new(&client, "/locks/invoices").lock().await?;
+
+    // ZooKeeper refuses this write if the lock has been lost in the meantime.
+    guard.client().create("/invoice-", "tea", CreateMode::PersistentSequential).await?;
+
+    Ok(()) // Dropping the guard releases the lock.
 }
 
-// The mail server can refuse a former holder, whose token is lower.
-async fn send_invoices(_token: i64) -> std::io::Result<()> {
-    Ok(())
-}
+static ADDRESS: std::sync::OnceLock<String> = std::sync::OnceLock::new();
 
 #[tokio::test]
-async fn example_of_a_lock_in_the_readme_runs() {
+async fn program_of_the_readme_writes_an_invoice_and_releases_its_lock() {
     let server = znode_testing::TestingServer::start().await.unwrap();
-    invoice_run(&server.connect_string()).await.unwrap();
+    ADDRESS.set(server.connect_string()).unwrap();
+    tokio::task::spawn_blocking(|| main().unwrap()).await.unwrap();
+
+    let client = server.connect().await.unwrap();
+    let _guard = Mutex::new(&client, "/locks/invoices").lock().await.unwrap();
+    let names = server.node("/").await.unwrap().children;
+    assert_eq!(names.iter().filter(|name| name.starts_with("invoice-")).count(), 1);
 }

@@ -1,4 +1,4 @@
-//! Exploration of the README's lock, with work that takes long, and that can fail.
+//! Exploration of the guide's lock, with work that takes long, and that can fail.
 
 use std::cell::Cell;
 use std::io;
@@ -24,11 +24,11 @@ enum Invoices {
 tokio::task_local!(static INVOICES: Cell<Invoices>);
 
 async fn invoice_run(zookeeper: &str) -> Result<(), Box<dyn std::error::Error>> {
-    let client = Client::connect(zookeeper).await?; // "zk1:2181,zk2:2181/billing"
+    let client = Client::connect(zookeeper).await?;
     let guard = Mutex::new(&client, "/locks/invoice-run").lock().await?;
-    // Fails if the lock is lost, which stops the work, or if the work fails.
-    guard.run(send_invoices(guard.token().0)).await??;
-    Ok(()) // dropping the guard releases the lock
+    // The first `?` is for the loss of the lock, and the second for the work.
+    guard.run(send_invoices(guard.token().into())).await??;
+    Ok(())
 }
 
 async fn send_invoices(_token: i64) -> io::Result<()> {
@@ -59,18 +59,18 @@ fn explore(invoices: Invoices, program: fn(String) -> BoxFuture<'static, bool>) 
     successes.get()
 }
 
-fn readme_program(servers: String) -> BoxFuture<'static, bool> {
+fn guide_program(servers: String) -> BoxFuture<'static, bool> {
     async move { invoice_run(&servers).await.is_ok() }.boxed()
 }
 
 #[test]
-fn lock_of_the_readme_succeeds_only_after_its_work() {
-    assert!(explore(Invoices::Unsent, readme_program) > 0);
+fn lock_of_the_guide_succeeds_only_after_its_work() {
+    assert!(explore(Invoices::Unsent, guide_program) > 0);
 }
 
 #[test]
-fn lock_of_the_readme_fails_and_is_released_if_its_work_fails() {
-    assert_eq!(explore(Invoices::Unsendable, readme_program), 0);
+fn lock_of_the_guide_fails_and_is_released_if_its_work_fails() {
+    assert_eq!(explore(Invoices::Unsendable, guide_program), 0);
 }
 
 #[test]

@@ -1,13 +1,19 @@
 //! A test that ends a session.
 
-use znode::{Client, CreateMode};
+use std::error::Error;
+
+use znode_recipes::LeaderLatch;
 use znode_testing::TestingServer;
 
 #[znode_testing::test]
-async fn expired_session_deletes_its_ephemeral_nodes(server: TestingServer, client: Client) {
-    client.create("/worker", b"", CreateMode::Ephemeral).await.unwrap();
+async fn successor_leads_after_an_expiry(server: TestingServer) -> Result<(), Box<dyn Error>> {
+    let (a, b) = (server.connect().await?, server.connect().await?);
+    let old = LeaderLatch::new(&a, "/leader").lead().await?;
 
-    server.expire(client.session_id()).await;
+    server.expire(a.session_id()).await;
 
-    assert!(server.node("/worker").await.is_none());
+    let new = LeaderLatch::new(&b, "/leader").lead().await?;
+    assert!(new.token() > old.token());
+    old.lost().await;
+    Ok(())
 }

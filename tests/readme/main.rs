@@ -3,9 +3,10 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
+#[cfg(unix)]
+mod checklist;
 mod cluster;
 mod explored;
-mod explored_fencing;
 mod explored_service;
 mod guarded;
 mod lock;

@@ -7,8 +7,12 @@ use std::process::Command;
 
 use znode_testing::Config;
 
+/// The pages of the guide, in their order.
+const GUIDE: [&str; 8] =
+    ["first-steps", "locks", "leaders", "services", "queues", "watches", "testing", "production"];
+
 /// The pages outside of `docs/`.
-const GUIDES: [&str; 10] = [
+const OTHER_PAGES: [&str; 10] = [
     "ARCHITECTURE.md",
     "BENCHMARKS.md",
     "CHANGELOG.md",
@@ -56,12 +60,18 @@ fn manual() -> Vec<Page> {
 }
 
 fn all_pages() -> Vec<Page> {
-    manual().into_iter().chain(GUIDES.map(page)).collect()
+    manual().into_iter().chain(OTHER_PAGES.map(page)).collect()
 }
 
 /// Returns the text without its code blocks.
 fn prose(text: &str) -> String {
     text.split("```").step_by(2).collect()
+}
+
+/// Returns the language and the code of a page's first block of Rust.
+fn first_block(text: &str) -> (&str, &str) {
+    let block = text.split("```").skip(1).step_by(2).find(|block| block.starts_with("rust"));
+    block.unwrap().split_once('\n').unwrap()
 }
 
 /// Returns the anchors of a page's headings, as GitHub makes them.
@@ -124,7 +134,8 @@ fn links_point_at_existing_files_and_headings() {
 #[test]
 fn rust_code_of_every_page_is_tested() {
     let included = page("tests/lib.rs").text + &page("gssapi/src/lib.rs").text;
-    let tests = files("tests/readme", "rs");
+    let mut tests = files("tests/readme", "rs");
+    tests.extend(files("examples/fencing/src", "rs"));
     for Page { name, text } in all_pages() {
         let is_included = included.contains(&format!("/{name}\")]"));
         let blocks = text.split("```rust").skip(1).filter_map(|rest| rest.split_once('\n'));
@@ -133,7 +144,8 @@ fn rust_code_of_every_page_is_tested() {
             if is_included && !block.contains("#[test]") {
                 continue;
             }
-            let is_tested = tests.iter().any(|test| test.text.contains(block));
+            let block = block.replace(r#""127.0.0.1:2181""#, "ADDRESS.wait()");
+            let is_tested = tests.iter().any(|test| test.text.contains(&block));
             assert!(is_tested, "{name} has code that no test contains:\n{block}");
         }
     }
@@ -147,11 +159,38 @@ fn program_of_the_checklist_is_short() {
     assert!((10..=30).contains(&code), "{code} lines");
 }
 
+/// rustdoc runs a block with `main`, unless it has `no_run`. It never runs a test.
 #[test]
-fn explored_lock_is_that_of_the_readme() {
-    let readme = page("README.md").text;
-    let function = readme.split("\n\n").find(|text| text.starts_with("async fn invoice_run"));
-    assert!(page("tests/readme/lock_under_faults.rs").text.contains(function.unwrap()));
+fn each_page_of_the_guide_begins_with_a_program_that_runs() {
+    let tests = files("tests/readme", "rs");
+    for name in GUIDE {
+        let text = page(&format!("docs/{name}.md")).text;
+        let (language, block) = first_block(&text);
+        let is_run = language == "rust" && block.contains("async fn main()");
+        assert!(is_run || tests.iter().any(|test| test.text.contains(block)), "{name}:\n{block}");
+    }
+}
+
+#[test]
+fn each_page_of_the_guide_leads_to_the_next() {
+    for pair in GUIDE.windows(2) {
+        let text = page(&format!("docs/{}.md", pair[0])).text;
+        assert!(text.trim_end().ends_with(&format!("({}.md).", pair[1])), "{pair:?}");
+    }
+}
+
+#[test]
+fn explored_locks_are_those_of_the_guide() {
+    let guide = page("docs/locks.md").text;
+    for (start, file) in [
+        ("async fn invoice_run", "tests/readme/lock_under_faults.rs"),
+        ("pub const CLAIM", "examples/fencing/src/account.rs"),
+        ("pub async fn deposit", "examples/fencing/src/account.rs"),
+    ] {
+        let mut code = guide.split("```").flat_map(|part| part.split("\n\n"));
+        let item = code.find(|item| item.starts_with(start)).unwrap();
+        assert!(page(file).text.contains(item), "{file} lacks:\n{item}");
+    }
 }
 
 #[test]
