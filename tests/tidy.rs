@@ -290,16 +290,47 @@ fn modules_that_must_be_separable_do_not_import_each_other() {
     assert_none(&violations);
 }
 
+/// Returns the types that the `pub use` statements of a file export under their own names.
+fn exported_types(text: &str) -> BTreeSet<&str> {
+    let statements = text.split("\npub use ").skip(1).filter_map(|rest| rest.split(';').next());
+    let statements = statements.filter(|statement| !statement.contains(" as "));
+    let words = statements.flat_map(|statement| statement.split(|c: char| !c.is_alphanumeric()));
+    words.filter(|word| word.starts_with(char::is_uppercase)).collect()
+}
+
+/// Returns the documentation at the beginning of a file.
+fn module_page(text: &str) -> String {
+    text.lines().take_while(|line| line.starts_with("//!")).collect()
+}
+
 #[test]
-fn front_page_of_the_recipes_names_each_public_type() {
-    let (page, exports) =
-        include_str!("../recipes/src/lib.rs").split_once("\nmod ").expect("it has modules");
-    let exports: Vec<&str> = exports.lines().map(code).collect();
-    let words = exports.iter().flat_map(|line| line.split(|c: char| !c.is_alphanumeric()));
-    let types: Vec<&str> = words.filter(|word| word.starts_with(char::is_uppercase)).collect();
-    assert!(!types.is_empty(), "no exported type was found");
-    let missing = types.iter().filter(|name| !has_word(page, name));
-    assert_none(&missing.map(|name| format!("the front page lacks {name}")).collect::<Vec<_>>());
+fn each_type_of_the_recipes_is_in_the_root_and_on_the_page_of_one_module() {
+    let sources = sources();
+    let text = |file: &str| {
+        let source = sources.iter().find(|source| source.name == format!("recipes/src/{file}"));
+        &source.expect("the file exists").text
+    };
+    let root = text("lib.rs");
+    let mut homeless = exported_types(root);
+    let mut violations = Vec::new();
+    for module in root.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';')) {
+        if !module_page(root).contains(&format!("`{module}`")) {
+            violations.push(format!("the front page lacks the module {module}"));
+        }
+        let text = text(&format!("{module}/mod.rs"));
+        for name in exported_types(text) {
+            if !has_word(&module_page(text), name) {
+                violations.push(format!("the page of {module} lacks {name}"));
+            }
+            if !homeless.remove(name) {
+                violations.push(format!("{module}::{name} is not in the root, or in two modules"));
+            }
+        }
+    }
+    assert_none(&violations);
+    // The errors belong to all topics.
+    let errors = ["LockError", "LockErrorKind", "RecipeError", "RecipeErrorKind"];
+    assert_eq!(homeless, errors.into(), "only the errors have their page in the root");
 }
 
 #[test]

@@ -1,5 +1,12 @@
-//! Barriers: one that is closed and opened, one that members enter and leave together, and a
-//! countdown latch.
+//! Barriers, at which clients wait for each other.
+//!
+//! | recipe | purpose | compatible with |
+//! |---|---|---|
+//! | [`Barrier`] | a gate that a client opens | Curator's `DistributedBarrier`, kazoo's |
+//! | [`DoubleBarrier`] | begin and end some work together | Curator's `DistributedDoubleBarrier` |
+//! | [`CountdownLatch`] | wait until something has happened a number of times | `Counter` |
+//!
+//! A client that has entered a [`DoubleBarrier`] gets an [`Inside`].
 
 mod countdown;
 mod double;

@@ -1,4 +1,12 @@
 //! Caches: copies of nodes in memory that are kept up to date.
+//!
+//! A [`Cache`] holds a node, its children or a subtree, as Curator's `CuratorCache` does. The
+//! [manual](znode::manual::watches) says when a watch is enough.
+//!
+//! - [`CacheBuilder`] chooses the nodes.
+//! - Each node is a [`CachedNode`].
+//! - [`CacheChanges`] is the stream that yields each [`CacheChange`].
+//! - [`Current`] waits until the cache is up to date.
 
 mod builder;
 mod cached_node;

@@ -1,5 +1,12 @@
-//! Publishing settings to many clients, in versions that can be rolled out in stages and rolled
-//! back.
+//! Settings that one client publishes and many follow, in versions that can be rolled out in stages
+//! and rolled back.
+//!
+//! Start with [`Configuration`].
+//!
+//! - A publisher gives it [`Settings`], and chooses with a [`Rollout`] which members get them.
+//! - A member has a [`Subscription`], which yields [`PublishedSettings`]. See also [`Latest`].
+//!
+//! With the feature `serde`, settings can have any type that serde can convert; see `Json<T>`.
 
 mod follower;
 mod format;
@@ -20,6 +27,4 @@ pub use json::Json;
 pub use publish::Configuration;
 pub use rollout::Rollout;
 pub use settings::Settings;
-#[expect(deprecated, reason = "the former name still works")]
-pub use subscription::Release;
 pub use subscription::{Latest, PublishedSettings, Subscription};

@@ -38,10 +38,6 @@ pub struct PublishedSettings<T> {
     pub settings: T,
 }
 
-/// The former name of [`PublishedSettings`].
-#[deprecated(since = "0.1.0", note = "use `PublishedSettings`")]
-pub type Release<T> = PublishedSettings<T>;
-
 /// The settings of a member, and a stream of their changes; see
 /// [`Configuration::subscribe`](crate::Configuration::subscribe).
 ///

@@ -1,4 +1,12 @@
-//! Service discovery in the format of Curator: services and their instances. (Feature `discovery`.)
+//! Service discovery in the format of Curator: services and their instances. Needs the feature
+//! `discovery`.
+//!
+//! Start with [`Discovery`]. The [manual](znode::manual::services) has a whole program.
+//!
+//! - A server registers a [`ServiceInstance`], and keeps the [`Registration`]. An instance has a
+//!   [`ServiceType`], and can have a [`UriSpec`], whose parts are of the type [`UriPart`].
+//! - A caller lets a [`Provider`] choose an instance by a [`Strategy`], or follows all instances
+//!   with [`InstanceChanges`].
 
 mod down_instances;
 mod instance;

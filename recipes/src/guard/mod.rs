@@ -1,5 +1,25 @@
-//! Guards, which every lock returns: they report the state of the lock, protect writes, and release
-//! the lock.
+//! Guards, which every lock and election returns: they report the state of the lock, protect
+//! writes, and release the lock.
+//!
+//! # What a guard proves
+//! A [`Guard`] in the state [`Held`](GuardState::Held) is no proof that the lock is still held: a
+//! follower that was cut off can still answer pings after the leader has given the lock to another
+//! client. But three things are certain:
+//!
+//! - A write through [`Guard::client`] takes effect while the lock is held, or not at all.
+//! - A resource that compares [tokens](Guard::token), or verifies a [`Sequencer`], can reject
+//!   requests from former holders.
+//! - No other client can get the lock before the [deadline](Guard::deadline) of the guard, unless a
+//!   client deletes the lock's node. A [strict](LockOptions::strict) guard extends its deadline
+//!   regularly, and is lost if the deadline passes. The [manual](znode::manual::locks) says what
+//!   deadlines require of the servers.
+//!
+//! # Types
+//! - the guards: [`Guard`], and [`ReentrantGuard`] for a holder that acquires its lock again;
+//! - for the state of the lock: [`GuardState`], [`GuardStates`], [`Lost`], [`LostReason`],
+//!   [`Revoked`], [`Run`], [`UncleanDeath`];
+//! - for the writes of a holder: [`GuardedClient`], [`GuardedReply`], [`Sequencer`],
+//!   [`InvalidSequencer`].
 
 mod deferred_writes;
 mod guarded_client;
@@ -7,7 +27,7 @@ mod handle;
 pub(crate) mod lock_order;
 mod lost;
 mod monitor;
-mod options;
+pub(crate) mod options;
 mod reentrant;
 pub(crate) mod renewal;
 mod run;
@@ -22,7 +42,7 @@ pub(crate) use handle::Terms;
 pub use lost::{Lost, LostReason};
 pub(crate) use monitor::REVOKE;
 pub use monitor::Revoked;
-pub use options::LockOptions;
+pub(crate) use options::LockOptions;
 pub use reentrant::ReentrantGuard;
 pub use run::Run;
 pub use sequencer::{InvalidSequencer, Sequencer};

@@ -1,5 +1,23 @@
-//! Leader election: one participant is the leader. When it stops or crashes, the next participant
+//! Leader elections: one participant is the leader. When it stops or crashes, the next participant
 //! becomes the leader.
+//!
+//! | recipe | purpose | compatible with |
+//! |---|---|---|
+//! | [`LeaderLatch`] | become the leader, or find out who leads | Curator's `LeaderLatch` |
+//! | [`LeaderSelector`] | run some work on one leader at a time | Curator's `LeaderSelector` |
+//! | [`HotStandby`] | continue the work of a leader that has crashed | [`LeaderSelector`] |
+//! | [`ColdStandby`] | distribute many jobs over few workers | [`HotStandby`], for each job |
+//!
+//! A leadership is a [`Guard`](crate::Guard), and its token is the epoch of the leader. Elections
+//! fail with a [`LockError`](crate::LockError). The [manual](znode::manual::locks) has a whole
+//! program.
+//!
+//! The types that belong to them:
+//!
+//! - for all elections: [`Participant`], [`LeaderChanges`];
+//! - for [`LeaderLatch`]: [`Candidacy`], [`CloseMode`], [`LeaderEvent`], [`LeaderEvents`];
+//! - for [`LeaderSelector`]: [`Term`];
+//! - for [`HotStandby`], [`ColdStandby`]: [`Shift`].
 
 mod candidacy;
 mod changes;

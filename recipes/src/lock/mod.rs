@@ -1,4 +1,25 @@
 //! Locks: a mutex, a read-write lock, a semaphore, and several locks acquired together.
+//!
+//! Start with [`Mutex`]. Each lock returns a [guard](crate::guard), which reports when the lock is
+//! lost. The manual explains [why that can happen](znode::manual::locks), and what to do about it.
+//!
+//! | recipe | who holds the lock | compatible with |
+//! |---|---|---|
+//! | [`Mutex`] | one client | Curator's `InterProcessMutex`; others by their [`Layout`] |
+//! | [`ReadWriteLock`] | one writer, or readers | Curator's `InterProcessReadWriteLock`; kazoo's |
+//! | [`Semaphore`] | as many clients as there are permits | Curator's `InterProcessSemaphoreV2` |
+//! | [`MultiLock`] | one client, which holds several locks together | |
+//!
+//! With a [`ReentrantGuard`](crate::ReentrantGuard), a holder can acquire its lock again. Locks
+//! fail with a [`LockError`](crate::LockError).
+//!
+//! The types that belong to them:
+//!
+//! - for all locks: [`LockOptions`], [`Layout`], [`Mode`];
+//! - while a client waits: [`Waiting`], [`Progress`], [`Place`];
+//! - for [`ReadWriteLock`]: [`ReadGuard`], [`WriteGuard`], [`Upgrade`];
+//! - for [`Semaphore`]: [`Permits`];
+//! - for [`MultiLock`]: [`MultiGuard`].
 
 pub(crate) mod acquire;
 mod exchange;
@@ -24,3 +45,6 @@ pub use place::{Place, Progress, Waiting};
 pub use read_write::ReadWriteLock;
 pub use read_write_guards::{ReadGuard, Upgrade, WriteGuard};
 pub use semaphore::Semaphore;
+
+pub use crate::guard::options::LockOptions;
+pub use crate::node::{Layout, Mode};

@@ -1,5 +1,11 @@
 //! Partitioners: they divide named parts among the members of a group, so that each part has one
 //! holder at a time.
+//!
+//! Start with [`Partitioner`], the counterpart of kazoo's `SetPartitioner`. Its [`Division`] says
+//! how the parts are divided. A member has a [`Share`], which contains each [`Part`] that it holds.
+//!
+//! - [`ShareEvents`] is the stream that yields each [`ShareEvent`].
+//! - [`ShareStates`] is the stream that yields each [`ShareState`].
 
 mod allocator;
 mod assignment;

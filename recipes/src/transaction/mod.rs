@@ -1,5 +1,12 @@
 //! Two-phase commit: all participants vote on a transaction, and then all of them apply the same
 //! decision.
+//!
+//! Start with [`TwoPhaseCommit`], which follows ZooKeeper's recipe. To write several nodes at once,
+//! [`Client::multi`](znode::Client::multi) is enough.
+//!
+//! - for the coordinator: [`Proposal`];
+//! - for a participant: [`Ballots`], [`Ballot`], [`Vote`], [`Voted`], [`Decided`];
+//! - for both: [`Transaction`], [`Decision`], [`AbortReason`], [`TransactionRole`].
 
 mod ballot;
 mod ballots;
