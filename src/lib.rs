@@ -3,30 +3,37 @@
 //! ```no_run
 //! use znode::{Client, CreateMode};
 //!
-//! # async fn example() -> Result<(), znode::Error> {
-//! let client = Client::connect("zk1:2181,zk2:2181/billing").await?;
-//! client.create_or_set("/rate", "0.19", CreateMode::Persistent).await?;
+//! #[tokio::main(flavor = "current_thread")]
+//! async fn main() -> Result<(), znode::Error> {
+//!     let client = Client::connect("127.0.0.1:2181").await?;
+//!     client.create_or_set("/rate", "0.19", CreateMode::Persistent).await?;
 //!
-//! let (rate, stat, changed) = client.get_data_watched("/rate").await?;
-//! println!("{rate:?} since {}", stat.mzxid);
-//! println!("{}", changed.await?); // data changed: /rate
-//! # Ok(())
-//! # }
+//!     let (rate, _stat, changed) = client.get_data_watched("/rate").await?;
+//!     println!("the rate is {rate:?}");
+//!
+//!     client.create_or_set("/rate", "0.21", CreateMode::Persistent).await?;
+//!     println!("{}", changed.await?); // data changed: /rate
+//!     client.close().await
+//! }
 //! ```
 //!
-//! Locks and other recipes are in `znode-recipes`. `znode-testing` has a ZooKeeper server for unit
-//! tests, which starts in less than a millisecond, without Java or Docker. The [manual] covers all
-//! three packages.
+//! | I want to… | type | start with |
+//! |---|---|---|
+//! | read and write nodes | [`Client`] | [`Client::connect`] |
+//! | run a service that outlives its sessions | [`Supervisor`] | [`Supervisor::from_env`] |
+//! | set TLS, a login or time limits | [`ConnectOptions`] | [`ConnectOptions::new`] |
+//! | read those settings from a file or the environment | [`ConnectConfig`] | |
+//! | follow a node or its children | [`Watched`] | [`Client::watch_data`] |
+//! | get the events of a subtree | [`PersistentWatcher`] | [`Client::add_watch`] |
+//! | write several nodes at once | [`Op`] | [`Client::multi`], [`Client::transact`] |
+//! | restrict who may use a node | [`Acl`] | [`Client::with_default_acl`] |
+//! | know whether a failed write has happened | [`Error`] | [`Error::outcome`] |
+//! | take a lock, elect a leader, or use a queue | | the package `znode-recipes` |
+//! | test without Java or Docker | | the package `znode-testing` |
 //!
-//! | to | use |
-//! |---|---|
-//! | connect | [`Client::connect`], or [`ConnectOptions`] for TLS, logins and time limits |
-//! | connect with settings from a file or the environment | [`ConnectConfig`] |
-//! | read and write nodes | the methods of [`Client`] |
-//! | write several nodes at once | [`Client::multi`], [`Client::transact`] |
-//! | follow a node | [`Client::watch_data`], [`Client::watch_children`], [`Client::add_watch`] |
-//! | react to an error | [`Error::kind`], [`Error::outcome`] |
-//! | continue after the end of a session | [`Supervisor`] |
+//! The [manual] covers all three packages. If you are new to them, begin with its
+//! [first steps](manual::first_steps). The rest of this page has the rules that hold for all
+//! methods of the client.
 //!
 //! # Sessions
 //!
@@ -168,11 +175,11 @@ pub mod session;
 // The reference of `Client` lists its methods in the order of these modules.
 mod ops;
 
+mod framework;
+
 mod client;
 
 mod connect;
-
-mod framework;
 
 mod error;
 mod io;

@@ -28,6 +28,25 @@ use crate::types::path::Path;
 
 /// A handle to one session with an ensemble. Clones are cheap and share the session.
 ///
+/// # Everyday methods
+///
+/// | I want to… | method |
+/// |---|---|
+/// | open a session | [`connect`](Self::connect) |
+/// | create a node | [`create`](Self::create), [`create_with_parents`](Self::create_with_parents) |
+/// | read a node | [`get_data`](Self::get_data), [`exists`](Self::exists) |
+/// | list its children | [`get_children`](Self::get_children) |
+/// | write a node | [`set_data`](Self::set_data), [`create_or_set`](Self::create_or_set) |
+/// | delete a node or a subtree | [`delete`](Self::delete), [`delete_all`](Self::delete_all) |
+/// | follow changes | [`watch_data`](Self::watch_data), [`watch_children`](Self::watch_children) |
+/// | change data that I have read | [`update`](Self::update), [`transact`](Self::transact) |
+/// | write several nodes at once | [`multi`](Self::multi) |
+/// | repeat a read after a lost connection | [`retry_idempotent`](Self::retry_idempotent) |
+/// | limit the time of requests | [`with_deadline`](Self::with_deadline) |
+/// | know whether the client is connected | [`state`](Self::state), [`states`](Self::states) |
+///
+/// # Order of requests, and the end of the session
+///
 /// Requests are queued when a method is called, not when its future is polled, and the server
 /// executes the requests of one session in that order. The futures can be awaited in any order. If
 /// a future is dropped, its request is still sent.

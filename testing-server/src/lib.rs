@@ -14,32 +14,20 @@
 //! # fn main() {}
 //! ```
 //!
-//! In other tests, and for clients in other languages, start a [`TestingServer`]:
-//!
-//! ```
-//! # #[tokio::main(flavor = "current_thread")]
-//! # async fn main() -> std::io::Result<()> {
-//! use znode_testing::TestingServer;
-//!
-//! let server = TestingServer::start().await?;
-//! println!("any ZooKeeper client can connect to {}", server.connect_string());
-//! # Ok(())
-//! # }
-//! ```
-//!
-//! The server speaks the client protocol of ZooKeeper 3.9. The [manual](znode::manual) describes
-//! [testing](znode::manual::testing) and [simulations](znode::manual::simulation), and lists where
-//! the server [differs from Apache's](znode::manual::differences).
-//!
-//! | you test | use |
+//! | I want to… | type |
 //! |---|---|
-//! | code that uses ZooKeeper | `#[znode_testing::test]`, or [`TestingServer`] |
-//! | a program under each fault at each request | [`explore`](znode::manual::exploration) |
-//! | a new leader, or servers that are cut off | [`TestingCluster`] |
-//! | a broken network, also in front of Apache's server | [`FaultProxy`] |
-//! | everything together, with repeatable random faults | [`Simulation`](znode::manual::simulation) |
+//! | test code that uses ZooKeeper | [`#[znode_testing::test]`](macro@test), as above |
+//! | start a server myself, also for clients in other languages | [`TestingServer`] |
+//! | expire a session, or lose a reply | [`TestingServer`], [`LostReply`] |
+//! | try each fault at each request of a program | [`explore`](znode::manual::exploration) |
+//! | kill a leader, or cut servers off | [`TestingCluster`] |
+//! | break the network, also in front of Apache's server | [`FaultProxy`] |
+//! | run a system under repeatable random faults | [`Simulation`](znode::manual::simulation) |
+//! | set up a server, for example with keys of a `zoo.cfg` | [`InstanceSpec`] |
 //!
-//! [`InstanceSpec`] sets up a server, for example with keys of a `zoo.cfg`.
+//! The server speaks the client protocol of ZooKeeper 3.9. The [manual](znode::manual) teaches
+//! [testing](znode::manual::testing), and lists where the server
+//! [differs from Apache's](znode::manual::differences).
 //!
 //! # Features
 //!
