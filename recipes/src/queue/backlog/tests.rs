@@ -1,8 +1,14 @@
 //! Compares the decisions of a `Backlog` with a plain model, which looks at all items each time.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use proptest::collection::vec;
 use proptest::prelude::*;
+use znode::Zxid;
 
+use super::contention::WINDOW_MAX;
+use super::known_items::CLOCK_AGE_MAX;
+use super::list_age::{LIST_AGE, NAMES_PER_REQUEST};
 use super::*;
 use crate::queue::names::{Key, delay_name};
 
@@ -259,7 +265,7 @@ fn consumer_returns_to_skipped_items_if_the_later_ones_are_delayed() {
             model.end(&mut rival, place, End::Return(60_000));
         }
         model.end(&mut rival, first.clone(), End::Return(0));
-        (ours.window, ours.first_tried_at) = (window, Some(model.now));
+        ours.contention = Contention::with_window(window, Some(model.now));
         assert_eq!(model.take(&mut ours, Role::Once), Some(first));
     }
 }
@@ -306,7 +312,7 @@ fn first_in_line_keeps_its_list_while_rivals_get_the_trickling_items() {
         let place = model.take(&mut backlog, Role::Once).unwrap();
         model.end(&mut backlog, place, End::Return(30 * nth));
     }
-    backlog.window = WINDOW_MAX;
+    backlog.contention = Contention::with_window(WINDOW_MAX, None);
     let mut search = backlog.search(Role::Watcher);
     assert_eq!(backlog.step(&mut search, Input::Notified, model.now(), || 0), Step::CountPuts);
 }

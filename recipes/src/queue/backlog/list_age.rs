@@ -1,0 +1,146 @@
+//! The age and the size of the most recent list, which decide whether it is read again.
+
+use std::time::Duration;
+
+use super::steps::{Listing, Puts, Versions};
+
+/// For how long a short list is used. The next list has the items that others have returned.
+pub(super) const LIST_AGE: Duration = Duration::from_secs(2);
+/// For how long a long list is used, for each of its names. A fixed time would make the bytes for
+/// emptying a queue grow with the square of its length.
+const LIST_AGE_PER_NAME: Duration = Duration::from_millis(1);
+/// The number of names in a list that costs about as much as one further request.
+pub(super) const NAMES_PER_REQUEST: usize = 64;
+
+/// How old the most recent list is, and what a new one would cost.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct ListAge {
+    /// When the list was read, or was found to be unchanged.
+    at: Duration,
+    /// The number of items, claims and delays.
+    names: usize,
+    puts: Puts,
+    has_new_items: bool,
+    /// `None` once the list is known to have changed, or one of its items was tried or skipped.
+    versions: Option<Versions>,
+}
+
+impl ListAge {
+    pub(super) fn new(listing: &Listing, previous: Option<Self>, now: Duration) -> Self {
+        Self {
+            at: now,
+            names: listing.items.len() + listing.claims.len(),
+            puts: listing.puts,
+            has_new_items: previous.is_none_or(|previous| previous.puts != listing.puts),
+            versions: Some(listing.versions),
+        }
+    }
+
+    /// Returns whether items were put between the previous list and this one.
+    pub(super) fn has_new_items(self) -> bool {
+        self.has_new_items
+    }
+
+    /// Returns whether no item was put since the list was read, given the present count.
+    pub(super) fn is_complete(self, puts: Puts) -> bool {
+        self.puts == puts
+    }
+
+    /// Returns whether a call needs a new list because of the time alone.
+    pub(super) fn is_too_old(self, now: Duration) -> bool {
+        now > self.at + LIST_AGE.max(self.lifetime())
+    }
+
+    /// Returns whether `time` passes before another list of this length is affordable.
+    pub(super) fn outlasts(self, time: Duration) -> bool {
+        time < self.lifetime()
+    }
+
+    /// Returns the number of whole requests that cost as much as the names of a new list.
+    pub(super) fn cost(self) -> usize {
+        self.names / NAMES_PER_REQUEST
+    }
+
+    /// Returns whether the names of a new list cost more than this number of requests.
+    pub(super) fn costs_more_than(self, requests: usize) -> bool {
+        self.names > NAMES_PER_REQUEST * requests
+    }
+
+    /// Returns whether a read of the versions may save a new list, and is cheaper than that.
+    pub(super) fn may_be_renewed(self) -> bool {
+        self.versions.is_some() && self.costs_more_than(1)
+    }
+
+    /// Makes the list count as new if the queue still has its versions. Returns whether it has.
+    pub(super) fn renew(&mut self, versions: Versions, now: Duration) -> bool {
+        let is_unchanged = self.versions == Some(versions);
+        if is_unchanged {
+            self.at = now;
+        }
+        is_unchanged
+    }
+
+    /// Records that the known items differ from a new list, so that this one is never renewed.
+    pub(super) fn note_change(&mut self) {
+        self.versions = None;
+    }
+
+    fn lifetime(self) -> Duration {
+        LIST_AGE_PER_NAME * u32::try_from(self.names).unwrap_or(u32::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use znode::Zxid;
+
+    use super::*;
+
+    const TICK: Duration = Duration::from_nanos(1);
+
+    fn list(names: usize) -> ListAge {
+        let claims = (0..names).map(|name| name.to_string()).collect();
+        ListAge::new(&Listing { claims, ..Listing::default() }, None, Duration::ZERO)
+    }
+
+    #[test]
+    fn long_list_is_used_for_longer_than_a_short_one() {
+        for (names, age) in [(0, LIST_AGE), (100, LIST_AGE), (5_000, LIST_AGE_PER_NAME * 5_000)] {
+            assert!(!list(names).is_too_old(age), "{names} names");
+            assert!(list(names).is_too_old(age + TICK), "{names} names");
+        }
+    }
+
+    #[test]
+    fn short_list_is_read_again_instead_of_its_versions() {
+        assert!(!list(NAMES_PER_REQUEST).may_be_renewed());
+        assert!(list(NAMES_PER_REQUEST + 1).may_be_renewed());
+    }
+
+    #[test]
+    fn only_equal_versions_renew_a_list() {
+        let mut list = list(100);
+        assert!(!list.renew([(Zxid(1), 0); 2], LIST_AGE));
+        assert!(list.is_too_old(LIST_AGE * 2));
+        assert!(list.renew(Versions::default(), LIST_AGE));
+        assert!(!list.is_too_old(LIST_AGE * 2));
+    }
+
+    #[test]
+    fn changed_list_is_never_renewed() {
+        let mut list = list(100);
+        list.note_change();
+        assert!(!list.may_be_renewed());
+        assert!(!list.renew(Versions::default(), LIST_AGE));
+    }
+
+    #[test]
+    fn puts_and_a_recreated_queue_count_as_new_items() {
+        let first = list(0);
+        assert!(first.has_new_items());
+        for (puts, is_new) in [(first.puts, false), ((Zxid::ZERO, 1), true), ((Zxid(1), 0), true)] {
+            let next = ListAge::new(&Listing { puts, ..Listing::default() }, Some(first), TICK);
+            assert_eq!((next.has_new_items(), first.is_complete(puts)), (is_new, !is_new));
+        }
+    }
+}
