@@ -1,40 +1,37 @@
 //! The task of a session: it passes inputs to the state machine, and executes the outputs in order.
 
+mod inputs;
+mod outputs;
+
 use std::future::Future;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::Sleep;
 
-use super::attempt::{explained, is_permanent};
 use super::batching::yield_to_callers;
 use super::clock::Clock;
-use super::last_step::{LastStep, Leaving};
+use super::last_step::LastStep;
 use super::link::{Link, LinkEvent};
 use super::logins::Logins;
 use super::lookups::Lookups;
 use super::observer::{Observer, PendingRequest};
-use super::probe::{ProbeResult, probe};
+use super::probe::ProbeResult;
 use super::questions::Questions;
 use super::recent_need::RecentNeed;
 use super::reconnect_jitter::ReconnectJitter;
 use super::shared::Shared;
-use super::state_log::log_state;
 use super::submissions::{Batch, Submission};
 use super::watchers::Watchers;
 use crate::connect::connect_string::HostPort;
-use crate::sasl::SaslError;
 use crate::session::{
-    Cause, Config, Ending, Established, Failure, Figures, Input, Outbox, Output, Request,
-    SaslResult, Session,
+    Cause, Config, Ending, Established, Failure, Input, Outbox, SaslResult, Session,
 };
 use crate::tap::FrameDecoder;
 use crate::types::moment::Moment;
-use crate::types::state::State;
 
 /// How many events of its connection a task handles at most while its runtime stops. A server that
 /// sends continuously must not delay the end of the program.
@@ -250,194 +247,6 @@ impl SendTask {
         self.session.step(now, Input::RanLate, &mut self.out);
     }
 
-    fn feed_submissions(&mut self, now: Moment) {
-        let mut batch = std::mem::take(&mut self.batch);
-        self.shared.submissions.take(&mut batch, self.need.kept());
-        if !batch.items.is_empty() {
-            self.need.record(batch.bytes.len().max(size_of_val(batch.items.as_slice())));
-        }
-        let mut bytes = batch.bytes.as_slice();
-        for submission in batch.items.drain(..) {
-            let input = match submission {
-                Submission::Request { op, len, watch, slot, reply, mut note } => {
-                    if let Some(note) = &mut note {
-                        note.taken = now;
-                    }
-                    if let Some((id, slot)) = slot {
-                        self.watchers.insert(id, slot);
-                    }
-                    let (body, rest) = bytes.split_at(len);
-                    bytes = rest;
-                    Input::Submit(Request {
-                        op,
-                        body,
-                        watch,
-                        reply: PendingRequest { reply, note },
-                    })
-                }
-                Submission::Unwatch(watcher, reply) => {
-                    self.watchers.remove(watcher);
-                    Input::Unwatch(watcher, reply.map(|reply| PendingRequest { reply, note: None }))
-                }
-                Submission::Detach => Input::Detach,
-                Submission::Urgent(is_urgent) => Input::Urgent(is_urgent),
-                Submission::UpdateHosts(hosts) => Input::UpdateHosts(hosts),
-                Submission::KeepNewestIdentity(scheme) => Input::KeepNewestIdentity(scheme),
-            };
-            self.session.step(now, input, &mut self.out);
-        }
-        self.batch = batch;
-    }
-
-    fn feed_link(&mut self, event: LinkEvent) {
-        let now = self.clock.now();
-        match event {
-            LinkEvent::Connected => self.session.step(now, Input::Connected, &mut self.out),
-            LinkEvent::Broken(error) => self.broken(now, error),
-            LinkEvent::Readable => loop {
-                match self.link.next_frame() {
-                    Ok(Some(frame)) => {
-                        self.observer.received(frame.len());
-                        if let Some(tap) = &mut self.tap {
-                            tap.received(now.since(Moment::START), &frame);
-                        }
-                        self.session.step(now, Input::Received(frame), &mut self.out);
-                    }
-                    Ok(None) => break self.arriving(now),
-                    Err(error) => {
-                        self.arriving(now);
-                        self.link = Link::Down;
-                        break self.broken(now, error);
-                    }
-                }
-            },
-        }
-    }
-
-    /// Informs the session that a frame has begun to arrive.
-    #[inline]
-    fn arriving(&mut self, now: Moment) {
-        if let Some(xid) = self.link.arriving() {
-            self.session.step(now, Input::Arriving(xid), &mut self.out);
-        }
-    }
-
-    fn broken(&mut self, now: Moment, error: io::Error) {
-        let host = self.session.host().clone();
-        let session_id = self.shared.established().session_id;
-        let was_connected = self.shared.change().state.is_connected();
-        let what = if was_connected { "connection lost" } else { "cannot connect" };
-        tracing::debug!(%session_id, server = %host, %error, "{what}");
-        let error = explained(error, &self.session, session_id);
-        if is_permanent(&error) {
-            self.session.step(now, Input::RuledOut(host.clone()), &mut self.out);
-        }
-        self.shared.attempt_failed(&host, error);
-        // Queued requests were made before their callers could know of the lost connection. If an
-        // earlier request fails, they fail, too; otherwise they wait for the next connection.
-        let Figures { in_flight, waiting, .. } = self.session.figures();
-        if in_flight + waiting > 0 {
-            self.session.step(now, Input::Breaking, &mut self.out);
-            self.feed_submissions(now);
-        }
-        let pause = self.reconnect_jitter.next(self.shared.established().timeout);
-        self.session.step(now, Input::ReconnectAfter(pause), &mut self.out);
-        self.session.step(now, Input::Broken, &mut self.out);
-    }
-
-    /// Executes the output of the session, in order. Returns the number of replies in it.
-    fn perform(&mut self, now: Moment) -> usize {
-        if self.out.is_empty() {
-            return 0;
-        }
-        let mut replies = 0;
-        self.shared.set_last_zxid(self.session.last_zxid());
-        self.shared.set_valid_until(self.session.valid_until());
-        let ending = self.session.ending();
-        let (outputs, mut bytes) = self.out.drain();
-        self.need.record(bytes.len().max(size_of_val(outputs.as_slice())));
-        for output in outputs {
-            match output {
-                // The session has ended in the same turn. This moves `host`, as the other arms do:
-                // otherwise each `output` would be checked for data to drop.
-                Output::Resolve(host) | Output::Connect(host) | Output::Probe(host)
-                    if ending.is_some() =>
-                {
-                    drop(host);
-                }
-                Output::Resolve(host) => {
-                    self.lookups.start(now, &host, || self.shared.resolve(&host));
-                }
-                Output::CancelResolve(host) => self.lookups.cancel(&host),
-                Output::Connect(host) => {
-                    self.observer.connecting(&host);
-                    if let Some(tap) = &mut self.tap {
-                        tap.connecting(&host);
-                    }
-                    let addresses = self.lookups.take(&host);
-                    self.questions.connecting(&host, &addresses);
-                    self.link = Link::Connecting(self.shared.connect(&host, addresses));
-                }
-                Output::Probe(host) => {
-                    self.probe = Some(Box::pin(probe(Arc::clone(&self.shared), host)));
-                }
-                Output::Send(len) => {
-                    let (frames, rest) = bytes.split_at(len);
-                    bytes = rest;
-                    self.link.send(frames);
-                    self.observer.sent(len);
-                    if let Some(tap) = &mut self.tap {
-                        tap.sent(now.since(Moment::START), frames);
-                    }
-                }
-                Output::Leave { close, awaits_replies } => {
-                    let link = std::mem::replace(&mut self.link, Link::Down);
-                    let session_id = self.shared.established().session_id;
-                    self.last_step.take_over(Leaving { link, session_id, close, awaits_replies });
-                }
-                Output::Disconnect => self.link = Link::Down,
-                Output::Unconfirmed(why) => {
-                    if why.is_silence() {
-                        self.shared.silent_at.store(now.as_nanos(), Ordering::Release);
-                    }
-                    self.shared.attempt_failed(self.session.host(), why);
-                }
-                Output::Established(new) => self.shared.set_established(new, self.session.host()),
-                Output::SaslAuthenticated => self.shared.notify_sasl_authenticated(),
-                Output::SaslFailed(error) => self.shared.set_last_error(io::Error::other(error)),
-                Output::SaslPostponed(error) => postpone(&self.shared, self.session.host(), error),
-                Output::RunSasl(work) => self.logins.start(work),
-                Output::State(state) => {
-                    self.observer.entered(state);
-                    enter(state, ending, &self.shared, &self.session, &self.lookups);
-                }
-                Output::Reply(asked, outcome) => {
-                    self.observer.answered(now, asked.note.as_deref(), &outcome);
-                    // The caller may have stopped waiting.
-                    drop(asked.reply.send(outcome));
-                    replies += 1;
-                }
-                Output::Notify(watcher, notice) => {
-                    self.observer.notified(&notice);
-                    self.watchers.notify(watcher, notice, &self.shared);
-                }
-            }
-        }
-        for host in self.out.questions.drain(..).filter(|_| ending.is_none()) {
-            self.questions.start(&self.shared, host);
-        }
-        self.release_memory();
-        self.observer.publish(self.session.figures());
-        replies
-    }
-
-    /// Releases memory that the last batches of requests have not needed.
-    fn release_memory(&mut self) {
-        let kept = self.need.kept();
-        self.out.clear(kept);
-        self.link.keep(kept);
-    }
-
     /// Writes all queued requests, and leaves the connection to the last step.
     ///
     /// tokio drops the tasks of a runtime before it stops its sockets, so they can still be used.
@@ -492,35 +301,6 @@ impl Drop for SendTask {
         self.watchers.end(ending);
         self.observer.publish(self.session.figures());
     }
-}
-
-/// Records why the client has no token for a SASL login at a server at the moment.
-#[cold]
-fn postpone(shared: &Shared, host: &HostPort, error: SaslError) {
-    tracing::debug!(server = %host, %error, "cannot log in at the moment");
-    shared.attempt_failed(host, io::Error::other(error));
-}
-
-/// Logs a new state of the session and reports it to the handles. If the session has ended, first
-/// stores data that the caller and the next session of a supervisor need: which servers could not
-/// be looked up in time, and which identities were accepted.
-#[cold]
-fn enter(
-    state: State,
-    ending: Option<Ending>,
-    shared: &Shared,
-    session: &Session<PendingRequest>,
-    lookups: &Lookups,
-) {
-    let ending = if state.is_terminal() { ending } else { None };
-    if let Some(ending) = ending {
-        if matches!(ending, Ending::ConnectTimeout | Ending::Unreachable) {
-            shared.set_unresolved(lookups.running());
-        }
-        shared.handover.record(session);
-    }
-    log_state(state, ending, shared, session.host());
-    shared.enter(state, ending);
 }
 
 /// Waits until a lookup, a login or a probe has ended. Never returns if none is running, which is

@@ -1,0 +1,143 @@
+//! Executes the outputs of the session, in order.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::SendTask;
+use crate::connect::connect_string::HostPort;
+use crate::io::last_step::Leaving;
+use crate::io::link::Link;
+use crate::io::lookups::Lookups;
+use crate::io::observer::PendingRequest;
+use crate::io::probe::probe;
+use crate::io::shared::Shared;
+use crate::io::state_log::log_state;
+use crate::sasl::SaslError;
+use crate::session::{Ending, Output, Session};
+use crate::types::moment::Moment;
+use crate::types::state::State;
+
+impl SendTask {
+    /// Executes the output of the session, in order. Returns the number of replies in it.
+    pub(super) fn perform(&mut self, now: Moment) -> usize {
+        if self.out.is_empty() {
+            return 0;
+        }
+        let mut replies = 0;
+        self.shared.set_last_zxid(self.session.last_zxid());
+        self.shared.set_valid_until(self.session.valid_until());
+        let ending = self.session.ending();
+        let (outputs, mut bytes) = self.out.drain();
+        self.need.record(bytes.len().max(size_of_val(outputs.as_slice())));
+        for output in outputs {
+            match output {
+                // The session has ended in the same turn. This moves `host`, as the other arms do:
+                // otherwise each `output` would be checked for data to drop.
+                Output::Resolve(host) | Output::Connect(host) | Output::Probe(host)
+                    if ending.is_some() =>
+                {
+                    drop(host);
+                }
+                Output::Resolve(host) => {
+                    self.lookups.start(now, &host, || self.shared.resolve(&host));
+                }
+                Output::CancelResolve(host) => self.lookups.cancel(&host),
+                Output::Connect(host) => {
+                    self.observer.connecting(&host);
+                    if let Some(tap) = &mut self.tap {
+                        tap.connecting(&host);
+                    }
+                    let addresses = self.lookups.take(&host);
+                    self.questions.connecting(&host, &addresses);
+                    self.link = Link::Connecting(self.shared.connect(&host, addresses));
+                }
+                Output::Probe(host) => {
+                    self.probe = Some(Box::pin(probe(Arc::clone(&self.shared), host)));
+                }
+                Output::Send(len) => {
+                    let (frames, rest) = bytes.split_at(len);
+                    bytes = rest;
+                    self.link.send(frames);
+                    self.observer.sent(len);
+                    if let Some(tap) = &mut self.tap {
+                        tap.sent(now.since(Moment::START), frames);
+                    }
+                }
+                Output::Leave { close, awaits_replies } => {
+                    let link = std::mem::replace(&mut self.link, Link::Down);
+                    let session_id = self.shared.established().session_id;
+                    self.last_step.take_over(Leaving { link, session_id, close, awaits_replies });
+                }
+                Output::Disconnect => self.link = Link::Down,
+                Output::Unconfirmed(why) => {
+                    if why.is_silence() {
+                        self.shared.silent_at.store(now.as_nanos(), Ordering::Release);
+                    }
+                    self.shared.attempt_failed(self.session.host(), why);
+                }
+                Output::Established(new) => self.shared.set_established(new, self.session.host()),
+                Output::SaslAuthenticated => self.shared.notify_sasl_authenticated(),
+                Output::SaslFailed(error) => self.shared.set_last_error(io::Error::other(error)),
+                Output::SaslPostponed(error) => postpone(&self.shared, self.session.host(), error),
+                Output::RunSasl(work) => self.logins.start(work),
+                Output::State(state) => {
+                    self.observer.entered(state);
+                    enter(state, ending, &self.shared, &self.session, &self.lookups);
+                }
+                Output::Reply(asked, outcome) => {
+                    self.observer.answered(now, asked.note.as_deref(), &outcome);
+                    // The caller may have stopped waiting.
+                    drop(asked.reply.send(outcome));
+                    replies += 1;
+                }
+                Output::Notify(watcher, notice) => {
+                    self.observer.notified(&notice);
+                    self.watchers.notify(watcher, notice, &self.shared);
+                }
+            }
+        }
+        for host in self.out.questions.drain(..).filter(|_| ending.is_none()) {
+            self.questions.start(&self.shared, host);
+        }
+        self.release_memory();
+        self.observer.publish(self.session.figures());
+        replies
+    }
+
+    /// Releases memory that the last batches of requests have not needed.
+    fn release_memory(&mut self) {
+        let kept = self.need.kept();
+        self.out.clear(kept);
+        self.link.keep(kept);
+    }
+}
+
+/// Records why the client has no token for a SASL login at a server at the moment.
+#[cold]
+fn postpone(shared: &Shared, host: &HostPort, error: SaslError) {
+    tracing::debug!(server = %host, %error, "cannot log in at the moment");
+    shared.attempt_failed(host, io::Error::other(error));
+}
+
+/// Logs a new state of the session and reports it to the handles. If the session has ended, first
+/// stores data that the caller and the next session of a supervisor need: which servers could not
+/// be looked up in time, and which identities were accepted.
+#[cold]
+fn enter(
+    state: State,
+    ending: Option<Ending>,
+    shared: &Shared,
+    session: &Session<PendingRequest>,
+    lookups: &Lookups,
+) {
+    let ending = if state.is_terminal() { ending } else { None };
+    if let Some(ending) = ending {
+        if matches!(ending, Ending::ConnectTimeout | Ending::Unreachable) {
+            shared.set_unresolved(lookups.running());
+        }
+        shared.handover.record(session);
+    }
+    log_state(state, ending, shared, session.host());
+    shared.enter(state, ending);
+}
