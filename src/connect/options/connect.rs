@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 
-use super::{ConnectOptions, Hosts, SESSION_TIMEOUT};
+use super::defaults::SESSION_TIMEOUT;
+use super::{ConnectOptions, Hosts};
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::client::session_ticket::SessionTicket;

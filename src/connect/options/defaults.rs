@@ -1,0 +1,71 @@
+//! The defaults of all options.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{ConnectOptions, Hosts};
+use crate::connect::config::Origin;
+use crate::io::state_log::Purpose;
+use crate::proto::FRAME_LEN_MAX;
+use crate::session::Limits;
+
+/// The session timeout that a client requests by default.
+pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The default time limit until a server must have confirmed the session.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The default maximum of the random pause before an idle client reconnects.
+const RECONNECT_JITTER: Duration = Duration::from_millis(100);
+
+/// The default limits for requests. A ZooKeeper server stops reading when it has 1000 unanswered
+/// requests (`globalOutstandingLimit`), so the client sends no more than that. The number of bytes
+/// in flight allows for some requests of the maximum length. The queue is longer than a
+/// well-behaved program ever needs.
+const LIMITS: Limits = Limits {
+    in_flight_max: 1000,
+    in_flight_bytes_max: 16 << 20,
+    waiting_max: 1 << 17,
+    request_len_max: FRAME_LEN_MAX,
+};
+
+impl ConnectOptions {
+    /// Creates options with the defaults: connections by TCP, and 10 seconds each for the session
+    /// timeout and the connect timeout. A service adds [`for_service`](Self::for_service).
+    pub fn new() -> Self {
+        Self {
+            session_timeout: None,
+            leave_silent_server: None,
+            names_contenders: false,
+            connect_timeout: CONNECT_TIMEOUT,
+            connector: None,
+            #[cfg(feature = "__tls")]
+            tls: None,
+            read_only: false,
+            seed: None,
+            resume: None,
+            replaced: None,
+            auth: Vec::new(),
+            limits: LIMITS,
+            hosts: Hosts::Shuffled,
+            sasl: None,
+            slow_request: None,
+            tap: None,
+            tick: None,
+            fail_fast: false,
+            create_chroot: false,
+            reconnect_jitter: RECONNECT_JITTER,
+            own_thread: false,
+            runtime: None,
+            purpose: Purpose::Standalone,
+            origin: Origin::default(),
+            has_warned_of_keeper: Arc::default(),
+        }
+    }
+}
+
+impl Default for ConnectOptions {
+    fn default() -> Self {
+        Self::new()
+    }
+}

@@ -1,0 +1,66 @@
+//! The options for logins and for TLS.
+
+use std::sync::Arc;
+
+use super::ConnectOptions;
+#[cfg(feature = "__tls")]
+use crate::io::tls::TlsOptions;
+use crate::sasl::SaslMechanism;
+use crate::types::secret::Secret;
+
+impl ConnectOptions {
+    /// Adds an identity that the client sends on every connection; see
+    /// [`Client::add_auth`](crate::Client::add_auth). A [`Supervisor`](crate::Supervisor) opens no
+    /// session without an identity of this scheme.
+    pub fn auth(mut self, scheme: impl Into<String>, auth: impl Into<Secret>) -> Self {
+        self.auth.push((scheme.into(), auth.into()));
+        self
+    }
+
+    /// Sets the SASL mechanism by which the client authenticates on each connection, before any
+    /// other request.
+    ///
+    /// The session ends with `AuthFailed` if the server refuses the login, is not configured for
+    /// SASL, or cannot prove its own identity.
+    /// [`ClientEvent::SaslAuthenticated`](crate::ClientEvent) reports success.
+    ///
+    /// There are two mechanisms: `DigestMd5` uses a password, and needs the feature `sasl`.
+    /// `Kerberos`, in the package `znode-gssapi`, uses a ticket.
+    ///
+    /// ```no_run
+    /// # async fn example(login: impl znode::sasl::SaslMechanism) -> Result<(), znode::Error> {
+    /// // `login` is, for example, `DigestMd5::new("bob", "secret")`.
+    /// let client = znode::ConnectOptions::new().sasl(login).connect("zk1:2181").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn sasl(mut self, mechanism: impl SaslMechanism) -> Self {
+        self.sasl = Some(Arc::new(mechanism));
+        self
+    }
+
+    /// Sets the options of TLS, for the `tls://` servers of the connect string: which certificates
+    /// the client trusts, and which certificate it presents. These options do not affect `tcp://`
+    /// servers. With a custom [`connector`](Self::connector), TLS uses the connections that this
+    /// connector establishes.
+    ///
+    /// [`TlsOptions`] supports every kind of certificate that ZooKeeper's servers use.
+    ///
+    /// Requires the feature `tls` or `tls-installed-provider`.
+    ///
+    /// ```no_run
+    /// # async fn example(roots: Vec<u8>) -> Result<(), znode::Error> {
+    /// use znode::{ConnectOptions, TlsOptions};
+    ///
+    /// let tls = TlsOptions::new().root_certificates(roots);
+    /// let client = ConnectOptions::new().tls(tls).connect("tls://zk1:2281/billing").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[cfg(feature = "__tls")]
+    #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-installed-provider"))))]
+    pub fn tls(mut self, options: TlsOptions) -> Self {
+        self.tls = Some(options);
+        self
+    }
+}

@@ -1,0 +1,166 @@
+//! The options of the session: its time limits, how it begins, and where its task runs.
+
+use std::time::Duration;
+
+use super::ConnectOptions;
+use crate::client::Client;
+use crate::client::session_ticket::SessionTicket;
+use crate::session::Ending;
+use crate::types::random::Random;
+
+impl ConnectOptions {
+    /// Sets the session timeout that the client requests. The default is 10 seconds. When the
+    /// servers have not heard from the client for this time, they end the session and delete its
+    /// ephemeral nodes. The servers limit the timeout, and [`Client::session_timeout`] returns the
+    /// one that was granted.
+    pub fn session_timeout(mut self, timeout: Duration) -> Self {
+        self.session_timeout = Some(timeout);
+        self
+    }
+
+    /// Sets the time limit for [`connect`](Self::connect). The default is 10 seconds. If no server
+    /// has confirmed the session by then, `connect` fails. The limit is for all servers and
+    /// attempts together.
+    pub fn connect_timeout(mut self, timeout: Duration) -> Self {
+        self.connect_timeout = timeout;
+        self
+    }
+
+    /// Sets whether [`connect`](Self::connect) fails early if no server is usable. A server is not
+    /// usable if it refuses the connection, has no address, has a certificate that the client
+    /// refuses, or does not speak ZooKeeper's protocol. By default, `connect` tries again until the
+    /// connect timeout, because the servers may be about to start.
+    ///
+    /// ```
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() {
+    /// use znode::{ConnectOptions, ErrorKind};
+    ///
+    /// let options = ConnectOptions::new().fail_fast(true);
+    /// let error = options.connect("127.0.0.1:1").await.unwrap_err(); // nothing listens there
+    /// assert_eq!(error.kind(), ErrorKind::Unreachable);
+    /// # }
+    /// ```
+    pub fn fail_fast(mut self, enabled: bool) -> Self {
+        self.fail_fast = enabled;
+        self
+    }
+
+    /// Sets whether [`connect`](Self::connect) creates the chroot of the connect string if it does
+    /// not exist. The new nodes are persistent, have no data, and have an access control list that
+    /// allows everything to everybody. Without this option, a missing chroot is logged as a
+    /// warning, and creating nodes below it fails with [`NoNode`](crate::ErrorKind::NoNode).
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), znode::Error> {
+    /// let options = znode::ConnectOptions::new().create_chroot(true);
+    /// let client = options.connect("zk1:2181,zk2:2181/billing").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn create_chroot(mut self, enabled: bool) -> Self {
+        self.create_chroot = enabled;
+        self
+    }
+
+    /// Sets whether the client runs on a thread of its own, so that blocking work in the caller's
+    /// tokio runtime cannot delay its pings. All sessions of a [`Supervisor`](crate::Supervisor),
+    /// and the tasks and timers of recipes, use this thread, too. By default, the client runs in
+    /// the caller's runtime, which is faster and allows a paused clock. A caller without a tokio
+    /// runtime always gets a thread.
+    ///
+    /// The thread keeps the session alive even if the rest of the program hangs, and so the program
+    /// keeps its locks. Dropping the last handle closes the session, waits for that for at most
+    /// 200 ms, and ends the thread; see [The end of a program](crate#the-end-of-a-program).
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), znode::Error> {
+    /// let client = znode::ConnectOptions::new().own_thread(true).connect("zk1:2181").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn own_thread(mut self, enabled: bool) -> Self {
+        self.own_thread = enabled;
+        self
+    }
+
+    /// Sets the `tickTime` with which the servers are configured. The client cannot ask the servers
+    /// for this value. It needs the value only to compute how long a session certainly exists; see
+    /// [`session_valid_until`](Client::session_valid_until).
+    ///
+    /// Without this option, the client assumes that the `tickTime` is half of the session timeout.
+    /// The real `tickTime` can be longer only if the `minSessionTimeout` of the servers was set to
+    /// less than two ticks.
+    pub fn tick_time(mut self, tick: Duration) -> Self {
+        self.tick = Some(tick);
+        self
+    }
+
+    /// Sets the seed for the random numbers of the client: the order of the servers, the length of
+    /// pauses, and [`Client::random`]. By default, the seed comes from the operating system. With a
+    /// fixed seed, a simulation can be repeated.
+    pub fn seed(mut self, seed: u64) -> Self {
+        self.seed = Some(seed);
+        self
+    }
+
+    /// Resumes the session of `ticket` instead of opening a new session. The session must still
+    /// exist.
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// use znode::{ConnectOptions, SessionTicket};
+    ///
+    /// let ticket: SessionTicket = client.detach().await?; // can also be done by another process
+    /// let client = ConnectOptions::new().resume(ticket).connect("zk1:2181").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn resume(mut self, ticket: SessionTicket) -> Self {
+        self.resume = Some(ticket);
+        self
+    }
+
+    /// Replaces an earlier session of the same program. [`connect`](Self::connect) first opens the
+    /// new session. If the servers still keep the earlier session, `connect` then closes the
+    /// earlier session before it returns.
+    ///
+    /// Without this option, the locks and ephemeral nodes of the earlier session can block the new
+    /// session for up to a session timeout. This happens when a program crashes and is started
+    /// again. It also happens after an outage of all servers: the client has given up its session,
+    /// but the restarted servers still keep this session, and its timeout begins again.
+    ///
+    /// `connect` waits for at most 5 seconds until the earlier session is closed, and logs a
+    /// warning if that has failed. A [`Supervisor`](crate::Supervisor) replaces its sessions by
+    /// itself.
+    ///
+    /// ```no_run
+    /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
+    /// use znode::{ConnectOptions, SessionTicket, State};
+    ///
+    /// if client.state() == State::Expired {
+    ///     let options = ConnectOptions::new().replace(SessionTicket::of(&client));
+    ///     let client = options.connect("zk1:2181,zk2:2181").await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn replace(mut self, earlier: SessionTicket) -> Self {
+        self.replaced = Some(earlier);
+        self
+    }
+
+    /// Prepares the options for the next session of a supervisor. The new session replaces the
+    /// session of `last` and does not resume it. It generates other random numbers.
+    pub(crate) fn prepare_next(&mut self, last: &Client) {
+        self.resume = None;
+        if last.has_had_session() {
+            // A session that was detached belongs to the holder of its ticket.
+            let is_over = matches!(last.shared().ending(), Some(Ending::Closed | Ending::Detached));
+            self.replaced = (!is_over).then(|| SessionTicket::of(last));
+        }
+        // A supervisor tries until it is closed.
+        self.fail_fast = false;
+        self.seed = self.seed.map(|seed| Random::new(seed).next_u64());
+    }
+}
