@@ -3,9 +3,8 @@
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
-use futures::future::poll_immediate;
 use tokio::sync::Mutex;
-use znode::{Client, CreateMode, Error, ErrorKind, Op, Outcome, Parents, Version};
+use znode::{Client, CreateMode, Error, ErrorKind, Op, Parents, Version};
 
 use super::format::encode_index;
 use super::settings::Tree;
@@ -13,10 +12,10 @@ use super::store::Store;
 use super::version_index::VersionIndex;
 use crate::error::RecipeError;
 use crate::node::witness::{Committed, Witnesses};
+use crate::support::in_task::in_task;
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::Pauses;
-use crate::support::runtime::task_result;
 
 /// A configuration in one session.
 #[derive(Debug)]
@@ -42,18 +41,12 @@ impl Publisher {
         tree: Option<Tree>,
         plan: impl Fn(&VersionIndex) -> Result<VersionIndex, String> + Send + Sync + 'static,
     ) -> Result<u64, RecipeError> {
-        let publisher = Arc::clone(&self);
-        let mut change = Box::pin(async move {
-            let changed = pin!(publisher.commit_change(tree.as_ref(), plan));
-            RecipeSpan::begin("publish", publisher.path()).run(changed).await
-        });
-        // The first poll takes a place in the order of the changes. Tasks may start in any order.
-        if let Some(ended) = poll_immediate(&mut change).await {
-            return ended;
-        }
-        task_result(self.store.client.runtime().spawn_owned(change).await).unwrap_or_else(|| {
-            Err(self.store.failed(Error::new(ErrorKind::Closed, "multi", Outcome::Unknown)))
+        let runtime = self.store.client.runtime().clone();
+        in_task(&runtime, async move {
+            let changed = pin!(self.commit_change(tree.as_ref(), plan));
+            RecipeSpan::begin("publish", self.path()).run(changed).await
         })
+        .await
     }
 
     async fn commit_change(
