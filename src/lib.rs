@@ -151,7 +151,7 @@
 //! "no method named `typed`", the method needs its feature: `cargo add znode --features serde`.
 //!
 //! - `gzip`: `Client::with_compression`, compatible with Curator's;
-//! - `metrics`: reports the figures of [`Client::stats`], and a histogram of latencies, through the
+//! - `metrics`: reports the [figures](manual::logs) of the client and the recipes through the
 //!   `metrics` crate;
 //! - `sasl`: [`DigestMd5`](sasl), the login with a password that ZooKeeper's servers support; other
 //!   mechanisms need no feature, and Kerberos is in the package `znode-gssapi`;

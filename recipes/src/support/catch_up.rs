@@ -1,4 +1,7 @@
 //! Tells a server that lags behind from an ensemble that has lost transactions.
+//!
+//! Servers that were restored from a backup use zxids again. So across sessions, equal zxids do not
+//! prove equal data.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! The data format of a transaction's nodes: lines of text that an operator can read, then the
 //! payload.
 //!
-//! No IO.
+//! No IO. Released revisions refuse a record with a line that they do not know, so new state goes
+//! into child nodes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

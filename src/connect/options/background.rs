@@ -1,5 +1,8 @@
 //! Starts a client that can be used at once, and that connects without a time limit. This is the
 //! first session of `Supervisor::start`.
+//!
+//! Its requests are queued, and its session id is 0 until a server has answered. So code that needs
+//! the id reads it after a reply, never before.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

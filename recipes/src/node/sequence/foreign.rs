@@ -1,6 +1,8 @@
 //! The names that the recipes of other Rust clients give to their nodes.
 //!
-//! These names have none of Curator's or kazoo's markers before their sequence number.
+//! These names have none of Curator's or kazoo's markers before their sequence number. Such a
+//! node is a contender only if its client also waits for our nodes. Otherwise both could hold the
+//! lock, so our lock refuses.
 
 use super::{DIGITS, Sequence};
 

@@ -1,4 +1,8 @@
 //! The settings of an exploration, and the runs that they leave room for.
+//!
+//! Delays and pairs are stages with limits of their own, so that a seed keeps its sample of the
+//! other faults. A late request arrives before its client's next handshake, because no program can
+//! guard against a later one.
 
 use znode::Random;
 
