@@ -162,6 +162,12 @@
 //! - `tls-installed-provider`: instead of these two, for programs that
 //!   [use rustls themselves](manual::tls#programs-that-use-rustls);
 //! - `tls-key-stores`: adds PKCS #12, JKS and encrypted keys to `tls-installed-provider`.
+//!
+//! # What may change
+//!
+//! The guide in the [manual] holds the promises. Where this documentation names an
+//! internal pause, a threshold or a number of requests, it describes the present version, and any
+//! version may change it. The defaults of options are covered by semver.
 
 // docs.rs builds with a nightly compiler, which can show the feature that an item needs.
 #![forbid(unsafe_code)]

@@ -63,6 +63,12 @@
 //!
 //! # Former names
 //! `Party` and `Release` are deprecated names of [`TransactionRole`] and [`PublishedSettings`].
+//!
+//! # What may change
+//!
+//! The guide in the [manual](znode::manual) holds the promises. Where this documentation names an
+//! internal pause, a threshold or a number of requests, it describes the present version, and any
+//! version may change it. The defaults of options are covered by semver.
 
 // docs.rs builds with a nightly compiler, which can show the feature that an item needs.
 #![forbid(unsafe_code)]

@@ -9,7 +9,7 @@
 //! | [`ColdStandby`] | distribute many jobs over few workers | [`HotStandby`], for each job |
 //!
 //! A leadership is a [`Guard`](crate::Guard), and its token is the epoch of the leader. Elections
-//! fail with a [`LockError`](crate::LockError). The [manual](znode::manual::locks) has a whole
+//! fail with a [`LockError`](crate::LockError). The [manual](znode::manual::leaders) has a whole
 //! program.
 //!
 //! The types that belong to them:
