@@ -5,10 +5,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde_json::{Map, Value, json};
 use znode::{Client, Stat};
 use znode_recipes::Mode;
-use znode_recipes::inspect::Recipe;
 
 use crate::failure::Failure;
-use crate::holders::{Finder, Lock, Node};
+use crate::holders::{Finder, Kind, Lock, Node};
 use crate::output::{Output, put_data, quoted};
 
 /// The arguments of `znode holders`.
@@ -17,6 +16,10 @@ use crate::output::{Output, put_data, quoted};
 Lists the locks, elections and semaphores of znode, Curator and kazoo at or below a node. Each has
 its holders, and then its waiters in their order. The age is that of the client's node, so it
 includes the wait. The command only reads.
+
+Below each client is its node. `znode rm` of a holder's node frees the lock at once, although the
+holder may still be working, so end its program instead if you can. A queue-line is no lock: its
+clients are idle workers that wait for an item.
 
 Examples:
   znode holders /locks
@@ -37,7 +40,7 @@ impl Holders {
         while let Some(node) = walk.recv().await {
             match async { finder.lock_at(&node?).await }.await {
                 Ok(Some(lock)) if !(lock.holders.is_empty() && lock.waiters.is_empty()) => {
-                    is_empty = false;
+                    is_empty &= lock.kind == Kind::QueueLine;
                     print(&lock, out);
                     out.flush_if_full().await?;
                 }
@@ -54,32 +57,35 @@ impl Holders {
 }
 
 fn print(lock: &Lock, out: &mut Output) {
-    let Lock { path, recipe, holders, waiters, doubt } = lock;
-    let (kind, holds) = match recipe {
-        Recipe::Lock => ("lock", "holds"),
-        Recipe::ReadWriteLock => ("read-write-lock", "holds"),
-        Recipe::Election => ("election", "leads"),
-        Recipe::Semaphore => ("semaphore", "holds"),
+    let Lock { path, kind, holders, waiters, doubt } = lock;
+    let name = match kind {
+        Kind::Lock => "lock",
+        Kind::ReadWriteLock => "read-write-lock",
+        Kind::Election => "election",
+        Kind::Semaphore => "semaphore",
+        Kind::QueueLine => "queue-line",
     };
     let is_persistent = |node: &&Node| node.stat().is_some_and(|stat| !stat.is_ephemeral());
     let persistent = holders.iter().chain(waiters).find(is_persistent).map(|node| {
         format!("the node {:?} belongs to no session, so no server will delete it", node.path)
     });
     let warnings: Vec<&String> = doubt.iter().chain(&persistent).collect();
-    let holders = holders.iter().map(|node| Row { node, recipe: *recipe, is_holder: true });
-    let waiters = waiters.iter().map(|node| Row { node, recipe: *recipe, is_holder: false });
+    let holders = holders.iter().map(|node| Row { node, kind: *kind, is_holder: true });
+    let waiters = waiters.iter().map(|node| Row { node, kind: *kind, is_holder: false });
     if out.is_json() {
         return out.json(&json!({
             "path": path,
-            "kind": kind,
+            "kind": name,
             "holders": holders.map(Row::json).collect::<Value>(),
             "waiters": waiters.map(Row::json).collect::<Value>(),
             "warnings": warnings,
         }));
     }
-    out.text(&format!("{path} ({kind})"));
-    holders.for_each(|row| out.text(&format!("  {holds}  {}", row.text())));
-    waiters.for_each(|row| out.text(&format!("  waits  {}", row.text())));
+    out.text(&format!("{path} ({name})"));
+    for row in holders.chain(waiters) {
+        out.text(&format!("  {}  {}", row.verb(), row.text()));
+        out.text(&format!("         node {}", row.node.path));
+    }
     warnings.iter().for_each(|warning| out.text(&format!("  warning: {warning}")));
 }
 
@@ -87,11 +93,19 @@ fn print(lock: &Lock, out: &mut Output) {
 #[derive(Clone, Copy)]
 struct Row<'a> {
     node: &'a Node,
-    recipe: Recipe,
+    kind: Kind,
     is_holder: bool,
 }
 
 impl Row<'_> {
+    fn verb(self) -> &'static str {
+        match (self.is_holder, self.kind) {
+            (false, _) => "waits",
+            (true, Kind::Election) => "leads",
+            (true, _) => "holds",
+        }
+    }
+
     fn text(self) -> String {
         let mode = self.mode().map(|mode| format!("{mode:<7}")).unwrap_or_default();
         let Some((data, stat)) = &self.node.contents else {
@@ -120,7 +134,7 @@ impl Row<'_> {
 
     fn mode(self) -> Option<&'static str> {
         let mode = if self.node.mode == Mode::Shared { "read" } else { "write" };
-        (self.recipe == Recipe::ReadWriteLock).then_some(mode)
+        (self.kind == Kind::ReadWriteLock).then_some(mode)
     }
 
     fn session(self) -> Option<String> {
@@ -128,10 +142,10 @@ impl Row<'_> {
         Some(stat.ephemeral_owner.to_string())
     }
 
-    /// A waiter for a semaphore gets its token only with its lease.
+    /// A waiter for a semaphore gets its token only with its lease, and one for an item gets none.
     fn token(self) -> Option<String> {
-        let stat =
-            self.node.stat().filter(|_| self.is_holder || self.recipe != Recipe::Semaphore)?;
+        let has_token = self.is_holder || !matches!(self.kind, Kind::Semaphore | Kind::QueueLine);
+        let stat = self.node.stat().filter(|_| has_token)?;
         Some(stat.czxid.to_string())
     }
 }

@@ -19,17 +19,33 @@ const SEVERAL: &str = "several";
 /// What kazoo appends to the path of a semaphore for the path of its mutex.
 const KAZOO_MUTEX: &str = "-__lock__";
 
+/// What a queue appends to its path for the line of its idle workers, and a simple queue for its
+/// witnesses.
+const LINE: &str = "-waiting";
+const WITNESSES: &str = "-witnesses";
+
 /// The maximum number of nodes that are read at the same time.
 const READS_MAX: usize = 500;
 
-/// A lock, an election or a semaphore.
+/// A lock, an election, a semaphore, or a line that has the nodes of a lock.
 #[derive(Debug)]
 pub(crate) struct Lock {
     pub(crate) path: String,
-    pub(crate) recipe: Recipe,
+    pub(crate) kind: Kind,
     pub(crate) holders: Vec<Node>,
     pub(crate) waiters: Vec<Node>,
     pub(crate) doubt: Option<String>,
+}
+
+/// What the clients of a [`Lock`] wait for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Lock,
+    ReadWriteLock,
+    Election,
+    Semaphore,
+    /// Workers wait for an item of a queue. The first one holds nothing.
+    QueueLine,
 }
 
 /// The node of a holder or a waiter.
@@ -83,13 +99,39 @@ impl<'a> Finder<'a> {
         if let Some(semaphore) = semaphore {
             return Ok(self.if_new(semaphore));
         }
-        if found.recipe == Recipe::Semaphore {
-            return Ok(None);
-        }
+        let mut kind = match found.recipe {
+            Recipe::Lock => Kind::Lock,
+            Recipe::ReadWriteLock => Kind::ReadWriteLock,
+            Recipe::Election => Kind::Election,
+            Recipe::Semaphore => return Ok(None),
+        };
         let mut holders = self.read(path, &found.nodes).await?;
-        let waiters = holders.split_off(rules::holder_count(&holders));
-        let inspect::Contenders { recipe, doubt, .. } = found;
-        Ok(Some(Lock { path: path.clone(), recipe, holders, waiters, doubt }))
+        let mut count = rules::holder_count(&holders);
+        if kind == Kind::Lock && self.is_queue_line(path, &holders).await? {
+            (kind, count) = (Kind::QueueLine, 0);
+        }
+        let waiters = holders.split_off(count);
+        Ok(Some(Lock { path: path.clone(), kind, holders, waiters, doubt: found.doubt }))
+    }
+
+    /// Returns whether contenders are the idle workers of a queue. Their nodes have the names of a
+    /// mutex, so only their missing data and the queue beside them show that.
+    async fn is_queue_line(&self, path: &str, nodes: &[Node]) -> Result<bool, Error> {
+        let queue = path.strip_suffix(LINE).filter(|queue| path::validate(queue).is_ok());
+        let Some(queue) = queue.filter(|_| !nodes.iter().any(Node::has_data)) else {
+            return Ok(false);
+        };
+        let is_queue = async {
+            Ok::<_, Error>(match self.list(queue).await? {
+                Some((children, _)) => children.iter().all(|name| is_item(name)),
+                // The node of a simple queue can be a container, which exists only with items.
+                None => self.list(&format!("{queue}{WITNESSES}")).await?.is_some(),
+            })
+        };
+        match is_queue.await {
+            Err(error) if error.kind() == ErrorKind::NoAuth => Ok(false),
+            is_queue => is_queue,
+        }
     }
 
     fn if_new(&mut self, semaphore: Lock) -> Option<Lock> {
@@ -164,10 +206,19 @@ impl Node {
     pub(crate) fn stat(&self) -> Option<&Stat> {
         self.contents.as_ref().map(|(_, stat)| stat)
     }
+
+    fn has_data(&self) -> bool {
+        self.contents.as_ref().is_some_and(|(data, _)| !data.is_empty())
+    }
 }
 
 fn semaphore(path: &str, holders: Vec<Node>, waiters: Vec<Node>) -> Lock {
-    Lock { path: path.to_owned(), recipe: Recipe::Semaphore, holders, waiters, doubt: None }
+    Lock { path: path.to_owned(), kind: Kind::Semaphore, holders, waiters, doubt: None }
+}
+
+/// Returns whether a name is that of an item, in a queue of any kind.
+fn is_item(name: &str) -> bool {
+    ["queue-", "qn-", "entry-"].iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Returns whether a name is a UUID without hyphens.

@@ -1,8 +1,9 @@
 //! `holders`.
 
+use futures::future::join_all;
 use serde_json::Value;
 use znode::{Acl, Client, CreateMode, Parents, Version};
-use znode_recipes::{Layout, LeaderLatch, LockOptions, Mutex, Semaphore};
+use znode_recipes::{Counter, Layout, LeaderLatch, LockOptions, Mutex, Queue, Semaphore};
 
 use crate::fixture::{Fixture, soon};
 
@@ -82,7 +83,7 @@ async fn semaphore_with_holders_and_waiters_of_one_session_is_listed_once() {
     };
     tokio::select! {
         () = check => {}
-        _ = futures::future::join_all((0..3).map(|_| semaphore.acquire())) => panic!("3 permits"),
+        _ = join_all((0..3).map(|_| semaphore.acquire())) => panic!("3 permits"),
     }
 }
 
@@ -134,4 +135,109 @@ async fn unreadable_holder_keeps_its_place() {
     let lock = &ran.json()[0];
     assert_eq!(lock["holders"][0]["node"], "/l/lock-0000000000");
     assert_eq!(lock["waiters"][0]["data"], "b");
+}
+
+#[tokio::test]
+async fn deleting_the_node_that_is_shown_frees_the_lock() {
+    let fixture = Fixture::start().await;
+    let mutex = Mutex::new(&fixture.client().await, "/l");
+    let guard = soon(mutex.lock()).await.unwrap();
+    let shown = fixture.ok(&["holders", "/l"]).await;
+    let [_, holder, node] = shown.lines().collect::<Vec<_>>()[..] else { panic!("{shown}") };
+    assert!(holder.starts_with("  holds  session ") && holder.ends_with("\"\""), "{shown}");
+    fixture.ok(&["rm", node.trim_start().strip_prefix("node ").unwrap()]).await;
+    soon(guard.lost()).await;
+    assert!(soon(mutex.try_lock()).await.unwrap().is_some());
+}
+
+/// Workers form a line after they have lost an item to another worker.
+#[tokio::test]
+async fn idle_workers_of_a_queue_hold_no_lock() {
+    let fixture = Fixture::start().await;
+    let client = fixture.client().await;
+    let workers = join_all((0..3).map(async |_| {
+        let queue = Queue::new(&fixture.client().await, "/jobs");
+        loop {
+            queue.take().await.unwrap().ack().await.unwrap();
+        }
+    }));
+    let until_in_line = async {
+        let queue = Queue::new(&client, "/jobs");
+        loop {
+            queue.put("job").await.unwrap();
+            let shown = fixture.ok(&["holders"]).await;
+            if shown.contains("/jobs-waiting") {
+                return shown;
+            }
+        }
+    };
+    let shown = tokio::select! {
+        shown = soon(until_in_line) => shown,
+        _ = workers => unreachable!("the workers never end"),
+    };
+    assert!(shown.starts_with("/jobs-waiting (queue-line)\n  waits "), "{shown}");
+    assert!(shown.ends_with("no lock is held at or below /\n"), "{shown}");
+}
+
+#[tokio::test]
+async fn lock_is_a_line_only_beside_a_queue_and_without_data() {
+    let fixture = Fixture::start().await;
+    let client = fixture.client().await;
+    for (prefix, data) in [
+        ("/alone-waiting/lock-", ""),
+        ("/named/qn-", ""),
+        ("/named-waiting/lock-", "a"),
+        ("/other/child-", ""),
+        ("/other-waiting/lock-", ""),
+        ("/reaped-witnesses/witness", ""),
+        ("/reaped-waiting/lock-", ""),
+        ("/simple/qn-", ""),
+        ("/simple-waiting/lock-", ""),
+    ] {
+        contend(&client, prefix, data).await;
+    }
+    let all = fixture.run(&["holders", "--json"]).await.json();
+    let kinds: Vec<_> = all.iter().map(|lock| &lock["kind"]).collect();
+    assert_eq!(kinds, ["lock", "lock", "lock", "queue-line", "queue-line"]);
+    assert_eq!(all[4]["holders"], serde_json::json!([]));
+    assert!(all[4]["waiters"][0]["session"].is_string() && all[4]["waiters"][0]["token"].is_null());
+}
+
+#[tokio::test]
+async fn turns_and_witnesses_of_a_counter_are_no_contenders() {
+    let fixture = Fixture::start().await;
+    let client = fixture.client().await;
+    let counter = Counter::<i64>::new(&client, "/c");
+    soon(counter.add(1)).await.unwrap();
+    soon(counter.add(1)).await.unwrap();
+    contend(&client, &format!("/c/{}-turn-", "f".repeat(32)), "").await;
+    assert_eq!(fixture.ok(&["holders"]).await, "no lock is held at or below /\n");
+    let _guard = soon(Mutex::new(&client, "/c").lock()).await.unwrap();
+    let lock = &fixture.run(&["holders", "--json"]).await.json()[0];
+    assert_eq!(lock["holders"].as_array().unwrap().len(), 1);
+    assert_eq!([&lock["waiters"], &lock["warnings"]], [&serde_json::json!([]); 2]);
+}
+
+#[tokio::test]
+async fn local_queue_is_shown_with_its_nodes() {
+    let fixture = Fixture::start().await;
+    let client = fixture.client().await;
+    let options = LockOptions::new().data("a");
+    let mutex = Mutex::new(&client, "/l").with_options(options).with_local_queue();
+    let guard = soon(mutex.lock()).await.unwrap();
+    let until_shown = async {
+        loop {
+            let lock = fixture.run(&["holders", "--json"]).await.json().remove(0);
+            if lock["waiters"][0].is_object() {
+                return lock;
+            }
+        }
+    };
+    let lock = tokio::select! {
+        lock = soon(until_shown) => lock,
+        _ = join_all((0..20).map(|_| mutex.lock())) => panic!("the lock is held"),
+    };
+    assert_eq!(lock["holders"][0]["token"], guard.token().to_string());
+    assert!(lock["waiters"].as_array().unwrap().len() <= 4, "{lock}");
+    assert_eq!(lock["waiters"][0]["data"], "a");
 }

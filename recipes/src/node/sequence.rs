@@ -212,7 +212,7 @@ impl Naming {
                 }
                 Some(contending) => each(contending),
                 None => {
-                    ignored = ignored.or_else(|| split_sequential(name).map(|_| name));
+                    ignored = ignored.or_else(|| is_unknown_sequential(name).then_some(name));
                     has_leases |= name == LEASES;
                     has_locks |= name == LOCKS;
                 }
@@ -323,6 +323,12 @@ impl Markers {
             Mode::Shared => self.shared.unwrap_or(self.exclusive),
         }
     }
+}
+
+/// Returns whether a child that is no contender may belong to the lock of another library. The
+/// turns of a counter at the same path do not.
+fn is_unknown_sequential(name: &str) -> bool {
+    split_sequential(name).is_some_and(|(stem, _)| !stem.ends_with(Naming::TURN.kazoo.exclusive))
 }
 
 /// Checks that no contenders are directly below a path, because those of this recipe are further
