@@ -1,11 +1,12 @@
 //! `check`.
 
+use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use serde_json::json;
 
 use crate::ensembles::Settings;
-use crate::failure::{Failure, exit_code, for_users};
+use crate::failure::{Failure, exit_code, for_users, report};
 use crate::health::{Report, Verdict, examine};
 use crate::output::Output;
 use crate::values::duration;
@@ -19,6 +20,10 @@ of an answer. This needs no permission. The exit code is 1 if a server fails the
 If it may, the check then writes a node through each server, while clients of all servers watch this
 node, and measures how fast each server reads and writes. The nodes are called /znode-check-…, and
 are deleted at the end, or when their sessions expire.
+
+The check writes --requests transactions through each server, and four more for its session and its
+node. By default, that is about 3,000 transactions for three servers, which every server logs. For a
+probe that runs often, use --requests 1.
 
 Examples:
   znode --connect zk1,zk2,zk3 check
@@ -37,6 +42,14 @@ impl Check {
         let (ensemble, options) = (settings.ensemble(), settings.options());
         // No server is to blame for that.
         options.check_secrets()?;
+        // Cron sends a mail for each message, so scripts get none.
+        if io::stderr().is_terminal() {
+            let writes = self.requests;
+            report(&format!(
+                "sending {writes} test writes through each server, to nodes /znode-check-…; \
+                 --requests sets their number"
+            ));
+        }
         let all = examine(ensemble, &options, self.patience, self.requests).await;
         for report in &all {
             out.line(&for_users(&to_text(report)), &to_json(report));

@@ -55,3 +55,15 @@ async fn check_needs_no_permission() {
     assert!(servers[0]["role"].is_string() && servers[0]["answered_ms"].is_f64());
     assert!(fixture.ok(&["check"]).await.contains("writes not checked: "));
 }
+
+#[tokio::test]
+async fn check_writes_as_many_transactions_as_its_help_says() {
+    let fixture = Fixture::with_own_server().await;
+    let help = fixture.ok(&["check", "--help"]).await;
+    assert!(help.contains("writes --requests transactions through each server, and four more"));
+    let client = fixture.client().await;
+    let write = async || i64::from(soon(client.set_data("/", "", None)).await.unwrap().mzxid);
+    let before = write().await;
+    fixture.ok(&["check", "--requests", "7", "--patience", "1m"]).await;
+    assert_eq!(write().await - before - 1, 7 + 4);
+}

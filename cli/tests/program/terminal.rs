@@ -208,6 +208,14 @@ async fn transfers_show_their_progress_on_a_terminal() {
 }
 
 #[tokio::test]
+async fn check_announces_its_writes_on_a_terminal() {
+    let fixture = Fixture::start().await;
+    let mut terminal = Terminal::start(&fixture, "$ZNODE check --requests 7; read");
+    terminal.shows("sending 7 test writes through each server, to nodes /znode-check-").await;
+    terminal.shows("1 servers").await;
+}
+
+#[tokio::test]
 async fn adopted_processes_do_not_stay_as_zombies() {
     let fixture = Fixture::start().await;
     let line = r#"$ZNODE lock /l -- sh -c '(sleep 600 & echo "orphan $!."); read line'"#;
