@@ -1,21 +1,30 @@
 //! `acl get` and `acl set`.
 
+use std::pin::pin;
+
+use futures::{Stream, StreamExt as _};
 use serde_json::json;
-use znode::{Client, Version};
+use znode::{Client, Error, ErrorKind, Stat, Version};
 
 use crate::failure::Failure;
 use crate::output::Output;
+use crate::transfer::if_exists;
 use crate::values::acl_entry;
+
+/// The maximum number of nodes whose lists are changed at the same time.
+const CHANGES_MAX: usize = 64;
 
 /// The commands of `znode acl`.
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = "\
 Entries are scheme:id:permissions; the permissions are c(reate), d(elete), r(ead), w(rite) and
-a(dmin). Without the permission a(dmin), a server shows hashes as `x`.
+a(dmin). Without the permission a(dmin), a server shows hashes as `x`. The entry auth::… stands for
+each identity of this command.
 
 Examples:
   znode acl get /app
-  znode acl set /app world:anyone:r auth::cdrwa")]
+  znode acl set /app world:anyone:r auth::cdrwa
+  znode acl set --recursive /app world:anyone:r auth::cdrwa")]
 pub(crate) enum Acl {
     /// Prints the access control list of a node
     Get {
@@ -32,31 +41,82 @@ pub(crate) enum Acl {
         /// Writes only if the list has this version (aclVersion of `znode stat`)
         #[arg(long, value_name = "N")]
         version: Option<i32>,
+        /// Gives the same list to everything below the node, too, including ephemeral nodes
+        #[arg(short = 'R', long, conflicts_with = "version")]
+        recursive: bool,
     },
 }
 
 impl Acl {
     pub(crate) async fn run(&self, client: &Client, out: &mut Output) -> Result<(), Failure> {
-        let (path, entries, stat) = match self {
+        match self {
             Self::Get { path } => {
                 let (entries, stat) = client.get_acl(path).await?;
-                (path, entries, stat)
-            }
-            Self::Set { path, entries, version } => {
-                let version = version.map_or(Version::ANY, Version);
-                let stat = client.set_acl(path, entries, version).await?;
+                print_json(path, &entries, &stat, out);
                 if !out.is_json() {
-                    return Ok(());
+                    entries.iter().for_each(|entry| out.text(&entry.to_string()));
                 }
-                (path, entries.clone(), stat)
             }
-        };
-        let entries: Vec<String> = entries.iter().map(ToString::to_string).collect();
-        if out.is_json() {
-            out.json(&json!({ "path": path, "acl": entries, "aclVersion": stat.aversion.0 }));
-        } else {
-            entries.iter().for_each(|entry| out.text(entry));
+            Self::Set { path, entries, version, recursive: false } => {
+                let version = version.map_or(Version::ANY, Version);
+                print_json(path, entries, &client.set_acl(path, entries, version).await?, out);
+            }
+            Self::Set { path, entries, recursive: true, .. } => {
+                set_and_report(client, path, entries, out).await?;
+            }
         }
         Ok(())
+    }
+}
+
+/// Replaces the lists of a node and of everything below it. Yields each node that was changed, and
+/// each error. A node that another client deletes in the meantime is no error.
+pub(crate) fn set_all<'a>(
+    client: &'a Client,
+    path: &str,
+    entries: &'a [znode::Acl],
+    version: Version,
+) -> impl Stream<Item = Result<(String, Stat), Error>> + use<'a> {
+    let changes = client.walk(path).map(move |node| async move {
+        let path = node?.path;
+        let stat = if_exists(client.set_acl(&path, entries, version).await)?;
+        Ok::<_, Error>(stat.map(|stat| (path, stat)))
+    });
+    changes.buffered(CHANGES_MAX).filter_map(|changed| std::future::ready(changed.transpose()))
+}
+
+/// Nodes that deny the change are reported, and the others are still changed.
+async fn set_and_report(
+    client: &Client,
+    path: &str,
+    entries: &[znode::Acl],
+    out: &mut Output,
+) -> Result<(), Failure> {
+    let mut changes = pin!(set_all(client, path, entries, Version::ANY));
+    let mut last_failure = None;
+    while let Some(changed) = changes.next().await {
+        match changed {
+            Ok((path, stat)) => {
+                print_json(&path, entries, &stat, out);
+                out.flush_if_full().await?;
+            }
+            Err(error) => {
+                let is_denied = error.kind() == ErrorKind::NoAuth;
+                // The caller reports the last failure.
+                last_failure.replace(error.into()).iter().for_each(Failure::report);
+                if !is_denied {
+                    break;
+                }
+            }
+        }
+    }
+    last_failure.map_or(Ok(()), Err)
+}
+
+/// Prints the list of a node if the user wants JSON.
+fn print_json(path: &str, entries: &[znode::Acl], stat: &Stat, out: &mut Output) {
+    if out.is_json() {
+        let entries: Vec<String> = entries.iter().map(ToString::to_string).collect();
+        out.json(&json!({ "path": path, "acl": entries, "aclVersion": stat.aversion.0 }));
     }
 }

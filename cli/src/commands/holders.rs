@@ -19,7 +19,8 @@ includes the wait. The command only reads.
 
 Below each client is its node. `znode rm` of a holder's node frees the lock at once, although the
 holder may still be working, so end its program instead if you can. A queue-line is no lock: its
-clients are idle workers that wait for an item.
+clients are idle workers that wait for an item. The calls of a mutex with a local queue share up to
+four nodes, so more calls may wait than are shown. The turns at a counter are not listed.
 
 Examples:
   znode holders /locks

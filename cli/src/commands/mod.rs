@@ -1,6 +1,6 @@
 //! The command line, and the commands that work on nodes within one short session.
 
-mod acl;
+pub(crate) mod acl;
 mod check;
 mod diff;
 mod holders;
@@ -65,7 +65,7 @@ pub(crate) enum Command {
     /// Prints or changes the members of the ensemble
     #[command(subcommand)]
     Reconfig(reconfig::Reconfig),
-    /// Checks that every server works
+    /// Checks that every server works, with test writes through each of them
     Check(check::Check),
     /// Lists who holds locks, and who waits for them
     Holders(holders::Holders),

@@ -6,13 +6,11 @@ use futures::StreamExt;
 use serde_json::json;
 use znode::{Acl, Client, Perms};
 
+use crate::commands::acl::set_all;
 use crate::shell::answer::Answer;
 use crate::shell::arguments::Arguments;
 use crate::shell::error::CommandError;
 use crate::shell::text::one_line;
-
-/// The maximum number of nodes that `setAcl -R` changes at the same time.
-const CHANGES_MAX: usize = 64;
 
 pub(super) async fn authenticate(
     client: &Client,
@@ -46,12 +44,7 @@ pub(super) async fn set_acl(
         let stat = client.set_acl(path, &acl, version).await?;
         return Ok(Answer::done().with(arguments.has("s").then_some(&stat)));
     }
-    let acl = &acl;
-    let changes = client.walk(path).map(|node| async move {
-        let node = node?;
-        client.set_acl(&node.path, acl, version).await
-    });
-    let mut changes = pin!(changes.buffered(CHANGES_MAX));
+    let mut changes = pin!(set_all(client, path, &acl, version));
     let mut refusal = None;
     while let Some(changed) = changes.next().await {
         refusal = refusal.or(changed.err());
