@@ -1,6 +1,9 @@
 //! `acl`, `quota`, `reconfig` and `check`.
 
+mod password;
+
 use serde_json::json;
+use znode::{CreateMode, Version};
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster, TestingServer};
 
 use crate::fixture::{Fixture, SUPER, program, run, soon};
@@ -16,6 +19,46 @@ async fn access_control_lists_are_read_and_written() {
     assert_eq!(shown, [json!({ "path": "/a", "acl": acl, "aclVersion": 1 })]);
     let set = ["acl", "set", "/a", "world:anyone:cdrwa", "--version", "0"];
     fixture.run(&set).await.failed(4, "version");
+}
+
+#[tokio::test]
+async fn recursive_change_of_lists_continues_after_a_denied_node() {
+    let fixture = Fixture::start().await;
+    fixture.ok(&["create", "--parents", "/a/c/d"]).await;
+    fixture.ok(&["create", "--acl", "world:anyone:r", "/a/b"]).await;
+    let ran = fixture.run(&["acl", "set", "--json", "-R", "/a", "world:anyone:ra"]).await;
+    ran.failed(5, "/a/b");
+    let changed = ran.json();
+    let paths: Vec<_> = changed.iter().map(|node| &node["path"]).collect();
+    assert_eq!(paths, ["/a", "/a/c", "/a/c/d"]);
+    assert_eq!(fixture.ok(&["acl", "get", "/a/c/d"]).await, "world:anyone:ra\n");
+    fixture.run(&["acl", "set", "-R", "/missing", "world:anyone:r"]).await.failed(3, "/missing");
+    let both = ["acl", "set", "-R", "--version", "0", "/a", "world:anyone:r"];
+    fixture.run(&both).await.failed(2, "--version");
+}
+
+/// Recipes create and delete nodes all the time.
+#[tokio::test]
+async fn recursive_change_of_lists_skips_nodes_that_are_deleted_meanwhile() {
+    let fixture = Fixture::start().await;
+    let client = fixture.client().await;
+    fixture.ok(&["create", "/a"]).await;
+    let churn = futures::future::join_all((0..20).map(async |_| {
+        loop {
+            let node = client.create("/a/n-", "", CreateMode::EphemeralSequential).await.unwrap();
+            client.delete(&node.path, Version::ANY).await.unwrap();
+        }
+    }));
+    let changes = async {
+        for _ in 0..10 {
+            fixture.ok(&["acl", "set", "-R", "/a", "world:anyone:cdrwa"]).await;
+            fixture.run_with(&["shell"], b"setAcl -R /a world:anyone:cdrwa\n").await.text();
+        }
+    };
+    tokio::select! {
+        () = changes => {}
+        _ = churn => unreachable!("the loops never end"),
+    }
 }
 
 #[tokio::test]
