@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use znode::Client;
 use znode_recipes::{LockError, RecipeError};
+use znode_testing::Simulation;
 
 /// The time to live of the `TtlNode`.
 pub const TTL: Duration = Duration::from_secs(60);
@@ -104,6 +105,20 @@ pub const USES: &[Use] = uses![
 /// sets it.
 pub fn pair_count() -> usize {
     std::env::var("ZNODE_SIM_PAIRS").map_or(0, |count| count.parse().expect("a number of runs"))
+}
+
+/// Returns the distance between the steps at which a test disturbs a use, one step in each run. The
+/// large form of such a test tries each step.
+pub fn stride() -> usize {
+    crate::support::size(3, 1)
+}
+
+/// Limits an exploration to a sample. For each of `ZNODE_SIM_SEEDS`, or else for each of `seeds`, it
+/// has four runs with a plain fault and one with a delay. From 200 on, it has each single fault.
+pub fn sampled(simulation: Simulation, seeds: usize) -> Simulation {
+    let count = std::env::var("ZNODE_SIM_SEEDS");
+    let seeds = count.map_or(seeds, |count| count.parse().expect("a number of seeds"));
+    simulation.run_limit(4 * seeds).delay_limit(seeds).pair_limit(pair_count())
 }
 
 impl Use {

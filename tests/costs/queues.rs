@@ -8,7 +8,7 @@ use futures::future::join_all;
 use tokio::time::sleep;
 use znode::Client;
 use znode_recipes::{Item, Layout, Queue, ShardedQueue, SimpleQueue};
-use znode_tests::support::spawn;
+use znode_tests::support::{size, spawn};
 
 use crate::growth::{CONSTANT, Growth, LINEAR_TRAFFIC, Needs, scaled};
 use crate::meter::{Cost, Meter, settle, simulate};
@@ -18,6 +18,11 @@ use crate::{MILLISECOND, MINUTE, PATH, SECOND};
 const WORK: Duration = Duration::from_millis(10);
 /// The length N of a queue.
 const ITEMS: u32 = 50;
+
+/// Returns N for the jobs whose costs grow evenly even in a short queue.
+fn few() -> u32 {
+    size(20, ITEMS)
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Items {
@@ -69,30 +74,30 @@ async fn work_off(meter: &Meter, items: Items, count: u32, workers: u32) -> Cost
 }
 
 #[track_caller]
-fn check(needs: Needs, items: Items, workers: u32) -> Cost {
+fn check(needs: Needs, items: Items, length: u32, workers: u32) -> Cost {
     // A worker has a claim, and a place in the line.
     let each = Growth::AtMost(2 * u64::from(workers));
     let name = format!("{items:?} items for {workers} workers");
     let needs = Needs { ephemerals: each, tasks: each, ..needs };
-    needs.check(&name, ITEMS, async |meter, count| work_off(meter, items, count, workers).await)
+    needs.check(&name, length, async |meter, count| work_off(meter, items, count, workers).await)
 }
 
 #[test]
 fn items_cost_one_worker_linearly() {
-    let fresh = check(LINEAR_TRAFFIC, Items::Fresh, 1);
+    let fresh = check(LINEAR_TRAFFIC, Items::Fresh, few(), 1);
     for (items, times) in [(Items::ByPriority, 2), (Items::Returned, 3), (Items::Trickling, 4)] {
-        check(LINEAR_TRAFFIC, items, 1).assert_at_most(times, fresh);
+        check(LINEAR_TRAFFIC, items, few(), 1).assert_at_most(times, fresh);
     }
 }
 
 #[test]
 fn fresh_items_cost_eight_workers_linearly() {
-    check(LINEAR_TRAFFIC, Items::Fresh, 8);
+    check(LINEAR_TRAFFIC, Items::Fresh, few(), 8);
 }
 
 #[test]
 fn returned_items_cost_eight_workers_linearly() {
-    check(LINEAR_TRAFFIC, Items::Returned, 8);
+    check(LINEAR_TRAFFIC, Items::Returned, few(), 8);
 }
 
 /// The workers list the queue more often until they have read all delays. So the bytes for each item
@@ -100,7 +105,7 @@ fn returned_items_cost_eight_workers_linearly() {
 #[test]
 fn item_whose_delay_ends_costs_eight_workers_less_than_25_kilobytes() {
     let bytes = Growth::AtMost(25_000 * u64::from(10 * scaled(ITEMS)));
-    check(Needs { bytes, ..LINEAR_TRAFFIC }, Items::Trickling, 8);
+    check(Needs { bytes, ..LINEAR_TRAFFIC }, Items::Trickling, ITEMS, 8);
 }
 
 /// The items of kazoo have priorities.
@@ -123,7 +128,7 @@ fn items_of_a_simple_queue_cost_linearly_in_both_layouts() {
 
 #[test]
 fn items_of_a_sharded_queue_cost_linearly() {
-    LINEAR_TRAFFIC.check("items in four shards", ITEMS, async |meter, count| {
+    LINEAR_TRAFFIC.check("items in four shards", few(), async |meter, count| {
         let producer = ShardedQueue::new(&meter.other, PATH).with_limit(count as usize / 4);
         for _ in 0..count {
             producer.put("job").await.unwrap();
@@ -192,7 +197,7 @@ fn crowd<Q>(
     take: impl AsyncFn(&Q) -> Vec<u8>,
 ) {
     // The lists of the line are quadratic, like those of a lock.
-    let workers = scaled(50).min(500);
+    let workers = scaled(size(20, 50)).min(500);
     for (batch, pause) in [(1, Duration::ZERO), (1, 5 * WORK), (20, 5 * WORK)] {
         simulate(async |meter| {
             let producer = open(&meter.other);

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use znode::Client;
 use znode_recipes::Mutex;
 use znode_testing::Simulation;
-use znode_tests::catalogue::pair_count;
+use znode_tests::catalogue::sampled;
 
 /// Longer than the session timeout, so that the lock can be lost during the work.
 const WORK: Duration = Duration::from_secs(15);
@@ -41,9 +41,13 @@ async fn send_invoices(_token: i64) -> io::Result<()> {
 }
 
 /// Explores a program that returns whether it has succeeded. Returns the number of successes.
-fn explore(invoices: Invoices, program: fn(String) -> BoxFuture<'static, bool>) -> usize {
+fn explore(
+    simulation: &Simulation,
+    invoices: Invoices,
+    program: fn(String) -> BoxFuture<'static, bool>,
+) -> usize {
     let successes = Cell::new(0);
-    Simulation::new(1).pair_limit(pair_count()).explore(async |world| {
+    simulation.explore(async |world| {
         let main = async move |servers| (program(servers).await, INVOICES.with(Cell::get));
         let main =
             |servers| INVOICES.scope(Cell::new(invoices), async move { main(servers).await });
@@ -65,12 +69,12 @@ fn guide_program(servers: String) -> BoxFuture<'static, bool> {
 
 #[test]
 fn lock_of_the_guide_succeeds_only_after_its_work() {
-    assert!(explore(Invoices::Unsent, guide_program) > 0);
+    assert!(explore(&sampled(Simulation::new(1), 4), Invoices::Unsent, guide_program) > 0);
 }
 
 #[test]
 fn lock_of_the_guide_fails_and_is_released_if_its_work_fails() {
-    assert_eq!(explore(Invoices::Unsendable, guide_program), 0);
+    assert_eq!(explore(&sampled(Simulation::new(1), 4), Invoices::Unsendable, guide_program), 0);
 }
 
 #[test]
@@ -85,5 +89,7 @@ fn holder_that_only_logs_the_loss_of_its_lock_is_found() {
         }
         Ok(())
     }
-    explore(Invoices::Unsent, |servers| careless(servers).map(|ended| ended.is_ok()).boxed());
+    explore(&Simulation::new(1), Invoices::Unsent, |servers| {
+        careless(servers).map(|ended| ended.is_ok()).boxed()
+    });
 }

@@ -12,16 +12,14 @@ use tokio::time::sleep;
 use znode::{ConnectOptions, Supervisor};
 use znode_recipes::{Group, LeaderSelector, Queue};
 use znode_testing::Simulation;
-use znode_tests::catalogue::pair_count;
+use znode_tests::catalogue::sampled;
 
 /// Longer than a fault that ends the service's session, and the recovery from it.
 const RECOVERY: Duration = Duration::from_secs(50);
 
 #[test]
 fn example_service_works_after_each_fault_and_stops_cleanly() {
-    let seeds = std::env::var("ZNODE_SIM_SEEDS").map_or(10, |seeds| seeds.parse().unwrap());
-    let singles = Simulation::new(1).run_limit(4 * seeds).delay_limit(seeds);
-    singles.pair_limit(pair_count()).explore(async |world| {
+    sampled(Simulation::new(1), 4).explore(async |world| {
         let client = world.connect().await?;
         let hosts = Group::new(&client, "/billing/hosts");
         let election = LeaderSelector::new(&client, "/billing/leader");

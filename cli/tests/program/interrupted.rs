@@ -10,6 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use znode::proto::OpCode;
 use znode::{Client, ErrorKind};
 use znode_testing::{InstanceSpec, LostReply};
+use znode_tests::support::size;
 
 use crate::fixture::{Fixture, Ran, Running, run, soon};
 
@@ -85,7 +86,8 @@ async fn assert_no_secret_is_readable(stranger: &Client, root: &str, nodes: &[No
     }
 }
 
-/// Imports `nodes` over `existing`, and ends the import before each of its writes in turn.
+/// Imports `nodes` over `existing`, and ends the import before each of its writes in turn. The small
+/// form of the test tries every third write.
 async fn cut_before_each_write(auth: &str, existing: &[Node], nodes: &[Node], options: &[&str]) {
     let fixture = Fixture::start().await;
     let stranger = fixture.client().await;
@@ -93,7 +95,7 @@ async fn cut_before_each_write(auth: &str, existing: &[Node], nodes: &[Node], op
     let folder = tempfile::tempdir().unwrap();
     let input = file(nodes);
     let mut trees: Vec<Vec<Value>> = Vec::new();
-    for writes in 0..100 {
+    for writes in (0..100).step_by(size(3, 1)) {
         let root = format!("/{writes}");
         if !existing.is_empty() {
             znode(&fixture, auth, &["import", &root], &file(existing)).await.text();

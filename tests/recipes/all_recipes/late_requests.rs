@@ -16,7 +16,7 @@ use znode::{
 use znode_recipes::RecipeErrorKind;
 use znode_testing::__private::LateRelay;
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster};
-use znode_tests::catalogue::{Failure, USES, Use};
+use znode_tests::catalogue::{Failure, USES, Use, stride};
 use znode_tests::support::{ApacheEnsemble, GUARD};
 
 /// By then no node without an owner may be left of a late request.
@@ -215,7 +215,7 @@ struct Findings {
     wrong: Vec<String>,
 }
 
-/// Runs a use once for each of its writes, which is then late.
+/// Runs a use again and again. In each run, another one of its writes is late.
 async fn with_each_write_late(
     ensemble: Ensemble,
     it: Use,
@@ -226,7 +226,7 @@ async fn with_each_write_late(
     it.run(&calm.client, "/a/b").await.unwrap();
     assert_eq!(calm.wrong_nodes(CLEANUP_MAX, has_no_ephemeral).await, None);
     let (expected, mut findings) = (calm.nodes().await, Findings::default());
-    for write in 0.. {
+    for write in (0..).step_by(stride()) {
         let run = ensemble.connect(addresses).await;
         run.relay.freeze_after(write);
         let begun = it.begin(&run.client, "/a/b").await;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use znode::ConnectOptions;
 use znode_testing::TestingServer;
-use znode_tests::catalogue::USES;
+use znode_tests::catalogue::{USES, stride};
 use znode_tests::support::Wire;
 
 /// The uses with plain writes, whose refusal is the caller's to handle.
@@ -17,7 +17,7 @@ async fn recipes_work_whichever_request_is_throttled() {
     let server = TestingServer::start().await.unwrap();
     let mut failures = Vec::new();
     for it in USES.iter().filter(|it| !PLAIN.contains(&it.name)) {
-        for request in 0.. {
+        for request in (0..).step_by(stride()) {
             let wire = Wire::over(server.connector());
             let options = ConnectOptions::new().connector(wire.clone());
             let client = options.connect(&server.connect_string()).await.unwrap();

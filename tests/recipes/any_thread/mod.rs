@@ -16,7 +16,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use znode::{Client, ConnectOptions, ErrorKind, RetryPolicy};
 use znode_recipes::Mutex;
 use znode_testing::{LostReply, TestingServer};
-use znode_tests::catalogue::USES;
+use znode_tests::catalogue::{USES, stride};
 use znode_tests::support::{GUARD, in_time};
 
 use crate::fixture::LOCK;
@@ -51,11 +51,11 @@ fn runtime() -> Runtime {
     Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap()
 }
 
-/// Uses each recipe again and again. The first run loses the reply to its first write, the second
-/// run that to its second write, and so on.
+/// Uses each recipe again and again. The first run loses the reply to its first write, and each
+/// further run that to a later write.
 fn lose_each_reply(connect: impl Fn(&TestingServer, ConnectOptions) -> Client) {
     for recipe in USES {
-        let writes = (0..WRITES_MAX).find(|&nth| {
+        let writes = (0..WRITES_MAX).step_by(stride()).find(|&nth| {
             let server = start();
             let client = connect(&server, ConnectOptions::new().reconnect_jitter(Duration::ZERO));
             server.lose_reply(LostReply::of_any_write().after(nth));

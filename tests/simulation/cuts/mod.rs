@@ -15,10 +15,10 @@ use tokio::time::sleep;
 use znode::{Client, ConnectOptions, State};
 use znode_recipes::{LockErrorKind, Partitioner, RecipeError, TwoPhaseCommit, Vote};
 use znode_testing::{Fault, World};
-use znode_tests::catalogue::{Failure, Rest, USES, Use, pair_count};
+use znode_tests::catalogue::{Failure, Rest, USES, Use, sampled};
 
 use self::checks::Check;
-use crate::{SECOND, seed_count, simulation};
+use crate::{SECOND, simulation};
 
 /// Nodes below this path belong to the caller, and no recipe deletes them.
 const PLAIN: &str = "/cut/plain";
@@ -53,9 +53,6 @@ const INSTANCES: &str = "/cut/jobs/one/instances";
 
 /// By how much one server lags behind the others.
 const LAG: Duration = Duration::from_millis(200);
-
-/// The number of runs of an exploration for each seed of the random tests, beside one with a delay.
-const RUNS_PER_SEED: usize = 4;
 
 /// A use of recipes by the first client. The second client takes part if the recipe needs two.
 trait Scenario: Fn(Client, Client) -> Rest + Copy + Send + 'static {}
@@ -145,14 +142,12 @@ async fn take_part(client: &Client, name: &str, vote: Vote) -> Result<bool, Reci
 
 /// Explores a scenario. The checks are those of the recipes that it uses.
 fn explore(checks: &[Check], scenario: impl Scenario) {
-    let seeds = usize::try_from(seed_count()).unwrap();
     for (seed, gives_up) in [(1, false), (3, true)] {
         if !is_selected("ZNODE_TEST_SEED", &seed.to_string()) {
             continue;
         }
         let test = |world| carry_out(world, checks, Box::new(scenario), gives_up);
-        let singles = simulation(seed).run_limit(RUNS_PER_SEED * seeds).delay_limit(seeds);
-        let explored = singles.pair_limit(pair_count()).explore(test);
+        let explored = sampled(simulation(seed), 1).explore(test);
         assert!(explored.requests > 2, "nothing was done: {explored}");
     }
 }

@@ -58,7 +58,8 @@ async fn hold(
 /// The test checks its fake as soon as the programs have ended.
 fn finds_missing_fence(style: Style) {
     let fault = "the network failed while the write `store` of client ";
-    finds_in(only_delays(), "a former holder has written last", fault, async |world, is_fenced| {
+    let simulations = [only_delays(), only_delays()];
+    finds_in(simulations, "a former holder has written last", fault, async |world, is_fenced| {
         let tokens = Tokens::default();
         let start =
             |_| world.program(|at| hold(at, world.clone(), tokens.clone(), style, is_fenced));

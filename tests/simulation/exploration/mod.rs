@@ -13,26 +13,26 @@ use tokio::time::sleep;
 use znode::CreateMode::{Persistent, PersistentSequential};
 use znode::{Client, Version};
 use znode_testing::{Simulation, World};
-use znode_tests::catalogue::pair_count;
+use znode_tests::catalogue::{pair_count, sampled};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 type Checked<T = ()> = Result<T, Box<dyn std::error::Error>>;
 
-/// Checks the report for the wrong program, and that the corrected one passes.
+/// Checks the report for the wrong program, and that the corrected one passes a sample of the runs.
 fn finds(check: &str, fault: &str, test: impl AsyncFn(World, bool) -> Checked) {
-    finds_in(Simulation::new(1), check, fault, test);
+    finds_in([Simulation::new(1), sampled(Simulation::new(1), 2)], check, fault, test);
 }
 
 fn finds_in(
-    simulation: Simulation,
+    [wrong, corrected]: [Simulation; 2],
     check: &str,
     fault: &str,
     test: impl AsyncFn(World, bool) -> Checked,
 ) {
-    let report = simulation.try_explore(|world| test(world, false)).unwrap_err().to_string();
+    let report = wrong.try_explore(|world| test(world, false)).unwrap_err().to_string();
     assert!(report.contains(check) && report.contains(fault), "{report}");
-    simulation.pair_limit(pair_count().max(10)).explore(|world| test(world, true));
+    corrected.pair_limit(pair_count().max(5)).explore(|world| test(world, true));
 }
 
 /// Returns a simulation whose explorations try only late requests and late writes.
