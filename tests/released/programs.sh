@@ -138,7 +138,7 @@ compile() {
         # Deprecated names must go on working, so warnings about them are no fault.
         printf '[workspace.lints.rust]\nwarnings = "allow"\n'
         # With the profile of this checkout, Cargo can reuse the dependencies that it has checked.
-        printf '[profile.dev]\ndebug = "line-tables-only"\n'
+        printf '[profile.dev]\ndebug = false\n'
     } >"$old/Cargo.new"
     mv "$old/Cargo.new" "$old/Cargo.toml"
     cp Cargo.lock "$old/Cargo.lock"
