@@ -12,8 +12,9 @@ use tokio::time::timeout;
 use znode::{Client, CreateMode};
 use znode_testing::{InstanceSpec, TestingServer};
 
-/// The time limit for each step of a test, so that a test fails instead of hanging.
-const GUARD: Duration = Duration::from_secs(60);
+/// The time limit for each step of a test, so that a test fails instead of hanging. A step that
+/// exports dozens of megabytes takes seconds, and more than a minute on a very busy machine.
+const GUARD: Duration = Duration::from_secs(300);
 
 /// The digest of the user `super` with the password `secret`, in the format of `superDigest`.
 pub(crate) const SUPER: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
