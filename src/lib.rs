@@ -281,6 +281,7 @@ pub mod __private {
     pub use crate::framework::sweeper::{Companion, Leftover, Ownership};
     pub use crate::framework::witness::node::{MakeParent, Witness};
     pub use crate::framework::witness::proof::{Finding, Proof, ProofStep, Proved, write};
+    pub use crate::io::metric::{Counted, Labels, Metric, PATHS_MAX, path_label};
     pub use crate::ops::{check_transaction, op_len};
 
     /// Returns the access control list that `client` gives to new nodes.

@@ -23,6 +23,7 @@ mod logins;
 mod lookups;
 #[cfg(feature = "metrics")]
 mod meters;
+pub(crate) mod metric;
 pub(crate) mod observer;
 pub(crate) mod own_thread;
 pub(crate) mod probe;

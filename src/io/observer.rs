@@ -71,7 +71,7 @@ impl Observer {
             shared,
             server: None,
             #[cfg(feature = "metrics")]
-            meters: super::meters::Meters::default(),
+            meters: super::meters::Meters::new(),
         }
     }
 
@@ -95,7 +95,9 @@ impl Observer {
         self.shared.stats.events.add(u64::from(matches!(notice, Notice::Event { .. })));
     }
 
-    pub(super) fn entered(&self, state: State) {
+    pub(super) fn entered(&mut self, state: State) {
+        #[cfg(feature = "metrics")]
+        self.meters.entered(state);
         let stats = &self.shared.stats;
         if state.is_connected() {
             stats.reconnects.add(u64::from(stats.connections.get() > 0));

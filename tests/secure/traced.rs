@@ -1,18 +1,12 @@
 //! Logs and metrics of single requests.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use metrics::{
-    Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder,
-    SharedString, Unit,
-};
 use znode::{Client, ConnectOptions, CreateMode};
 use znode_testing::TestingServer;
 
 use crate::fixture::soon;
-use znode_tests::support::Capture;
+use znode_tests::support::{Capture, Recorded};
 
 async fn some_requests(client: &Client) {
     soon(client.create("/a", "", CreateMode::Persistent)).await.unwrap();
@@ -95,85 +89,9 @@ async fn server_limits_how_often_it_logs_failed_authentication() {
     }
 }
 
-/// A recorder that keeps the last value of each metric, by name and labels.
-#[derive(Clone, Default)]
-struct LastValues(Arc<Mutex<BTreeMap<String, f64>>>);
-
-struct Metric(LastValues, String);
-
-impl Metric {
-    fn change(&self, change: impl FnOnce(f64) -> f64) {
-        let mut values = self.0.0.lock().unwrap();
-        let value = values.entry(self.1.clone()).or_default();
-        *value = change(*value);
-    }
-}
-
-impl CounterFn for Metric {
-    fn increment(&self, value: u64) {
-        self.change(|before| before + f64::from(u32::try_from(value).unwrap()));
-    }
-
-    fn absolute(&self, value: u64) {
-        self.change(|_| f64::from(u32::try_from(value).unwrap()));
-    }
-}
-
-impl GaugeFn for Metric {
-    fn increment(&self, value: f64) {
-        self.change(|before| before + value);
-    }
-
-    fn decrement(&self, value: f64) {
-        self.change(|before| before - value);
-    }
-
-    fn set(&self, value: f64) {
-        self.change(|_| value);
-    }
-}
-
-impl HistogramFn for Metric {
-    fn record(&self, _: f64) {
-        self.change(|count| count + 1.0);
-    }
-}
-
-impl LastValues {
-    fn metric(&self, key: &Key) -> Arc<Metric> {
-        let labels: Vec<_> = key.labels().map(metrics::Label::value).collect();
-        Arc::new(Metric(self.clone(), format!("{}{labels:?}", key.name())))
-    }
-
-    fn value(&self, name: &str) -> f64 {
-        self.0.lock().unwrap().get(name).copied().unwrap_or_default()
-    }
-}
-
-impl Recorder for LastValues {
-    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
-
-    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
-        Counter::from_arc(self.metric(key))
-    }
-
-    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
-        Gauge::from_arc(self.metric(key))
-    }
-
-    fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
-        Histogram::from_arc(self.metric(key))
-    }
-}
-
 #[tokio::test]
 async fn metrics_are_summed_over_all_clients_of_the_program() {
-    let values = LastValues::default();
-    let _guard = metrics::set_default_local_recorder(&values);
+    let (values, _recording) = Recorded::start();
     let server = TestingServer::start().await.unwrap();
     let one = soon(Client::connect(&server.connect_string())).await.unwrap();
     let other = soon(Client::connect(&server.connect_string())).await.unwrap();
@@ -182,13 +100,12 @@ async fn metrics_are_summed_over_all_clients_of_the_program() {
         soon(one.exists_watched("/w")).await.unwrap().1,
         soon(other.exists_watched("/w")).await.unwrap().1,
     ];
-    assert!((values.value("znode_watches[]") - 2.0).abs() < 0.1);
-    assert!((values.value("znode_connects_total[]") - 2.0).abs() < 0.1);
-    let latencies = r#"znode_request_seconds["get_data", "rejected"]"#;
-    assert!((values.value(latencies) - 1.0).abs() < 0.1, "{:?}", values.0);
+    assert_eq!(values.value("znode_watches"), 2);
+    assert_eq!(values.value("znode_connects_total"), 2);
+    assert_eq!(values.value("znode_request_seconds_count{op=get_data,outcome=rejected}"), 1);
     drop(watchers);
     soon(one.close()).await.unwrap();
     soon(other.close()).await.unwrap();
-    assert!(values.value("znode_watches[]").abs() < 0.1);
-    assert!(values.value("znode_requests_in_flight[]").abs() < 0.1);
+    assert_eq!(values.value("znode_watches"), 0);
+    assert_eq!(values.value("znode_requests_in_flight"), 0);
 }

@@ -8,6 +8,8 @@ mod link;
 pub mod pki;
 mod ports;
 mod raw;
+#[cfg(feature = "metrics")]
+mod recorded;
 mod server;
 pub mod service;
 pub mod short_programs;
@@ -21,6 +23,8 @@ pub use capture::{Capture, RecordedSpan};
 pub use link::{disconnect, end_session, expire, readmit, reconnect, state_is};
 pub use ports::{reserved_address, reserved_port};
 pub use raw::Raw;
+#[cfg(feature = "metrics")]
+pub use recorded::Recorded;
 pub use server::Ours;
 pub use transaction_log::longest_transaction;
 pub use waiting::{

@@ -303,7 +303,12 @@ impl Mirror {
     /// Returns whether the mirror is complete and follows all changes, if `connection` is the
     /// present one.
     pub(super) fn is_followed(&self, connection: Connection) -> bool {
-        self.phase == Phase::Whole && self.processed.connection == connection
+        self.followed_on() == Some(connection)
+    }
+
+    /// Returns the connection on which the mirror is complete, if it is.
+    pub(super) fn followed_on(&self) -> Option<Connection> {
+        (self.phase == Phase::Whole).then_some(self.processed.connection)
     }
 
     /// Returns the same as [`as_of`](Self::as_of), if the copy of this node is certainly up to

@@ -14,6 +14,7 @@ use super::changes::{CacheChange, Subscriber};
 use super::mirror::{Cause, Connection, Interruption, Mirror, Reach};
 use super::session::Session;
 use crate::error::RecipeError;
+use crate::support::figures::Freshness;
 use crate::support::observed::Observed;
 
 /// The state of a cache that its task shares with the handles.
@@ -46,8 +47,9 @@ pub(super) struct SharedState {
     /// Wakes the task after a reader has processed events that cause work for the task.
     task: Option<Waker>,
     pending_work: PendingWork,
-    /// The path of the cache, from an interruption until the log has reported its end.
-    interrupted: Option<String>,
+    freshness: Freshness,
+    /// The connection on which the copies are current, as `freshness` knows it.
+    followed_on: Option<Connection>,
 }
 
 /// What the task of a cache has to do after events of its watch.
@@ -77,7 +79,9 @@ impl Shared {
         jitter: Duration,
     ) -> Self {
         let reach = Arc::new(reach);
+        let messages = ["the cache is no longer current", "the cache is current again"];
         let copied = SharedState {
+            freshness: Freshness::new(&session.client, &path, messages),
             mirror: Mirror::new(Arc::clone(&reach)),
             subscribers: Vec::new(),
             failure: None,
@@ -85,7 +89,7 @@ impl Shared {
             watcher: None,
             task: None,
             pending_work: PendingWork::UNWATCHED,
-            interrupted: None,
+            followed_on: None,
         };
         let (copied, asked) = (Observed::new(copied), Notify::new());
         Self { is_supervised, path, reach, nodes_max, jitter, copied, asked }
@@ -164,11 +168,15 @@ impl Shared {
             let (cause, random) = (Cause::of(error), copied.session.client.random());
             let interruption =
                 copied.step(|mirror, out| mirror.interrupt(cause, error, seen, random, out));
-            copied.interrupted = Some(self.path.clone());
             (interruption, copied.watcher.take())
         });
         drop(watcher);
         interruption
+    }
+
+    /// Reports that the copies are no longer followed, although the program may still read them.
+    pub(super) fn report_end(&self) {
+        self.lock().freshness.confirm(None);
     }
 
     /// Ends the streams of all readers, without an error.
@@ -218,9 +226,9 @@ impl SharedState {
         let mut out = Vec::new();
         let taken = take(&mut self.mirror, &mut out);
         for change in &out {
-            self.log_recovery(change);
             self.subscribers.retain(|subscriber| subscriber.send(Ok(change.clone())));
         }
+        self.report_freshness();
         taken
     }
 
@@ -238,13 +246,14 @@ impl SharedState {
         connection
     }
 
-    /// Logs that the cache is complete, if that ends an interruption.
-    fn log_recovery(&mut self, change: &CacheChange) {
-        if matches!(change, CacheChange::Filled | CacheChange::Resynced)
-            && let Some(path) = self.interrupted.take()
-        {
-            let session_id = self.session.client.session_id();
-            tracing::info!(%session_id, path, "the cache is current again");
+    /// Reports whether the copies are current, if that has changed.
+    fn report_freshness(&mut self) {
+        let followed_on = self.mirror.followed_on();
+        if std::mem::replace(&mut self.followed_on, followed_on) != followed_on {
+            match followed_on {
+                Some(on) => self.freshness.confirm_in(&self.session.client, on.state),
+                None => self.freshness.confirm(None),
+            }
         }
     }
 
@@ -277,5 +286,6 @@ impl SharedState {
                 }
             }
         }
+        self.report_freshness();
     }
 }

@@ -29,6 +29,7 @@ pub(super) fn follow(shared: Arc<Shared>, sessions: Sessions) -> impl Future<Out
     async move {
         let error = follow_sessions(&over.0, sessions).await;
         log_end(&over.0, &error);
+        over.0.report_end();
         over.0.end(error);
     }
 }

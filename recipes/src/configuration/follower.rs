@@ -25,8 +25,6 @@ pub(super) struct Follower<T> {
     /// The newest transaction that earlier sessions have seen, until this session has caught up.
     earlier_zxid: Option<Zxid>,
     refusals: Refusals<RecipeError>,
-    /// Whether the task was interrupted, and has not logged its recovery yet.
-    is_interrupted: bool,
 }
 
 /// The version that was read most recently. Its nodes are kept, because the same number can belong
@@ -46,7 +44,6 @@ impl<T: Settings> Follower<T> {
             last: None,
             earlier_zxid: None,
             refusals: Refusals::new(),
-            is_interrupted: false,
         }
     }
 
@@ -58,7 +55,6 @@ impl<T: Settings> Follower<T> {
         loop {
             self.store = self.store.in_session(sessions.client());
             let Err(error) = self.watch().await else { return self.state.end(None) };
-            self.is_interrupted = true;
             self.state.confirm(None);
             if sessions.is_supervised() && !error.is_session_over() {
                 if self.refusals.is_news(&error) {
@@ -101,7 +97,7 @@ impl<T: Settings> Follower<T> {
                 }
             };
             match looked {
-                Ok(()) => self.log_recovery(),
+                Ok(()) => {}
                 Err(error) if error.is_session_over() => return Err(error),
                 Err(error) => {
                     self.warn(&error, "cannot read the present settings of a configuration");
@@ -194,13 +190,6 @@ impl<T: Settings> Follower<T> {
         let is_assigned = |last: &LastRead| last.is_valid && self.visible.is_at(last.version);
         let is_assigned = self.last.as_ref().is_some_and(is_assigned);
         self.state.confirm(is_assigned.then_some(&self.store.client));
-    }
-
-    fn log_recovery(&mut self) {
-        if self.state.is_current() && std::mem::take(&mut self.is_interrupted) {
-            let (session_id, path) = (self.store.client.session_id(), &*self.store.path);
-            tracing::info!(%session_id, path, "the settings of a configuration are current again");
-        }
     }
 
     /// Stores the error that has ended the subscription. Also logs it, unless the session has

@@ -168,7 +168,7 @@ impl<T: Settings> Subscription<T> {
     }
 
     pub(super) fn start(sessions: Sessions, path: &str, member: &str) -> Self {
-        let state = Arc::new(SubscriptionState::new());
+        let state = Arc::new(SubscriptionState::new(sessions.client(), path));
         let store = Store::new(sessions.client(), path.to_owned());
         let path = Arc::clone(&store.path);
         let follower = Follower::new(store, member, Arc::clone(&state));

@@ -9,11 +9,13 @@ use znode::{Client, State as ClientState};
 
 use super::subscription::PublishedSettings;
 use crate::error::RecipeError;
+use crate::support::figures::Freshness;
 
 /// What the task of a subscription has read, for the streams and handles of the subscription.
 pub(super) struct SubscriptionState<T> {
     state: Mutex<State<T>>,
     waker: AtomicWaker,
+    freshness: Freshness,
 }
 
 struct State<T> {
@@ -30,7 +32,12 @@ struct State<T> {
 }
 
 impl<T> SubscriptionState<T> {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(client: &Client, path: &str) -> Self {
+        let messages = [
+            "the settings of a configuration are no longer current",
+            "the settings of a configuration are current again",
+        ];
+        let freshness = Freshness::new(client, path, messages);
         let state = State {
             latest: None,
             is_unread: false,
@@ -38,11 +45,12 @@ impl<T> SubscriptionState<T> {
             confirmed_by: None,
             is_over: false,
         };
-        Self { state: Mutex::new(state), waker: AtomicWaker::new() }
+        Self { state: Mutex::new(state), waker: AtomicWaker::new(), freshness }
     }
 
     /// Stores the settings that the member should use now, as this client has read them.
     pub(super) fn put(&self, settings: PublishedSettings<T>, client: &Client) {
+        self.freshness.confirm(Some(client));
         // The previous settings are dropped without the lock, because that runs the user's code.
         let _previous = self.update(|state| {
             (state.is_unread, state.error, state.confirmed_by) = (true, None, Some(client.clone()));
@@ -52,12 +60,14 @@ impl<T> SubscriptionState<T> {
 
     /// Records which client knows that the member should use the newest valid settings, if any.
     pub(super) fn confirm(&self, client: Option<&Client>) {
+        self.freshness.confirm(client);
         self.state().confirmed_by = client.cloned();
     }
 
     /// Stores the error because of which the member's version is not known. The newest valid
     /// settings stay in use.
     pub(super) fn fail(&self, error: RecipeError) {
+        self.freshness.confirm(None);
         self.update(|state| (state.error, state.confirmed_by) = (Some(error), None));
     }
 

@@ -12,6 +12,7 @@ use super::instance::ServiceInstance;
 use super::lists::{InstanceList, lists};
 use super::strategy::{Strategy, StrategyState};
 use crate::error::RecipeError;
+use crate::support::figures::Freshness;
 use crate::support::observed::Observed;
 use crate::support::runtime::AbortOnDrop;
 use crate::support::sessions::Sessions;
@@ -55,6 +56,7 @@ struct ProviderTask {
     path: Arc<str>,
     seen: Arc<Observed<ProviderState>>,
     strategy: Strategy,
+    _freshness: Freshness,
     _task: AbortOnDrop<()>,
 }
 
@@ -93,9 +95,16 @@ impl Provider {
             (sessions.client().clone(), Arc::new(Observed::new(ProviderState::default())));
         let is_supervised = sessions.is_supervised();
         let end = EndOnDrop { path: Arc::clone(&path), seen: Arc::clone(&seen), is_supervised };
-        let following = follow(sessions, end);
+        let messages = [
+            "the list of a service's instances is no longer current",
+            "the list of a service's instances is current again",
+        ];
+        let _freshness = Freshness::new(&client, &path, messages);
+        let following = follow(sessions, end, _freshness.clone());
         let _task = client.runtime().spawn_owned(following);
-        Self { following: Arc::new(ProviderTask { client, path, seen, strategy, _task }) }
+        Self {
+            following: Arc::new(ProviderTask { client, path, seen, strategy, _freshness, _task }),
+        }
     }
 
     /// Sets after how many errors an instance is skipped, and for how long. The errors are added up
@@ -231,11 +240,9 @@ impl Provider {
 
 /// Keeps the list of instances up to date, in one session after the other, until no new session
 /// begins.
-async fn follow(sessions: Sessions, end: EndOnDrop) {
+async fn follow(sessions: Sessions, end: EndOnDrop, freshness: Freshness) {
     let EndOnDrop { ref path, ref seen, is_supervised } = end;
     let mut was_refused = false;
-    // The session that has read the last list.
-    let mut read_in = None;
     let mut lists = lists(sessions, path);
     while let Some(listed) = lists.next().await {
         if let Err(error) = &listed
@@ -248,18 +255,12 @@ async fn follow(sessions: Sessions, end: EndOnDrop) {
                 "cannot update the list of a service's instances; retrying"
             );
         }
-        if let Ok(InstanceList { client, is_exact: true, .. }) = &listed {
-            let session_id = client.session_id();
-            let is_new = read_in.replace(session_id).is_some_and(|last| last != session_id);
-            if is_new || was_refused {
-                let what = "the list of a service's instances is current again";
-                tracing::info!(%session_id, path = &**path, "{what}");
-            }
-        }
-        // The recovery is logged with the first exact list.
+        freshness.confirm(listed.as_ref().ok().filter(|it| it.is_exact).map(|it| &it.client));
+        // Only an exact list ends a refusal.
         was_refused = listed.as_ref().map_or(true, |listed| was_refused && !listed.is_exact);
         seen.change(|seen| seen.update(listed, is_supervised));
     }
+    freshness.confirm(None);
     if is_supervised {
         let what = "the list of instances is no longer updated: this program closed the Supervisor";
         let closed = RecipeError::lost(path, what);

@@ -25,6 +25,7 @@ use super::validity::Validity;
 use crate::error::LockError;
 use crate::node::Mode;
 use crate::node::queue_node::{QueueNode, Removal};
+use crate::support::figures::{Holding, LockKind};
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::runtime::Runtime;
 
@@ -98,6 +99,7 @@ pub struct Guard {
     queue_node: QueueNode,
     /// Also knows whether the lock is still held.
     monitor: Monitor,
+    kind: LockKind,
     mode: Mode,
     grace: Option<Duration>,
     lock: Arc<str>,
@@ -112,6 +114,7 @@ pub struct Guard {
 pub(crate) struct Terms<'a> {
     /// The path of the lock, as the caller gave it.
     pub(crate) lock: Arc<str>,
+    pub(crate) kind: LockKind,
     /// The caller's client.
     pub(crate) writer: &'a Client,
     pub(crate) mode: Mode,
@@ -134,9 +137,10 @@ impl Drop for Released {
 impl Guard {
     /// Creates the guard of a lock that the queue node of this client has acquired.
     pub(crate) fn new(queue_node: QueueNode, terms: Terms<'_>) -> Self {
-        let Terms { lock, writer, mode, options, died, held_lock } = terms;
+        let Terms { lock, kind, writer, mode, options, died, held_lock } = terms;
         let _hold = queue_node.client().hold_session();
-        let validity = Validity::new(&queue_node, writer, options);
+        let holding = Holding::begin(queue_node.client(), kind, &lock, queue_node.token());
+        let validity = Validity::new(&queue_node, writer, options, holding);
         let released = Released(Arc::clone(validity.verdict()));
         let monitor = Monitor::over(validity, options);
         let (grace, granted_at) = (options.grace, queue_node.runtime().now());
@@ -144,6 +148,7 @@ impl Guard {
             released,
             queue_node,
             monitor,
+            kind,
             mode,
             grace,
             lock,
@@ -469,7 +474,7 @@ impl Guard {
     }
 
     async fn release_node(self) -> Result<(), LockError> {
-        let Self { released, queue_node, monitor, lock, .. } = self;
+        let Self { released, queue_node, monitor, kind, lock, .. } = self;
         let loss = monitor.validity().lost_by_now();
         drop(released);
         let removal = queue_node.remove().await;
@@ -479,7 +484,10 @@ impl Guard {
         }
         match removal {
             Ok(Removal::Removed) => Ok(()),
-            Ok(Removal::WasGone) => Err(LockError::lost(&lock, LostReason::Deleted)),
+            Ok(Removal::WasGone) => {
+                kind.count_loss(LostReason::Deleted);
+                Err(LockError::lost(&lock, LostReason::Deleted))
+            }
             Err(error) if error.is_session_over() => Err(LockError::lost_by(&lock, error)),
             Err(error) => Err(LockError::client(&lock, error)),
         }

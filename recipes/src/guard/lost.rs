@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use znode::StateListener;
 
 pub use crate::error::LostReason;
+use crate::support::figures::Holding;
 use crate::support::runtime::Runtime;
 
 /// A future that resolves when a guard no longer holds its lock; see
@@ -39,6 +40,8 @@ pub struct Lost {
 #[derive(Debug, Default)]
 pub(crate) struct LossCell {
     reason: OnceLock<LostReason>,
+    /// Reports the reason to the operator. `None` once the reason is set.
+    holding: Mutex<Option<Holding>>,
     /// Whether `Closed` stands for the end of the runtime, and not for a call of the program.
     has_runtime_ended: AtomicBool,
     /// The latest deadline that was reported to the holder before the reason was set.
@@ -58,6 +61,10 @@ struct Announcement {
 }
 
 impl LossCell {
+    pub(super) fn new(holding: Holding) -> Self {
+        Self { holding: Mutex::new(Some(holding)), ..Self::default() }
+    }
+
     /// Returns the reason, or `None` if the lock is still held.
     pub(crate) fn decided(&self) -> Option<LostReason> {
         self.reason.get().copied()
@@ -98,7 +105,10 @@ impl LossCell {
     }
 
     pub(crate) fn decide(&self, reason: LostReason) {
-        self.reason.get_or_init(|| reason);
+        if self.reason.set(reason).is_ok() {
+            let holding = self.holding.lock().unwrap_or_else(PoisonError::into_inner).take();
+            holding.into_iter().for_each(|holding| holding.end(reason));
+        }
         let sender = self.announcement().as_mut().and_then(|made| made.sender.take());
         // Dropping the sender notifies all tasks. Their wakers may run any code, so the mutex is
         // unlocked first.

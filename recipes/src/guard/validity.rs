@@ -10,6 +10,7 @@ use super::lost::{LossCell, Lost, LostReason};
 use super::options::LockOptions;
 use super::state::GuardState;
 use crate::node::queue_node::QueueNode;
+use crate::support::figures::Holding;
 
 /// Knows whether a lock is still held, and until when no other client can get it. The guard of the
 /// lock shares it with everything that writes under the lock.
@@ -27,8 +28,13 @@ pub(crate) struct Validity {
 }
 
 impl Validity {
-    pub(crate) fn new(queue_node: &QueueNode, writer: &Client, options: &LockOptions) -> Self {
-        let verdict = Arc::default();
+    pub(crate) fn new(
+        queue_node: &QueueNode,
+        writer: &Client,
+        options: &LockOptions,
+        holding: Holding,
+    ) -> Self {
+        let verdict = Arc::new(LossCell::new(holding));
         let (client, writer) = (queue_node.client().clone(), writer.clone());
         let (node, strict, drift_ppm) =
             (queue_node.path().into(), options.strict, options.drift_ppm);

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, oneshot};
 use znode::event_queue::{EventSender, Keep, event_queue};
 use znode::{SessionHold, Zxid};
 
-use super::election::{Election, log_recovery};
+use super::election::Election;
 use super::events::{LeaderEvent, LeaderEvents};
 use crate::error::LockError;
 use crate::guard::{Guard, GuardState, GuardedClient, LostReason};
@@ -314,7 +314,6 @@ async fn participate(
             },
         };
         interruption.forget();
-        log_recovery(&mut interruption, election.path());
         if let Some(mode) = lead(&guard, shared, &mut left).await {
             let resigned = LeaderEvent::Resigned { epoch: guard.token() };
             let event = (mode == CloseMode::NotifyLeader).then_some(&resigned);
@@ -322,7 +321,6 @@ async fn participate(
             let guard = Arc::into_inner(guard).expect("the only other owner was just dropped");
             break End::Left(Some(Box::new(guard)));
         }
-        interruption.note_loss();
     };
     let outcome = match end {
         End::Left(guard) => {

@@ -11,7 +11,6 @@ use znode::{
     AddWatchMode, Client, ErrorKind, EventType, PersistentWatcher, Supervisor, WatchUpdate,
 };
 
-use super::election::log_recovery;
 use super::selector::serve;
 use super::standby::{HotStandby, Shift};
 use crate::error::LockError;
@@ -143,7 +142,7 @@ impl ColdStandby {
             let mut interruption = Interruption::new(this.sessions.at_current_session());
             let mut work = work;
             loop {
-                match this.work(&mut interruption, &mut work).await {
+                match this.work(interruption.sessions().client(), &mut work).await {
                     Err(error) => interruption.pass(error).await?,
                     done => return done,
                 }
@@ -154,13 +153,12 @@ impl ColdStandby {
     /// Runs one free job after another in the present session.
     async fn work<T, F>(
         &self,
-        interruption: &mut Interruption<LockError>,
+        session: &Client,
         mut work: impl FnMut(Shift) -> F,
     ) -> Result<T, LockError>
     where
         F: Future<Output = ControlFlow<T>>,
     {
-        let session = &interruption.sessions().client().clone();
         let client = session.without_deadline();
         znode::path::validate(&self.group).map_err(LockError::invalid_path)?;
         let mut changes = self.watch(&client).await?;
@@ -169,7 +167,6 @@ impl ColdStandby {
         loop {
             if let Some((piece, guard)) = self.take_free(session, &mut search).await? {
                 refusals = Refusals::new();
-                log_recovery(interruption, &self.group);
                 if let Some(done) =
                     serve(guard, None, |term| piece.on_shift(term, &mut work)).await?
                 {

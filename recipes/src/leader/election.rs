@@ -8,6 +8,7 @@ use crate::guard::{Guard, LockOptions, lock_order};
 use crate::lock::acquire::LockQueue;
 use crate::node::Mode;
 use crate::node::sequence::Naming;
+use crate::support::figures::LockKind;
 use crate::support::interruption::Interruption;
 use crate::support::sessions::Sessions;
 
@@ -29,7 +30,8 @@ impl Election {
     }
 
     fn of(sessions: Sessions, path: String, naming: Naming) -> Self {
-        let queue = LockQueue::new(sessions.client(), path, naming, Mode::Exclusive);
+        let queue =
+            LockQueue::new(sessions.client(), path, LockKind::Election, naming, Mode::Exclusive);
         Self { queue, sessions }
     }
 
@@ -79,7 +81,7 @@ impl Election {
         interruption: &mut Interruption<LockError>,
     ) -> Result<Guard, LockError> {
         loop {
-            match self.acquire(interruption).await {
+            match self.acquire(interruption.sessions()).await {
                 Err(error) => self.wait_for_retry(interruption, error).await?,
                 leads => return leads,
             }
@@ -116,7 +118,7 @@ impl Election {
     pub(super) async fn lead(&self) -> Result<Guard, LockError> {
         let mut interruption = Interruption::new(self.sessions());
         loop {
-            match self.acquire(&mut interruption).await {
+            match self.acquire(interruption.sessions()).await {
                 Err(error) => interruption.pass(error).await?,
                 leads => return leads,
             }
@@ -124,23 +126,10 @@ impl Election {
     }
 
     /// Waits in the present session until this participant leads.
-    async fn acquire(
-        &self,
-        interruption: &mut Interruption<LockError>,
-    ) -> Result<Guard, LockError> {
-        self.until_opened(interruption.sessions()).await;
-        let queue = self.queue_in(interruption.sessions());
+    async fn acquire(&self, sessions: &Sessions) -> Result<Guard, LockError> {
+        self.until_opened(sessions).await;
+        let queue = self.queue_in(sessions);
         // Boxed, because the future would take up memory for the whole leadership.
-        let guard = Box::pin(lock_order::independent(queue.acquire())).await?;
-        log_recovery(interruption, self.path());
-        Ok(guard)
-    }
-}
-
-/// Logs that this participant leads the election at `path`, if that ends an interruption.
-pub(super) fn log_recovery(interruption: &mut Interruption<LockError>, path: &str) {
-    if interruption.recover() {
-        let session_id = interruption.sessions().client().session_id();
-        tracing::info!(%session_id, path, "this client leads, after an interruption");
+        Box::pin(lock_order::independent(queue.acquire())).await
     }
 }

@@ -18,6 +18,7 @@ use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{ContenderNode, Naming};
 use crate::support::debug::debug_fields;
+use crate::support::figures::{LockKind, LockWait};
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
 
@@ -39,6 +40,7 @@ pub(crate) struct LockQueue {
     pub(crate) writer: Client,
     /// The path of the node whose children are the queue nodes, as the caller gave it.
     pub(crate) path: Arc<str>,
+    pub(crate) kind: LockKind,
     pub(crate) naming: Naming,
     pub(crate) mode: Mode,
     pub(crate) options: LockOptions,
@@ -65,13 +67,19 @@ impl<T> Attempt<T> {
 }
 
 impl LockQueue {
-    pub(crate) fn new(client: &Client, path: String, naming: Naming, mode: Mode) -> Self {
+    pub(crate) fn new(
+        client: &Client,
+        path: String,
+        kind: LockKind,
+        naming: Naming,
+        mode: Mode,
+    ) -> Self {
         // The client for the lock's own nodes has no deadline, since an attempt that ends with a
         // late answer would leave its node in the queue. It has no compression, since the data of
         // other clients' nodes must be read unchanged.
         let (writer, client) = (client.clone(), client.without_deadline().without_compression());
         let (path, options) = (path.into(), LockOptions::new());
-        Self { client, writer, path, naming, mode, options, lock_delay: None }
+        Self { client, writer, path, kind, naming, mode, options, lock_delay: None }
     }
 
     /// Returns the same queue, for requests in the session of `client`.
@@ -141,6 +149,7 @@ impl LockQueue {
         if wait != Wait::Never {
             lock_order::check(&self.client, &self.path);
         }
+        let _waiting = LockWait::begin(&self.client, self.kind, &self.path, wait != Wait::Never);
         let turn = &turn;
         let attempts = pin!(self.repeat(|node| async move {
             let attempt = turn(node).await?;
@@ -203,7 +212,7 @@ impl LockQueue {
         node.keep_death_record(false);
         let (lock, held_lock) = (Arc::clone(&self.path), HeldLock::held(&self.client, &self.path));
         let (writer, mode, options) = (&self.writer, self.mode, &self.options);
-        let terms = Terms { lock, writer, mode, options, died, held_lock };
+        let terms = Terms { lock, kind: self.kind, writer, mode, options, died, held_lock };
         Ok(Attempt::Granted(Guard::new(node, terms)))
     }
 

@@ -2,6 +2,7 @@
 //! new ones.
 
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::read_after_sync::{find_own, read_after_sync};
 use crate::node::sequence::Naming;
+use crate::support::figures::{LockKind, LockWait, LongWait};
 use crate::support::in_task::in_task;
 use crate::support::retry::races;
 use crate::support::uninterrupted::Uninterrupted;
@@ -104,7 +106,14 @@ impl Leases {
         wait: Wait,
     ) -> Result<Option<Vec<Guard>>, LockError> {
         let (client, leases) = (&self.queue.client, Arc::clone(&self));
-        let creating = async move { leases.create(count, wait).await };
+        let kind = LockKind::Semaphore;
+        let _waiting = LockWait::begin(client, kind, &self.semaphore, wait != Wait::Never);
+        let creating = async move {
+            let Self { queue: LockQueue { client, .. }, semaphore, parent, .. } = &*leases;
+            let mut long_wait = LongWait::new(kind, client.runtime().now());
+            let create = pin!(leases.create(count, wait));
+            long_wait.during(client, semaphore, parent.as_str(), create).await
+        };
         let Some(nodes) = in_task(client.runtime(), creating).await? else { return Ok(None) };
         if let Some(lease) = nodes.first().filter(|_| self.options.strict) {
             // All leases share the deadline of their session, so one renewal is enough.
@@ -431,7 +440,10 @@ impl Leases {
         let (lock, options) = (Arc::clone(&self.semaphore), &self.options);
         let held_lock = HeldLock::held(&self.queue.client, &self.semaphore);
         let (writer, mode) = (&self.queue.writer, Mode::Shared);
-        Guard::new(lease, Terms { lock, writer, mode, options, died: None, held_lock })
+        Guard::new(
+            lease,
+            Terms { lock, kind: LockKind::Semaphore, writer, mode, options, died: None, held_lock },
+        )
     }
 
     pub(super) fn failed(&self, error: Error) -> LockError {

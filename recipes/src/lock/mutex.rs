@@ -13,6 +13,7 @@ use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
 use crate::node::Mode;
 use crate::node::sequence::Naming;
+use crate::support::figures::LockKind;
 use crate::support::per_session::PerSession;
 
 /// A distributed exclusive lock at a path of the ensemble. It is fair: clients get the lock in the
@@ -90,7 +91,8 @@ pub struct Mutex {
 impl Mutex {
     /// Returns the lock at `path`. An invalid path is reported by the first request for the lock.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        let queue = LockQueue::new(client, path.into(), Naming::LOCK, Mode::Exclusive);
+        let queue =
+            LockQueue::new(client, path.into(), LockKind::Mutex, Naming::LOCK, Mode::Exclusive);
         Self { queue: PerSession::new(queue), has_local_queue: false }
     }
 

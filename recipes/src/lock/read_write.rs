@@ -12,6 +12,7 @@ use crate::error::LockError;
 use crate::guard::LockOptions;
 use crate::node::Mode;
 use crate::node::sequence::Naming;
+use crate::support::figures::LockKind;
 use crate::support::per_session::PerSession;
 
 /// A distributed read-write lock at a path of the ensemble. It is fair: requests are granted in the
@@ -93,7 +94,13 @@ pub struct ReadWriteLock {
 impl ReadWriteLock {
     /// Returns the lock at `path`. An invalid path is reported by the first request for the lock.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        let queue = LockQueue::new(client, path.into(), Naming::READ_WRITE, Mode::Shared);
+        let queue = LockQueue::new(
+            client,
+            path.into(),
+            LockKind::ReadWrite,
+            Naming::READ_WRITE,
+            Mode::Shared,
+        );
         Self { queue: PerSession::new(queue) }
     }
 

@@ -195,8 +195,10 @@ fn successor_guard(
 ) -> (Guard, LockQueue) {
     let queue = LockQueue { mode, ..queue };
     let (lock, writer, options) = (queue.path.clone(), &queue.writer, &queue.options);
-    let guard =
-        Guard::new(queue_node, Terms { lock, writer, mode, options, died: None, held_lock });
+    let guard = Guard::new(
+        queue_node,
+        Terms { lock, kind: queue.kind, writer, mode, options, died: None, held_lock },
+    );
     (guard, queue)
 }
 

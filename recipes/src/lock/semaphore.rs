@@ -17,6 +17,7 @@ use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
 use crate::node::sequence::{self, LEASES, LOCKS, Naming};
 use crate::node::{Mode, NameOptions};
+use crate::support::figures::LockKind;
 use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
 
@@ -304,7 +305,8 @@ impl Semaphore {
     pub async fn participants(&self) -> Result<Vec<String>, LockError> {
         let semaphore = self.0.current().await?;
         let leases = znode::path::join(self.path(), LEASES);
-        let queue = LockQueue::new(&semaphore.client, leases, Naming::LEASE, Mode::Shared);
+        let queue =
+            LockQueue::new(&semaphore.client, leases, LockKind::Inner, Naming::LEASE, Mode::Shared);
         queue.contenders(|_, path| path).await
     }
 
@@ -332,7 +334,8 @@ impl SessionSemaphore {
         let leases = znode::path::join(&self.path, LEASES);
         let leases = Path::parse(&leases).map_err(LockError::invalid_path)?;
         let locks = znode::path::join(&self.path, LOCKS);
-        let mut queue = LockQueue::new(&self.client, locks, Naming::LOCK, Mode::Exclusive);
+        let mut queue =
+            LockQueue::new(&self.client, locks, LockKind::Inner, Naming::LOCK, Mode::Exclusive);
         // Only Curator has a compatible semaphore.
         let options = LockOptions { names: NameOptions::default(), ..self.options.clone() };
         // The mutex need not be strict: the transaction that creates the leases fails if the mutex

@@ -1,6 +1,7 @@
 //! Creates one queue node, and waits until it is the first in the queue of its lock.
 
 use std::future::pending;
+use std::pin::pin;
 use std::time::Duration;
 
 use znode::{ChildNames, Error, ErrorKind, OneshotWatcher};
@@ -13,6 +14,7 @@ use crate::error::LockError;
 use crate::node::owner::belongs_to_session;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{Predecessors, QueuePosition};
+use crate::support::figures::LongWait;
 
 impl LockQueue {
     /// Creates `node`, and waits until it does not have to wait for any other node in the queue.
@@ -41,6 +43,7 @@ impl LockQueue {
         let failed = |error| self.client_error(error);
         let (runtime, names) = (self.client.runtime(), &self.options.names);
         let (began, mut waiter, mut watch) = (runtime.now(), Waiter::new(patience), None);
+        let mut long_wait = LongWait::new(self.kind, began);
         let mut children =
             node.enter(self.options.node_data(&self.client)).await.map_err(failed)?;
         loop {
@@ -68,7 +71,9 @@ impl LockQueue {
                         "waiting for the lock"
                     );
                     on_place(&place);
-                    self.wait_for(place.ahead, &mut watch, limit).await.map_err(failed)?;
+                    let event = pin!(self.wait_for(&place.ahead, &mut watch, limit));
+                    let waiting = long_wait.during(&self.client, &self.path, &place.ahead, event);
+                    waiting.await.map_err(failed)?;
                 }
             }
             children = node.siblings().await.map_err(failed)?;
@@ -100,14 +105,14 @@ impl LockQueue {
     /// kept for the next call.
     async fn wait_for(
         &self,
-        path: String,
+        path: &str,
         watch: &mut Option<(String, OneshotWatcher)>,
         limit: Option<Duration>,
     ) -> Result<(), Error> {
         let runtime = self.client.runtime();
         let end = limit.and_then(|limit| runtime.now().checked_add(limit));
-        if watch.as_ref().is_none_or(|(watched, _)| *watched != path) {
-            *watch = self.watch(&path).await?.map(|watcher| (path, watcher));
+        if watch.as_ref().is_none_or(|(watched, _)| watched != path) {
+            *watch = self.watch(path).await?.map(|watcher| (path.to_owned(), watcher));
         }
         let Some((_, watcher)) = watch else { return Ok(()) };
         let time = async {

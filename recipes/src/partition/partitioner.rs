@@ -20,6 +20,7 @@ use crate::member::child;
 use crate::node::sequence::Naming;
 use crate::node::{Layout, Mode};
 use crate::support::debug::debug_fields;
+use crate::support::figures::LockKind;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::sessions::Sessions;
 
@@ -251,7 +252,13 @@ impl Partitioner {
         let name = format!("{}-{id}", client.guid().replace('-', ""));
         let node = child(&party, &name)?;
         let options = self.options.clone().layout(Layout::Kazoo).data(id);
-        let locks = LockQueue::new(client, self.below("locks"), Naming::LOCK, Mode::Exclusive);
+        let locks = LockQueue::new(
+            client,
+            self.below("locks"),
+            LockKind::Partition,
+            Naming::LOCK,
+            Mode::Exclusive,
+        );
         let member = Member {
             id: id.to_owned(),
             party: party.into(),

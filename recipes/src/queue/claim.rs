@@ -59,6 +59,7 @@ impl SessionQueue {
         let Some(mut delivery) = claimed.map_err(|error| self.paths.failed(error))? else {
             return Ok(None);
         };
+        delivery.begin_report();
         let attempts = delivery.attempts();
         if self.dead_letters.as_ref().is_none_or(|dead| attempts <= dead.attempts_max) {
             return Ok(Some(delivery));

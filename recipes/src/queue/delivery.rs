@@ -10,7 +10,7 @@ use znode::__private::SendMark;
 use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version};
 
 use super::consumer::Consumer;
-use super::names::ItemPosition;
+use super::names::{ItemPosition, Order};
 use super::ordered::Queue;
 use super::paths::QueuePaths;
 use super::session_queue::SessionQueue;
@@ -19,6 +19,7 @@ use crate::error::RecipeError;
 use crate::node::identity::NodeIdentity;
 use crate::node::owned_node::{Companion, OwnedNode};
 use crate::node::read_after_sync::find_own;
+use crate::support::figures::{DeliveryOutcome, DeliveryReport};
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::{ATTEMPTS_MAX, Pauses, is_retryable};
 use crate::support::uninterrupted::Uninterrupted;
@@ -66,6 +67,10 @@ pub struct Delivery {
     items: Vec<Vec<u8>>,
     attempts: u32,
     dead_letters: Option<DeadLetters>,
+    /// When the item was put or became due, by the wall clock.
+    ready_ms: i64,
+    /// `None` if the item was claimed only to remove it.
+    report: Option<DeliveryReport>,
     _hold: znode::SessionHold,
 }
 
@@ -105,6 +110,12 @@ impl Delivery {
 
         Self {
             _hold: paths.client.hold_session(),
+            ready_ms: if paths.order == Order::Due {
+                stat.ctime.max(place.rank)
+            } else {
+                stat.ctime
+            },
+            report: None,
             paths,
             consumer,
             place,
@@ -114,6 +125,16 @@ impl Delivery {
             attempts: claim::attempts(stat),
             dead_letters,
         }
+    }
+
+    /// Reports that a worker gets the item, and later what has become of it.
+    pub(super) fn begin_report(&mut self) {
+        let (client, path) = (&self.paths.client, &self.node.path);
+        self.report = Some(DeliveryReport::begin(client, path, self.ready_ms, self.attempts));
+    }
+
+    fn set_outcome(&mut self, outcome: DeliveryOutcome) {
+        self.report.iter_mut().for_each(|report| report.set_outcome(outcome));
     }
 
     /// Returns the data of the item. If the node contains several items, returns the data of the
@@ -212,7 +233,10 @@ impl Delivery {
 
     async fn remove(mut self, operations: Vec<Op>) -> Result<(), RecipeError> {
         let client = self.paths.client.clone();
-        self.remove_with(&client, &operations).await.map(drop)
+        self.set_outcome(DeliveryOutcome::Failed);
+        self.remove_with(&client, &operations).await?;
+        self.set_outcome(DeliveryOutcome::Acked);
+        Ok(())
     }
 
     /// Returns the results of the transaction, or none if its reply was lost.

@@ -17,6 +17,7 @@ use crate::error::RecipeError;
 use crate::lock::acquire::{LockQueue, Wait};
 use crate::node::Mode;
 use crate::node::sequence::Naming;
+use crate::support::figures::LockKind;
 use crate::support::per_session::SessionState;
 use crate::support::runtime::task_result;
 
@@ -154,8 +155,13 @@ impl SessionShards {
     /// and adds the shard.
     async fn grow(&self) -> Result<(), RecipeError> {
         let client = &self.paths.client;
-        let queue =
-            LockQueue::new(client, self.leaders.to_string(), Naming::LATCH, Mode::Exclusive);
+        let queue = LockQueue::new(
+            client,
+            self.leaders.to_string(),
+            LockKind::Inner,
+            Naming::LATCH,
+            Mode::Exclusive,
+        );
         let leads = queue.acquire_with(Wait::Never).await;
         let leads = leads.map_err(|error| RecipeError::of_lock(&error))?;
         let mut sizes = self.sizes().await?;

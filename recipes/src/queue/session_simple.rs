@@ -15,6 +15,7 @@ use super::put::{commit, creations};
 use crate::error::RecipeError;
 use crate::node::Layout;
 use crate::node::witness::{Read, Witnesses};
+use crate::support::figures::{DeliveryOutcome, DeliveryReport};
 use crate::support::per_session::SessionState;
 use crate::support::retry::{Pauses, is_retryable, is_unreadable};
 
@@ -134,7 +135,11 @@ impl SessionSimpleQueue {
                 read => read.map_err(|error| self.failed(error))?,
             };
             match self.commit_removal(&path, &stat).await {
-                Ok(Some(read)) => return removed_data(&path, data, read.await).map(Some),
+                Ok(Some(read)) => {
+                    let mut report = DeliveryReport::begin(client, &path, stat.ctime, 1);
+                    report.set_outcome(DeliveryOutcome::Taken);
+                    return removed_data(&path, data, read.await).map(Some);
+                }
                 Ok(None) => {}
                 Err(error) if failed_with(&error, ErrorKind::NoNode, Some(0)) => {
                     self.consumer.missed(item);

@@ -57,13 +57,11 @@ impl<E: SessionError> fmt::Debug for Refusals<E> {
 pub(crate) struct Interruption<E: SessionError> {
     sessions: Sessions,
     refusals: Refusals<E>,
-    /// Whether the recipe was interrupted, and has not recovered since.
-    is_interrupted: bool,
 }
 
 impl<E: SessionError> Interruption<E> {
     pub(crate) fn new(sessions: Sessions) -> Self {
-        Self { sessions, refusals: Refusals::new(), is_interrupted: false }
+        Self { sessions, refusals: Refusals::new() }
     }
 
     pub(crate) fn sessions(&self) -> &Sessions {
@@ -80,7 +78,6 @@ impl<E: SessionError> Interruption<E> {
         if !self.sessions.is_supervised() || error.is_invalid() || self.sessions.is_final(&error) {
             return Err(error);
         }
-        self.is_interrupted = true;
         if self.refusals.is_news(&error) {
             report(&error);
         }
@@ -97,7 +94,6 @@ impl<E: SessionError> Interruption<E> {
     /// # Errors
     /// Returns `error` if it has another cause, or if there will be no other session.
     pub(crate) async fn pass(&mut self, error: E) -> Result<(), E> {
-        self.is_interrupted = true;
         let passes = error.client_error().is_some_and(is_transient);
         if !passes || !self.sessions.is_supervised() {
             return self.next_session(error).await;
@@ -114,16 +110,6 @@ impl<E: SessionError> Interruption<E> {
         }
         self.forget();
         Ok(())
-    }
-
-    /// Records that the recipe has lost what it held, which counts as an interruption.
-    pub(crate) fn note_loss(&mut self) {
-        self.is_interrupted = true;
-    }
-
-    /// Records that the recipe works. Returns whether this ends an interruption.
-    pub(crate) fn recover(&mut self) -> bool {
-        std::mem::take(&mut self.is_interrupted)
     }
 
     /// Forgets the errors that were reported, because the recipe has succeeded. So the next error

@@ -1,8 +1,9 @@
-//! What all recipes need beside nodes: retries, sessions, clocks, tasks, spans, and values that
-//! tasks can wait for.
+//! What all recipes need beside nodes: retries, sessions, clocks, tasks, spans, figures, and
+//! values that tasks can wait for.
 
 pub(crate) mod catch_up;
 pub(crate) mod debug;
+pub(crate) mod figures;
 pub(crate) mod in_task;
 pub(crate) mod interruption;
 pub(crate) mod observed;

@@ -7,6 +7,8 @@ mod compressed;
 mod cuts;
 mod debug;
 mod existing_nodes;
+#[cfg(feature = "metrics")]
+mod figures;
 mod harsh_servers;
 mod kept_handles;
 mod large_transactions;

@@ -10,6 +10,7 @@ use crate::queue::paths::QueuePaths;
 use crate::queue::put::{check_numbers, or_exhausted};
 use crate::queue::session_queue::SessionQueue;
 use crate::queue::{Item, Queue, payload};
+use crate::support::figures::DeliveryOutcome;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::races;
 use crate::support::uninterrupted::Uninterrupted;
@@ -58,6 +59,7 @@ impl Delivery {
     }
 
     async fn remove_and_put(mut self, queue: &Queue, item: &Item) -> Result<(), RecipeError> {
+        self.set_outcome(DeliveryOutcome::Failed);
         let queue = queue.0.settings();
         let paths = self.paths.target(&queue.paths)?;
         let queue = SessionQueue { paths, ..queue.clone() };
@@ -66,7 +68,11 @@ impl Delivery {
             queue.wait_for_room().await?;
         }
         let runtime = self.paths.client.runtime().clone();
-        let moving = async move { self.move_to(&queue.paths, path, data).await };
+        let moving = async move {
+            self.move_to(&queue.paths, path, data).await?;
+            self.set_outcome(DeliveryOutcome::Acked);
+            Ok(())
+        };
         Uninterrupted::new(&runtime, moving).await
     }
 
@@ -121,7 +127,10 @@ impl Delivery {
             "item delivered too often; moving it to the dead-letter queue"
         );
         let path = target.item(&prefix);
-        self.move_to(&target, path, data).await
+        self.set_outcome(DeliveryOutcome::Failed);
+        self.move_to(&target, path, data).await?;
+        self.set_outcome(DeliveryOutcome::DeadLettered);
+        Ok(())
     }
 }
 

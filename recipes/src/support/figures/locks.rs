@@ -1,0 +1,220 @@
+//! Reports waits for locks, lost locks, and the terms of leaders.
+
+use std::pin::Pin;
+use std::sync::{Arc, Once};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use znode::__private::{Counted, Metric, PATHS_MAX, path_label};
+use znode::{Client, Zxid};
+
+use super::log_limited;
+use crate::error::LostReason;
+use crate::support::runtime::Runtime;
+
+const WAITERS: Metric = Metric::gauge("znode_lock_waiters", "Calls that wait for a lock.");
+const WAIT: Metric = Metric::histogram(
+    "znode_lock_wait_seconds",
+    "Waits for locks that have ended, with or without the lock.",
+);
+const LOST: Metric =
+    Metric::counter("znode_locks_lost_total", "Locks that were lost before their release.");
+const LEADER: Metric = Metric::gauge("znode_leader", "1 while this process leads the election.");
+const TERMS: Metric =
+    Metric::counter("znode_leader_terms_total", "How often this process has become the leader.");
+
+/// The wait after which a request for a lock is logged.
+const LONG_WAIT: Duration = Duration::from_secs(60);
+
+/// The losses that count. The program itself has closed or released the other locks.
+const REASONS: [(LostReason, &str); 4] = [
+    (LostReason::SessionExpired, "session_expired"),
+    (LostReason::AuthFailed, "auth_failed"),
+    (LostReason::Overdue, "overdue"),
+    (LostReason::Deleted, "deleted"),
+];
+
+/// The recipe to which a lock belongs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LockKind {
+    Mutex,
+    ReadWrite,
+    Semaphore,
+    Partition,
+    Election,
+    /// A lock that a recipe holds for a moment, such as the mutex of a semaphore. It has no figures.
+    Inner,
+}
+
+/// Counts a call as a waiter until it is dropped, and then records how long it has waited.
+pub(crate) struct LockWait<'a> {
+    runtime: &'a Runtime,
+    kind: &'static str,
+    began: Instant,
+    _waiter: Counted,
+}
+
+/// The time at which a wait is logged, unless that has happened or never will.
+pub(crate) struct LongWait(Option<Instant>);
+
+/// A held lock, for the report of its end.
+#[derive(Debug)]
+pub(crate) struct Holding {
+    kind: LockKind,
+    /// Boxed, because most guards belong to no election.
+    term: Option<Box<Term>>,
+}
+
+/// A leadership.
+#[derive(Debug)]
+struct Term {
+    client: Client,
+    path: Arc<str>,
+    epoch: Zxid,
+    began: Instant,
+    _leader: Option<Counted>,
+}
+
+pub(super) fn declare() {
+    use LockKind::{Election, Mutex, Partition, ReadWrite, Semaphore};
+
+    for kind in [Mutex, ReadWrite, Semaphore, Partition, Election] {
+        for (_, reason) in REASONS {
+            LOST.declare(&[("kind", kind.label()), ("reason", reason)]);
+        }
+        if kind.has_waiters() {
+            WAITERS.declare(&[("kind", kind.label())]);
+            WAIT.declare(&[("kind", kind.label())]);
+        }
+    }
+}
+
+impl LockKind {
+    /// Counts a lock that has ended for this reason, if that is a loss.
+    pub(crate) fn count_loss(self, reason: LostReason) {
+        let label = REASONS.iter().find(|(lost, _)| *lost == reason && self != Self::Inner);
+        if let Some((_, reason)) = label {
+            LOST.add(&[("kind", self.label()), ("reason", reason)], 1);
+        }
+    }
+
+    /// Returns whether waits are reported. The followers of an election wait for months.
+    fn has_waiters(self) -> bool {
+        !matches!(self, Self::Election | Self::Inner)
+    }
+
+    fn label(self) -> &'static str {
+        match self {
+            Self::Mutex => "mutex",
+            Self::ReadWrite => "read_write",
+            Self::Semaphore => "semaphore",
+            Self::Partition => "partition",
+            Self::Election => "election",
+            Self::Inner => "inner",
+        }
+    }
+}
+
+impl<'a> LockWait<'a> {
+    /// Reports a request for the lock at `path`. Returns `None` if it does not count as a waiter.
+    pub(crate) fn begin(
+        client: &'a Client,
+        kind: LockKind,
+        path: &str,
+        may_wait: bool,
+    ) -> Option<Self> {
+        if !Metric::IS_ENABLED {
+            return None;
+        }
+        super::declare(client);
+        if kind == LockKind::Election
+            && let Some(path) = election_label(client, path)
+        {
+            [LEADER, TERMS].iter().for_each(|metric| metric.declare(&[("path", path)]));
+        }
+        (may_wait && kind.has_waiters()).then(|| {
+            let (runtime, kind) = (client.runtime(), kind.label());
+            let _waiter = WAITERS.count_one(&[("kind", kind)]);
+            Self { runtime, kind, began: runtime.now(), _waiter }
+        })
+    }
+}
+
+impl Drop for LockWait<'_> {
+    fn drop(&mut self) {
+        let waited = self.runtime.now().saturating_duration_since(self.began);
+        WAIT.record(&[("kind", self.kind)], waited);
+    }
+}
+
+impl LongWait {
+    pub(crate) fn new(kind: LockKind, began: Instant) -> Self {
+        Self(kind.has_waiters().then(|| began + LONG_WAIT))
+    }
+
+    /// Awaits a part of the wait for the lock at `path`, during which the node `ahead` blocks it.
+    ///
+    /// # Cancel safety
+    /// As `wait`.
+    pub(crate) async fn during<F: Future>(
+        &mut self,
+        client: &Client,
+        path: &str,
+        ahead: &str,
+        mut wait: Pin<&mut F>,
+    ) -> F::Output {
+        if let Some(at) = self.0 {
+            if let Ok(output) = client.runtime().timeout_at(at, wait.as_mut()).await {
+                return output;
+            }
+            self.0 = None;
+            log_limited!(warn, client, "still waiting for a lock after a minute", path, ahead);
+        }
+        wait.await
+    }
+}
+
+impl Holding {
+    /// Reports that the client has got the lock at `path`, with this token.
+    pub(crate) fn begin(client: &Client, kind: LockKind, path: &Arc<str>, token: Zxid) -> Self {
+        let term = (kind == LockKind::Election).then(|| Box::new(Term::begin(client, path, token)));
+        Self { kind, term }
+    }
+
+    /// Reports that the lock is lost or released.
+    pub(crate) fn end(self, reason: LostReason) {
+        self.kind.count_loss(reason);
+        if let Some(Term { client, path, epoch, began, .. }) = self.term.as_deref() {
+            let duration = client.runtime().now().saturating_duration_since(*began);
+            let message = "this client no longer leads";
+            log_limited!(info, client, message, path = &**path, %epoch, %reason, ?duration);
+        }
+    }
+}
+
+impl Term {
+    fn begin(client: &Client, path: &Arc<str>, epoch: Zxid) -> Self {
+        log_limited!(info, client, "this client leads", path = &**path, %epoch);
+        let _leader = election_label(client, path).map(|path| {
+            TERMS.add(&[("path", path)], 1);
+            LEADER.count_one(&[("path", path)])
+        });
+        let (path, began) = (Arc::clone(path), client.runtime().now());
+        Self { client: client.for_background(), path, epoch, began, _leader }
+    }
+}
+
+/// Returns the label of an election: its path on the server, which is the same with any chroot.
+fn election_label(client: &Client, path: &str) -> Option<&'static str> {
+    static WARNING: Once = Once::new();
+
+    if !Metric::IS_ENABLED || znode::path::validate(path).is_err() {
+        return None;
+    }
+    let label = path_label(&znode::path::join(client.chroot().as_str(), path));
+    if label.is_none() {
+        let what = "this process has too many elections; further ones have no metrics";
+        WARNING.call_once(|| tracing::warn!(path, elections_max = PATHS_MAX, "{what}"));
+    }
+    label
+}

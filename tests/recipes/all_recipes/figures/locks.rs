@@ -1,0 +1,138 @@
+//! Waiters, waits and losses of all kinds of locks.
+
+use std::time::Duration;
+
+use futures::future::{BoxFuture, FutureExt};
+use znode::{Client, Version};
+use znode_recipes::{MultiLock, Mutex, Partitioner, ReadWriteLock, Semaphore};
+use znode_tests::support::{drop_at, expire, size, spawn};
+
+use super::{Scene, pass};
+
+/// Acquires the lock at `/lock`, and returns its guard.
+type Acquire = fn(&Client) -> BoxFuture<'static, Option<Box<dyn Send>>>;
+
+fn erased<G: Send + 'static, E>(
+    acquiring: impl Future<Output = Result<G, E>> + Send + 'static,
+) -> BoxFuture<'static, Option<Box<dyn Send>>> {
+    acquiring.map(|guard| Some(Box::new(guard.ok()?) as _)).boxed()
+}
+
+const LOCKS: [(&str, Acquire); 5] = [
+    ("mutex", |client| erased(Mutex::new(client, "/lock").lock())),
+    ("mutex", |client| erased(Mutex::new(client, "/lock").with_local_queue().lock())),
+    ("mutex", |client| erased(MultiLock::new().mutex(&Mutex::new(client, "/lock")).lock())),
+    ("read_write", |client| erased(ReadWriteLock::new(client, "/lock").write())),
+    ("semaphore", |client| erased(Semaphore::new(client, "/lock", 1).acquire())),
+];
+
+#[tokio::test(start_paused = true)]
+async fn long_wait_is_counted_and_logged_once_with_the_node_ahead() {
+    for (kind, acquire) in LOCKS {
+        let scene = Scene::start().await;
+        let value = |name| scene.metrics.value(&format!("znode_lock_{name}{{kind={kind}}}"));
+        let ((holder, _), (client, _)) = (scene.connect().await, scene.connect().await);
+        let held = acquire(&holder).await.unwrap();
+        let waiting = spawn(acquire(&client));
+        pass(59).await;
+        assert_eq!((value("waiters"), scene.metrics.sum("znode_lock_waiters")), (1, 1), "{kind}");
+        assert_eq!(scene.lines(""), [""; 0]);
+
+        pass(241).await;
+        let [line] = &scene.lines("")[..] else { panic!("{kind}: {}", scene.log.text()) };
+        assert!(line.starts_with("WARN") && line.contains("still waiting for a lock"), "{line}");
+        assert!(line.contains(r#"path="/lock" ahead="/lock/"#), "{line}");
+        drop(held);
+        let _held = waiting.await.unwrap().unwrap();
+        let figures = ["waiters", "wait_seconds_count", "wait_seconds_sum"].map(value);
+        assert_eq!(figures, [0, 2, 300], "{kind}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_waiter_is_left_after_cancelled_calls_and_lost_sessions() {
+    for (kind, acquire) in LOCKS {
+        let scene = Scene::start().await;
+        let waiters = || scene.metrics.sum("znode_lock_waiters");
+        let ((holder, holders_wire), (client, wire)) =
+            (scene.connect().await, scene.connect().await);
+        let _held = acquire(&holder).await.unwrap();
+        for awaits in 1..8 {
+            let call = drop_at(awaits, acquire(&client));
+            drop(tokio::time::timeout(Duration::from_secs(1), call).await);
+            assert_eq!(waiters(), 0, "{kind}, dropped at {awaits}");
+        }
+        let calls = [(); 7].map(|()| spawn(acquire(&client)));
+        pass(1).await;
+        assert_eq!(waiters(), 7, "{kind}");
+        expire(&client, &wire).await;
+        for call in calls {
+            assert!(call.await.unwrap().is_none());
+        }
+        assert_eq!((waiters(), scene.metrics.sum("znode_locks_lost_total")), (0, 0), "{kind}");
+
+        expire(&holder, &holders_wire).await;
+        let lost = format!("znode_locks_lost_total{{kind={kind},reason=session_expired}}");
+        assert_eq!((scene.metrics.value(&lost), scene.metrics.sum("znode_locks_lost")), (1, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn supervised_call_waits_again_in_the_next_session() {
+    let scene = Scene::start().await;
+    let ((holder, _), (supervisor, _)) = (scene.connect().await, scene.supervise().await);
+    let _held = Mutex::new(&holder, "/lock").lock().await.unwrap();
+    let waiting =
+        spawn(Mutex::supervised(&supervisor, "/lock").lock_within(Duration::from_secs(50)));
+    pass(1).await;
+    scene.server.expire(supervisor.client().session_id()).await;
+    pass(30).await;
+    assert_eq!(scene.metrics.value("znode_lock_waiters{kind=mutex}"), 1);
+    assert!(waiting.await.unwrap().is_err());
+    assert_eq!(scene.metrics.value("znode_lock_waiters{kind=mutex}"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_lock_counts_once_however_its_holder_finds_out() {
+    let scene = Scene::start().await;
+    let (client, _) = scene.connect().await;
+    for (count, is_watched) in [(1, true), (2, false)] {
+        let guard = Mutex::new(&client, "/lock").lock().await.unwrap();
+        client.delete(guard.path(), Version::ANY).await.unwrap();
+        if is_watched {
+            guard.lost().await;
+        }
+        assert!(guard.release().await.is_err());
+        assert_eq!(scene.metrics.value("znode_locks_lost_total{kind=mutex,reason=deleted}"), count);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn parts_of_a_partitioner_count_as_locks() {
+    let scene = Scene::start().await;
+    let (client, wire) = scene.connect().await;
+    let tables = Partitioner::new(&client, "/tables", ["a", "b"]).unwrap();
+    let _share = tables.join("one").await.unwrap();
+    pass(60).await;
+    assert_eq!(scene.metrics.value("znode_lock_wait_seconds_count{kind=partition}"), 2);
+    expire(&client, &wire).await;
+    assert_eq!(scene.metrics.sum("znode_locks_lost_total{kind=partition"), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn locks_with_different_paths_add_no_series() {
+    let scene = Scene::start().await;
+    let (client, _) = scene.connect().await;
+    let use_lock = async |number: i64| {
+        let guard = Mutex::new(&client, format!("/locks/{number}")).lock().await.unwrap();
+        guard.release().await.unwrap();
+    };
+    use_lock(0).await;
+    use_lock(1).await;
+    let (series, count) = (scene.metrics.names(""), size(200, 100_000));
+    for number in 2..count {
+        use_lock(number).await;
+    }
+    assert_eq!(scene.metrics.names(""), series);
+    assert_eq!(scene.metrics.value("znode_lock_wait_seconds_count{kind=mutex}"), count);
+}
