@@ -7,11 +7,13 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tower::BoxError;
 use znode::{Parents, Version};
-use znode_recipes::Term;
+use znode_recipes::{Mutex, Term};
 
 use crate::App;
 
 const REPORT: &str = "/web/report";
+/// A program that needs an unchanging report holds this lock meanwhile, such as `znode lock`.
+const REPORT_LOCK: &str = "/web/locks/report";
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Writes a report every second while this replica leads. If the leadership is lost, the job is
@@ -19,7 +21,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 pub(crate) async fn run_while_leading(app: &App, stop: &CancellationToken) -> Result<(), BoxError> {
     let job = |term: Term| async move {
         while !term.is_stopping() {
-            if let Err(error) = write_report(app, &term).await {
+            if let Err(error) = write_report(app, &term, stop).await {
                 eprintln!("cannot write the report: {error}");
             }
             // Returns early at the stop.
@@ -31,7 +33,11 @@ pub(crate) async fn run_while_leading(app: &App, stop: &CancellationToken) -> Re
     Ok(())
 }
 
-async fn write_report(app: &App, term: &Term) -> Result<(), BoxError> {
+async fn write_report(app: &App, term: &Term, stop: &CancellationToken) -> Result<(), BoxError> {
+    let lock = Mutex::supervised(&app.supervisor, REPORT_LOCK);
+    let Some(_guard) = stop.run_until_cancelled(lock.lock()).await.transpose()? else {
+        return Ok(());
+    };
     app.supervisor.client().ensure_path(REPORT, Parents::Persistent).await?;
     let report = format!("{} sees {} replicas", app.address, app.replicas.count());
     // This write takes effect only while this replica leads.

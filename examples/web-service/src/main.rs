@@ -1,10 +1,12 @@
 //! A web service with several replicas, as a template for your own. Each replica registers itself,
 //! calls the others through a balanced client, changes carts under locks, and runs a job while it
 //! leads. It starts without ZooKeeper, survives outages, and stops cleanly at SIGTERM or Ctrl+C.
+//! It serves `/metrics` for Prometheus, whose rules are in `alerts.yml`.
 //!
 //! `ZNODE_CONNECT=127.0.0.1:2181 cargo run -p znode-web-service -- 127.0.0.1:8081`
 
 mod job;
+mod monitoring;
 mod replicas;
 mod routes;
 mod shop;
@@ -17,6 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
+use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -45,6 +48,7 @@ struct App {
     selector: LeaderSelector,
     replicas: Replicas,
     shop: Shop,
+    metrics: PrometheusHandle,
     is_ready: AtomicBool,
 }
 
@@ -66,15 +70,10 @@ async fn run() -> Result<(), BoxError> {
     let address = address.ok_or(USAGE)?;
     let stop = CancellationToken::new();
     cancel_at_signal(stop.clone())?;
+    let metrics = monitoring::install()?;
 
     // This does not wait for ZooKeeper, and neither does anything else before the server runs.
     let supervisor = Supervisor::from_env()?;
-    let mut events = supervisor.events();
-    tokio::spawn(async move {
-        while let Some(event) = events.recv().await {
-            eprintln!("ZooKeeper: {event}");
-        }
-    });
     let listener = TcpListener::bind(address).await;
     let listener = listener.map_err(|error| format!("cannot listen on {address}: {error}"))?;
     let address = listener.local_addr()?;
@@ -88,6 +87,7 @@ async fn run() -> Result<(), BoxError> {
             .with_id(address.to_string()),
         replicas: Replicas::new(discovery.changes(SERVICE)?),
         shop: Shop::new(&supervisor),
+        metrics,
         is_ready: AtomicBool::new(false),
     });
 

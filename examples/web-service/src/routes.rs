@@ -20,6 +20,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .route("/live", get(async || StatusCode::OK))
         .route("/ready", get(ready))
         .route("/status", get(status))
+        .route("/metrics", get(async |State(app): State<Arc<App>>| app.metrics.render()))
         .route("/hello", get(hello))
         .route("/relay", get(relay))
         .route("/carts/{customer}/{article}", put(add_to_cart))
@@ -33,7 +34,7 @@ async fn ready(State(app): State<Arc<App>>) -> StatusCode {
     }
 }
 
-/// Shows the state of ZooKeeper to operators and their alerts, instead of to the load balancer.
+/// Shows the state of ZooKeeper to operators, instead of to the load balancer.
 async fn status(State(app): State<Arc<App>>) -> String {
     let (state, is_leader) = (app.supervisor.state(), app.selector.is_leader());
     format!("zookeeper: {state}\nleader: {is_leader}\nreplicas: {}\n", app.replicas.count())
@@ -59,6 +60,9 @@ async fn add_to_cart(
     let added = timeout(CART_TIMEOUT, app.shop.add_to_cart(customer, article)).await;
     match added.unwrap_or_else(|_| Err("ZooKeeper has not answered in time".into())) {
         Ok(number) => (StatusCode::OK, format!("request {number}\n")),
-        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
+        Err(error) => {
+            eprintln!("cannot change a cart: {error}");
+            (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n"))
+        }
     }
 }

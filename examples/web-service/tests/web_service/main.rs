@@ -1,6 +1,9 @@
 //! Runs replicas of the web service as processes, before, with and without a server.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
+#[cfg(unix)]
+mod alerts;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::process::Stdio;
@@ -29,10 +32,13 @@ struct Replica {
 impl Replica {
     async fn start(connect_string: &str) -> Self {
         // Other replicas still call this port after the process was killed.
-        let address = reserved_address();
+        Self::start_at(reserved_address(), connect_string, Stdio::inherit()).await
+    }
+
+    async fn start_at(address: String, connect_string: &str, log: Stdio) -> Self {
         let mut command = Command::new(PROGRAM);
         command.arg(&address).env("ZNODE_CONNECT", connect_string);
-        command.stdout(Stdio::piped()).kill_on_drop(true);
+        command.stdout(Stdio::piped()).stderr(log).kill_on_drop(true);
         let mut process = command.spawn().unwrap();
         let mut lines = BufReader::new(process.stdout.take().unwrap()).lines();
         let first = soon(lines.next_line()).await.unwrap();
@@ -44,14 +50,8 @@ impl Replica {
         self.request("GET", path).await
     }
 
-    /// Returns the status code and the body of the answer.
     async fn request(&self, method: &str, path: &str) -> (u16, String) {
-        let mut stream = soon(TcpStream::connect(&self.address)).await.unwrap();
-        stream.write_all(format!("{method} {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        soon(stream.read_to_string(&mut answer)).await.unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-        (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+        request(&self.address, method, path).await
     }
 
     async fn shows(&self, line: &str) -> bool {
@@ -77,6 +77,16 @@ impl Replica {
         assert!(Command::new("kill").args(["-TERM", &pid]).status().await.unwrap().success());
         assert!(soon(self.process.wait()).await.unwrap().success());
     }
+}
+
+/// Returns the status code and the body of the answer.
+async fn request(address: &str, method: &str, path: &str) -> (u16, String) {
+    let mut stream = soon(TcpStream::connect(address)).await.unwrap();
+    stream.write_all(format!("{method} {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+    let mut answer = String::new();
+    soon(stream.read_to_string(&mut answer)).await.unwrap();
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
 /// Waits for a state of another process, which reports no events.
@@ -142,6 +152,7 @@ async fn three_replicas_start_before_zookeeper_and_serve_through_an_outage() {
         let replica = Replica::start(&format!("127.0.0.1:{port}")).await;
         assert_eq!((replica.get("/live").await.0, replica.get("/ready").await.0), (200, 503));
         assert!(replica.shows("zookeeper: connecting").await);
+        assert!(replica.get("/metrics").await.1.lines().any(|line| line == "znode_connected 0"));
         replicas.push(replica);
     }
 
