@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Uses the packages as a new user does, from a project in an empty folder outside the repository.
 #
-#   installation.sh packed          from packed crates: the README's lock and test, znode, rustdoc
+#   installation.sh packed          from packed crates: the README's program and a test, znode, rustdoc
 #   installation.sh git             the same from a local git URL, and so from the last commit
-#   installation.sh target TRIPLE   from paths: the README's lock and test for another system
+#   installation.sh target TRIPLE   from paths: the README's program and a test for another system
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
@@ -21,7 +21,7 @@ dead_links() {
     python3 -B "$ROOT/tests/interop/dead_links.py" "$@"
 }
 
-# Creates a project with the README's dependencies, lock and test, and changes into its folder. The
+# Creates a project with the README's dependencies, its program and a test, and changes into its folder. The
 # argument replaces the README's `path = "…"`, in the syntax of sed: \1 is the folder of a package.
 enter_project() {
     mkdir -p "$FOLDER/project/tests"
