@@ -107,6 +107,9 @@ impl PendingWatcher {
 /// To stop waiting and continue later, await the watcher by reference (`&mut watcher`): no event is
 /// lost. Dropping the watcher itself removes it from the client. The client also removes the watch
 /// from the server, unless another watcher of this client needs the same watch.
+///
+/// If the path also has a persistent watch, the server keeps the dropped watch until the persistent
+/// one is removed.
 #[must_use = "dropping a watcher removes its watch"]
 pub struct OneshotWatcher {
     claim: Claim,

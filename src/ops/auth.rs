@@ -63,6 +63,9 @@ impl Client {
     /// the old ones. Calls that still wait for the answer to an old identity get the result of this
     /// call.
     ///
+    /// A new `digest` password is a new identity, which has no permission on existing nodes. So
+    /// [change a password](crate::manual::operations#change-a-password) in steps.
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client, renewed: Vec<u8>) -> Result<(), znode::Error> {
     /// client.replace_auth("token", renewed).await?;

@@ -66,13 +66,16 @@ impl LockOptions {
     /// then deletes its node, so that it blocks no other client if the program keeps it.
     ///
     /// So two strict guards of one lock are never held at the same time, whatever fails in the
-    /// network. This is guaranteed under two conditions:
+    /// network. This is guaranteed under these conditions:
     ///
     /// - The leader's clock runs faster than the client's by no more than
     ///   [`clock_drift`](Self::clock_drift).
     /// - The `tickTime` of the servers is not longer than
     ///   [`ConnectOptions::tick_time`](znode::ConnectOptions::tick_time). If that option is not
     ///   set, the `tickTime` is not longer than half of the session timeout.
+    /// - The machines and the ensemble meet the further conditions in
+    ///   [the guide](znode::manual::locks#the-other-side-can-check-nothing-use-a-strict-lock). In
+    ///   particular, no client reaches the ensemble through an observer master.
     ///
     /// The client extends the deadline in the background, for all strict guards of its session
     /// together: with two or three small requests, about once in each sixth of the session timeout.
@@ -90,6 +93,11 @@ impl LockOptions {
     ///
     /// While a session has a strict guard, it leaves a silent server after a quarter of the time
     /// that is left, but not before 1.5 s. Pending writes then fail with an unknown outcome.
+    ///
+    /// The client leaves only while a request has no answer and no bytes arrive. It waits longer if
+    /// the last answer was slow, and stays while the oldest request has more than 64 KiB. The first
+    /// attempt to connect then has 2 s, and each one that times out gives the next another second.
+    /// These times, and the rhythm of the renewals, are free to change in any version.
     pub fn strict(mut self) -> Self {
         self.strict = true;
         self

@@ -245,8 +245,8 @@ impl LeaderSelector {
     /// When the session of a [supervised](Self::supervised) instance ends, the instance does not
     /// return an error, but continues in the next session. If it cannot join the queue, for example
     /// with `NoAuth`, it logs a warning, and tries again after growing pauses of up to a minute. It
-    /// fails only if the path is invalid, if a server refuses to delete its node after the work, or
-    /// when the supervisor is closed.
+    /// fails only if the path is invalid, if a server refuses to delete its node after the work has
+    /// returned `Break`, or when the supervisor is closed.
     ///
     /// # Cancel safety
     /// If the future is dropped, the work is dropped, too. The instance gives up its leadership or

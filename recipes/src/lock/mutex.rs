@@ -171,6 +171,8 @@ impl Mutex {
     /// If the servers refuse a node, the newest caller gets the error. When a caller gives up or is
     /// dropped, a node that is no longer needed is deleted in the background.
     ///
+    /// The number of nodes and the 100 ms are free to change in any version.
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
     /// use std::time::Duration;
@@ -191,6 +193,9 @@ impl Mutex {
     }
 
     /// Waits until the lock is acquired.
+    ///
+    /// The call keeps its place in the queue while the connection is down, and sends throttled
+    /// requests again. As with tokio's mutex, it also keeps its place while it is not polled.
     ///
     /// # Errors
     /// - `InvalidPath`, before anything is sent;
@@ -244,6 +249,8 @@ impl Mutex {
     /// they fit into that second, a free lock is acquired with any limit, even zero, and an
     /// overloaded lock still changes hands.
     /// After that second, this client's node in the queue is deleted in the background.
+    ///
+    /// The length of this extra time is free to change in any version.
     ///
     /// # Errors
     /// [`Timeout`](crate::LockErrorKind::Timeout) after the limit. Otherwise as

@@ -182,6 +182,8 @@ impl Delivery {
     /// ZooKeeper cannot check that in the transaction, so such an item can be removed in place of
     /// this one if it is put within these two seconds, or while the request is on its way.
     ///
+    /// The two seconds are free to change in any version.
+    ///
     /// # Errors
     /// - `Lost` if another client has deleted the item, or the node that reserves it. It is
     ///   possible that another worker has processed the item, or will process it;
@@ -299,6 +301,9 @@ impl Delivery {
     /// delivery of the item, this delay is 50 to 100 milliseconds. It doubles with each further
     /// delivery, up to a minute. The item keeps its place in the queue, and also the priority,
     /// [delay](crate::Item::with_delay) or id with which it was put.
+    ///
+    /// These delays are free to change in any version. Use [`nack_after`](Self::nack_after) for a
+    /// certain delay.
     ///
     /// If there is a queue for [dead letters](crate::Queue::with_dead_letters), and the item has
     /// reached the highest allowed number of attempts, the item moves to that queue instead.

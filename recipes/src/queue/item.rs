@@ -45,6 +45,8 @@ impl Item {
     /// Sets the delay, for a [delayed](crate::Queue::delayed) queue. No worker takes the item
     /// before this time has passed since the item was put. The time is measured with the wall
     /// clocks of two clients: the one that puts the item and the one that takes it.
+    ///
+    /// Pausing tokio's clock does not stop the wall clock. Only a simulation replaces it.
     pub fn with_delay(mut self, delay: Duration) -> Self {
         self.ordered_by = OrderedBy::Delay(delay);
         self

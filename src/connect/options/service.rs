@@ -47,6 +47,8 @@ impl ConnectOptions {
     /// and the client stays. Otherwise the client asks the other servers, and leaves if one of them
     /// leads. An idle client pings every two seconds.
     ///
+    /// These times are free to change in any version.
+    ///
     /// When the client leaves, the outcome of its pending writes is unknown. So a follower that
     /// pauses for some seconds fails requests that would otherwise only be late.
     ///
