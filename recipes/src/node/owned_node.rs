@@ -1,19 +1,19 @@
 //! An ephemeral node that is deleted when its handle is dropped.
 
+mod deletion;
+
 use std::iter::once;
 use std::mem;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use znode::__private::{self, Leftover, Ownership, SendMark};
 use znode::{
     Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Parents, Resends, Reservation,
-    Version, Zxid,
+    Zxid,
 };
 
 use super::identity::NodeIdentity;
-use super::read_after_sync::{find_own, read_after_sync};
+use super::read_after_sync::read_after_sync;
 use crate::support::retry::is_unreadable;
-use crate::support::runtime::task_result;
 
 /// How often other clients can delete the parent while a call creates the node, before that call
 /// fails.
@@ -25,7 +25,7 @@ const PARENTS_MAX: usize = 10;
 pub(crate) struct OwnedNode {
     client: Client,
     path: String,
-    whose: PathSharing,
+    sharing: PathSharing,
     state: State,
     reservation: Reservation,
     /// Whether the previous call has lost the replies to all its create requests. Then the request
@@ -64,7 +64,8 @@ enum State {
     /// A create request was sent, and its result is not known. If the request has created the node,
     /// the `czxid` of the node is higher than this number.
     Unknown(Zxid),
-    QueuePosition(Zxid),
+    /// The node was created with this `czxid`.
+    Created(Zxid),
 }
 
 impl OwnedNode {
@@ -87,12 +88,12 @@ impl OwnedNode {
         Self::of(client, path, PathSharing::Marked(client.guid()))
     }
 
-    fn of(client: &Client, path: String, whose: PathSharing) -> Self {
+    fn of(client: &Client, path: String, sharing: PathSharing) -> Self {
         let state = State::Absent;
         Self {
             client: client.without_deadline(),
             path,
-            whose,
+            sharing,
             state,
             reservation: Reservation::default(),
             is_disruptive: false,
@@ -115,7 +116,7 @@ impl OwnedNode {
     /// Returns the `czxid` of the node, or zero if the node is not known to exist.
     pub(crate) fn czxid(&self) -> Zxid {
         match self.state {
-            State::QueuePosition(czxid) => czxid,
+            State::Created(czxid) => czxid,
             State::Absent | State::Unknown(_) => Zxid::ZERO,
         }
     }
@@ -178,7 +179,7 @@ impl OwnedNode {
             self.reservation = Reservation::node(&self.client, &self.path)?;
             (self.state, self.sent_at) = (State::Unknown(seen), SendMark::new(&self.client));
             let error = match self
-                .create(self.whose.mark().map_or(data, str::as_bytes), others, seen)
+                .create(self.sharing.mark().map_or(data, str::as_bytes), others, seen)
                 .await
             {
                 Ok(state) => break Some(state),
@@ -192,7 +193,7 @@ impl OwnedNode {
                     has_late_twin |= self.sweep_if_late(data);
                 }
                 match found {
-                    Found::Ours(czxid) => break Some(State::QueuePosition(czxid)),
+                    Found::Ours(czxid) => break Some(State::Created(czxid)),
                     Found::Nothing if is_lost => {}
                     Found::Nothing | Found::Others => break None,
                 }
@@ -215,7 +216,7 @@ impl OwnedNode {
     }
 
     fn take_path(&mut self) {
-        if self.whose.mark().is_none() && self.ownership.is_none() {
+        if self.sharing.mark().is_none() && self.ownership.is_none() {
             self.ownership = Some(Ownership::new(&self.client, &self.path));
         }
     }
@@ -226,9 +227,9 @@ impl OwnedNode {
         let may_be_late = self.sent_at.may_be_late(&self.client);
         if may_be_late {
             let node = Leftover::late(&self.client, &self.path, mem::take(&mut self.reservation));
-            let data = self.whose.mark().map_or(data, str::as_bytes);
+            let data = self.sharing.mark().map_or(data, str::as_bytes);
             node.with_data(data).with_companion(self.undo.clone()).sweep();
-            if let PathSharing::Marked(mark) = &mut self.whose {
+            if let PathSharing::Marked(mark) = &mut self.sharing {
                 *mark = self.client.guid();
             }
         }
@@ -247,11 +248,11 @@ impl OwnedNode {
         let (path, mode) = (&self.path, CreateMode::Ephemeral);
         if others.is_empty() {
             let created = self.client.create(path, data, mode).await?;
-            return Ok(State::QueuePosition(created.stat.czxid));
+            return Ok(State::Created(created.stat.czxid));
         }
         let ops = once(Op::create(path, data, mode)).chain(others.iter().cloned());
         Ok(match self.client.multi(ops).await?.first() {
-            Some(OpResult::Created(created)) => State::QueuePosition(created.stat.czxid),
+            Some(OpResult::Created(created)) => State::Created(created.stat.czxid),
             _ => State::Unknown(seen),
         })
     }
@@ -260,7 +261,7 @@ impl OwnedNode {
     /// the node is higher than `seen`.
     async fn find(&self, seen: Zxid) -> Result<Found, Error> {
         let (client, path) = (&self.client, &*self.path);
-        if let PathSharing::Marked(mark) = &self.whose {
+        if let PathSharing::Marked(mark) = &self.sharing {
             return find_marked(client, path, mark).await;
         }
         Ok(match read_after_sync(client, path, || client.exists(path)).await? {
@@ -269,108 +270,6 @@ impl OwnedNode {
                 Found::Ours(stat.czxid)
             }
             Some(_) => Found::Others,
-        })
-    }
-
-    /// Deletes the node, and waits until it certainly does not exist any more. Returns `false` if
-    /// the node was already deleted.
-    ///
-    /// # Errors
-    /// Returns the client's error if a server refuses the request, or if the session ends. After a
-    /// refusal, the deletion is repeated in the background. The end of the session also deletes the
-    /// node.
-    ///
-    /// # Cancel safety
-    /// If the future is dropped, the deletion continues in the background.
-    pub(crate) async fn leave(&mut self) -> Result<bool, Error> {
-        self.leave_with(None).await
-    }
-
-    /// Deletes the node as [`leave`](Self::leave) does, in one transaction with `companion`. If
-    /// that is refused, deletes the node without it, and logs a warning. Also returns `false` if
-    /// the node of `companion` no longer exists.
-    ///
-    /// # Errors
-    /// As [`leave`](Self::leave).
-    ///
-    /// # Cancel safety
-    /// As [`leave`](Self::leave).
-    pub(crate) async fn leave_with(&mut self, companion: Companion) -> Result<bool, Error> {
-        let Some(leaving) = self.departure(companion) else { return Ok(false) };
-        match task_result(self.client.runtime().spawn(leaving).await) {
-            Some(left) => left,
-            // The client's runtime has stopped, and so has the session. So this request fails.
-            None => self.client.sync("/").await.map(|()| false),
-        }
-    }
-
-    /// Deletes the node in the background. Does nothing if this handle has no node.
-    pub(crate) fn abandon(&mut self) {
-        self.abandon_then(None, |_| {});
-    }
-
-    /// Deletes the node and executes `companion` in the background, and then calls `then`.
-    /// Its argument says whether the node is known to have existed until then.
-    pub(crate) fn abandon_then(
-        &mut self,
-        companion: Companion,
-        then: impl FnOnce(bool) + Send + 'static,
-    ) {
-        if self.client.state().is_terminal() {
-            return;
-        }
-        if let Some(leaving) = self.departure(companion) {
-            drop(self.client.runtime().spawn(async move { then(leaving.await.unwrap_or(false)) }));
-        }
-    }
-
-    /// Returns a future that deletes the node, and then returns whether the node existed. Returns
-    /// `None` if this handle has no node.
-    fn departure(
-        &mut self,
-        companion: Companion,
-    ) -> Option<impl Future<Output = Result<bool, Error>> + Send + use<>> {
-        let state = mem::replace(&mut self.state, State::Absent);
-        self.ownership = None;
-        if let State::Absent = state {
-            return None;
-        }
-        let mark = self.whose.mark().map(str::to_owned);
-        let is_certain =
-            matches!((&self.whose, state), (PathSharing::Ours, State::QueuePosition(_)))
-                && companion.is_none();
-        let (client, path) = (self.client.for_background(), self.path.clone());
-        // `delete_guaranteed` queues its first request when it is called.
-        let deleting = is_certain.then(|| client.delete_guaranteed(&path));
-        let (reservation, sent_at) = (mem::take(&mut self.reservation), self.sent_at);
-        let undo = self.undo.clone();
-        Some(async move {
-            let deleted = match deleting {
-                Some(deleting) => match deleting.await {
-                    Err(error) if error.kind() == ErrorKind::NoNode => Ok(false),
-                    deleted => deleted.map(|()| true),
-                },
-                None => delete_ours(&client, &path, state, mark.as_deref(), companion).await,
-            };
-            let node = match (state, &deleted) {
-                (State::QueuePosition(czxid), Err(_)) => {
-                    Leftover::refused(&client, &path, reservation).with_czxid(czxid)
-                }
-                (State::Unknown(_), Ok(false)) if sent_at.may_be_late(&client) => {
-                    Leftover::late(&client, &path, reservation).with_companion(undo)
-                }
-                (_, Err(_)) => Leftover::late(&client, &path, reservation),
-                (_, Ok(_)) => return deleted,
-            };
-            let node = match (state, &mark) {
-                (State::Unknown(_), Some(mark)) => node.with_data(mark.as_bytes()),
-                _ => node,
-            };
-            match &deleted {
-                Ok(_) => node.sweep(),
-                Err(error) => node.sweep_after(error),
-            }
-            deleted
         })
     }
 
@@ -404,7 +303,7 @@ impl OwnedNode {
     pub(crate) fn adopt(&mut self, czxid: Zxid) {
         self.take_path();
         self.reservation = Reservation::existing(&self.client, &self.path);
-        self.state = State::QueuePosition(czxid);
+        self.state = State::Created(czxid);
     }
 
     /// Makes the handle forget its node, because another request has deleted the node.
@@ -435,62 +334,6 @@ async fn find_marked(client: &Client, path: &str, mark: &str) -> Result<Found, E
     }
 }
 
-/// Deletes the node if it belongs to this handle. Does not delete another client's node at this
-/// path. Returns `false` if the node, or that of `companion`, did not exist.
-async fn delete_ours(
-    client: &Client,
-    path: &str,
-    state: State,
-    mark: Option<&str>,
-    companion: Companion,
-) -> Result<bool, Error> {
-    let may_be_done = AtomicBool::new(false);
-    let delete = || async {
-        let found = match mark {
-            Some(mark) => match find_marked(client, path, mark).await? {
-                Found::Ours(czxid) => Some(czxid),
-                Found::Nothing | Found::Others => None,
-            },
-            None => find_own(client, path).await?.map(|stat| stat.czxid),
-        };
-        if !found.is_some_and(|czxid| state.is_of(czxid)) {
-            return Ok(may_be_done.load(Ordering::Relaxed));
-        }
-        let other = match &companion {
-            Some((op, about)) => about.is_current(client).await?.then_some(op),
-            None => None,
-        };
-        match delete_with(client, path, other).await {
-            Err(error) if error.kind() == ErrorKind::NoNode => {
-                Ok(may_be_done.load(Ordering::Relaxed))
-            }
-            Err(error) => {
-                may_be_done.fetch_or(error.outcome() == Outcome::Unknown, Ordering::Relaxed);
-                Err(error)
-            }
-            Ok(()) => Ok(other.is_some() == companion.is_some()),
-        }
-    };
-    client.retry_idempotent_write(delete).await
-}
-
-/// Deletes a node in one transaction with the operation `other`. If that is refused, deletes only
-/// the node.
-async fn delete_with(client: &Client, path: &str, other: Option<&Op>) -> Result<(), Error> {
-    if let Some(other) = other {
-        match client.multi([Op::delete(path, Version::ANY), other.clone()]).await {
-            Err(error) if !is_of_node(&error) => {
-                // Only queues add operations: they store the delay of an item that returns.
-                let what = "an item returns to its queue without a delay, because the node that \
-                            stores the delay cannot be created";
-                tracing::warn!(session_id = %client.session_id(), path, %error, "{what}");
-            }
-            deleted => return deleted.map(drop),
-        }
-    }
-    client.delete(path, Version::ANY).await
-}
-
 /// Returns whether the error of a transaction is about the node itself, which is its first
 /// operation.
 fn is_of_node(error: &Error) -> bool {
@@ -512,7 +355,7 @@ impl State {
         match self {
             Self::Absent => false,
             Self::Unknown(since) => czxid > since,
-            Self::QueuePosition(ours) => czxid == ours,
+            Self::Created(ours) => czxid == ours,
         }
     }
 }

@@ -8,7 +8,7 @@ use znode::{Client, Error, ErrorKind, Stat};
 ///
 /// The result also shows whether an earlier request of this session whose reply was lost has taken
 /// effect. If the old connection has delivered that request to the leader, it is executed before
-/// this read. It cannot be executed later, because the session has moved to another connection.
+/// this read. It can be executed later only after a silent server, which a `SendMark` tells.
 /// Without the `sync`, a follower that lags behind could return older data.
 ///
 /// # Errors
