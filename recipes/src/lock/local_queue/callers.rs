@@ -90,9 +90,16 @@ impl<N, E> Callers<N, E> {
         self.granted.take().map(|(_, node)| node)
     }
 
-    /// Gives the error of one node to the newest caller. The older ones have the other nodes.
-    pub(super) fn fail(&mut self, error: E) {
-        let Some(ticket) = self.waiting.pop_last() else { return };
+    /// Returns the ticket of the caller that has joined last.
+    pub(super) fn last_ticket(&self) -> u64 {
+        self.tickets
+    }
+
+    /// Gives the error of one node to the newest caller up to `last_ticket`. The older ones have the
+    /// other nodes. Later ones get a new node, because the cause may be older than their calls.
+    pub(super) fn fail(&mut self, error: E, last_ticket: u64) {
+        let Some(&ticket) = self.waiting.range(..=last_ticket).next_back() else { return };
+        self.waiting.remove(&ticket);
         self.failed.insert(ticket, error);
         self.woken.extend(self.polled.remove(&ticket));
     }
@@ -168,10 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn error_fails_only_the_newest_caller() {
-        let mut callers = callers(2);
-        callers.fail("quota");
-        assert_eq!([1, 2].map(|ticket| poll(&mut callers, ticket)), [None, Some(Err("quota"))]);
-        assert_eq!(callers.nodes_wanted(), 1);
+    fn error_fails_only_the_newest_caller_that_has_waited_for_the_node() {
+        let mut callers = callers(3);
+        callers.fail("quota", 2);
+        let results = [1, 2, 3].map(|ticket| poll(&mut callers, ticket));
+        assert_eq!(results, [None, Some(Err("quota")), None]);
+        callers.leave(1);
+        callers.fail("deleted", 2);
+        assert_eq!((poll(&mut callers, 3), callers.nodes_wanted()), (None, 1));
     }
 }

@@ -35,8 +35,8 @@ pub(super) struct State {
 struct Nodes<'a> {
     queue: &'a LockQueue,
     shared: &'a Shared,
-    /// One for each node that waits for the lock, the oldest first.
-    waiting: Vec<BoxFuture<'a, Result<QueueNode, LockError>>>,
+    /// One for each node that waits for the lock, the oldest first, with the last ticket at its start.
+    waiting: Vec<(BoxFuture<'a, Result<QueueNode, LockError>>, u64)>,
     /// Attends to the granted node until a caller takes it.
     offer: Option<BoxFuture<'a, Result<(), znode::Error>>>,
 }
@@ -92,26 +92,29 @@ impl State {
 impl<'a> Nodes<'a> {
     /// Adapts the number of nodes, and polls them. Returns whether the callers have got something.
     fn step(&mut self, cx: &mut Context<'_>) -> bool {
-        let (wanted, granted) = self.shared.change(|State { callers, task, .. }| {
-            *task = Some(cx.waker().clone());
-            (callers.nodes_wanted(), callers.granted().map(|node| node.path().to_owned()))
-        });
+        let (wanted, granted, last_ticket) =
+            self.shared.change(|State { callers, task, .. }| {
+                *task = Some(cx.waker().clone());
+                let granted = callers.granted().map(|node| node.path().to_owned());
+                (callers.nodes_wanted(), granted, callers.last_ticket())
+            });
         self.waiting.truncate(wanted);
         while self.waiting.len() < wanted {
-            self.waiting.push(wait(self.queue, self.shared, self.waiting.is_empty()).boxed());
+            let node = wait(self.queue, self.shared, self.waiting.is_empty());
+            self.waiting.push((node.boxed(), last_ticket));
         }
         self.poll_waiting(cx) || self.poll_offer(granted, cx)
     }
 
     fn poll_waiting(&mut self, cx: &mut Context<'_>) -> bool {
         for index in 0..self.waiting.len() {
-            let Poll::Ready(ended) = self.waiting[index].poll_unpin(cx) else { continue };
-            drop(self.waiting.remove(index));
+            let Poll::Ready(ended) = self.waiting[index].0.poll_unpin(cx) else { continue };
+            let (_, last_ticket) = self.waiting.remove(index);
             self.offer.take_if(|_| ended.is_ok());
             self.shared.change(|state| {
                 match ended {
                     Ok(node) => state.callers.grant(node.token(), node),
-                    Err(error) => state.callers.fail(error),
+                    Err(error) => state.callers.fail(error, last_ticket),
                 }
                 state.answer();
             });
@@ -130,7 +133,7 @@ impl<'a> Nodes<'a> {
         self.offer = None;
         self.shared.change(|State { callers, .. }| {
             if let (Some(_), Err(error)) = (callers.withdraw(), ended) {
-                callers.fail(self.queue.client_error(error));
+                callers.fail(self.queue.client_error(error), callers.last_ticket());
             }
         });
         true
