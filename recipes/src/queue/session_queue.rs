@@ -11,7 +11,7 @@ use super::delivery::{DeadLetters, Delivery};
 use super::item_source::{ItemSource, Taken};
 use super::names::{Order, as_name};
 use super::paths::QueuePaths;
-use crate::error::RecipeError;
+use crate::error::{RecipeError, RecipeErrorKind};
 use crate::node::witness::Witnesses;
 use crate::support::per_session::SessionState;
 use crate::support::retry::none_without_node;
@@ -76,7 +76,11 @@ impl SessionQueue {
             let Some(place) = Order::Id.place(&name) else { continue };
             if let Some(delivery) = self.claim_to_remove(&place).await.map_err(failed)? {
                 self.consumer.forget_list();
-                delivery.ack().await?;
+                match delivery.ack().await {
+                    // Another client has removed the item or the claim, so this call has not.
+                    Err(error) if error.kind() == RecipeErrorKind::Lost => continue,
+                    acknowledged => acknowledged?,
+                }
                 drop(client.delete_guaranteed(&self.paths.delay(&name)));
                 removed += 1;
             }
