@@ -180,6 +180,11 @@ impl Coordinator {
                     client.retry_idempotent(make).await.map_err(failed)?;
                 }
                 (ErrorKind::NodeExists, Some(0)) => {
+                    // `with_container_mode` may have repeated a request that had lost its reply.
+                    let looked = coordinator.is_taken().await;
+                    if looked.map_err(|error| failed(error).but_unknown())? {
+                        return Ok(());
+                    }
                     if let Err(error) = self.clear(path).await {
                         coordinator.forget();
                         return Err(error);

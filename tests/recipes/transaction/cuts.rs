@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use znode::Client;
 use znode::proto::OpCode;
+use znode::{Client, Parents};
 use znode_recipes::{Decision, Vote};
+use znode_testing::{LostReply, TestingServer};
 
 use crate::fixture::{Fixture, Wire, drop_at, soon};
 use crate::transaction::{
@@ -213,4 +214,17 @@ async fn dropped_calls_of_a_coordinator_can_be_repeated() {
             }
         }
     }
+}
+
+/// After three more lost replies, the client assumes that the server has no containers, and sends the
+/// proposal again with a persistent node.
+#[tokio::test]
+async fn proposal_is_no_conflict_with_its_own_first_attempt() {
+    let server = TestingServer::start().await.unwrap();
+    let client = server.connect().await.unwrap();
+    client.ensure_path(PATH, Parents::Persistent).await.unwrap();
+    (0..4).for_each(|_| server.lose_reply(LostReply::of(OpCode::Multi)));
+    let proposal = propose(&client, "4711").await;
+    assert_eq!(server.lost_replies(), 4);
+    assert!(!soon(proposal.abort()).await.unwrap().is_committed());
 }
