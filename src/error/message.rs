@@ -176,8 +176,8 @@ impl fmt::Display for Error {
         }
         f.write_str(match self.remedy {
             Some(Remedy::NextSession) => {
-                "; to use the next session, a call needs a recipe that was made with `supervised`, \
-                 or a new Supervisor::client()"
+                "; the next call of a recipe that was made with `supervised` uses the next session, \
+                 and so does a new Supervisor::client()"
             }
             Some(Remedy::OwnThread) => {
                 "; with ConnectOptions::own_thread, a client outlives the runtime"
