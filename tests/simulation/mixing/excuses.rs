@@ -43,8 +43,9 @@ pub(super) enum Excuse {
     /// `docs/znode-server.md`: after a restore, "restart the programs that use it". Programs that
     /// go on instead only have to show the restored data in their next session.
     NoRestart,
-    /// `docs/sessions.md`: "a late write to a name that is used again hits the successor".
-    LateDeletion,
+    /// `docs/sessions.md`: "a late write to a name that is used again hits the successor", and a
+    /// late creation brings a node back.
+    LateWrite,
 }
 
 impl Run {
@@ -67,7 +68,7 @@ impl Run {
             let mut of_successors = writes.iter().filter(|write| write.node.is_none()).skip(1);
             of_successors.any(|write| span.contains(&write.zxid) && late.contains(&write.zxid))
         });
-        self.excuses_if(Excuse::LateDeletion, hits_successor)
+        self.excuses_if(Excuse::LateWrite, hits_successor)
     }
 
     /// Returns `applies`, and notes that the run has needed the excuse.

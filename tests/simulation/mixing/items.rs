@@ -133,6 +133,16 @@ impl Delivered {
         run.excuses(Excuse::Claim, &format!("{}*", self.claim), self.created.min(since)..)
             || run.excuses(Excuse::Item, &self.node, since..)
     }
+
+    /// Returns whether a worker has acknowledged an earlier item of this name, which the operator
+    /// had deleted under that worker. The acknowledgement can remove this item instead.
+    fn has_stale_namesake(&self, run: &Run, items: &[Noted]) -> bool {
+        items.iter().flat_map(|item| &item.deliveries).any(|earlier| {
+            earlier.node == self.node
+                && matches!(earlier.state, State::Acknowledged { .. })
+                && run.excuses(Excuse::Item, &self.node, earlier.asked.seen..self.created)
+        })
+    }
 }
 
 impl<'a> Batch<'a> {
@@ -289,8 +299,11 @@ impl Handout {
     ) -> Result<(), Effect> {
         let (run, begun) = (&self.program.run, self.program.begin());
         self.program.call(call).await.ok_or(Effect::Unknown)?.map_err(|error| {
-            let delivered = &locked(&run.notes.items).items[self.item].deliveries[self.index];
-            match error.kind() == RecipeErrorKind::Lost && delivered.is_damaged(run) {
+            let items = &locked(&run.notes.items).items;
+            let delivered = &items[self.item].deliveries[self.index];
+            let is_damaged =
+                || delivered.is_damaged(run) || delivered.has_stale_namesake(run, items);
+            match error.kind() == RecipeErrorKind::Lost && is_damaged() {
                 true => Effect::of_failure(error.outcome()),
                 false => begun.explain(&error),
             }

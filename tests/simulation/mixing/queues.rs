@@ -283,7 +283,10 @@ impl Queues {
                 }
                 Ok(None) | Err(_) => {
                     sleep(POLL).await; // virtual: the clock is paused
-                    if stream.is_some() {
+                    // Without a supervisor, a stream ends after its first error.
+                    if matches!(taken, Err(Effect::Refused)) && !stay.is_supervised {
+                        stream = stream.map(|_| self.stream());
+                    } else if stream.is_some() {
                         continue;
                     }
                 }

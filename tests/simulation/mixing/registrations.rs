@@ -6,8 +6,10 @@ use znode_recipes::{
     Discovery, Group, Layout, NodeState, NodeStates, PersistentNode, RecipeError, ServiceInstance,
     ServiceType, TtlNode,
 };
+use znode_testing::__private::late_transactions;
 
 use super::POLL;
+use super::excuses::Excuse;
 use super::handles::make;
 use super::program::Program;
 use super::views::text;
@@ -114,7 +116,12 @@ async fn remove(
         return None;
     }
     program.call(remove).await?.ok()?;
-    let is_left = program.committed()?.node(path).is_some();
-    assert!(!is_left, "the removal of {path} has succeeded, but the node exists");
+    let Some(node) = program.committed()?.node(path) else { return Some(()) };
+    // A late request can bring the node back. The end of the run checks that it does not stay.
+    let is_late = late_transactions(&program.run.world).contains(&node.stat.czxid);
+    assert!(
+        program.run.excuses_if(Excuse::LateWrite, is_late),
+        "the removal of {path} has succeeded, but the node exists"
+    );
     Some(())
 }

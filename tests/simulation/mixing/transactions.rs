@@ -115,7 +115,10 @@ pub(super) fn audit(run: &Run, history: &History) {
         let witness = format!("{}/*-witness", rooted(PARENT));
         let is_unproven = commits.len() > usize::from(Effect::of(&call.result) != Effect::Refused)
             && run.excuses(Excuse::Witness, &witness, call.since..call.ended);
-        if !call.writes.is_empty() && !is_unproven {
+        if is_unproven {
+            continue;
+        }
+        if !call.writes.is_empty() {
             Effect::of(&call.result).check(commits.len(), "a transaction");
         }
         let Ok(found) = &call.result else { continue };
