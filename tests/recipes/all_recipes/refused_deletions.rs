@@ -105,7 +105,9 @@ async fn selector_and_standby_continue_after_a_refused_release() {
         });
         ControlFlow::Continue(())
     };
-    LeaderSelector::new(client, "/a/b").run(|_| work()).await.unwrap();
-    HotStandby::new(client, "/a/c").run(|_| work()).await.unwrap();
+    let (selector, standby) =
+        (LeaderSelector::new(client, "/a/b"), HotStandby::new(client, "/a/c"));
+    timeout(4 * CLEANUP_MAX, selector.run(|_| work())).await.unwrap().unwrap();
+    timeout(4 * CLEANUP_MAX, standby.run(|_| work())).await.unwrap().unwrap();
     assert_eq!(terms.load(Ordering::Relaxed), 4);
 }

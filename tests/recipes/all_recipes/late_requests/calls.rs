@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use tokio::time::sleep;
 use znode::{CreateMode, Op, Outcome, Parents, Version};
-use znode_recipes::{Counter, Group, Queue};
+use znode_recipes::{Counter, Group, Queue, Semaphore};
 use znode_testing::TestingCluster;
 
 use super::{Addresses, CLEANUP_MAX, Ensemble, Relayed, has_no_ephemeral};
@@ -123,6 +123,19 @@ async fn conditional_writes_happen_once() {
     run.client.transact(append).await.unwrap();
     assert!(run.thaw().await);
     assert_eq!(run.nodes().await, ["/a = [120, 121]"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_limit_does_not_overwrite_the_next_one() {
+    let (run, _cluster) = start().await;
+    let semaphore = Semaphore::with_shared_limit(&run.client, "/a/s", "/a/limit", 1);
+    semaphore.set_permits(1).await.unwrap();
+    run.relay.freeze_after(0);
+    semaphore.set_permits(2).await.unwrap();
+    semaphore.set_permits(3).await.unwrap();
+    assert!(run.thaw().await);
+    run.observer.sync("/").await.unwrap();
+    assert_eq!(run.observer.get_data("/a/limit").await.unwrap().0, [0, 0, 0, 3][..]);
 }
 
 #[tokio::test(start_paused = true)]
