@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use znode_benchmarks::Error;
 
 use crate::Options;
-use crate::plan::{DELAYS, Program, Row, Section, Workload};
+use crate::plan::{DELAYS, Fault, Holders, Program, Row, Section, Setup, Workload};
 use crate::range::{Range, short};
 use crate::run::{Results, WARM_UP_ROUNDS};
 
@@ -90,12 +90,15 @@ pub(crate) fn readme(old: &str, results: &Results) -> Result<String, Error> {
          The reads go to `znode-server`. By default, servers write to tmpfs.\n\n\
          | workload | znode | the best other |\n|---|---|---|\n"
     );
+    let (fault, holders) = (Fault::FrozenLeader, Holders::Writing);
     for row in [
         Row { workload: Workload::FreeLock, delay: Some(DELAYS[1]) },
         Row { workload: Workload::HandOver, delay: Some(DELAYS[1]) },
         Row { workload: Workload::Counter, delay: Some(DELAYS[1]) },
         Row::direct(Workload::Reads { tasks: 64 }),
         Row::direct(Workload::Start),
+        Row::direct(Workload::LocksKept { fault, setup: Setup::Default, holders }),
+        Row::direct(Workload::LocksKept { fault, setup: Setup::Service, holders }),
     ] {
         if let Some((ours, other, best)) = contest(results, row) {
             let (title, unit, name) = (row.title(), row.workload.unit().0, other.name());
