@@ -37,9 +37,15 @@ pub(super) struct Inquiry {
     hosts: Vec<HostPort>,
     /// The newest question that the own server has not answered. It ends with its silence.
     question: Option<Question>,
-    /// The pause after the newest answer of the own server, and the end of that pause.
-    pause: Duration,
-    paused_until: Moment,
+    pause: Option<Pause>,
+}
+
+/// The pause after the newest answer of the own server. It does not delay questions to the next one.
+#[derive(Debug)]
+struct Pause {
+    host: HostPort,
+    length: Duration,
+    until: Moment,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -63,8 +69,7 @@ enum Stage {
 impl<R> Session<R> {
     /// Makes the session leave a silent server for another one of `hosts`, which are all servers.
     pub(crate) fn leave_silent_server(&mut self, hosts: &[HostPort]) {
-        let (pause, paused_until) = (Duration::ZERO, Moment::START);
-        self.inquiry = Some(Inquiry { hosts: Vec::new(), question: None, pause, paused_until });
+        self.inquiry = Some(Inquiry { hosts: Vec::new(), question: None, pause: None });
         self.update_inquiry(hosts);
     }
 
@@ -74,10 +79,10 @@ impl<R> Session<R> {
         let Some(inquiry) = &mut self.inquiry else { return };
         let Some(question) = &mut inquiry.question else { return };
         if *host == self.host {
-            let is_recent = question.silent_since < inquiry.paused_until + inquiry.pause;
-            let pause = if is_recent { 2 * inquiry.pause } else { Duration::ZERO };
-            inquiry.pause = pause.clamp(PAUSE_MIN, ANSWERED_PAUSE_MAX);
-            inquiry.paused_until = now + inquiry.pause;
+            let silent_since = question.silent_since;
+            let recent = inquiry.pause_for(host).filter(|it| silent_since < it.until + it.length);
+            let length = recent.map_or(PAUSE_MIN, |it| (2 * it.length).min(ANSWERED_PAUSE_MAX));
+            inquiry.pause = Some(Pause { host: host.clone(), length, until: now + length });
             inquiry.question = None;
         } else if is_leader && matches!(question.stage, Stage::AskedAll(_)) {
             (question.stage, question.next_at) = (Stage::LeaderFound, now + LAST_READ);
@@ -101,7 +106,9 @@ impl<R> Session<R> {
         };
         match inquiry.question_about(since) {
             Some(question) => question.next_at,
-            None => (since + SILENCE).max(inquiry.paused_until),
+            None => {
+                (since + SILENCE).max(inquiry.pause_for(&self.host).map_or(since, |it| it.until))
+            }
         }
     }
 
@@ -146,6 +153,10 @@ impl<R> Session<R> {
 }
 
 impl Inquiry {
+    fn pause_for(&self, host: &HostPort) -> Option<&Pause> {
+        self.pause.as_ref().filter(|pause| pause.host == *host)
+    }
+
     fn question_about(&self, silent_since: Moment) -> Option<Question> {
         self.question.filter(|question| question.silent_since == silent_since)
     }

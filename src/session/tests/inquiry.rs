@@ -62,6 +62,23 @@ fn server_that_answers_is_kept_and_asked_less_often() {
     assert_eq!(pauses, [1000, 500, 1000, 2000, 4000]);
 }
 
+/// A follower answers until it gives up its frozen leader, which the session then tries.
+#[test]
+fn answers_of_one_server_do_not_delay_the_question_to_the_next() {
+    let (mut pair, own, _) = asking(3);
+    pair.ask(OpCode::SetData, "write");
+    for _ in 0..5 {
+        pair.until_next_question();
+        pair.log();
+        pair.answer_question(&own, false);
+    }
+    pair.step(Input::Broken);
+    pair.step(Input::Connected);
+    pair.log();
+    assert_eq!(pair.until_next_question(), 1000);
+    assert_eq!(pair.log(), [format!("ask {}", pair.session.host())]);
+}
+
 #[test]
 fn late_answer_or_any_bytes_of_the_own_server_outweigh_the_leader() {
     let signs_of_life: [fn(&mut Pair, &HostPort); 2] = [
