@@ -49,7 +49,8 @@ pub enum ErrorKind {
     InvalidPath,
     /// The connect string is invalid.
     InvalidConnectString,
-    /// A setting of a [`ConnectConfig`](crate::ConnectConfig) is missing or refused.
+    /// A setting of a [`ConnectConfig`](crate::ConnectConfig) is missing or refused, or does not fit
+    /// the session.
     InvalidConfig,
     /// The time to live of the new node is too short or too long. Nothing was sent.
     InvalidTtl,

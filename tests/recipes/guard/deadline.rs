@@ -322,3 +322,16 @@ async fn a_strict_lock_fails_if_its_node_is_unreadable() {
     client.sync("/").await.unwrap();
     assert!(server.ephemerals().await.values().all(Vec::is_empty));
 }
+
+#[tokio::test(start_paused = true)]
+async fn strict_lock_that_no_renewal_can_prove_names_the_tick_time() {
+    let server = TestingServer::start().await.unwrap();
+    let options = ConnectOptions::new().session_timeout(T).tick_time(2 * T);
+    let options = options.connector(server.connector());
+    let client = options.connect(&server.connect_string()).await.unwrap();
+    let mutex = Mutex::new(&client, LOCK).with_options(LockOptions::new().strict());
+    mutex.lock().await.unwrap().lost().await;
+    pass(T).await;
+    let error = mutex.lock().await.unwrap_err().to_string();
+    assert!(error.contains("tick_time is too long for the session timeout"), "{error}");
+}
