@@ -1,6 +1,8 @@
 //! Stages incidents for three replicas on Apache ZooKeeper, and asks a real Prometheus for the
 //! alerts of `alerts.yml`. A minute of the rules lasts two seconds here.
 
+#![allow(clippy::disallowed_methods, reason = "Prometheus evaluates its rules in real time")]
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
