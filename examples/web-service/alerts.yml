@@ -12,7 +12,8 @@ groups:
           summary: "{{ $labels.instance }} has no connection to a ZooKeeper server that accepts writes"
           description: Check the servers and the network. The log has the last error of a connection.
 
-      # Recipes repeat a refused request at least once a minute.
+      # Recipes repeat a refused request at least once a minute. A refusal also counts if the
+      # client can do without, as when it looks for parents and may not read one of them.
       - alert: ZnodeRequestsDenied
         expr: increase(znode_requests_denied_total[2m]) > 0
         for: 5m
@@ -36,12 +37,12 @@ groups:
           summary: "The leader of {{ $labels.path }} changes all the time"
           description: Search the logs for "this client no longer leads", which has the reason.
 
-      # First case: a call waits, and the waits that end are too short to include it. Second case:
-      # calls with a time limit give up again and again. 2.5 s is a bucket of the histogram. Choose
-      # one between the usual waits of your service and its time limits.
+      # First case: a call has waited for over a minute. Second case: calls with a time limit give
+      # up again and again. 2.5 s is a bucket of the histogram. Choose one between the usual waits
+      # of your service and its time limits.
       - alert: ZnodeLockStuck
         expr: |
-          min_over_time(znode_lock_waiters[1m]) - rate(znode_lock_wait_seconds_sum[1m]) > 0.5
+          znode_lock_long_waiters > 0
           or
           increase(znode_lock_wait_seconds_count[1m])
             - ignoring (le) increase(znode_lock_wait_seconds_bucket{le="2.5"}[1m]) > 0.5

@@ -10,8 +10,7 @@ tests:
       - { series: 'znode_requests_denied_total{job="web"}', values: 0x20 3x60 }
       - { series: 'znode_leader{job="web", path="/a"}', values: 1x20 0x4 1x60 }
       - { series: 'znode_leader_terms_total{job="web", path="/a"}', values: 1x20 2+1x3 5x60 }
-      - { series: 'znode_lock_waiters{job="web"}', values: 9x80 }
-      - { series: 'znode_lock_wait_seconds_sum{job="web"}', values: 0+135x80 }
+      - { series: 'znode_lock_long_waiters{job="web"}', values: 0x20 1x4 0x60 }
       - { series: 'znode_lock_wait_seconds_count{job="web"}', values: 0+1500x80 }
       - { series: 'znode_lock_wait_seconds_bucket{job="web", le="2.5"}', values: 0+1500x80 }
       - { series: 'znode_queue_item_age_seconds_sum{job="web"}', values: 0+50x80 }
@@ -23,8 +22,9 @@ tests:
   - name: one call hangs while others get their locks
     interval: 15s
     input_series:
-      - { series: 'znode_lock_waiters{job="web"}', values: 1x40 }
-      - { series: 'znode_lock_wait_seconds_sum{job="web"}', values: 0+1x40 }
+      - { series: 'znode_lock_long_waiters{job="web"}', values: 0x3 1x40 }
+      - { series: 'znode_lock_wait_seconds_count{job="web"}', values: 0+1500x40 }
+      - { series: 'znode_lock_wait_seconds_bucket{job="web", le="2.5"}', values: 0+1500x40 }
     promql_expr_test:
       - expr: ALERTS
         eval_time: 6m

@@ -167,9 +167,9 @@ async fn each_incident_fires_its_alert_and_a_rolling_restart_fires_none() {
 
     // The holder of a lock hangs, and the leader waits for it without a limit.
     let held = Mutex::new(&client, "/web/locks/report").lock().await.unwrap();
+    // Until that wait is long, the workers get the old mails.
+    prometheus.expect(&["ZnodeQueueLate"], async || drop(old_mails.pop())).await;
     prometheus.expect(&["ZnodeLockStuck"], async || {}).await;
-    let return_mail = async || drop(old_mails.pop());
-    prometheus.expect(&["ZnodeLockStuck", "ZnodeQueueLate"], return_mail).await;
     log.expect(&["still waiting for a lock", r#"path="/web/locks/report""#, held.path()]).await;
     drop(held);
     prometheus.expect(&[], async || {}).await;

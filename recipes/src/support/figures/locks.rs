@@ -13,6 +13,9 @@ use crate::error::LostReason;
 use crate::support::runtime::Runtime;
 
 const WAITERS: Metric = Metric::gauge("znode_lock_waiters", "Calls that wait for a lock.");
+// Samples of `WAITERS` cannot tell one long wait from short ones that coincide with the scrapes.
+const LONG_WAITERS: Metric =
+    Metric::gauge("znode_lock_long_waiters", "Requests that have waited for over a minute.");
 const WAIT: Metric = Metric::histogram(
     "znode_lock_wait_seconds",
     "Waits for locks that have ended, with or without the lock.",
@@ -54,8 +57,13 @@ pub(crate) struct LockWait<'a> {
     _waiter: Counted,
 }
 
-/// The time at which a wait is logged, unless that has happened or never will.
-pub(crate) struct LongWait(Option<Instant>);
+/// Logs a wait once it is long, and counts it from then until this value is dropped.
+pub(crate) struct LongWait {
+    kind: LockKind,
+    /// When the wait becomes long, unless that has happened or never will.
+    at: Option<Instant>,
+    _waiter: Option<Counted>,
+}
 
 /// A held lock, for the report of its end.
 #[derive(Debug)]
@@ -83,8 +91,9 @@ pub(super) fn declare() {
             LOST.declare(&[("kind", kind.label()), ("reason", reason)]);
         }
         if kind.has_waiters() {
-            WAITERS.declare(&[("kind", kind.label())]);
-            WAIT.declare(&[("kind", kind.label())]);
+            for metric in [WAITERS, LONG_WAITERS, WAIT] {
+                metric.declare(&[("kind", kind.label())]);
+            }
         }
     }
 }
@@ -149,7 +158,7 @@ impl Drop for LockWait<'_> {
 
 impl LongWait {
     pub(crate) fn new(kind: LockKind, began: Instant) -> Self {
-        Self(kind.has_waiters().then(|| began + LONG_WAIT))
+        Self { kind, at: kind.has_waiters().then(|| began + LONG_WAIT), _waiter: None }
     }
 
     /// Awaits a part of the wait for the lock at `path`, during which the node `ahead` blocks it.
@@ -163,11 +172,12 @@ impl LongWait {
         ahead: &str,
         mut wait: Pin<&mut F>,
     ) -> F::Output {
-        if let Some(at) = self.0 {
+        if let Some(at) = self.at {
             if let Ok(output) = client.runtime().timeout_at(at, wait.as_mut()).await {
                 return output;
             }
-            self.0 = None;
+            self.at = None;
+            self._waiter = Some(LONG_WAITERS.count_one(&[("kind", self.kind.label())]));
             log_limited!(warn, client, "still waiting for a lock after a minute", path, ahead);
         }
         wait.await

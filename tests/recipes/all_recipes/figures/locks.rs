@@ -36,16 +36,18 @@ async fn long_wait_is_counted_and_logged_once_with_the_node_ahead() {
         let waiting = spawn(acquire(&client));
         pass(59).await;
         assert_eq!((value("waiters"), scene.metrics.sum("znode_lock_waiters")), (1, 1), "{kind}");
-        assert_eq!(scene.lines(""), [""; 0]);
+        assert_eq!((scene.lines("").len(), value("long_waiters")), (0, 0));
 
         pass(241).await;
+        assert_eq!(value("long_waiters"), 1, "{kind}");
         let [line] = &scene.lines("")[..] else { panic!("{kind}: {}", scene.log.text()) };
         assert!(line.starts_with("WARN") && line.contains("still waiting for a lock"), "{line}");
         assert!(line.contains(r#"path="/lock" ahead="/lock/"#), "{line}");
         drop(held);
         let _held = waiting.await.unwrap().unwrap();
-        let figures = ["waiters", "wait_seconds_count", "wait_seconds_sum"].map(value);
-        assert_eq!(figures, [0, 2, 300], "{kind}");
+        let figures =
+            ["waiters", "long_waiters", "wait_seconds_count", "wait_seconds_sum"].map(value);
+        assert_eq!(figures, [0, 0, 2, 300], "{kind}");
     }
 }
 
@@ -63,12 +65,13 @@ async fn no_waiter_is_left_after_cancelled_calls_and_lost_sessions() {
             assert_eq!(waiters(), 0, "{kind}, dropped at {awaits}");
         }
         let calls = [(); 7].map(|()| spawn(acquire(&client)));
-        pass(1).await;
+        pass(61).await;
         assert_eq!(waiters(), 7, "{kind}");
         expire(&client, &wire).await;
         for call in calls {
             assert!(call.await.unwrap().is_none());
         }
+        assert_eq!(scene.metrics.sum("znode_lock_long_waiters"), 0, "{kind}");
         assert_eq!((waiters(), scene.metrics.sum("znode_locks_lost_total")), (0, 0), "{kind}");
 
         expire(&holder, &holders_wire).await;
