@@ -122,7 +122,7 @@ impl Ensemble {
 
 impl Relayed {
     /// Waits until the client has left the frozen server, and lets that server continue. Returns
-    /// whether it has executed or refused a write.
+    /// whether it has executed a write, or has answered a transaction.
     async fn thaw(&self) -> bool {
         self.client.retry_idempotent(|| self.client.sync("/")).await.unwrap();
         !self.relay.thaw(Arc::clone(&self.servers)).await.is_empty()

@@ -133,7 +133,8 @@ async fn late_limit_does_not_overwrite_the_next_one() {
     run.relay.freeze_after(0);
     semaphore.set_permits(2).await.unwrap();
     semaphore.set_permits(3).await.unwrap();
-    assert!(run.thaw().await);
+    assert!(run.relay.has_frozen());
+    assert!(!run.thaw().await, "the server has executed the late write");
     run.observer.sync("/").await.unwrap();
     assert_eq!(run.observer.get_data("/a/limit").await.unwrap().0, [0, 0, 0, 3][..]);
 }
