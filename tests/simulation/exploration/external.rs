@@ -108,6 +108,61 @@ fn late_write_waits_for_a_slow_successor_and_is_drawn() {
     assert!(page.contains("client 0: store") && page.contains("client 1: store"));
 }
 
+/// The balance of an account, the highest token that has claimed it, and the booked deposits.
+type Account = Arc<StdMutex<(u32, Zxid, Vec<u32>)>>;
+
+/// Claims the account, and adds a deposit. Returns nothing if the write is refused.
+async fn deposit(
+    at: String,
+    world: World,
+    account: Account,
+    sum: u32,
+    is_fenced: bool,
+) -> Option<()> {
+    let client = Client::connect(&at).await.ok()?;
+    let guard = Mutex::new(&client, "/lock").lock().await.ok()?;
+    let (token, row) = (guard.token(), Arc::clone(&account));
+    let claim = move || {
+        let (balance, newest, _) = &mut *row.lock().unwrap();
+        *newest = token.max(*newest);
+        *balance
+    };
+    let read = world.external_write(&client, "claim", claim).await;
+    let write = move || {
+        let (balance, newest, booked) = &mut *account.lock().unwrap();
+        // Without the fence, only the successor's own write shuts a former holder out.
+        let is_allowed =
+            if is_fenced { token == *newest } else { token == *newest || booked.is_empty() };
+        is_allowed.then(|| {
+            *balance = read + sum;
+            booked.push(sum);
+        })
+    };
+    world.external_write(&client, "write", write).await
+}
+
+#[test]
+fn write_between_the_read_and_the_write_of_a_successor_is_found() {
+    let fault = "the network failed while the write `write` of client ";
+    finds_in(
+        [only_delays(), only_delays()],
+        "a deposit is lost",
+        fault,
+        async |world, is_fenced| {
+            let account = Account::default();
+            let start = |sum| {
+                world.program(|at| deposit(at, world.clone(), account.clone(), sum, is_fenced))
+            };
+            for rival in [1, 2].map(start) {
+                rival.await;
+            }
+            let (balance, _, booked) = &*account.lock().unwrap();
+            assert_eq!(*balance, booked.iter().sum::<u32>(), "a deposit is lost");
+            Ok(())
+        },
+    );
+}
+
 /// Takes a job and sends its mail, in a task that no crash ends. It deletes the job too early.
 async fn mail(at: String, world: World, sent: Arc<StdMutex<bool>>, is_fixed: bool) -> Option<()> {
     let client = Client::connect(&at).await.ok()?;

@@ -26,9 +26,10 @@ impl World {
     /// timeline. `effect` changes the fake. It is called when the write arrives, usually after
     /// 1 ms. A comparison of tokens belongs into it, since the real system makes it on arrival.
     ///
-    /// An [exploration](crate::explore) crashes the program before each such write. In another run,
+    /// An [exploration](crate::explore) crashes the program before each such write. In two more runs,
     /// it holds the write back until the program's sessions have expired and a successor has
-    /// written. The write gets no fault if `client` is the test's own, or has not connected yet.
+    /// written: once until the successor's first write, and once until its later ones. The write
+    /// gets no fault if `client` is the test's own, or has not connected yet.
     ///
     /// ```
     /// use std::sync::{Arc, Mutex};
@@ -71,7 +72,7 @@ impl World {
         let world = self.clone();
         let travel = async move {
             sleep(LATENCY).await;
-            let is_late = fate == Some(Fate::LateWrite);
+            let is_late = fate.is_some_and(Fate::is_delay);
             if let Some(explorer) = world.explorer().filter(|_| is_late) {
                 explorer.until_stage(Stage::Released).await;
             }

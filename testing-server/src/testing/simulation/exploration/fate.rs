@@ -24,14 +24,17 @@ pub(super) enum Fate {
     CrashAtWrite,
     /// The request arrives shortly before its client would give up the connection.
     LateRequest,
-    /// A write to another system arrives after its sender's sessions have expired.
+    /// A write to another system arrives after its sender's sessions have expired, and after the
+    /// writes of a successor.
     LateWrite,
+    /// Such a write arrives directly after the first write of a successor.
+    InterleavedWrite,
 }
 
 /// The name of the run without a fault.
 const NO_FAULT: &str = "no-fault";
 
-const NAMES: [(Fate, &str); 12] = [
+const NAMES: [(Fate, &str); 13] = [
     (Fate::LostRequest, "lost-request"),
     (Fate::LostReply, "lost-reply"),
     (Fate::LostEvent, "lost-event"),
@@ -44,6 +47,7 @@ const NAMES: [(Fate, &str); 12] = [
     (Fate::CrashAtWrite, "crash-at-write"),
     (Fate::LateRequest, "late-request"),
     (Fate::LateWrite, "late-write"),
+    (Fate::InterleavedWrite, "interleaved-write"),
 ];
 
 impl Fate {
@@ -65,13 +69,14 @@ impl Fate {
     ];
 
     /// The fates of a write to another system.
-    pub(super) const OF_WRITE: &[Self] = &[Self::CrashAtWrite, Self::LateWrite];
+    pub(super) const OF_WRITE: &[Self] =
+        &[Self::CrashAtWrite, Self::LateWrite, Self::InterleavedWrite];
 
     /// The fates of a second fault.
     const OF_RECOVERY: &[Self] = &[Self::LostRequest, Self::LostReply, Self::Crash];
 
     pub(super) fn is_delay(self) -> bool {
-        matches!(self, Self::LateRequest | Self::LateWrite)
+        matches!(self, Self::LateRequest | Self::LateWrite | Self::InterleavedWrite)
     }
 
     /// Returns whether the fault begins only when the server replies.

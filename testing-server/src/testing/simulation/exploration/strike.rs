@@ -70,7 +70,9 @@ pub(super) fn first_step(
             link.program.crash();
             format!("the program crashed just before {what}")
         }
-        Fate::LateRequest | Fate::LateWrite => format!("{what} was delayed, and has not arrived"),
+        Fate::LateRequest | Fate::LateWrite | Fate::InterleavedWrite => {
+            format!("{what} was delayed, and has not arrived")
+        }
     };
     describe(explorer, link, number, words);
 }
@@ -108,7 +110,7 @@ impl Explorer {
             Fate::PauseAtReply | Fate::PauseAfterReply => strike.pause(fate).await,
             Fate::Crash | Fate::CrashAtWrite => strike.crash().await,
             Fate::LateRequest => strike.delay_request().await,
-            Fate::LateWrite => strike.delay_write().await,
+            Fate::LateWrite | Fate::InterleavedWrite => strike.delay_write(fate).await,
         }
         if let Some((recording, mark)) = world.recording().zip(self.lock().begun[number].mark) {
             recording.end_mark(mark);
@@ -228,7 +230,7 @@ impl Strike<'_> {
     }
 
     /// The program gets its network back as after an expiry, so it can be its own successor.
-    async fn delay_write(&self) {
+    async fn delay_write(&self, fate: Fate) {
         let since = self.world.elapsed();
         let links: Vec<_> = self.program_links().collect();
         for link in &links {
@@ -247,7 +249,7 @@ impl Strike<'_> {
         };
         let arrival = async {
             let overtaken = self.explorer.until_stage(Stage::Overtaken);
-            if timeout(SUCCESSOR_WAIT_MAX, overtaken).await.is_ok() {
+            if timeout(SUCCESSOR_WAIT_MAX, overtaken).await.is_ok() && fate == Fate::LateWrite {
                 // The successor may have more to write. Its end releases the write sooner.
                 let _ = timeout(AFTER_EXPIRY, self.explorer.until_stage(Stage::Released)).await;
             }
