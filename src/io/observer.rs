@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::shared::Shared;
+use super::state_log::Purpose;
 use super::submissions::Responder;
 use crate::connect::connect_string::HostPort;
 use crate::proto::{ErrorCode, Xid};
@@ -103,7 +104,9 @@ impl Observer {
             stats.reconnects.add(u64::from(stats.connections.get() > 0));
             stats.connections.add(1);
         }
-        stats.expiries.add(u64::from(state == State::Expired));
+        // A client that closes an earlier session would count its expiry a second time.
+        let is_counted = self.shared.purpose != Purpose::Closing;
+        stats.expiries.add(u64::from(state == State::Expired && is_counted));
     }
 
     /// Counts and reports a request that was answered, or that will never be answered.

@@ -75,7 +75,8 @@ async fn follow_sessions(shared: &Shared, mut sessions: Sessions) -> RecipeError
             return error;
         }
         let interruption = shared.interrupt(&error);
-        if interruption.is_reported {
+        // A program that closes its supervisor expects this.
+        if interruption.is_reported && !session.client.is_closing() {
             tracing::warn!(
                 session_id = %session.client.session_id(),
                 path = shared.path,

@@ -11,7 +11,7 @@ use znode::Client;
 /// counts as held by the caller that acquired it, until its session ends.
 pub(crate) fn check(client: &Client, lock: &str) {
     #[cfg(debug_assertions)]
-    imp::check(&imp::key(client, lock));
+    imp::check(client, &imp::key(client, lock));
     #[cfg(not(debug_assertions))]
     let _ = (client, lock);
 }
@@ -60,6 +60,9 @@ mod imp {
     /// covered by the pairs that were recorded when it has requested the newer ones.
     const NEWEST_MAX: usize = 8;
 
+    /// The most locks of a session that get the warning of a second request.
+    const WARNED_MAX: usize = 100;
+
     static ORDERS: Mutex<LockOrders> = Mutex::new(LockOrders::new());
 
     tokio::task_local! {
@@ -82,6 +85,18 @@ mod imp {
                 _ => ("thread", thread::current().id()).hash(&mut hasher),
             }
             Self(hasher.finish())
+        }
+    }
+
+    /// The locks of a session that a holder has requested again. Under `buffered` or `join!`, correct
+    /// programs do that all the time, so each lock gets one warning.
+    #[derive(Default)]
+    struct Warned(Mutex<BTreeSet<String>>);
+
+    impl Warned {
+        fn is_first(&self, lock: &str) -> bool {
+            let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            locks.len() < WARNED_MAX && locks.insert(lock.into())
         }
     }
 
@@ -108,14 +123,14 @@ mod imp {
         INDEPENDENT.scope(NEXT.fetch_add(1, Ordering::Relaxed), work)
     }
 
-    pub(super) fn check(lock: &str) {
+    pub(super) fn check(client: &Client, lock: &str) {
         let caller = Caller::present();
         let mut orders = orders();
-        if orders.holds(caller, lock) {
+        if orders.holds(caller, lock) && client.session_local::<Warned>().is_first(lock) {
             tracing::warn!(
                 lock,
                 "possible deadlock: the caller holds this lock already and requests it again, \
-                 so it may wait for itself"
+                 so it may wait for itself, unless another future of its task has the guard"
             );
         }
         for held in orders.newest(caller) {

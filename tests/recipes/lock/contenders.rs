@@ -184,6 +184,8 @@ async fn taking_two_locks_in_opposite_orders_causes_a_warning() {
     take("/d", "/d").await.unwrap();
     // Another future of the same task may release the lock, so the deadlock is not certain.
     assert!(is_logged("possible deadlock: the caller holds this lock"));
+    take("/d", "/d").await.unwrap();
+    assert_eq!(capture.text().matches("the caller holds this lock").count(), 1);
 }
 
 /// A test function does not run in a tokio task, and neither does `main`.

@@ -197,14 +197,14 @@ impl Holding {
         if let Some(Term { client, path, epoch, began, .. }) = self.term.as_deref() {
             let duration = client.runtime().now().saturating_duration_since(*began);
             let message = "this client no longer leads";
-            log_limited!(info, client, message, path = &**path, %epoch, %reason, ?duration);
+            log_limited!(info, client, message, path, %epoch, %reason, ?duration);
         }
     }
 }
 
 impl Term {
     fn begin(client: &Client, path: &Arc<str>, epoch: Zxid) -> Self {
-        log_limited!(info, client, "this client leads", path = &**path, %epoch);
+        log_limited!(info, client, "this client leads", path, %epoch);
         let _leader = election_label(client, path).map(|path| {
             TERMS.add(&[("path", path)], 1);
             LEADER.count_one(&[("path", path)])

@@ -23,6 +23,8 @@ pub(crate) use self::locks::{Holding, LockKind, LockWait, LongWait};
 /// The most lines with one message that a session logs in a [`PERIOD`]. That is enough for the
 /// elections or caches of a service, and little for a leader that changes all the time.
 const LINES_MAX: u64 = 60;
+/// The most of these lines with one path, so that one election does not silence the others.
+const LINES_OF_PATH_MAX: u64 = 10;
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// Exists once a session has declared the series.
@@ -34,8 +36,10 @@ struct LogLimit(Mutex<BTreeMap<&'static str, Period>>);
 
 struct Period {
     began: Instant,
-    /// The number of lines, including the omitted ones.
-    lines: u64,
+    /// The number of logged lines with each path.
+    logged: BTreeMap<Box<str>, u64>,
+    /// The number of lines that were omitted since the last logged one.
+    omitted: u64,
 }
 
 /// Creates the series of all recipes at 0, once in each session.
@@ -56,31 +60,40 @@ impl Default for Declared {
 
 impl LogLimit {
     /// Calls `log` unless the line is omitted. It gets the number of lines omitted before, if any.
-    fn admit(&self, message: &'static str, now: Instant, log: impl FnOnce(Option<u64>)) {
+    fn admit(
+        &self,
+        message: &'static str,
+        path: &str,
+        now: Instant,
+        log: impl FnOnce(Option<u64>),
+    ) {
         let mut periods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let period = periods.entry(message).or_insert(Period { began: now, lines: 0 });
-        let mut omitted = 0;
-        if now.saturating_duration_since(period.began) >= PERIOD {
-            omitted = period.lines.saturating_sub(LINES_MAX);
-            *period = Period { began: now, lines: 0 };
+        let new = || Period { began: now, logged: BTreeMap::new(), omitted: 0 };
+        let Period { began, logged, omitted } = periods.entry(message).or_insert_with(new);
+        if now.saturating_duration_since(*began) >= PERIOD {
+            *began = now;
+            logged.clear();
         }
-        period.lines += 1;
-        let is_admitted = period.lines <= LINES_MAX;
+        if logged.get(path) == Some(&LINES_OF_PATH_MAX) || logged.values().sum::<u64>() == LINES_MAX
+        {
+            *omitted += 1;
+            return;
+        }
+        *logged.entry(path.into()).or_default() += 1;
+        let omitted = std::mem::take(omitted);
         drop(periods);
-        if is_admitted {
-            log((omitted > 0).then_some(omitted));
-        }
+        log((omitted > 0).then_some(omitted));
     }
 }
 
-/// Logs a line of a client at a limited rate: `log_limited!(info, client, "message", fields…)`.
+/// Logs a line of a client at a limited rate: `log_limited!(info, client, "message", path, fields…)`.
 macro_rules! log_limited {
-    ($level:ident, $client:expr, $message:expr, $($fields:tt)+) => {{
-        let (client, message): (&znode::Client, _) = ($client, $message);
+    ($level:ident, $client:expr, $message:expr, $path:expr $(, $($fields:tt)+)?) => {{
+        let (client, message, path): (&znode::Client, _, &str) = ($client, $message, $path);
         let limit = client.session_local::<$crate::support::figures::LogLimit>();
-        limit.admit(message, client.runtime().now(), |similar_lines_omitted| {
+        limit.admit(message, path, client.runtime().now(), |similar_lines_omitted| {
             let session_id = client.session_id();
-            tracing::$level!(%session_id, $($fields)+, similar_lines_omitted, "{message}");
+            tracing::$level!(%session_id, path, $($($fields)+,)? similar_lines_omitted, "{message}");
         });
     }};
 }

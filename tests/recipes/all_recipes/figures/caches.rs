@@ -60,3 +60,13 @@ async fn cache_is_stale_until_it_has_read_its_nodes_again_and_after_its_end() {
     drop(cache);
     assert_eq!(stale(), 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn closing_a_supervisor_beside_its_cache_is_no_warning() {
+    let scene = Scene::start().await;
+    let (supervisor, _) = scene.supervise().await;
+    let _cache = Cache::supervised_tree(&supervisor, "/settings").start().await.unwrap();
+    supervisor.close().await.unwrap();
+    pass(1).await;
+    assert_eq!(scene.lines("cannot update"), [""; 0]);
+}

@@ -72,6 +72,7 @@ async fn leaders_of_all_kinds_end_with_their_session_and_with_their_handle() {
     wire.admit();
     pass(60).await;
     assert_eq!(figures(), [4, 8]);
+    assert_eq!(scene.metrics.value("znode_expiries_total"), 1);
 
     drop(candidacy);
     running.iter().for_each(Task::abort);
@@ -87,10 +88,13 @@ async fn flapping_leader_is_counted_exactly_and_logged_at_a_limited_rate() {
         term(&client, "/leader").await;
     }
     assert_eq!(scene.metrics.value("znode_leader_terms_total{path=/leader}"), 100);
-    assert_eq!(scene.lines("this client leads").len(), 60);
+    assert_eq!(scene.lines("this client leads").len(), 10);
+    term(&client, "/quiet").await;
+    assert_eq!(scene.lines("/quiet").len(), 2);
+    assert_eq!(scene.lines("similar_lines_omitted=90").len(), 2);
     pass(60).await;
     term(&client, "/leader").await;
-    assert_eq!(scene.lines("similar_lines_omitted=40").len(), 2);
+    assert_eq!(scene.lines("this client leads").len(), 12);
 }
 
 #[tokio::test(start_paused = true)]
@@ -101,5 +105,6 @@ async fn only_a_hundred_elections_have_series() {
         term(&client, &format!("/leaders/{number}")).await;
     }
     assert_eq!(scene.metrics.names("znode_leader").len(), 200);
+    assert_eq!(scene.lines("this client leads").len(), 60);
     assert_eq!(scene.metrics.value("znode_leader_terms_total{path=/leaders/0}"), 2);
 }
