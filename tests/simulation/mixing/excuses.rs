@@ -19,9 +19,9 @@ pub(super) enum Excuse {
     /// `docs/recipes.md`: a witness proves that a change was made once, "so no other client may
     /// delete it".
     Witness,
-    /// `docs/queues.md`: "no other client may delete the claims of a running worker".
+    /// `docs/recipes.md`: "no other client may delete the claims of a running worker".
     Claim,
-    /// `docs/queues.md`: "Stop the workers before you delete a queue".
+    /// `docs/recipes.md`: "Stop the workers before you delete a queue".
     Item,
     /// `docs/queues.md`: "A client that removes items, by `remove` or as an operator, counts as
     /// another consumer."
