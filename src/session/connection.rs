@@ -278,6 +278,9 @@ impl<R> Session<R> {
     pub(super) fn ping(&mut self, now: Moment, out: &mut Outbox<R>) {
         if let Phase::Connected(connected) = &mut self.phase {
             connected.last_sent = now;
+            if self.pending.ends_with_close() {
+                return;
+            }
             connected.pings.push_back(now);
             self.pings += 1;
             put_request(out, Xid::PING, OpCode::Ping, &[]);

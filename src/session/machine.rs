@@ -384,6 +384,7 @@ impl<R> Session<R> {
         matches!(&self.phase, Phase::Connected(connected) if !connected.is_broken)
             && self.destination.is_none()
             && self.pending.has_room(&self.limits)
+            && !self.pending.ends_with_close()
     }
 
     /// Sends a request, and records that its answer is awaited.

@@ -62,6 +62,13 @@ impl<R> Pending<R> {
             || (self.queue.len() < limits.in_flight_max && self.bytes < limits.in_flight_bytes_max)
     }
 
+    /// Returns whether the request that closes the session was sent. Nothing may follow it: the
+    /// server closes its socket after the answer, so later bytes cause a reset, which discards the
+    /// answers that have not left the server yet.
+    pub(super) fn ends_with_close(&self) -> bool {
+        self.queue.back().is_some_and(|sent| sent.op == OpCode::CloseSession)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.queue.len()
     }

@@ -26,7 +26,9 @@ impl<R> Session<R> {
             }
             Phase::Connected(connected) => {
                 let awaits_ping = !connected.pings.is_empty();
-                while let Some(Queued { op, body, watch, reply }) = self.outgoing.pop() {
+                while !self.pending.ends_with_close()
+                    && let Some(Queued { op, body, watch, reply }) = self.outgoing.pop()
+                {
                     self.send(now, op, &body, watch, reply, out);
                 }
                 let awaits_replies = !is_detached && (awaits_ping || !self.pending.is_empty());

@@ -39,6 +39,25 @@ fn closing_the_session_waits_for_earlier_requests() {
     assert_eq!(pair.log(), ["a Ok", "close Ok", "disconnect", "state Closed"]);
 }
 
+#[test]
+fn no_removal_of_a_watch_and_no_ping_follows_the_close() {
+    for is_shut_down in [false, true] {
+        let mut pair = Pair::connected();
+        pair.watch(1, "/a", Want::Data, "r");
+        pair.answer(1, 1, ErrorCode::Ok);
+        pair.ask(OpCode::CloseSession, "close");
+        pair.step(Input::Unwatch(WatcherId(1), Some("removal")));
+        pair.wait(T / 2);
+        if is_shut_down {
+            pair.step(Input::Shutdown);
+        } else {
+            pair.answer(2, 2, ErrorCode::Ok);
+        }
+        assert_eq!(pair.requests(), [(1, OpCode::GetData), (2, OpCode::CloseSession)]);
+        assert!(pair.log().iter().any(|line| line.starts_with("removal failed unsent")));
+    }
+}
+
 /// The session exists until the servers let it expire.
 #[test]
 fn disconnected_client_cannot_close_its_session() {
