@@ -10,6 +10,7 @@ use std::mem;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
 use tracing::Span;
 use znode::Parents;
 
@@ -21,6 +22,9 @@ use crate::support::runtime::Runtime;
 const COMBINED_MAX: usize = 1_024;
 /// How long the other calls wait until the caller of an `update` is polled.
 const POLL_MAX: Duration = Duration::from_millis(20);
+/// The longest time between two polls for which a late caller gets more time when it is asked again.
+/// A caller that is polled less often counts as not polled.
+const POLL_GAP_MAX: Duration = Duration::from_millis(500);
 
 /// What a call makes of some data: the new data, `None` if the node stays as it is, or an error.
 pub(super) type Decision = Result<Option<Vec<u8>>, RecipeError>;
@@ -41,10 +45,13 @@ pub(super) enum Change {
     Borrowed(Option<Proposal>),
 }
 
-/// What the closure of a caller has decided on the data `before`, and how long it has run.
+/// What the closure of a caller has decided on the data `before`.
 pub(super) struct Proposal {
     pub(super) before: Option<Vec<u8>>,
     pub(super) decision: Decision,
+    /// The time from the question until the caller was polled.
+    pub(super) unpolled: Duration,
+    /// How long the closure has run.
     pub(super) took: Duration,
 }
 
@@ -71,6 +78,7 @@ pub(super) enum Answer {
     Ask {
         data: Option<Vec<u8>>,
         first: oneshot::Sender<Box<Call>>,
+        asked_at: Instant,
     },
 }
 
@@ -104,6 +112,13 @@ impl Change {
             Self::Borrowed(_) => None,
         }
     }
+
+    /// Returns how long the other calls wait for a proposal. That depends on the previous proposal,
+    /// because they would otherwise overtake a slow closure or a busy caller each time.
+    fn proposal_limit(&self) -> Duration {
+        let Self::Borrowed(Some(Proposal { unpolled, took, .. })) = *self else { return POLL_MAX };
+        POLL_MAX + 2 * if unpolled <= POLL_GAP_MAX { unpolled + took } else { took }
+    }
 }
 
 impl Call {
@@ -113,9 +128,9 @@ impl Call {
     }
 
     /// Asks the caller for a proposal, and returns the receiver of the call that has it.
-    fn ask(self, data: Option<&[u8]>) -> oneshot::Receiver<Box<Self>> {
+    fn ask(self, data: Option<&[u8]>, asked_at: Instant) -> oneshot::Receiver<Box<Self>> {
         let (first, proposed) = oneshot::channel();
-        self.answer(Answer::Ask { data: data.map(<[u8]>::to_vec), first });
+        self.answer(Answer::Ask { data: data.map(<[u8]>::to_vec), first, asked_at });
         proposed
     }
 }
@@ -198,12 +213,8 @@ impl Calls {
     /// Removes the first call, and returns it with a proposal for `data` if that comes in time.
     async fn ask_first(&mut self, data: Option<&[u8]>, runtime: &Runtime) -> Option<Box<Call>> {
         let first = self.waiting.pop_front()?;
-        // A slow closure would otherwise be overtaken each time.
-        let limit = match &first.change {
-            Change::Borrowed(Some(earlier)) => POLL_MAX + 2 * earlier.took,
-            _ => POLL_MAX,
-        };
-        let mut proposed = first.ask(data);
+        let limit = first.change.proposal_limit();
+        let mut proposed = first.ask(data, runtime.now());
         if let Ok(call) = runtime.timeout(limit, &mut proposed).await {
             self.skipped = 0;
             return call.ok();
@@ -214,7 +225,7 @@ impl Calls {
         for call in mem::take(&mut self.waiting) {
             if left > 0 && call.change.decide(data).is_none() {
                 left -= 1;
-                drop(call.ask(data));
+                drop(call.ask(data, runtime.now()));
             } else {
                 self.waiting.push_back(call);
             }

@@ -121,10 +121,11 @@ impl Cell {
             }
             match answer.await.map_err(|_| self.runtime_ended(Outcome::Unknown))? {
                 Answer::Done(result) => return result,
-                Answer::Ask { data, first } => {
+                Answer::Ask { data, first, asked_at } => {
                     let begun = runtime.now();
                     let decision = decide(data.as_deref());
-                    let proposal = Proposal { before: data, decision, took: runtime.now() - begun };
+                    let (unpolled, took) = (begun - asked_at, runtime.now() - begun);
+                    let proposal = Proposal { before: data, decision, unpolled, took };
                     change = Change::Borrowed(Some(proposal));
                     place = Some(first);
                 }

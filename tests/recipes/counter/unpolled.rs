@@ -120,6 +120,27 @@ async fn updates_that_are_seldom_polled_end() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn update_of_a_busy_task_ends_beside_steady_additions() {
+    let (_server, client) = start().await;
+    let counter = counter(&client);
+    for gap in [5, 30, 400].map(Duration::from_millis) {
+        let mut update = Box::pin(counter.update(|it| Some(it + 1)));
+        let mut polls = 0;
+        while is_pending(&mut update) {
+            polls += 1;
+            assert!(polls < 10, "overtaken each time, with {gap:?} between the polls");
+            let (next_poll, counter) = (Instant::now() + gap, counter.clone());
+            tokio::spawn(async move {
+                while Instant::now() < next_poll {
+                    counter.add(1).await.unwrap();
+                }
+            });
+            sleep(gap).await; // virtual: the clock is paused
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn unpolled_call_does_not_pass_its_old_ids_to_later_calls() {
     let (_server, client) = start().await;
     let [ours, theirs] = [(); 2].map(|()| UniqueIds::new(&client, "/ids"));
