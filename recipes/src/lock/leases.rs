@@ -112,7 +112,7 @@ impl Leases {
             let Self { queue: LockQueue { client, .. }, semaphore, parent, .. } = &*leases;
             let mut long_wait = LongWait::new(kind, client.runtime().now());
             let create = pin!(leases.create(count, wait));
-            long_wait.during(client, semaphore, parent.as_str(), create).await
+            long_wait.during(client, semaphore, || parent.as_str().into(), create).await
         };
         let Some(nodes) = in_task(client.runtime(), creating).await? else { return Ok(None) };
         if let Some(lease) = nodes.first().filter(|_| self.options.strict) {

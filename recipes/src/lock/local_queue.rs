@@ -23,6 +23,7 @@ use super::wait::Wait;
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
 use crate::node::queue_node::QueueNode;
+use crate::support::figures::{LockKind, LongWait};
 use crate::support::runtime::AbortOnDrop;
 
 /// The local queues of a session that have callers.
@@ -75,7 +76,7 @@ impl LockQueue {
     ) -> Result<Option<Guard>, LockError> {
         let runtime = self.client.runtime();
         let turn = |own| async move {
-            let exit = Ticket::new(self).wait(wait.limit(runtime)).await?;
+            let exit = self.wait_in_local_queue(wait).await?;
             match exit {
                 Exit::Granted(node) => Ok(Attempt::Granted(node)),
                 Exit::GaveUp => Ok(Attempt::GaveUp),
@@ -84,6 +85,13 @@ impl LockQueue {
             }
         };
         self.contend(wait, turn).await
+    }
+
+    async fn wait_in_local_queue(&self, wait: Wait) -> Result<Exit, LockError> {
+        let (ticket, runtime) = (Ticket::new(self), self.client.runtime());
+        let ahead = || ticket.queue.shared.change(|state| state.ahead.clone());
+        let exit = pin!(ticket.wait(wait.limit(runtime)));
+        LongWait::new(self.kind, runtime.now()).during(&self.client, &self.path, ahead, exit).await
     }
 }
 
@@ -102,7 +110,8 @@ impl LocalQueues {
             return open;
         }
         let shared = Shared::new();
-        let _task = client.runtime().spawn_owned(task::run(queue.clone(), shared.clone()));
+        let nodes = LockQueue { kind: LockKind::Inner, ..queue.clone() };
+        let _task = client.runtime().spawn_owned(task::run(nodes, shared.clone()));
         let new = Arc::new(LocalQueue { shared, _task, all: Arc::clone(&self), key });
         at_path.push((settings, Arc::downgrade(&new)));
         new
@@ -134,7 +143,7 @@ impl Ticket {
         Self { queue, number }
     }
 
-    async fn wait(self, limit: impl Future<Output = ()>) -> Result<Exit, LockError> {
+    async fn wait(&self, limit: impl Future<Output = ()>) -> Result<Exit, LockError> {
         let mut limit = pin!(limit.fuse());
         poll_fn(|cx| {
             let is_over = limit.is_terminated() || limit.poll_unpin(cx).is_ready();

@@ -72,8 +72,11 @@ impl LockQueue {
                     );
                     on_place(&place);
                     let event = pin!(self.wait_for(&place.ahead, &mut watch, limit));
-                    let waiting = long_wait.during(&self.client, &self.path, &place.ahead, event);
-                    waiting.await.map_err(failed)?;
+                    let ahead = || place.ahead.clone();
+                    long_wait
+                        .during(&self.client, &self.path, ahead, event)
+                        .await
+                        .map_err(failed)?;
                 }
             }
             children = node.siblings().await.map_err(failed)?;

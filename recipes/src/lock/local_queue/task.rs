@@ -12,6 +12,7 @@ use super::callers::Callers;
 use crate::error::LockError;
 use crate::lock::acquire::LockQueue;
 use crate::lock::patience::Patience;
+use crate::lock::place::Place;
 use crate::lock::wait::granted;
 use crate::node::queue_node::QueueNode;
 
@@ -27,6 +28,8 @@ pub(super) struct State {
     pub(super) callers: Callers<QueueNode, LockError>,
     /// Whether a list has shown if the lock was free when the first caller came.
     pub(super) is_answered: bool,
+    /// The path of the node behind which one of these nodes has last begun to wait, for the log.
+    pub(super) ahead: String,
     /// Wakes the task. `None` once the task has ended, as it does with its runtime.
     pub(super) task: Option<Waker>,
 }
@@ -60,7 +63,9 @@ pub(super) fn run(queue: LockQueue, shared: Shared) -> impl Future<Output = ()> 
 impl Shared {
     pub(super) fn new() -> Self {
         let task = Some(Waker::noop().clone());
-        Self(Arc::new(Mutex::new(State { callers: Callers::new(), is_answered: false, task })))
+        let state =
+            State { callers: Callers::new(), is_answered: false, ahead: String::new(), task };
+        Self(Arc::new(Mutex::new(state)))
     }
 
     /// Changes the state, and then wakes callers. Their wakers may run any code, so the mutex is
@@ -142,10 +147,13 @@ impl<'a> Nodes<'a> {
 
 /// Returns a node that has the lock. The oldest node also reports if it has to wait.
 async fn wait(queue: &LockQueue, shared: &Shared, is_oldest: bool) -> Result<QueueNode, LockError> {
-    let on_place = |_: &_| {
-        if is_oldest {
-            shared.change(State::answer);
-        }
+    let on_place = |place: &Place| {
+        shared.change(|state| {
+            state.ahead.clone_from(&place.ahead);
+            if is_oldest {
+                state.answer();
+            }
+        });
     };
     queue.repeat(|node| queue.turn(node, Patience::default(), on_place)).await.map(granted)
 }

@@ -45,7 +45,8 @@ pub(crate) enum LockKind {
     Semaphore,
     Partition,
     Election,
-    /// A lock that a recipe holds for a moment, such as the mutex of a semaphore. It has no figures.
+    /// Has no figures, because the call that it serves has them: the mutex of a semaphore, or the
+    /// nodes of a local queue.
     Inner,
 }
 
@@ -161,7 +162,8 @@ impl LongWait {
         Self { kind, at: kind.has_waiters().then(|| began + LONG_WAIT), _waiter: None }
     }
 
-    /// Awaits a part of the wait for the lock at `path`, during which the node `ahead` blocks it.
+    /// Awaits a part of the wait for the lock at `path`, during which another node blocks it. `ahead`
+    /// returns the path of that node.
     ///
     /// # Cancel safety
     /// As `wait`.
@@ -169,7 +171,7 @@ impl LongWait {
         &mut self,
         client: &Client,
         path: &str,
-        ahead: &str,
+        ahead: impl FnOnce() -> String,
         mut wait: Pin<&mut F>,
     ) -> F::Output {
         if let Some(at) = self.at {
@@ -178,6 +180,7 @@ impl LongWait {
             }
             self.at = None;
             self._waiter = Some(LONG_WAITERS.count_one(&[("kind", self.kind.label())]));
+            let ahead = ahead();
             log_limited!(warn, client, "still waiting for a lock after a minute", path, ahead);
         }
         wait.await

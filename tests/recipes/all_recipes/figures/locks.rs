@@ -52,6 +52,19 @@ async fn long_wait_is_counted_and_logged_once_with_the_node_ahead() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn each_long_wait_is_counted_while_the_lock_changes_hands() {
+    for (kind, acquire) in LOCKS {
+        let scene = Scene::start().await;
+        let (client, _) = scene.connect().await;
+        let hold = async |_guard| pass(8).await;
+        let _calls = [(); 20].map(|()| spawn(acquire(&client).then(hold)));
+        pass(61).await;
+        assert_eq!(scene.metrics.sum("znode_lock_long_waiters"), 12, "{kind}");
+        assert!(!scene.lines("still waiting for a lock").is_empty(), "{kind}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_waiter_is_left_after_cancelled_calls_and_lost_sessions() {
     for (kind, acquire) in LOCKS {
         let scene = Scene::start().await;
