@@ -40,21 +40,6 @@ struct Sweeper {
 }
 
 impl Leftover {
-    /// Warns that a server has refused the deletion with this error, and hands the node to the task.
-    pub fn sweep_after(self, error: &Error) {
-        if !self.client.state().is_terminal() {
-            tracing::warn!(
-                // Only the recipes call this method, and filters of the log name their package.
-                target: "znode_recipes::node",
-                session_id = %self.client.session_id(),
-                path = self.path,
-                %error,
-                "cannot delete this client's node; retrying, because other clients may wait for it"
-            );
-        }
-        self.sweep();
-    }
-
     /// Hands the node to the task of its session.
     pub fn sweep(self) {
         let client = self.client.clone();

@@ -17,6 +17,7 @@ use super::lost::LostReason;
 use super::options::LockOptions;
 use super::renewal::renew_until_deleted;
 use super::validity::Validity;
+use crate::node::sweep_refused;
 use crate::support::runtime::AbortOnDrop;
 
 /// The data that a client writes into the node of a lock's holder to ask for the release of the
@@ -150,7 +151,8 @@ impl SessionWatch {
         match client.delete_guaranteed(path).await {
             Err(error) if error.kind() != ErrorKind::NoNode && !error.is_session_over() => {
                 // The guard still has the reservation.
-                Leftover::refused(client, path, Reservation::default()).sweep_after(&error);
+                let node = Leftover::refused(client, path, Reservation::default());
+                sweep_refused(client, node, &error);
             }
             _ => {}
         }

@@ -17,3 +17,17 @@ pub(crate) mod witness;
 pub use layout::Layout;
 pub(crate) use layout::NameOptions;
 pub use mode::Mode;
+use znode::__private::Leftover;
+use znode::{Client, Error};
+
+use crate::support::figures::log_limited;
+
+/// Warns that a server has refused to delete a node, and repeats the deletion in the background.
+pub(crate) fn sweep_refused(client: &Client, node: Leftover, error: &Error) {
+    if !client.state().is_terminal() {
+        let message =
+            "cannot delete this client's node; retrying, because other clients may wait for it";
+        log_limited!(warn, client, message, node.path(), %error);
+    }
+    node.sweep();
+}

@@ -312,7 +312,7 @@ impl Node {
         };
         let removal = self.tombstone.as_ref().and_then(Tombstone::removal);
         let companion = removal.map(|op| Companion::new(move |_| ready(Some(op.clone()))));
-        node.with_companion(companion).sweep_after(error);
+        super::sweep_refused(client, node.with_companion(companion), error);
     }
 
     async fn remove(&mut self) -> Result<Removal, Error> {

@@ -7,6 +7,7 @@ use znode::__private::{Leftover, SendMark};
 use znode::{Client, Error, ErrorKind, Op, Reservation, Version};
 
 use crate::node::read_after_sync::find_own;
+use crate::node::sweep_refused;
 use crate::support::retry::Pauses;
 
 /// The prefix of a coordinator's node name. A GUID follows.
@@ -108,7 +109,7 @@ impl Drop for CoordinatorNode {
                 found => found.map(drop),
             };
             if let Some(error) = left.err().filter(|error| error.kind() != ErrorKind::NoNode) {
-                Leftover::refused(&client, &path, reservation).sweep_after(&error);
+                sweep_refused(&client, Leftover::refused(&client, &path, reservation), &error);
             }
         }));
     }

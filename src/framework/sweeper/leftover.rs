@@ -130,6 +130,11 @@ impl Leftover {
         Self { companion, ..self }
     }
 
+    /// Returns the path of the node, without a sequence number that is not known.
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
     pub(super) fn parent(&self) -> &str {
         path::parent(&self.path).unwrap_or("/")
     }

@@ -73,7 +73,8 @@ async fn refused_release_fails_and_is_completed_as_a_clean_one() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn refused_siblings_cost_one_attempt_in_each_round() {
+async fn refused_siblings_cost_one_attempt_in_each_round_and_do_not_flood_the_log() {
+    let (capture, _recording) = Capture::start();
     let server = TestingServer::start().await.unwrap();
     let client = server.connect().await.unwrap();
     let lock = znode_recipes::ReadWriteLock::new(&client, "/a/b");
@@ -85,6 +86,7 @@ async fn refused_siblings_cost_one_attempt_in_each_round() {
     sleep(12 * REFUSAL).await; // virtual: the clock is paused
     let attempts = server.zxid().await.0 - before.0;
     assert!((1..=24).contains(&attempts), "{attempts} attempts in a minute");
+    assert!((1..100).contains(&capture.text().matches("cannot delete").count()));
     allow_deletions(&client, true).await;
     lock.write_within(CLEANUP_MAX).await.unwrap().release().await.unwrap();
 }

@@ -8,6 +8,7 @@ use znode::{Client, Error, ErrorKind, Op, Outcome, Version};
 
 use super::{Companion, Found, OwnedNode, PathSharing, State, find_marked, is_of_node};
 use crate::node::read_after_sync::find_own;
+use crate::node::sweep_refused;
 use crate::support::runtime::task_result;
 
 impl OwnedNode {
@@ -106,7 +107,7 @@ impl OwnedNode {
             };
             match &deleted {
                 Ok(_) => node.sweep(),
-                Err(error) => node.sweep_after(error),
+                Err(error) => sweep_refused(&client, node, error),
             }
             deleted
         })

@@ -32,7 +32,7 @@ struct Declared;
 
 /// Limits the lines of a session, for each message.
 #[derive(Default)]
-struct LogLimit(Mutex<BTreeMap<&'static str, Period>>);
+pub(crate) struct LogLimit(Mutex<BTreeMap<&'static str, Period>>);
 
 struct Period {
     began: Instant,
@@ -60,7 +60,7 @@ impl Default for Declared {
 
 impl LogLimit {
     /// Calls `log` unless the line is omitted. It gets the number of lines omitted before, if any.
-    fn admit(
+    pub(crate) fn admit(
         &self,
         message: &'static str,
         path: &str,
@@ -97,4 +97,4 @@ macro_rules! log_limited {
         });
     }};
 }
-use log_limited;
+pub(crate) use log_limited;
