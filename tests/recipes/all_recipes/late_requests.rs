@@ -296,7 +296,9 @@ async fn late_write_before_the_release_does_no_harm() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Apache ZooKeeper; run `.ci/long late-requests`"]
 async fn late_writes_do_no_harm_on_apaches_servers() {
-    let apache = ApacheEnsemble::start(&["tickTime=1000", "forceSync=no"], "");
+    // The servers would delete an empty container with its data, at any point of a run.
+    let keep_containers = "-Dznode.container.checkIntervalMs=86400000";
+    let apache = ApacheEnsemble::start(&["tickTime=1000", "forceSync=no"], keep_containers);
     let ensemble = &Ensemble::new(&apache.addresses.join(","), TcpConnector, 12);
     let checks = [Addresses::AllServers, Addresses::Balancer].into_iter().flat_map(|addresses| {
         [Thaw::BeforeRelease, Thaw::AfterRelease].map(|it| check_catalogue(ensemble, addresses, it))
