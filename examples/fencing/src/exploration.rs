@@ -30,24 +30,27 @@ impl Database for TestDatabase {
 fn explore_two_deposits(is_fenced: bool) {
     znode_testing::explore(async |world| {
         let sqlite = Arc::new(Mutex::new(open()?));
-        let rivals = [10, 50].map(|sum| {
+        let sums = [10, 50];
+        let rivals = sums.map(|sum| {
             let (for_program, sqlite) = (world.clone(), Arc::clone(&sqlite));
             world.program(move |servers| async move {
                 let client = Client::connect(&servers).await?;
                 let db = TestDatabase { world: for_program, client, sqlite, is_fenced };
-                deposit(&db.client, &db, sum).await.map(|()| sum)
+                deposit(&db.client, &db, sum).await
             })
         });
-        let mut confirmed = 100;
-        for rival in rivals {
+        let mut possible = vec![100];
+        for (rival, sum) in rivals.into_iter().zip(sums) {
+            let deposited: Vec<i64> = possible.iter().map(|balance| balance + sum).collect();
             match rival.await {
-                Some(Ok(sum)) => confirmed += sum,
-                failed => assert!(world.has_fault(), "{failed:?}"),
+                Some(Ok(())) => possible = deposited,
+                _ if world.has_fault() => possible.extend(deposited),
+                failed => panic!("{failed:?}"),
             }
         }
         world.after_faults().await;
         let balance = query(&sqlite.lock().unwrap(), "SELECT balance FROM account", &[]);
-        assert!(balance.unwrap() >= Some(confirmed), "a deposit is lost");
+        assert!(possible.contains(&balance.unwrap().unwrap()), "a deposit is lost");
         Ok(())
     });
 }
