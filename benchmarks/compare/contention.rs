@@ -33,6 +33,10 @@ pub(crate) enum Measure {
 }
 
 impl Contest {
+    pub(crate) const HOT_COUNTER: Self = Self { prize: Prize::Counter, tasks: TASKS[1] };
+    pub(crate) const HOT_LOCK: Self =
+        Self { prize: Prize::Lock { is_timed: false, is_local: false }, tasks: TASKS[1] };
+
     /// Returns the workloads of all rows.
     pub(crate) fn workloads() -> Vec<Workload> {
         let locks = [(false, false), (false, true), (true, false), (true, true)]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use znode_benchmarks::Error;
 
 use crate::Options;
+use crate::contention::{Contest, Measure};
 use crate::plan::{DELAYS, Fault, Holders, Program, Row, Section, Setup, Workload};
 use crate::range::{Range, short};
 use crate::run::{Results, WARM_UP_ROUNDS};
@@ -95,8 +96,11 @@ pub(crate) fn readme(old: &str, results: &Results) -> Result<String, Error> {
         Row { workload: Workload::FreeLock, delay: Some(DELAYS[1]) },
         Row { workload: Workload::HandOver, delay: Some(DELAYS[1]) },
         Row { workload: Workload::Counter, delay: Some(DELAYS[1]) },
+        Row::direct(Workload::Contention(Contest::HOT_LOCK, Measure::Rate)),
+        Row::direct(Workload::Contention(Contest::HOT_COUNTER, Measure::Rate)),
         Row::direct(Workload::Reads { tasks: 64 }),
         Row::direct(Workload::Start),
+        Row::direct(Workload::WritePause { fault: Fault::FrozenFollower, setup: Setup::Service }),
         Row::direct(Workload::LocksKept { fault, setup: Setup::Default, holders }),
         Row::direct(Workload::LocksKept { fault, setup: Setup::Service, holders }),
     ] {
