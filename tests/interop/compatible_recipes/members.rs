@@ -91,7 +91,7 @@ async fn look_if_any(client: &Client, path: &str) -> Option<(String, bool)> {
 #[ignore = "needs Curator"]
 async fn our_client_and_curator_can_maintain_the_same_ttl_node() {
     let mut fixture = Fixture::open().await;
-    let ttl = Duration::from_millis(100);
+    let ttl = Duration::from_secs(1);
     let keep = format!("keep {} theirs", ttl.as_millis());
     while let Some(path) = fixture.next_path() {
         let client = fixture.connect().await;
