@@ -283,6 +283,7 @@ pub mod __private {
     pub use crate::framework::witness::proof::{Finding, Proof, ProofStep, Proved, write};
     pub use crate::io::metric::{Counted, Labels, Metric, PATHS_MAX, path_label};
     pub use crate::ops::{check_transaction, op_len};
+    pub use crate::types::backoff::Backoff;
 
     /// Returns the access control list that `client` gives to new nodes.
     pub fn default_acl(client: &crate::Client) -> &[crate::Acl] {

@@ -14,6 +14,7 @@ const PURE: &[&str] = &[
     "src/error/refusals.rs",
     "src/framework/transact/attempt.rs",
     "src/framework/witness/proof.rs",
+    "src/types/backoff.rs",
     "src/types/random.rs",
     "src/sasl/",
     "src/session/",

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::{Error, ErrorKind, Outcome};
-use crate::framework::retry::jittered;
+use crate::types::backoff::Backoff;
 
 /// How often a request may break a connection that has just answered a read, before the request
 /// counts as the cause. A server closes the connection after a request that is longer than its
@@ -97,8 +97,8 @@ impl ErrorClass {
         }
     }
 
-    /// Returns the first and the longest pause between two attempts.
-    fn pauses(self, work: Work) -> (Duration, Duration) {
+    /// Returns the backoff between two attempts.
+    fn backoff(self, work: Work) -> Backoff {
         let (first_ms, longest_s) = match (work, self) {
             (Work::Request, Self::Busy | Self::Transient) => (10, 1),
             (Work::Request, Self::Lasting) => (100, 60),
@@ -108,7 +108,7 @@ impl ErrorClass {
             (Work::Recipe, Self::Transient | Self::Lasting) => (500, 60),
             (Work::Recipe, Self::Disruptive) => (10_000, 60),
         };
-        (Duration::from_millis(first_ms), Duration::from_secs(longest_s))
+        Backoff::new(Duration::from_millis(first_ms), Duration::from_secs(longest_s))
     }
 }
 
@@ -143,11 +143,10 @@ impl<K: PartialEq> Refusals<K> {
     /// even if other errors come in between. The number `random` shortens the pause by up to one
     /// half, so that many clients do not try again at the same time.
     pub fn next_pause(&mut self, random: u64) -> Duration {
-        let (first, longest) = self.class.pauses(self.work);
         let count = &mut self.pauses[self.class as usize];
-        let pause = first.saturating_mul(1 << (*count).min(16)).min(longest);
+        let pause = self.class.backoff(self.work).jittered(*count, random);
         *count = count.saturating_add(1);
-        jittered(pause, random)
+        pause
     }
 }
 

@@ -10,6 +10,7 @@ use backoff::exponential::ExponentialBackoff;
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Outcome};
+use crate::types::backoff::jittered;
 
 /// A policy for retries: the number of attempts of an operation, and the pauses between them.
 ///
@@ -258,13 +259,6 @@ impl Error {
     }
 }
 
-/// Returns a duration from half of `pause` to all of it, which the number `random` selects.
-pub(crate) fn jittered(pause: Duration, random: u64) -> Duration {
-    let half = pause / 2;
-    let nanos = u64::try_from(half.as_nanos()).unwrap_or(u64::MAX);
-    half + Duration::from_nanos(random.checked_rem(nanos).unwrap_or(0))
-}
-
 #[expect(clippy::disallowed_methods, reason = "this is a part of the shell")]
 fn callers_time() -> Instant {
     tokio::time::Instant::now().into_std()
@@ -277,20 +271,5 @@ struct ClockReading(Instant);
 impl Clock for ClockReading {
     fn now(&self) -> Instant {
         self.0
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn jitter_removes_at_most_half_of_a_pause() {
-        let pause = Duration::from_millis(100);
-        for random in [0, 1, u64::MAX, 0x1234_5678_9abc_def0] {
-            let jittered = jittered(pause, random);
-            assert!(jittered >= pause / 2 && jittered <= pause, "{jittered:?}");
-        }
-        assert_eq!(jittered(Duration::ZERO, 7), Duration::ZERO);
     }
 }

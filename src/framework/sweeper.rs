@@ -16,14 +16,12 @@ use futures::{StreamExt, stream};
 
 pub use self::leftover::{Companion, Leftover};
 pub use self::owners::Ownership;
-use super::retry::jittered;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
+use crate::types::backoff::Backoff;
 
-/// The pause before the first round. It doubles after each round.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-/// The longest pause between two rounds. A node without an owner blocks other clients for this long.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// The delay before each round. A node without an owner blocks other clients for this long.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
 /// The number of parents, and of nodes below each of them, for which requests are under way at once.
 const AT_ONCE: usize = 16;
 
@@ -76,10 +74,10 @@ impl Sweeper {
     }
 
     async fn make_rounds(&mut self) {
-        let mut pause = PAUSE_MIN;
+        let mut rounds: u32 = 0;
         while self.take_inbox() {
-            self.client.runtime().sleep(jittered(pause, self.client.random())).await;
-            pause = (2 * pause).min(PAUSE_MAX);
+            self.client.runtime().sleep(BACKOFF.jittered(rounds, self.client.random())).await;
+            rounds = rounds.saturating_add(1);
             self.take_inbox();
             let client = &self.client;
             // A server that lags behind would not show a node that was created.

@@ -2,6 +2,7 @@
 //! valid from then on.
 
 pub(crate) mod acl;
+pub(crate) mod backoff;
 pub(crate) mod chroot;
 pub(crate) mod create_mode;
 pub(crate) mod event;

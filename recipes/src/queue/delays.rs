@@ -13,6 +13,7 @@
 
 use std::time::Duration;
 
+use znode::__private::Backoff;
 use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Version, Zxid};
 
 use super::backlog::Delay;
@@ -23,10 +24,8 @@ use crate::support::runtime::wall_clock_ms;
 /// The longest delay of an item. Clocks cannot represent a time that is much further away.
 const DELAY_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 
-/// The delay of an item whose first delivery has failed. It doubles with each further delivery.
-const AFTER_FAILURE_MIN: Duration = Duration::from_millis(100);
-/// The longest delay of an item whose deliveries have failed.
-const AFTER_FAILURE_MAX: Duration = Duration::from_secs(60);
+/// The delay of an item after each failed delivery.
+const AFTER_FAILURE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
 
 /// The name of a child node that is created below a delay, written and deleted at once.
 const CLOCK: &str = "clock";
@@ -35,10 +34,7 @@ const CLOCK: &str = "clock";
 /// the delay depends on the random number `drawn`, so that items that have failed together do not
 /// return together.
 pub(super) fn after_failure(attempts: u32, drawn: u64) -> Duration {
-    let doublings = attempts.saturating_sub(1).min(16);
-    let half = AFTER_FAILURE_MAX.min(AFTER_FAILURE_MIN * (1 << doublings)) / 2;
-    let share = u32::try_from(drawn % 1_000).unwrap_or(0);
-    half + half * share / 1_000
+    AFTER_FAILURE.jittered(attempts.saturating_sub(1), drawn)
 }
 
 /// Returns what a consumer remembers of a delay that it has just set.

@@ -6,15 +6,12 @@ use std::time::Duration;
 
 use super::provider::{Attempt, HostProvider};
 use crate::connect::connect_string::HostPort;
+use crate::types::backoff::Backoff;
 use crate::types::random::Random;
 
-/// The pause after the first round through all servers without success. It doubles after each
-/// further round.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-
-/// The longest pause between two rounds through all servers. With it, clients find a restarted
-/// server within about a second, and do not overload an ensemble that is starting.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The delay after each round through all servers without success. With its maximum, clients find a
+/// restarted server within about a second, and do not overload an ensemble that is starting.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// The default [`HostProvider`]. It shuffles the list of servers once, and then tries the servers
 /// in this order again and again. So the clients of an ensemble are spread evenly over its servers.
@@ -156,16 +153,10 @@ impl Probability {
     }
 }
 
-/// Returns the pause before a round through all servers: none before the first round, and then a
-/// pause that doubles each time. The upper half of it is random, so that clients that have lost the
-/// same server do not all reconnect at the same time.
+/// Returns the delay before a round through all servers. The first round has none.
 pub(super) fn pause(lap: usize, random: &mut Random) -> Duration {
-    let Some(doublings) = lap.checked_sub(1) else { return Duration::ZERO };
-    let doublings = u32::try_from(doublings.min(16)).expect("at most 16");
-    let longest = PAUSE_MIN.saturating_mul(1 << doublings).min(PAUSE_MAX);
-    let half = longest / 2;
-    let micros = u64::try_from(half.as_micros()).expect("at most a second");
-    half + Duration::from_micros(random.below(micros))
+    let Some(earlier) = lap.checked_sub(1) else { return Duration::ZERO };
+    BACKOFF.jittered(u32::try_from(earlier).unwrap_or(u32::MAX), random.next_u64())
 }
 
 #[cfg(test)]
@@ -195,9 +186,9 @@ mod tests {
         let mut pauses: Vec<_> = (0..40).map(|_| ring.next().pause).collect();
         pauses.retain(|pause| !pause.is_zero());
         assert_eq!(pauses.len(), 19);
-        assert!(pauses[0] >= PAUSE_MIN / 2 && pauses[0] <= PAUSE_MIN);
-        assert!(*pauses.last().unwrap() >= PAUSE_MAX / 2);
-        assert!(pauses.iter().all(|pause| *pause <= PAUSE_MAX));
+        assert!((10..=20).contains(&pauses[0].as_millis()));
+        assert!(*pauses.last().unwrap() >= Duration::from_millis(500));
+        assert!(pauses.iter().all(|pause| *pause <= Duration::from_secs(1)));
         ring.confirmed(&HostPort::new("h", 1));
         assert_eq!(ring.next().pause, Duration::ZERO);
     }
