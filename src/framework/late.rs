@@ -39,7 +39,8 @@ impl SendMark {
     }
 
     /// Returns whether a write that was sent after this mark, and has lost its reply, may be
-    /// executed late. That is so if the client has given up a silent connection or handshake since.
+    /// executed late. That is so if the client has given up a silent connection since, or if a
+    /// handshake has had no reply for some time, whichever side has closed it.
     /// Call this after a server has answered again.
     pub fn may_be_late(self, client: &Client) -> bool {
         Self::new(client).silent_at > self.silent_at

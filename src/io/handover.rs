@@ -4,12 +4,19 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::{Mutex, MutexGuard};
 
-use crate::session::Session;
+use tokio::sync::Notify;
+
+use crate::session::{History, Session};
 use crate::types::secret::Secret;
 
-/// The identities of a session, and what the servers have said about its end.
+/// The identities of a session, and what it has learned about the servers and about its end.
 #[derive(Debug, Default)]
-pub(crate) struct Handover(Mutex<Facts>);
+pub(crate) struct Handover {
+    facts: Mutex<Facts>,
+    /// Notified when the application replaces an identity or the list of servers. That ends the
+    /// backoff of a supervisor.
+    pub(crate) replaced: Notify,
+}
 
 /// An identity that has replaced all others of its scheme.
 #[derive(Debug)]
@@ -25,6 +32,7 @@ struct Facts {
     refused: Option<(String, Secret)>,
     replacements: BTreeMap<String, Replacement>,
     is_end_confirmed: bool,
+    history: History,
 }
 
 impl Handover {
@@ -51,6 +59,7 @@ impl Handover {
         self.facts()
             .replacements
             .insert(scheme.to_owned(), Replacement { auth, added: Vec::new() });
+        self.replaced.notify_waiters();
     }
 
     /// Records that the program has added an identity, which an earlier replacement must not
@@ -68,6 +77,15 @@ impl Handover {
         mem::take(&mut self.facts().replacements)
     }
 
+    /// Returns what the session knew about the servers when its state last changed.
+    pub(crate) fn history(&self) -> History {
+        self.facts().history.clone()
+    }
+
+    pub(super) fn set_history(&self, history: History) {
+        self.facts().history = history;
+    }
+
     /// Records the facts of a session that has ended.
     pub(super) fn record<R>(&self, session: &Session<R>) {
         let mut facts = self.facts();
@@ -77,6 +95,6 @@ impl Handover {
     }
 
     fn facts(&self) -> MutexGuard<'_, Facts> {
-        self.0.lock().expect("nothing panics while it holds this lock")
+        self.facts.lock().expect("nothing panics while it holds this lock")
     }
 }

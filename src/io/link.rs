@@ -3,21 +3,28 @@
 
 use std::future::Future;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker, ready};
 
 use bytes::Bytes;
 use tokio::io::AsyncReadExt;
+use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 
 use super::framing::FrameReader;
-use super::transport::{Connecting, Transport};
+use super::transport::{Connecting, Connector, Transport};
+use crate::connect::connect_string::HostPort;
 use crate::proto::{SessionId, Xid};
 
 /// The client's connection to a server.
 pub(super) enum Link {
     Down,
-    Connecting(Connecting),
+    Connecting {
+        connecting: Connecting,
+        /// Signalled before a TLS handshake. `None` once that was reported, or cannot happen.
+        accepted: Option<oneshot::Receiver<()>>,
+    },
     Up(Up),
 }
 
@@ -37,6 +44,8 @@ pub(super) struct Up {
 /// What has happened on a connection.
 #[derive(Debug)]
 pub(super) enum LinkEvent {
+    /// A server has accepted the connection, and the TLS handshake has begun.
+    Accepted,
     /// The connection is established.
     Connected,
     /// Bytes have arrived. [`Link::next_frame`] returns the frames in them.
@@ -46,6 +55,17 @@ pub(super) enum LinkEvent {
 }
 
 impl Link {
+    /// Starts to connect to a host at one of its addresses.
+    pub(super) fn connect(
+        connector: &dyn Connector,
+        host: &HostPort,
+        addresses: Vec<SocketAddr>,
+    ) -> Self {
+        let (signal, accepted) = oneshot::channel();
+        let connecting = connector.connect_signalling(host, addresses, signal);
+        Self::Connecting { connecting, accepted: Some(accepted) }
+    }
+
     /// Queues bytes for the server. They are written whenever the link is polled.
     pub(super) fn send(&mut self, bytes: &[u8]) {
         if let Self::Up(up) = self {
@@ -87,7 +107,7 @@ impl Link {
     pub(super) fn arriving(&self) -> Option<Xid> {
         match self {
             Self::Up(up) => up.frames.arriving(),
-            Self::Down | Self::Connecting(_) => None,
+            Self::Down | Self::Connecting { .. } => None,
         }
     }
 
@@ -134,14 +154,21 @@ impl Link {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<LinkEvent> {
         match self {
             Self::Down => Poll::Pending,
-            Self::Connecting(connecting) => match ready!(connecting.as_mut().poll(cx)) {
-                Ok(transport) => {
+            Self::Connecting { connecting, accepted } => match connecting.as_mut().poll(cx) {
+                Poll::Ready(Ok(transport)) => {
                     *self = Self::Up(Up::new(transport));
                     Poll::Ready(LinkEvent::Connected)
                 }
-                Err(error) => {
+                Poll::Ready(Err(error)) => {
                     *self = Self::Down;
                     Poll::Ready(LinkEvent::Broken(error))
+                }
+                Poll::Pending => {
+                    let Some(receiver) = accepted else { return Poll::Pending };
+                    let signal = ready!(Pin::new(receiver).poll(cx));
+                    *accepted = None;
+                    // A connector without a TLS handshake drops the sender.
+                    if signal.is_ok() { Poll::Ready(LinkEvent::Accepted) } else { Poll::Pending }
                 }
             },
             Self::Up(up) => match ready!(up.poll(cx)) {

@@ -17,8 +17,9 @@ use crate::session::Probed;
 /// addresses before that does not count.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long a question waits for its answer, before the server can be asked again.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a liveness probe waits for its reply, before the server can be probed again. An
+/// overloaded server works on each probe, also after the client has dropped it.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum number of bytes that a probe reads of the server's answer. The relevant part is in
 /// the first 400 bytes.

@@ -28,7 +28,7 @@ use super::submissions::{Batch, Submission};
 use super::watchers::Watchers;
 use crate::connect::connect_string::HostPort;
 use crate::session::{
-    Cause, Config, Ending, Established, Failure, Input, Outbox, SaslResult, Session,
+    Cause, Config, Ending, Established, Failure, Input, Outbox, Pacer, SaslResult, Session,
 };
 use crate::tap::FrameDecoder;
 use crate::types::moment::Moment;
@@ -91,12 +91,13 @@ pub(crate) struct SendTask {
 impl SendTask {
     pub(crate) fn new(
         config: Config,
+        pacer: Pacer,
         shared: Arc<Shared>,
         tap: Option<FrameDecoder>,
         reconnect_jitter: ReconnectJitter,
     ) -> Self {
         let clock = shared.clock;
-        let mut session = Session::new(clock.now(), config);
+        let mut session = Session::with_pacer(clock.now(), config, pacer);
         if shared.fail_fast {
             session.fail_fast();
         }

@@ -48,7 +48,7 @@ const ATTEMPTS_MAX: usize = 16;
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) submissions: Submissions,
-    connector: Arc<dyn Connector>,
+    pub(super) connector: Arc<dyn Connector>,
     scheme: Scheme,
     facts: Mutex<Facts>,
     /// The clock that measures the session's [`Moment`]s.
@@ -61,7 +61,7 @@ pub(crate) struct Shared {
     /// Has a receiver in each [`SessionHold`].
     holds: watch::Sender<()>,
     last_zxid: AtomicI64,
-    /// When the session last gave up a connection or a handshake because the server was silent, in
+    /// When a connection or a handshake has last ended while its server was silent, in
     /// nanoseconds of that clock.
     pub(crate) silent_at: AtomicU64,
     next_watcher: AtomicU64,
@@ -216,8 +216,14 @@ impl Shared {
         // The lock is held until the list is also queued for the session. Otherwise, two concurrent
         // calls could leave different lists here and there.
         let mut facts = self.facts();
+        let has_changed = facts.hosts.as_ref() != Some(&names);
         facts.hosts = Some(names);
         self.submissions.update_hosts(hosts);
+        drop(facts);
+
+        if has_changed {
+            self.handover.replaced.notify_waiters();
+        }
     }
 
     /// Returns the newest list of servers, before any lookup, or `None` if the list of the connect

@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::oneshot;
 
 use crate::connect::connect_string::{HostPort, Scheme};
 
@@ -50,7 +51,11 @@ pub type Resolving = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + 
 /// [`connect_to`](Self::connect_to). By default, `resolve` returns no addresses, and `connect_to`
 /// calls [`connect`](Self::connect). So a simple connector implements only `connect`. If an attempt
 /// takes too long, the client drops the returned future. So an implementation needs no timeout of
-/// its own.
+/// its own. It has 4 seconds at most to reach a server, or a third of the
+/// [connect timeout](crate::ConnectOptions::connect_timeout) if that is longer.
+///
+/// A connector for `tls://` servers should be a `TlsConnector` over a plain connector. Otherwise
+/// the client cannot tell a dead network from a slow TLS handshake, and backs off in both cases.
 ///
 /// ```
 /// use znode::{ConnectOptions, Connecting, Connector, HostPort, TcpConnector};
@@ -148,6 +153,24 @@ pub trait Connector: Send + Sync + fmt::Debug + 'static {
     fn supports(&self, scheme: Scheme) -> bool {
         scheme == Scheme::Tcp
     }
+
+    /// Does what [`connect_to`](Self::connect_to) does, and signals `accepted` before a TLS
+    /// handshake. So the client can tell a dead network from an overloaded server. This method is no
+    /// part of the interface.
+    ///
+    /// The default cannot see the handshake, so all of its time counts as a wait for the server.
+    #[doc(hidden)]
+    fn connect_signalling(
+        &self,
+        host: &HostPort,
+        addresses: Vec<SocketAddr>,
+        accepted: oneshot::Sender<()>,
+    ) -> Connecting {
+        if host.scheme() == Scheme::Tls {
+            let _ = accepted.send(());
+        }
+        self.connect_to(host, addresses)
+    }
 }
 
 impl<C: Connector + ?Sized> Connector for Arc<C> {
@@ -165,5 +188,14 @@ impl<C: Connector + ?Sized> Connector for Arc<C> {
 
     fn supports(&self, scheme: Scheme) -> bool {
         (**self).supports(scheme)
+    }
+
+    fn connect_signalling(
+        &self,
+        host: &HostPort,
+        addresses: Vec<SocketAddr>,
+        accepted: oneshot::Sender<()>,
+    ) -> Connecting {
+        (**self).connect_signalling(host, addresses, accepted)
     }
 }

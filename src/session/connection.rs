@@ -16,22 +16,19 @@ use crate::types::state::State;
 /// The number of requests for which each queue of an idle session may keep memory.
 const IDLE_CAPACITY: usize = 64;
 
-/// How many connections in a row may be futile before the client connects less often. Until then,
-/// the reason may be a single server.
-const FUTILE_MAX: u32 = 2;
-
-/// The shortest time from the beginning of a futile connection to the next attempt to connect. It
-/// doubles with each further futile connection.
-const FUTILE_INTERVAL_MIN: Duration = Duration::from_millis(20);
-
-/// The upper limit of that time.
-const FUTILE_INTERVAL_MAX: Duration = Duration::from_secs(1);
-
 impl<R> Session<R> {
+    /// Handles a connection that a server has accepted, but whose TLS handshake is not complete.
+    pub(crate) fn accepted(&mut self, now: Moment) {
+        if let Phase::Connecting(connecting) = &mut self.phase {
+            connecting.deadline = self.pacer.accepted(now);
+        }
+    }
+
     pub(super) fn connected(&mut self, now: Moment, out: &mut Outbox<R>) {
-        let Phase::Connecting(Connecting { deadline, .. }) = self.phase else {
+        if !matches!(self.phase, Phase::Connecting(_)) {
             return;
-        };
+        }
+        let deadline = self.pacer.accepted(now);
         self.phase = Phase::Handshaking(Handshaking { deadline, sent_at: now });
         self.ruled_out.remove(&self.host);
         let seen = self.last_zxid.max(self.reported_zxid);
@@ -43,6 +40,10 @@ impl<R> Session<R> {
         match self.phase {
             Phase::Waiting(_) | Phase::Resolving(_) | Phase::Preparing | Phase::Over(_) => {}
             Phase::Connecting(_) | Phase::Handshaking(_) | Phase::Authenticating(_) => {
+                // A load balancer may give up a frozen server before the client does.
+                if self.pacer.is_slow(now) {
+                    self.note_timeout(now);
+                }
                 self.try_next(now, out);
             }
             Phase::Connected(_) => {
@@ -56,7 +57,7 @@ impl<R> Session<R> {
     /// must not take effect if an earlier one may not have.
     pub(super) fn lose_connection(&mut self, now: Moment, out: &mut Outbox<R>) {
         let cause = self.cause_of_first_failure();
-        self.futile_connections = self.futile_connections.saturating_add(1);
+        self.pacer.connection_lost();
         self.cut_off(now);
         self.persistent_support = self.persistent_support.outlived();
         self.auth.connection_lost();
@@ -109,6 +110,7 @@ impl<R> Session<R> {
     /// Chooses the next server and waits for the pause before it. If the session was to be closed,
     /// or no server can be used, ends the session instead.
     pub(super) fn try_next(&mut self, now: Moment, out: &mut Outbox<R>) {
+        self.pacer.disconnected(now);
         if self.leaving == Some(Leaving::Close) {
             return self.end(Ending::LeftToExpire, out);
         }
@@ -116,28 +118,13 @@ impl<R> Session<R> {
             return self.end(Ending::Unreachable, out);
         }
         self.destination = None;
-        let Attempt { host, pause } = self.postponed.next(&mut *self.hosts);
-        let until = (now + pause).max(self.earliest_attempt());
-        self.phase = Phase::Waiting(Waiting { host, until });
+        let answered_at = self.timers.answered_at();
+        self.phase = Phase::Waiting(self.pacer.plan(now, &mut *self.hosts, answered_at));
     }
 
-    /// Returns the earliest time for the next attempt to connect. Without this limit, the client
-    /// would connect again and again without a pause if each server confirms the session, and then
-    /// closes the connection or refuses to restore the watches. After a connection that has lasted
-    /// for seconds, the client connects at once.
-    fn earliest_attempt(&self) -> Moment {
-        let Some(doublings) = self.futile_connections.checked_sub(FUTILE_MAX + 1) else {
-            return Moment::START;
-        };
-        let interval = FUTILE_INTERVAL_MIN.saturating_mul(1 << doublings.min(16));
-        // Nothing was answered since the last connection has begun, or only at its beginning.
-        self.timers.answered_at() + interval.min(FUTILE_INTERVAL_MAX)
-    }
-
-    /// Returns when the client connects to the next server. The random pause that spreads the
-    /// clients of a server that has died applies only if no request is queued.
+    /// Returns when the client connects to the next server.
     pub(super) fn attempt_at(&self, waiting: &Waiting) -> Moment {
-        if self.outgoing.is_empty() { waiting.until.max(self.reconnect_at) } else { waiting.until }
+        self.pacer.attempt_at(waiting, !self.outgoing.is_empty())
     }
 
     pub(super) fn fail_requests(&mut self, cause: Cause, out: &mut Outbox<R>) {
@@ -201,13 +188,13 @@ impl<R> Session<R> {
             return;
         }
         if self.is_lost(now) {
-            return self.end(Ending::Expired, out);
+            return self.time_out(now, Ending::Expired, out);
         }
         if now >= self.timers.give_up_at() {
             if matches!(self.phase, Phase::Preparing) {
                 out.push(Output::Unconfirmed(Unconfirmed::NoToken));
             }
-            return self.end(Ending::ConnectTimeout, out);
+            return self.time_out(now, Ending::ConnectTimeout, out);
         }
         match &self.phase {
             Phase::Waiting(waiting) if now >= self.attempt_at(waiting) => {
@@ -215,7 +202,7 @@ impl<R> Session<R> {
                 self.resolve(now, Attempt { host, pause: Duration::ZERO }, out);
             }
             Phase::Resolving(resolving) if now >= resolving.next_at => {
-                let attempt = self.postponed.next(&mut *self.hosts);
+                let attempt = self.pacer.next_host(&mut *self.hosts);
                 self.resolve(now, attempt, out);
             }
             Phase::Connecting(Connecting { deadline, .. })
@@ -253,10 +240,29 @@ impl<R> Session<R> {
             Phase::Authenticating(phase) if phase.asked.is_none() => Unconfirmed::NoToken,
             _ => Unconfirmed::NoAnswer,
         }));
-        self.late_attempts = self.late_attempts.saturating_add(1);
-        self.postponed.add(&self.host, self.hosts.size());
+        self.note_timeout(now);
         out.push(Output::Disconnect);
         self.try_next(now, out);
+    }
+
+    /// Records that the current attempt to connect has had no reply in time.
+    fn note_timeout(&mut self, now: Moment) {
+        // The server may still read the handshake, which would give the session back to it.
+        if !matches!(self.phase, Phase::Connecting(_)) {
+            self.silent_at = now;
+        }
+        self.pacer.timed_out(now, self.identity.is_known);
+        self.pacer.postpone(&self.host, self.hosts.size());
+    }
+
+    /// Ends the session because it has expired, or because the connect timeout has passed. That
+    /// also ends the current attempt, whose wait counts for the next session of a supervisor.
+    pub(super) fn time_out(&mut self, now: Moment, ending: Ending, out: &mut Outbox<R>) {
+        if self.pacer.is_slow(now) {
+            self.note_timeout(now);
+        }
+        self.pacer.disconnected(now);
+        self.end(ending, out);
     }
 
     /// Handles a pause of the process. The session could not send pings during the pause, so the

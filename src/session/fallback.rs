@@ -126,7 +126,7 @@ impl<R> Session<R> {
                 None
             }
             (OpCode::SetWatches | OpCode::SetWatches2, ErrorCode::Ok) => {
-                self.futile_connections = 0;
+                self.pacer.served();
                 if sent.op == OpCode::SetWatches2 {
                     self.persistent_support = PersistentSupport::NONE;
                 }

@@ -87,7 +87,8 @@ impl<R> Session<R> {
         out: &mut Outbox<R>,
     ) {
         if why == Unconfirmed::Silent {
-            self.postponed.add(&self.host, self.hosts.size());
+            self.silent_at = now;
+            self.pacer.postpone(&self.host, self.hosts.size());
         }
         out.push(Output::Unconfirmed(why));
         out.push(Output::Disconnect);
@@ -148,9 +149,8 @@ impl<R> Session<R> {
     /// connection.
     pub(super) fn enter_connected(&mut self, now: Moment, read_only: bool, out: &mut Outbox<R>) {
         self.timers.connected();
-        self.late_attempts = 0;
+        self.pacer.connected(now);
         self.ruled_out.disable();
-        self.postponed.clear();
         self.hosts.confirmed(&self.host);
         self.phase = Phase::Connected(Connected {
             last_sent: now,
@@ -238,7 +238,7 @@ impl<R> Session<R> {
     }
 
     pub(super) fn pinged(&mut self, now: Moment, out: &mut Outbox<R>) {
-        self.futile_connections = 0;
+        self.pacer.served();
         self.first_answer_received(now, out);
         if let Phase::Connected(connected) = &mut self.phase
             && let Some(sent_at) = connected.pings.pop_front()
@@ -298,7 +298,7 @@ impl<R> Session<R> {
         // breaks before must not hide any.
         if !matches!(sent.op, OpCode::SetWatches | OpCode::SetWatches2) {
             self.last_zxid = self.last_zxid.max(header.zxid);
-            self.futile_connections = 0;
+            self.pacer.served();
         }
         frame.advance(ReplyHeader::LEN);
         let ReplyHeader { xid, zxid, error: code } = header;

@@ -12,6 +12,7 @@ use super::output::{Outbox, Unconfirmed};
 use super::phase::Phase;
 use super::urgency::LAST_READ;
 use crate::connect::connect_string::HostPort;
+use crate::types::backoff::Backoff;
 use crate::types::moment::Moment;
 
 /// The silence after which the session asks its own server.
@@ -21,12 +22,11 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// it counts as frozen only if the leader is faster by this time.
 const HEAD_START: Duration = Duration::from_millis(750);
 
-/// The first pause after a question that has not made the session leave. It doubles each time.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
-/// The longest pause after an answer of the own server, which may be overloaded.
-const ANSWERED_PAUSE_MAX: Duration = Duration::from_secs(8);
-/// The longest pause while the session waits for the election of a leader.
-const LEADERLESS_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The delay after each reply of the own server, which may be overloaded.
+const ANSWERED_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
+/// The delay between two rounds, while the session waits for the election of a leader.
+const LEADERLESS_BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
 /// The longest time without a packet. An idle session notices a silence only after a ping.
 const PING_MAX: Duration = Duration::from_secs(2);
@@ -44,7 +44,8 @@ pub(super) struct Inquiry {
 #[derive(Debug)]
 struct Pause {
     host: HostPort,
-    length: Duration,
+    /// The number of pauses right before this one.
+    earlier: u32,
     until: Moment,
 }
 
@@ -60,8 +61,9 @@ struct Question {
 #[derive(Debug, Clone, Copy)]
 enum Stage {
     AskedOwn,
-    /// The others were asked, too. If none leads, all are asked again after this pause.
-    AskedAll(Duration),
+    /// The others were asked, too, after this number of earlier rounds. If none leads, all are
+    /// asked again.
+    AskedAll(u32),
     /// Another server leads. The session reads what has arrived, and then leaves.
     LeaderFound,
 }
@@ -80,9 +82,15 @@ impl<R> Session<R> {
         let Some(question) = &mut inquiry.question else { return };
         if *host == self.host {
             let silent_since = question.silent_since;
-            let recent = inquiry.pause_for(host).filter(|it| silent_since < it.until + it.length);
-            let length = recent.map_or(PAUSE_MIN, |it| (2 * it.length).min(ANSWERED_PAUSE_MAX));
-            inquiry.pause = Some(Pause { host: host.clone(), length, until: now + length });
+            let earlier = match inquiry.pause_for(host) {
+                // The server was silent again soon after the previous pause.
+                Some(last) if silent_since < last.until + ANSWERED_BACKOFF.delay(last.earlier) => {
+                    last.earlier.saturating_add(1)
+                }
+                _ => 0,
+            };
+            let until = now + ANSWERED_BACKOFF.delay(earlier);
+            inquiry.pause = Some(Pause { host: host.clone(), earlier, until });
             inquiry.question = None;
         } else if is_leader && matches!(question.stage, Stage::AskedAll(_)) {
             (question.stage, question.next_at) = (Stage::LeaderFound, now + LAST_READ);
@@ -104,12 +112,14 @@ impl<R> Session<R> {
         let Some(since) = self.silent_since().filter(|_| inquiry.hosts.len() > 1) else {
             return Moment::NEVER;
         };
-        match inquiry.question_about(since) {
+        let due = match inquiry.question_about(since) {
             Some(question) => question.next_at,
             None => {
-                (since + SILENCE).max(inquiry.pause_for(&self.host).map_or(since, |it| it.until))
+                let paused_until = inquiry.pause_for(&self.host).map_or(since, |pause| pause.until);
+                paused_until.max(since + SILENCE)
             }
-        }
+        };
+        due.max(self.pacer.probes_from())
     }
 
     /// Asks the next servers, or leaves the silent one.
@@ -117,17 +127,17 @@ impl<R> Session<R> {
         let Some(silent_since) = self.silent_since() else { return };
         let Some(inquiry) = &mut self.inquiry else { return };
         let stage = inquiry.question_about(silent_since).map(|question| question.stage);
-        let mut ask_all = |pause: Duration| {
+        let mut ask_all = |earlier: u32| {
             out.questions.extend_from_slice(&inquiry.hosts);
-            (Stage::AskedAll(pause), pause)
+            (Stage::AskedAll(earlier), LEADERLESS_BACKOFF.delay(earlier))
         };
         let (stage, wait) = match stage {
             None => {
                 out.questions.push(self.host.clone());
                 (Stage::AskedOwn, HEAD_START)
             }
-            Some(Stage::AskedOwn) => ask_all(PAUSE_MIN),
-            Some(Stage::AskedAll(pause)) => ask_all((2 * pause).min(LEADERLESS_PAUSE_MAX)),
+            Some(Stage::AskedOwn) => ask_all(0),
+            Some(Stage::AskedAll(earlier)) => ask_all(earlier.saturating_add(1)),
             Some(Stage::LeaderFound) if matches!(self.phase, Phase::Connected(_)) => {
                 return self.give_up_connection(now, Unconfirmed::Silent, out);
             }

@@ -11,10 +11,9 @@ use super::input::{Config, Input, Limits, Request, WatchEffect};
 use super::inquiry::Inquiry;
 use super::outgoing::{Outgoing, Waiting as Queued};
 use super::output::{Answer, Cause, Ending, Failure, Figures, Outbox, Output};
+use super::pacing::{History, Pacer};
 use super::pending::Pending;
 use super::phase::{Destination, Phase, Waiting};
-use super::postponed::Postponed;
-use super::rebalance::SEARCH_PAUSE_MIN;
 use super::ruled_out::RuledOut;
 use super::sasl::Sasl;
 use super::timers::Timers;
@@ -42,23 +41,18 @@ pub struct Session<R> {
     /// The number of addresses of this server when it was last looked up.
     pub(super) addresses: usize,
     pub(super) ruled_out: RuledOut,
-    pub(super) postponed: Postponed,
+    pub(super) pacer: Pacer,
     /// The server to which the session moves, once the present one has answered every request.
     pub(super) destination: Option<Destination>,
-    /// The end of the random pause before the client reconnects. The pause ends early if a request
-    /// is queued.
-    pub(super) reconnect_at: Moment,
-    /// The number of connections that were lost since a server last answered a request or a ping. A
-    /// refusal to restore watches does not count as an answer.
-    pub(super) futile_connections: u32,
-    /// The number of attempts to connect that have reached their time limit since the last success.
-    pub(super) late_attempts: u32,
+    /// When a connection or a handshake has last ended while its server was silent. That server
+    /// may still read what it was sent. `START` if this has never happened.
+    pub(super) silent_at: Moment,
     /// The newest value of [`Input::Urgent`].
     pub(super) is_urgent: bool,
     /// `None` unless the session leaves silent servers.
     pub(super) inquiry: Option<Inquiry>,
-    /// The pause before the next search for a better server.
-    pub(super) search_pause: Duration,
+    /// The number of servers that were probed in search of a better one.
+    pub(super) searches: u32,
     pub(super) timers: Timers,
     pub(super) validity: Validity,
     pub(super) identity: Identity,
@@ -107,13 +101,19 @@ pub(super) enum Leaving {
 impl<R> Session<R> {
     /// Creates a session that begins to connect at its first step.
     pub fn new(now: Moment, config: Config) -> Self {
+        let pacer = Pacer::new(History::default(), config.connect_timeout, 0);
+        Self::with_pacer(now, config, pacer)
+    }
+
+    /// Creates a session whose attempts to connect are timed by `pacer`.
+    pub(crate) fn with_pacer(now: Moment, config: Config, mut pacer: Pacer) -> Self {
         let mut hosts = config.hosts;
         let timers = Timers::new(now, config.session_timeout, config.connect_timeout);
         let (session_id, password, last_zxid) = match config.resume {
             Some(resume) => (resume.session_id, resume.password, resume.last_zxid),
             None => (SessionId::NONE, Secret::new([0; 16]), Zxid::ZERO),
         };
-        let Attempt { host, pause } = hosts.next();
+        let Attempt { host, pause } = pacer.next_host(&mut *hosts);
         Self {
             phase: Phase::Waiting(Waiting { host: host.clone(), until: now + pause }),
             hosts,
@@ -121,14 +121,12 @@ impl<R> Session<R> {
             host,
             addresses: 0,
             ruled_out: RuledOut::default(),
-            postponed: Postponed::default(),
+            pacer,
             destination: None,
-            reconnect_at: Moment::START,
-            futile_connections: 0,
-            late_attempts: 0,
+            silent_at: Moment::START,
             is_urgent: false,
             inquiry: None,
-            search_pause: SEARCH_PAUSE_MIN,
+            searches: 0,
             timers,
             validity: Validity::new(config.tick),
             identity: Identity { session_id, password, is_known: session_id != SessionId::NONE },
@@ -180,7 +178,7 @@ impl<R> Session<R> {
             }
             Input::ReconnectAfter(pause) => {
                 if matches!(self.phase, Phase::Connected(_)) {
-                    self.reconnect_at = now + pause;
+                    self.pacer.set_jitter(now + pause);
                 }
             }
             Input::Broken => self.broken(now, out),
@@ -191,7 +189,7 @@ impl<R> Session<R> {
             Input::Probed(host, found) => self.probed(now, host, found),
             Input::SaslReturned(result) => self.sasl_returned(now, result, out),
             Input::RanLate => self.process_paused(now, out),
-            Input::Expired if self.ending().is_none() => self.end(Ending::Expired, out),
+            Input::Expired if self.ending().is_none() => self.time_out(now, Ending::Expired, out),
             Input::Shutdown => self.shut_down(now, out),
             Input::Expired | Input::Tick => {}
         }
@@ -231,6 +229,16 @@ impl<R> Session<R> {
     /// Returns the server of the present connection, or of the most recent attempt to connect.
     pub(crate) fn host(&self) -> &HostPort {
         &self.host
+    }
+
+    /// Returns what the next session of the same application should know about the servers.
+    pub(crate) fn history(&self, now: Moment) -> History {
+        self.pacer.history(now)
+    }
+
+    /// Returns when a connection or a handshake has last ended while its server was silent.
+    pub(crate) fn last_silence(&self) -> Moment {
+        self.silent_at
     }
 
     /// Returns whether the client has sent its connect request and waits for the server to confirm
@@ -315,7 +323,7 @@ impl<R> Session<R> {
         // After a pause of the process, this may happen before the tick that ends the session. The
         // caller still relies on the session, but the request would come too late.
         if self.is_lost(now) && self.ending().is_none() {
-            self.end(Ending::Expired, out);
+            self.time_out(now, Ending::Expired, out);
         }
         let refused = match (&self.phase, self.leaving) {
             (Phase::Over(ending), _) => Some(*ending),
@@ -354,6 +362,7 @@ impl<R> Session<R> {
 
     fn submit_auth(&mut self, now: Moment, request: Request<'_, R>, out: &mut Outbox<R>) {
         self.auth.add(request.body, request.reply);
+        self.pacer.end_backoff();
         if let Phase::Connected(connected) = &mut self.phase {
             connected.last_sent = now;
             self.auth.sent(request.body);
@@ -370,7 +379,7 @@ impl<R> Session<R> {
         self.leaving = Some(Leaving::Close);
         self.outgoing.push(request);
         match &self.phase {
-            Phase::Waiting(waiting) if waiting.until <= now && now < self.reconnect_at => {}
+            Phase::Waiting(waiting) if self.pacer.only_jitter_remains(now, waiting) => {}
             Phase::Waiting(_) | Phase::Resolving(_) | Phase::Preparing | Phase::Connecting(_) => {
                 self.end(Ending::LeftToExpire, out);
             }

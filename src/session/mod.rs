@@ -13,6 +13,7 @@
 //! | [`input`], [`output`] | the inputs and the outputs |
 //! | `phase` | the phase of the connection: waiting, connecting, handshaking, authenticating, … |
 //! | `machine`, `connection`, `frames` | the state machine: requests, connections, time, answers |
+//! | `pacing` | when the client connects, how long an attempt lasts, and whether it may probe |
 //! | `resolving` | lookups of servers, several at once if one takes long |
 //! | `postponed` | servers that have not answered, and are tried after all others |
 //! | `handshake` | the connect request, and the check of the server's answer |
@@ -30,11 +31,11 @@
 //! | `shutdown` | the last requests of a session whose task stops |
 //! | `timers` | pings, read timeouts, and when a silent session counts as lost |
 //! | `urgency` | leaves a silent server early, while the program has a strict guard |
-//! | `inquiry` | leaves a silent server early, if it ignores a question while another server leads |
+//! | `inquiry` | leaves a silent server early, if it ignores a liveness probe while another server leads |
 //! | `validity` | the time until which the leader certainly keeps the session |
 //!
-//! This module uses no clock, no socket, no `.await` and no unordered iteration. Its only
-//! randomness is the seed in [`Config`].
+//! This module uses no clock, no socket, no `.await` and no unordered iteration. Its random
+//! numbers come from seeds that it is given.
 
 mod auth;
 mod connection;
@@ -49,6 +50,7 @@ mod older_multi;
 mod outgoing;
 pub mod output;
 mod overtaking;
+mod pacing;
 mod pending;
 mod phase;
 mod postponed;
@@ -71,6 +73,7 @@ pub use machine::Session;
 pub use output::{
     Answer, Cause, Ending, Established, Failure, Figures, Notice, Outbox, Output, Unconfirmed,
 };
+pub(crate) use pacing::{History, Pacer};
 pub use sasl::{Sasl, SaslResult, SaslWork};
 pub(crate) use validity::report_delay;
 pub use watches::WatcherId;

@@ -92,13 +92,6 @@ pub enum Unconfirmed {
     OutOfOrder,
 }
 
-impl Unconfirmed {
-    /// Returns whether the server may still read a handshake or requests, which it has not answered.
-    pub(crate) fn is_silence(self) -> bool {
-        matches!(self, Self::NoAnswer | Self::Silent)
-    }
-}
-
 /// A session that a server has confirmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Established {

@@ -7,7 +7,7 @@ use crate::connect::connect_string::HostPort;
 use crate::connect::hosts::{Attempt, HostProvider};
 
 /// Each postponed server, with the number of attempts at other servers that come before it.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Postponed(Vec<(HostPort, usize)>);
 
 impl Postponed {

@@ -10,16 +10,13 @@ use super::output::{Outbox, Output};
 use super::phase::{Destination, Phase, Waiting};
 use crate::connect::connect_string::HostPort;
 use crate::connect::hosts::Attempt;
+use crate::types::backoff::Backoff;
 use crate::types::moment::Moment;
 use crate::types::state::State;
 
-/// The first pause before another server is probed, in search of a better one. The pause doubles
-/// after each server that is not better.
-pub(super) const SEARCH_PAUSE_MIN: Duration = Duration::from_millis(100);
-
-/// The longest pause before another server is probed. Both limits are those of ZooKeeper's own
-/// client.
-const SEARCH_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The delay before another server is probed, in search of a better one. Both limits are those of
+/// ZooKeeper's own client.
+const SEARCH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
 
 impl<R> Session<R> {
     /// Returns when the client should begin to probe other servers, or `NEVER` if none would be
@@ -28,9 +25,9 @@ impl<R> Session<R> {
     pub(super) fn begin_search(&mut self, now: Moment, read_only: bool) -> Moment {
         let is_wanted = (read_only && self.hosts.size() > 1) || self.hosts.better().is_some();
         if is_wanted {
-            return now + self.search_pause;
+            return (now + SEARCH_BACKOFF.delay(self.searches)).max(self.pacer.probes_from());
         }
-        self.search_pause = SEARCH_PAUSE_MIN;
+        self.searches = 0;
         Moment::NEVER
     }
 
@@ -56,11 +53,11 @@ impl<R> Session<R> {
                 Probed::Reachable => !connected.read_only,
                 Probed::ReadOnly | Probed::Unreachable => false,
             };
-        self.search_pause = (self.search_pause * 2).min(SEARCH_PAUSE_MAX);
+        self.searches = self.searches.saturating_add(1);
         if is_better {
             self.destination = Some(Destination::Host(host));
         } else {
-            connected.search_at = now + self.search_pause;
+            connected.search_at = now + SEARCH_BACKOFF.delay(self.searches);
         }
     }
 
@@ -71,6 +68,7 @@ impl<R> Session<R> {
             return;
         }
         self.update_inquiry(&hosts);
+        self.pacer.hosts_updated(&hosts);
         for removed in self.lookups.extract_if(.., |host| !hosts.contains(host)) {
             out.push(Output::CancelResolve(removed));
         }
@@ -117,6 +115,7 @@ impl<R> Session<R> {
             Destination::Next => self.hosts.next(),
         };
         self.cut_off(now);
+        self.pacer.disconnected(now);
         out.push(Output::Disconnect);
         self.auth.connection_lost();
         self.phase = Phase::Waiting(Waiting { host, until: now + pause });

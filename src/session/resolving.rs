@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use super::machine::Session;
 use super::output::{Outbox, Output};
+use super::pacing::AttemptLimits;
 use super::phase::{Connecting, Phase, Resolving};
-use crate::connect::connect_string::HostPort;
+use crate::connect::connect_string::{HostPort, Scheme};
 use crate::connect::hosts::Attempt;
 use crate::types::moment::Moment;
 
@@ -60,7 +61,14 @@ impl<R> Session<R> {
     /// at each address, and each attempt begins with a different address.
     pub(super) fn connect(&mut self, now: Moment, out: &mut Outbox<R>) {
         let servers = self.hosts.size().max(self.addresses.min(ADDRESSES_TRIED));
-        let deadline = now + self.timers.attempt(now, servers).min(self.attempt_max());
+        let limits = AttemptLimits {
+            session_timeout: self.timers.timeout(),
+            time_left: self.timers.time_left(now),
+            servers,
+            is_urgent: self.is_urgent,
+            is_tls: self.host.scheme() == Scheme::Tls,
+        };
+        let deadline = self.pacer.begin_attempt(now, limits);
         self.phase = Phase::Connecting(Connecting { began_at: now, deadline });
         out.push(Output::Connect(self.host.clone()));
     }

@@ -5,15 +5,6 @@ use std::time::Duration;
 
 use crate::types::moment::Moment;
 
-/// The minimum time for one attempt to connect, however short the session timeout or long the list
-/// of servers is. An attempt that is shorter than a round trip could never succeed.
-const ATTEMPT_MIN: Duration = Duration::from_millis(20);
-
-/// The part of the session timeout that an attempt to connect may take even if little time is left,
-/// as a divisor: 20 means one twentieth. If the last attempts were shorter, the client would report
-/// that they took too long, and not why a server refuses it.
-const ATTEMPT_PART: u32 = 20;
-
 /// The longest time without a request before the client sends a ping, as in ZooKeeper's own client.
 /// Firewalls and load balancers drop connections that are idle for longer, whatever the session
 /// timeout is.
@@ -129,17 +120,10 @@ impl Timers {
         self.answered_at + self.read()
     }
 
-    /// Returns the time limit for an attempt to connect that begins now, including the handshake.
-    ///
-    /// The client can try this number of servers within one session timeout. But an attempt ends
-    /// after half of the time that is left for connecting, so that there is time for another one.
-    /// This also helps with a single address: behind a load balancer, the next attempt may reach
-    /// another server.
-    pub(super) fn attempt(&self, now: Moment, servers: usize) -> Duration {
-        let servers = u32::try_from(servers).unwrap_or(u32::MAX).max(1);
-        let left = self.lost_at().min(self.give_up_at).since(now);
-        let limit = (left / 2).max(self.timeout / ATTEMPT_PART);
-        (self.timeout / servers).min(limit).max(ATTEMPT_MIN)
+    /// Returns the time that is left for connecting: until the session is lost, or until the
+    /// connect timeout.
+    pub(super) fn time_left(&self, now: Moment) -> Duration {
+        self.lost_at().min(self.give_up_at).since(now)
     }
 
     /// Returns how long a connection may be silent before it counts as dead: ⅔ of the session

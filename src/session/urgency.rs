@@ -22,17 +22,14 @@ pub(super) const LAST_READ: Duration = Duration::from_millis(50);
 /// The number of bytes above which a request explains a silence: it may still be on its way.
 const LONG_REQUEST: usize = 64 * 1024;
 
-/// The time limit for the first attempt to connect, and what is added after each attempt that has
-/// reached its limit.
-const ATTEMPT_FIRST: Duration = Duration::from_secs(2);
-const ATTEMPT_STEP: Duration = Duration::from_secs(1);
-
 impl<R> Session<R> {
     /// Returns when [`on_silence`](Self::on_silence) is due, if nothing arrives until then.
     #[inline]
     pub(super) fn silence_deadline(&self, connected: &Connected) -> Moment {
         match self.is_urgent {
-            true => self.silent_at(connected).max(connected.answer_by),
+            true => {
+                self.silent_at(connected).max(connected.answer_by).max(self.pacer.probes_from())
+            }
             false => Moment::NEVER,
         }
     }
@@ -55,15 +52,6 @@ impl<R> Session<R> {
             self.give_up_connection(now, Unconfirmed::Silent, out);
         } else if let Phase::Connected(connected) = &mut self.phase {
             connected.answer_by = now + LAST_READ;
-        }
-    }
-
-    /// Returns the longest time that an attempt to connect may take. A silent server can accept the
-    /// connection and never answer.
-    pub(super) fn attempt_max(&self) -> Duration {
-        match self.is_urgent {
-            true => ATTEMPT_FIRST + ATTEMPT_STEP * self.late_attempts,
-            false => Duration::MAX,
         }
     }
 }

@@ -107,8 +107,6 @@ struct Shared {
     /// Notified after each new session, and when the supervisor has ended. Waiting tasks continue
     /// in the order in which they began to wait, so that a simulation can be repeated.
     opened: Arc<Notify>,
-    /// Ends the pause before the next attempt to open a session.
-    identity_replaced: Arc<Notify>,
     /// The commands to the supervisor's task. The channel has no limit, because dropping a handle
     /// must not wait. The task reads commands all the time, except for the seconds in which it
     /// closes a session.
@@ -174,7 +172,6 @@ impl Supervisor {
         let shared = Arc::new(Shared {
             present: Mutex::new(present),
             opened: Arc::default(),
-            identity_replaced: Arc::default(),
             commands,
             next_id: AtomicU64::new(0),
             ancestors: Ancestors::default(),
@@ -288,7 +285,6 @@ impl Supervisor {
     pub fn replace_auth(&self, scheme: &str, auth: impl AsRef<[u8]>) {
         let auth = auth.as_ref();
         drop(self.shared.present().client.replace_auth(scheme, auth));
-        self.shared.identity_replaced.notify_one();
     }
 
     /// Closes the present session, and ends the supervisor. Returns `Ok` if the supervisor was

@@ -1,6 +1,8 @@
 //! Determines how a supervisor opens its next session: with the options of the first session, and
 //! the servers and identities that the previous session knew.
 
+use std::time::Duration;
+
 use super::identities::Identities;
 use crate::client::Client;
 use crate::connect::connect_string::{ConnectString, HostPort};
@@ -14,7 +16,8 @@ pub(super) struct NextSession {
     configured: ConnectString,
     /// The servers that the previous session knew, if the list of the connect string was replaced.
     known: Option<Vec<HostPort>>,
-    /// The number of failed attempts to open a session since the previous session has ended.
+    /// The number of failed attempts to open a session since the previous session has ended, or
+    /// since the list of servers was replaced.
     failed: u32,
 }
 
@@ -30,10 +33,23 @@ impl NextSession {
         if last.shared().ending().is_some() {
             self.options.prepare_next(last);
         }
-        self.known = last.shared().hosts().or_else(|| self.known.take());
+        if let Some(hosts) = last.shared().hosts()
+            && self.known.as_ref() != Some(&hosts)
+        {
+            self.known = Some(hosts);
+            // The next attempt uses the new list.
+            self.failed = 0;
+        }
         for (scheme, new) in last.shared().handover.take_replacements() {
             self.identities.replace((scheme, new.auth), &new.added);
         }
+    }
+
+    /// Adopts what the session of `client` has learned about the servers, and returns the backoff
+    /// that it asks for.
+    pub(super) fn inherit_history(&mut self, client: &Client) -> Duration {
+        self.options.history = client.shared().handover.history();
+        self.options.history.backoff
     }
 
     pub(super) fn options(&self) -> ConnectOptions {

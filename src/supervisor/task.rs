@@ -285,6 +285,7 @@ impl Task {
             self.next.identities.inherit(accepted);
         }
         self.next.learn(last);
+        self.next.inherit_history(last);
         self.note_refused_identity(last);
         if last.state() != State::Expired && !last.is_closing() {
             // The servers still keep this session, and the next one closes it. That must not free
@@ -297,11 +298,14 @@ impl Task {
         self.publish(last, client)
     }
 
-    /// Opens a session, with growing pauses between the attempts. `last` is the client that the
+    /// Opens a session, with a backoff between the attempts. `last` is the client that the
     /// handles use meanwhile. Returns an error if the supervisor ends before a session is open.
     async fn open(&mut self, last: &Client) -> Result<Client, Option<Closer>> {
         let mut refusals = Refusals::default();
+        let handover = &last.shared().handover;
+        let mut replaced = pin!(handover.replaced.notified());
         loop {
+            let mut backoff = Duration::ZERO;
             let (options, ensemble) = (self.next.options(), self.next.ensemble());
             let error = match self.without_session(options.begin(&ensemble)).await? {
                 Ok(client) => {
@@ -309,6 +313,7 @@ impl Task {
                         Ok(()) => return Ok(client),
                         Err(error) => {
                             self.note_refused_identity(&client);
+                            backoff = self.next.inherit_history(&client);
                             error
                         }
                     }
@@ -317,13 +322,14 @@ impl Task {
             };
             self.next.failed();
             let Consequence { pause, is_reported } = refusals.refused(&error, false, last.random());
+            let pause = pause.max(backoff);
             if is_reported {
                 self.report_unreachable(error, Some(pause));
             }
-            let replaced = Arc::clone(&self.shared.upgrade().ok_or(None)?.identity_replaced);
-            let paused = last.runtime().timeout(pause, replaced.notified());
-            let _ = self.without_session(paused).await?;
-            // Its list of servers or an identity may have been replaced since.
+
+            let _ = self.without_session(last.runtime().timeout(pause, &mut replaced)).await?;
+            // The list of servers or an identity may have been replaced since the last attempt.
+            replaced.set(handover.replaced.notified());
             self.next.learn(last);
         }
     }

@@ -67,14 +67,13 @@ fn durations_have_a_unit_or_are_seconds() {
 
 #[test]
 fn settings_win_over_the_preset_for_services() {
-    let preset = |timeout, leaves| {
-        let options = ConnectOptions::new().for_service();
-        options.session_timeout(Duration::from_secs(timeout)).leave_silent_server(leaves)
-    };
+    let preset =
+        |timeout| ConnectOptions::new().for_service().session_timeout(Duration::from_secs(timeout));
+    let staying = preset(30).leave_silent_server(false);
     for (settings, expected) in [
-        (json!({ "connect": "zk" }), preset(30, true)),
-        (json!({ "connect": "zk", "session_timeout": 10 }), preset(10, true)),
-        (json!({ "connect": "zk", "leave_silent_server": false }), preset(30, false)),
+        (json!({ "connect": "zk" }), preset(30)),
+        (json!({ "connect": "zk", "session_timeout": 10 }), preset(10)),
+        (json!({ "connect": "zk", "leave_silent_server": false }), staying),
     ] {
         for config in [from_json(&settings), from_vars(&settings)] {
             let options = config.unwrap().options().for_service();

@@ -1,4 +1,4 @@
-//! Clients with the preset for services leave a frozen follower of Apache's ensemble, also with TLS.
+//! Clients with `leave_silent_server` leave a frozen follower of Apache's ensemble, also with TLS.
 
 use std::fs;
 
@@ -27,7 +27,7 @@ async fn frozen_follower_is_left_long_before_the_connection_times_out() {
     let plain = ensemble.addresses.join(",");
     let secure = format!("tls://{}", plain.replace("127.0.0.1", "localhost"));
     let tls = TlsOptions::new().root_certificates(authority.pem.as_str());
-    let options = ConnectOptions::new().for_service().tls(tls);
+    let options = ConnectOptions::new().for_service().leave_silent_server(true).tls(tls);
 
     for address in &ensemble.addresses {
         let serving = ConnectOptions::new().connect_timeout(GUARD).connect(address);

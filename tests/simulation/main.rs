@@ -8,6 +8,7 @@ mod configurations;
 mod cuts;
 mod deadlines;
 mod exploration;
+mod fleets;
 mod like_apache;
 mod locks;
 mod long_lived;

@@ -81,7 +81,8 @@ pub trait HostProvider: fmt::Debug + Send + 'static {
     /// all servers. If the host name of a server has more addresses than the list has servers, the
     /// number of addresses counts instead, but at most three. To leave time for another attempt, an
     /// attempt also takes at most about half of the time that is left until the session is lost, or
-    /// until the connect timeout.
+    /// until the connect timeout. Attempts get more time once several servers have accepted a
+    /// connection and not replied.
     fn size(&self) -> usize;
 
     /// Replaces the list of servers with `hosts`, which is never empty. `current` is the server to

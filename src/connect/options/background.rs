@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use super::ConnectOptions;
 use super::connect::check_schemes;
@@ -66,7 +66,8 @@ impl ConnectOptions {
         let mut connector = self.secured_connector_now().map_err(Error::tls)?;
         check_schemes(ensemble, &*connector)?;
         self.fail_fast = false;
-        let unlimited = self.clone().connect_timeout(Duration::MAX);
+        let mut unlimited = self.clone();
+        unlimited.gives_up = false;
         let resumed = self.resume.take().as_ref().map(SessionTicket::session_id);
         self.replaced.take_if(|replaced| Some(replaced.session_id()) == resumed);
         let mut gate = None;
@@ -112,5 +113,14 @@ impl Connector for Gated {
 
     fn supports(&self, scheme: Scheme) -> bool {
         self.below.supports(scheme)
+    }
+
+    fn connect_signalling(
+        &self,
+        host: &HostPort,
+        addresses: Vec<SocketAddr>,
+        accepted: oneshot::Sender<()>,
+    ) -> Connecting {
+        self.below.connect_signalling(host, addresses, accepted)
     }
 }

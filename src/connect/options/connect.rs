@@ -3,6 +3,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::StreamExt;
 
@@ -27,7 +28,7 @@ use crate::io::tls::TlsConnector;
 use crate::io::transport::Connector;
 use crate::ops::identities::Identities;
 use crate::proto::SessionId;
-use crate::session::{Config, Ending, Sasl};
+use crate::session::{Config, Ending, Pacer, Sasl};
 use crate::tap::FrameDecoder;
 use crate::types::chroot::Chroot;
 
@@ -251,7 +252,7 @@ impl ConnectOptions {
         let config = Config {
             hosts: self.hosts.provider(ensemble.hosts().to_vec(), seed),
             session_timeout,
-            connect_timeout: self.connect_timeout,
+            connect_timeout: if self.gives_up { self.connect_timeout } else { Duration::MAX },
             read_only: self.read_only,
             resume: self.resume.as_ref().map(SessionTicket::resume),
             limits: self.limits,
@@ -260,8 +261,10 @@ impl ConnectOptions {
         };
         let tap = self.tap.as_ref().map(|tap| FrameDecoder::new(Arc::clone(&tap.0)));
         let jitter = ReconnectJitter::new(self.reconnect_jitter, seed.rotate_left(16));
-        let mut task = SendTask::new(config, Arc::clone(&shared), tap, jitter);
-        if self.leave_silent_server == Some(true) {
+        let pacer = Pacer::new(self.history.clone(), self.connect_timeout, seed.rotate_left(48));
+        let mut task = SendTask::new(config, pacer, Arc::clone(&shared), tap, jitter);
+        // With TLS, the liveness probes of a fleet would overload the servers.
+        if self.leave_silent_server.unwrap_or(self.is_service && !is_secure) {
             task.leave_silent_server(ensemble.hosts());
         }
         runtime.spawn_session(task.run());

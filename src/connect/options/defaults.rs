@@ -7,7 +7,7 @@ use super::{ConnectOptions, Hosts};
 use crate::connect::config::Origin;
 use crate::io::state_log::Purpose;
 use crate::proto::FRAME_LEN_MAX;
-use crate::session::Limits;
+use crate::session::{History, Limits};
 
 /// The session timeout that a client requests by default.
 pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,8 +36,10 @@ impl ConnectOptions {
         Self {
             session_timeout: None,
             leave_silent_server: None,
-            names_contenders: false,
+            is_service: false,
             connect_timeout: CONNECT_TIMEOUT,
+            gives_up: true,
+            history: History::default(),
             connector: None,
             #[cfg(feature = "__tls")]
             tls: None,
@@ -45,6 +47,7 @@ impl ConnectOptions {
             seed: None,
             resume: None,
             replaced: None,
+            is_replaced_explicitly: false,
             auth: Vec::new(),
             limits: LIMITS,
             hosts: Hosts::Shuffled,

@@ -32,7 +32,7 @@ use crate::io::state_log::Purpose;
 use crate::io::tls::TlsOptions;
 use crate::io::transport::Connector;
 use crate::sasl::SaslMechanism;
-use crate::session::Limits;
+use crate::session::{History, Limits};
 use crate::tap::WireTap;
 use crate::types::secret::Secret;
 
@@ -82,8 +82,13 @@ pub struct ConnectOptions {
     /// `None` in this field and the next means that the preset may choose.
     session_timeout: Option<Duration>,
     leave_silent_server: Option<bool>,
-    names_contenders: bool,
+    /// Whether the preset for services applies.
+    is_service: bool,
     connect_timeout: Duration,
+    /// Whether the client ends at the connect timeout. One that starts in the background does not.
+    gives_up: bool,
+    /// What the previous session of a supervisor has learned about the servers.
+    pub(crate) history: History,
     /// `None` means TCP, or the link to a simulated server.
     connector: Option<Arc<dyn Connector>>,
     #[cfg(feature = "__tls")]
@@ -92,6 +97,8 @@ pub struct ConnectOptions {
     seed: Option<u64>,
     resume: Option<SessionTicket>,
     replaced: Option<SessionTicket>,
+    /// Whether the application has named the replaced session. Otherwise a supervisor has.
+    is_replaced_explicitly: bool,
     pub(crate) auth: Vec<(String, Secret)>,
     limits: Limits,
     hosts: Hosts,

@@ -29,10 +29,23 @@ impl ConnectOptions {
         if session_id == successor.session_id() {
             return; // it was resumed, not replaced
         }
+
+        // Closing takes another connection, which overloaded servers can do without.
+        let history = successor.shared().handover.history();
+        if history.is_overloaded() && !self.is_replaced_explicitly {
+            tracing::warn!(
+                %session_id,
+                "the servers seem overloaded, so this program's previous session is left to \
+                 expire; its locks and ephemeral nodes may exist until then"
+            );
+            return;
+        }
+
         // A server refuses a client that has seen newer data. That does not matter for closing the
         // session, and servers that were restored from a backup would refuse the client each time.
         let ticket = SessionTicket::from_parts(session_id, replaced.password(), Zxid::ZERO);
         let mut options = self.clone().resume(ticket).connect_timeout(CLOSE_TIMEOUT);
+        options.history = history;
         options.fail_fast = false;
         options.read_only = false;
         options.purpose = Purpose::Closing;

@@ -17,7 +17,8 @@ impl ConnectOptions {
     ///
     /// - The [session timeout](Self::session_timeout) is 30 seconds, so that sessions and locks
     ///   outlast a frozen leader. After a crash, other clients wait this long for the locks.
-    /// - The client [leaves a silent server](Self::leave_silent_server).
+    /// - The client [leaves a silent server](Self::leave_silent_server), unless the connect string
+    ///   names a `tls://` server.
     /// - The nodes of locks and elections contain `HOST:PID`, unless the program gives them data or
     ///   an id. So `znode holders` shows who holds a lock. The host name is that of the kernel on
     ///   Linux. Elsewhere it is the variable `COMPUTERNAME` or `HOSTNAME`, or else `unknown-host`.
@@ -34,8 +35,7 @@ impl ConnectOptions {
     /// ```
     pub fn for_service(mut self) -> Self {
         self.session_timeout.get_or_insert(SESSION_TIMEOUT);
-        self.leave_silent_server.get_or_insert(true);
-        self.names_contenders = true;
+        self.is_service = true;
         self
     }
 
@@ -52,6 +52,10 @@ impl ConnectOptions {
     /// When the client leaves, the outcome of its pending writes is unknown. So a follower that
     /// pauses for some seconds fails requests that would otherwise only be late.
     ///
+    /// **With TLS, enable this only for a small fleet.** Each liveness probe then costs a server as
+    /// much as some hundred requests, and a short pause of the leader makes all clients probe at
+    /// once. The same holds for plain connections to a port that also serves TLS.
+    ///
     /// The list of servers must name each server, including the leader. With a single name or
     /// address, the option has no effect.
     pub fn leave_silent_server(mut self, enabled: bool) -> Self {
@@ -61,7 +65,7 @@ impl ConnectOptions {
 
     /// Returns the default data of the nodes of locks and elections.
     pub(super) fn contender_name(&self) -> String {
-        if !self.names_contenders {
+        if !self.is_service {
             String::new()
         } else if HOOKS.get().is_some() {
             // A seed must repeat the same bytes in each process.

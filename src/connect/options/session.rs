@@ -147,6 +147,7 @@ impl ConnectOptions {
     /// ```
     pub fn replace(mut self, earlier: SessionTicket) -> Self {
         self.replaced = Some(earlier);
+        self.is_replaced_explicitly = true;
         self
     }
 
@@ -158,6 +159,7 @@ impl ConnectOptions {
             // A session that was detached belongs to the holder of its ticket.
             let is_over = matches!(last.shared().ending(), Some(Ending::Closed | Ending::Detached));
             self.replaced = (!is_over).then(|| SessionTicket::of(last));
+            self.is_replaced_explicitly = false;
         }
         // A supervisor tries until it is closed.
         self.fail_fast = false;

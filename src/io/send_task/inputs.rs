@@ -53,6 +53,7 @@ impl SendTask {
     pub(super) fn feed_link(&mut self, event: LinkEvent) {
         let now = self.clock.now();
         match event {
+            LinkEvent::Accepted => self.session.accepted(now),
             LinkEvent::Connected => self.session.step(now, Input::Connected, &mut self.out),
             LinkEvent::Broken(error) => self.broken(now, error),
             LinkEvent::Readable => loop {

@@ -27,6 +27,7 @@ impl SendTask {
         let mut replies = 0;
         self.shared.set_last_zxid(self.session.last_zxid());
         self.shared.set_valid_until(self.session.valid_until());
+        self.shared.silent_at.store(self.session.last_silence().as_nanos(), Ordering::Release);
         let ending = self.session.ending();
         let (outputs, mut bytes) = self.out.drain();
         self.need.record(bytes.len().max(size_of_val(outputs.as_slice())));
@@ -50,7 +51,7 @@ impl SendTask {
                     }
                     let addresses = self.lookups.take(&host);
                     self.questions.connecting(&host, &addresses);
-                    self.link = Link::Connecting(self.shared.connect(&host, addresses));
+                    self.link = Link::connect(&*self.shared.connector, &host, addresses);
                 }
                 Output::Probe(host) => {
                     self.probe = Some(Box::pin(probe(Arc::clone(&self.shared), host)));
@@ -70,12 +71,7 @@ impl SendTask {
                     self.last_step.take_over(Leaving { link, session_id, close, awaits_replies });
                 }
                 Output::Disconnect => self.link = Link::Down,
-                Output::Unconfirmed(why) => {
-                    if why.is_silence() {
-                        self.shared.silent_at.store(now.as_nanos(), Ordering::Release);
-                    }
-                    self.shared.attempt_failed(self.session.host(), why);
-                }
+                Output::Unconfirmed(why) => self.shared.attempt_failed(self.session.host(), why),
                 Output::Established(new) => self.shared.set_established(new, self.session.host()),
                 Output::SaslAuthenticated => self.shared.notify_sasl_authenticated(),
                 Output::SaslFailed(error) => self.shared.set_last_error(io::Error::other(error)),
@@ -83,6 +79,7 @@ impl SendTask {
                 Output::RunSasl(work) => self.logins.start(work),
                 Output::State(state) => {
                     self.observer.entered(state);
+                    self.shared.handover.set_history(self.session.history(now));
                     enter(state, ending, &self.shared, &self.session, &self.lookups);
                 }
                 Output::Reply(asked, outcome) => {

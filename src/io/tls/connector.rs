@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use rustls::pki_types::ServerName;
+use tokio::sync::oneshot;
 
 use super::connection_error::{explained, unfinished};
 use super::loader::Loader;
@@ -122,6 +123,21 @@ impl Connector for TlsConnector {
 
     fn supports(&self, _: Scheme) -> bool {
         true
+    }
+
+    fn connect_signalling(
+        &self,
+        host: &HostPort,
+        addresses: Vec<SocketAddr>,
+        accepted: oneshot::Sender<()>,
+    ) -> Connecting {
+        let below = self.below.connect_to(&plain(host), addresses);
+        let signalling = async move {
+            let stream = below.await?;
+            let _ = accepted.send(());
+            Ok(stream)
+        };
+        self.secured(host, Box::pin(signalling))
     }
 }
 

@@ -43,12 +43,25 @@ fn silent_attempt_to_reconnect_leaves_time_for_another_one() {
     let mut pair = Pair::connected();
     pair.step(Input::Broken);
     assert_eq!(pair.log(), ["state Suspect", "connect zk:1"]);
+    pair.step(Input::Connected);
     pair.wait(T / 2);
     assert_eq!(pair.log(), ["disconnect"]);
     pair.wait(Duration::from_millis(20));
     assert_eq!(pair.log(), ["connect zk:1"]);
     pair.shake_hands(7);
     assert_eq!(pair.log(), ["state Connected"]);
+}
+
+#[test]
+fn closed_handshake_counts_as_silence_only_if_it_was_slow() {
+    for (millis, is_silence) in [(100, false), (2000, true)] {
+        let mut pair = Pair::connected();
+        pair.step(Input::Broken);
+        pair.step(Input::Connected);
+        pair.wait(Duration::from_millis(millis));
+        pair.step(Input::Broken);
+        assert_eq!(pair.session.last_silence() > Moment::START, is_silence, "{millis} ms");
+    }
 }
 
 /// The session timeout is often longer than the connect timeout.

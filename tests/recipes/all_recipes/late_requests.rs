@@ -6,12 +6,13 @@ mod calls;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryStreamExt;
 use futures::future::join_all;
-use futures::{FutureExt, TryStreamExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::time::{sleep, timeout};
 use znode::{
     Client, ConnectOptions, Connecting, Connector, CreateMode, HostPort, Outcome, SessionId,
-    Supervisor, TcpConnector, TreeNode,
+    Supervisor, TcpConnector, Transport, TreeNode,
 };
 use znode_recipes::RecipeErrorKind;
 use znode_testing::__private::LateRelay;
@@ -22,6 +23,7 @@ use znode_tests::support::{ApacheEnsemble, GUARD};
 /// By then no node without an owner may be left of a late request.
 const CLEANUP_MAX: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_secs(2);
+const BUFFER_LEN: usize = 64 * 1024;
 
 /// Three servers, and how clients reach them.
 #[derive(Debug, Clone)]
@@ -37,6 +39,8 @@ enum Addresses {
     AllServers,
     /// One address, which leads two connections in a row to each server.
     Balancer,
+    /// Such a load balancer, which closes a connection to a frozen server before the client does.
+    ClosingBalancer,
 }
 
 /// When the frozen server continues.
@@ -68,11 +72,42 @@ impl Connector for RelayConnector {
         let (hosts, number) = (&self.ensemble.hosts, self.connections.lock().unwrap().next());
         let host = match self.addresses {
             Addresses::AllServers => host.clone(),
-            Addresses::Balancer => hosts[number.unwrap() / 2 % hosts.len()].clone(),
+            _ => hosts[number.unwrap() / 2 % hosts.len()].clone(),
         };
         let (connecting, relay) = (self.ensemble.connector.connect(&host), self.relay.clone());
-        async move { Ok(relay.wrap(&host, connecting.await?)) }.boxed()
+        let is_closing = self.addresses == Addresses::ClosingBalancer;
+        Box::pin(async move {
+            let relayed = relay.wrap(&host, connecting.await?);
+            Ok(if is_closing { close_when_unanswered(relayed) } else { relayed })
+        })
     }
+}
+
+/// Returns a connection to `server` that is closed once a request has had no reply for two seconds.
+fn close_when_unanswered(mut server: Box<dyn Transport>) -> Box<dyn Transport> {
+    let (ours, mut client) = duplex(BUFFER_LEN);
+    tokio::spawn(async move {
+        let mut request = vec![0; BUFFER_LEN];
+        let mut reply = vec![0; BUFFER_LEN];
+        let mut is_waiting = false;
+        loop {
+            tokio::select! {
+                biased;
+                read = client.read(&mut request) => {
+                    let Ok(len @ 1..) = read else { return };
+                    is_waiting = true;
+                    _ = server.write_all(&request[..len]).await;
+                }
+                read = server.read(&mut reply) => {
+                    let Ok(len @ 1..) = read else { return };
+                    is_waiting = false;
+                    _ = client.write_all(&reply[..len]).await;
+                }
+                () = sleep(Duration::from_secs(2)), if is_waiting => return, // virtual time
+            }
+        }
+    });
+    Box::new(ours)
 }
 
 impl Ensemble {
@@ -113,7 +148,7 @@ impl Ensemble {
         let connections = std::sync::Mutex::new(first..);
         let (ensemble, servers) = (self.clone(), Arc::clone(&self.connector));
         let relayed = RelayConnector { ensemble, relay: relay.clone(), addresses, connections };
-        let named = if addresses == Addresses::Balancer { all[0].clone() } else { all.join(",") };
+        let named = if addresses == Addresses::AllServers { all.join(",") } else { all[0].clone() };
         let observer = observer.with_chroot(&root.path).unwrap();
         let run = Relayed { client: observer.clone(), observer, relay, servers };
         (options.connector(relayed), named + &root.path, run)

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use tokio::time::sleep;
 use znode::{CreateMode, Op, Outcome, Parents, Version};
-use znode_recipes::{Counter, Group, Queue, Semaphore};
+use znode_recipes::{Counter, Group, Mutex, Queue, Semaphore};
 use znode_testing::TestingCluster;
 
 use super::{Addresses, CLEANUP_MAX, Ensemble, Relayed, has_no_ephemeral};
@@ -36,6 +36,25 @@ async fn concurrent_puts_happen_once_wherever_the_server_freezes() {
         items += 50;
         assert_eq!(children(&run, "/a/queue").await.len(), items);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_writes_are_expected_if_a_load_balancer_has_closed_the_handshake() {
+    let (ensemble, _cluster) = Ensemble::ours().await;
+    let run = ensemble.connect(Addresses::ClosingBalancer).await;
+    let queue = Queue::new(&run.client, "/queue");
+    queue.put("first").await.unwrap();
+    run.relay.freeze_after(0);
+    queue.put("second").await.unwrap();
+    assert!(run.thaw().await);
+    assert_eq!(children(&run, "/queue").await.len(), 2);
+
+    let run = ensemble.connect(Addresses::ClosingBalancer).await;
+    run.client.ensure_path("/lock", Parents::Persistent).await.unwrap();
+    run.relay.freeze_after(0);
+    Mutex::new(&run.client, "/lock").lock().await.unwrap().release().await.unwrap();
+    assert!(run.thaw().await);
+    assert_eq!(run.wrong_nodes(CLEANUP_MAX, has_no_ephemeral).await, None);
 }
 
 #[tokio::test(start_paused = true)]
