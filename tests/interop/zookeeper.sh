@@ -348,8 +348,11 @@ prepare() {
         rm -rf "${dir:?}/$number"
         mkdir -p "$dir/$number/data"
         echo "$number" >"$dir/$number/data/myid"
+        # No server listens yet, so a port for TLS must differ from all that were chosen before.
+        ports+=("$(free_port "${ports[@]}")")
         write_config "$dir/$number" 0 initLimit=100 syncLimit=50 standaloneEnabled=false \
-            reconfigEnabled=true "${members[@]}" "$@" |
+            reconfigEnabled=true "${members[@]}" \
+            "${@/#secureClientPort=free/secureClientPort=${ports[-1]}}" |
             grep -v '^clientPort' >"$dir/$number/zoo.cfg"
         write_logging "$dir/$number"
         echo "127.0.0.1:${ports[3 * number - 3]}"
