@@ -4,6 +4,8 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicIntegerArray;
+import java.util.concurrent.locks.Lock;
+import java.util.concurrent.locks.ReentrantLock;
 
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.recipes.atomic.DistributedAtomicLong;
@@ -21,9 +23,12 @@ record Contention(Callable<CuratorFramework> open, String path, int threads, dou
     /** How many operations each session has completed in the last round. */
     static final AtomicIntegerArray COMPLETED = new AtomicIntegerArray(SESSIONS);
 
-    /** Makes the operation that the threads of a session share. It returns whether it has succeeded. */
+    /**
+     * Makes the operation of one thread, which returns whether it has succeeded. The threads of a session
+     * share `local`.
+     */
     private interface Recipe {
-        Callable<Boolean> of(CuratorFramework client);
+        Callable<Boolean> of(CuratorFramework client, Lock local);
     }
 
     double counter() throws Exception {
@@ -31,42 +36,64 @@ record Contention(Callable<CuratorFramework> open, String path, int threads, dou
                 .lockPath(path + "/lock")
                 .retryPolicy(new RetryNTimes(Integer.MAX_VALUE, 0))
                 .build();
-        return measure(client -> {
+        return measure((client, local) -> {
             DistributedAtomicLong counter =
                     new DistributedAtomicLong(client, path + "/counter", new RetryNTimes(RETRIES, 0), promotion);
-            return () -> counter.increment().succeeded();
+            // The local lock keeps the threads of a session from conflicting with each other.
+            return () -> {
+                local.lock();
+                try {
+                    return counter.increment().succeeded();
+                } finally {
+                    local.unlock();
+                }
+            };
         });
     }
 
-    double lock(boolean isTimed) throws Exception {
-        return measure(client -> {
+    double lock(boolean isTimed, boolean isLocal) throws Exception {
+        // Without a time limit, a thread waits longer than any round lasts.
+        long limit = isTimed ? TimeUnit.MILLISECONDS.toNanos(LIMIT_MS) : TimeUnit.DAYS.toNanos(1);
+        return measure((client, shared) -> {
+            // Threads that share a mutex are all woken by each of its events, and each lists the queue.
             InterProcessMutex mutex = new InterProcessMutex(client, path);
+            Lock local = isLocal ? shared : new ReentrantLock();
             return () -> {
-                if (!isTimed) {
-                    mutex.acquire();
-                } else if (!mutex.acquire(LIMIT_MS, TimeUnit.MILLISECONDS)) {
+                long deadline = System.nanoTime() + limit;
+                if (!local.tryLock(limit, TimeUnit.NANOSECONDS)) {
                     return false;
                 }
-                mutex.release();
-                return true;
+                try {
+                    if (!mutex.acquire(Math.max(0, deadline - System.nanoTime()), TimeUnit.NANOSECONDS)) {
+                        return false;
+                    }
+                    mutex.release();
+                    return true;
+                } finally {
+                    local.unlock();
+                }
             };
         });
     }
 
     private double measure(Recipe recipe) throws Exception {
-        List<Callable<Boolean>> operations = new ArrayList<>();
+        List<CuratorFramework> clients = new ArrayList<>();
+        List<Lock> locals = new ArrayList<>();
         for (int session = 0; session < SESSIONS; session++) {
-            operations.add(recipe.of(open.call()));
+            clients.add(open.call());
+            // A fair lock would be slower: with a time limit, it gives each thread its turn too late.
+            locals.add(new ReentrantLock());
             COMPLETED.set(session, 0);
         }
         long began = System.nanoTime();
         List<Callable<Integer>> tasks = new ArrayList<>();
         for (int task = 0; task < SESSIONS * threads; task++) {
             int session = task % SESSIONS;
+            Callable<Boolean> operation = recipe.of(clients.get(session), locals.get(session));
             tasks.add(() -> {
                 int done = 0;
                 while (System.nanoTime() - began < seconds * 1e9) {
-                    done += operations.get(session).call() ? 1 : 0;
+                    done += operation.call() ? 1 : 0;
                 }
                 COMPLETED.addAndGet(session, done);
                 return done;
