@@ -6,10 +6,13 @@
 mod availability;
 mod contention;
 mod deploy;
+mod ensemble;
+mod fleets;
 mod page;
 mod plan;
 mod programs;
 mod proxy;
+mod queues;
 mod range;
 mod run;
 mod servers;
@@ -22,6 +25,8 @@ use clap::{Parser, value_parser};
 use tokio::process::Command;
 use znode_benchmarks::Error;
 
+use crate::fleets::acceptance;
+use crate::fleets::trials::Selection;
 use crate::plan::Section;
 use crate::programs::{PEERS, output_of};
 use crate::run::Results;
@@ -29,8 +34,8 @@ use crate::servers::APACHE;
 
 /// The shortest round whose result may be written to the page.
 const SECONDS_MIN: f64 = 2.0;
-/// The fewest rounds whose range may be written to the page.
-const ROUNDS_MIN: u32 = 5;
+/// The fewest rounds whose range may be written to the page. Fleets have rounds of their own.
+const ROUNDS_MIN: u32 = 3;
 
 /// Compares znode's recipes, client and servers with others, and prints the tables.
 #[derive(Debug, Parser)]
@@ -63,6 +68,8 @@ pub(crate) struct Options {
     /// Use the programs that an earlier run has built
     #[arg(long)]
     no_build: bool,
+    #[command(flatten)]
+    pub(crate) fleets: Selection,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -96,6 +103,9 @@ async fn compare(options: &Options) -> Result<(), Error> {
             let rounds = format!("at least {ROUNDS_MIN} rounds of at least {SECONDS_MIN} seconds");
             return Err(format!("--write needs {rounds}").into());
         }
+        if !options.fleets.fits_the_page() {
+            return Err("--write needs all faults of a fleet, and a size of the page".into());
+        }
         page::page(&old_page(page)?, &Results::default(), options, "")?;
         page::readme(&read(&readme_beside(page))?, &Results::default())?;
     }
@@ -107,9 +117,12 @@ async fn compare(options: &Options) -> Result<(), Error> {
         programs::build(&options.only).await?;
     }
     let mut circumstances = circumstances(options).await?;
-    eprintln!("{circumstances}");
+    eprintln!("measuring {circumstances}");
 
-    let results = run::measure(options).await?;
+    let mut results = run::measure(options).await?;
+    if let Some(page) = &options.write {
+        results.kept = page::kept_fleets(&old_page(page)?, options);
+    }
     if results.failures > 0 {
         circumstances += &format!(" Rounds that failed and were repeated: {}.", results.failures);
     }
@@ -120,6 +133,12 @@ async fn compare(options: &Options) -> Result<(), Error> {
         fs::write(page, page::page(&old_page(page)?, &results, options, &circumstances)?)?;
         let readme = readme_beside(page);
         fs::write(&readme, page::readme(&read(&readme)?, &results)?)?;
+    }
+
+    acceptance::check_recovery(&results)?;
+    // A quick run may share the machine, whose other connections and delays would count.
+    if !options.quick {
+        acceptance::check_pauses(&results)?;
     }
     if let Some(old) = old {
         println!("\n{}", page::check(&old, &page::figures(&tables))?);
@@ -153,9 +172,8 @@ async fn circumstances(options: &Options) -> Result<String, Error> {
     let apache = jars.rsplit_once("/zookeeper-").and_then(|(_, rest)| rest.strip_suffix("/lib"));
     let apache = apache.ok_or_else(|| format!("{APACHE} has named no version: {jars}"))?;
     let peers = output(PEERS, &["versions"]).await?.replace('\n', ", ");
-    let Options { rounds, seconds, .. } = options;
     Ok(format!(
-        "{rounds} rounds of at least {seconds} s at revision {revision}{changes}{build}, on {cores} \
+        "at revision {revision}{changes}{build}, on {cores} \
          cores of {model}, with {system} and a load average of {load} at the start. Apache \
          ZooKeeper {apache}, {peers}; {rust}, {java}, {python}. The files of all servers are in \
          `{disk}` ({storage})."

@@ -1,11 +1,12 @@
 //! Writes the page and the figures of the README, and compares two pages.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use znode_benchmarks::Error;
 
 use crate::Options;
 use crate::contention::{Contest, Measure};
+use crate::fleets::trials::SIZES;
 use crate::plan::{DELAYS, Fault, Holders, Program, Row, Section, Setup, Workload};
 use crate::range::{Range, short};
 use crate::run::{Results, WARM_UP_ROUNDS};
@@ -13,11 +14,14 @@ use crate::run::{Results, WARM_UP_ROUNDS};
 /// The heading of the README's section that has figures.
 const FIGURES: &str = "\n## Figures\n";
 
+/// The text of a section that no run has measured.
+const NOT_MEASURED: &str = "\nNo run has measured this table.\n";
+
 /// The figures of a page, by the title of their row and of their column.
 pub(crate) type Figures = BTreeMap<(String, String), Range>;
 
 /// Returns the whole page. A section that was not measured stays as it is on the old page, and so
-/// does the description of its run.
+/// does the description of its run. If the old page lacks it, the new one says that it is not measured.
 pub(crate) fn page(
     old: &str,
     results: &Results,
@@ -32,22 +36,72 @@ pub(crate) fn page(
     let mut page = include_str!("page.md")
         .replace("{warm-up}", &WARM_UP_ROUNDS.to_string())
         .replace("{round trips}", &round_trips.join(" and "));
-    let mut runs = BTreeMap::<&str, Vec<&str>>::new();
+    let mut runs = BTreeMap::<String, Vec<String>>::new();
     for section in Section::ALL {
         let title = section.title();
-        let run = if options.only.contains(&section) {
-            page = page.replace(&format!("{{{section:?}}}"), &table(results, section));
-            circumstances
+        let template = text_of(&page, title).ok_or_else(|| format!("page.md lacks {title}"))?;
+        let text = if options.only.contains(&section) {
+            template.replace(&format!("{{{section:?}}}"), &table(results, section))
         } else {
-            let missing = || format!("the page has no measured section {title}: add it to --only");
-            let (text, run) = text_of(old, title).zip(run_of(old, title)).ok_or_else(missing)?;
-            page = page.replace(text_of(&page, title).ok_or_else(missing)?, text);
-            run
+            text_of(old, title).unwrap_or(NOT_MEASURED).to_owned()
         };
-        runs.entry(run).or_default().push(title);
+        page = page.replace(template, &text);
+
+        for (part, is_measured) in parts(section, options) {
+            let run = if is_measured {
+                Some(format!("{} {circumstances}", rounds_of(section, options)))
+            } else {
+                run_of(old, &part).map(str::to_owned)
+            };
+            if let Some(run) = run {
+                runs.entry(run).or_default().push(part);
+            }
+        }
     }
     let runs = runs.iter().map(|(run, titles)| format!("- **{}:** {run}", titles.join(", ")));
     Ok(page.replace("{runs}", &runs.collect::<Vec<_>>().join("\n")))
+}
+
+/// Returns the old page's figures of the fleets that this run does not measure.
+pub(crate) fn kept_fleets(old: &str, options: &Options) -> BTreeMap<(Row, Program), Range> {
+    let figures = figures(old);
+    let mut kept = BTreeMap::new();
+    for row in Section::Fleets.rows() {
+        for program in row.workload.programs() {
+            if let Workload::Fleet(trial, _) = row.workload
+                && !options.fleets.contains(program, trial.clients)
+                && let Some(range) = figures.get(&(row.title(), program.name().to_owned()))
+            {
+                kept.insert((row, program), *range);
+            }
+        }
+    }
+    kept
+}
+
+/// Returns the titles of a section's parts, each of which has one run, and whether it is this run.
+fn parts(section: Section, options: &Options) -> Vec<(String, bool)> {
+    let is_selected = options.only.contains(&section);
+    if section != Section::Fleets {
+        return vec![(section.title().to_owned(), is_selected)];
+    }
+    let mut parts = Vec::new();
+    for &program in section.columns() {
+        for clients in SIZES {
+            let title = format!("{}'s fleets of {clients}", program.name());
+            parts.push((title, is_selected && options.fleets.contains(program, clients)));
+        }
+    }
+    parts
+}
+
+/// Describes the rounds with which this run measures a section.
+fn rounds_of(section: Section, options: &Options) -> String {
+    match (section, options.fleets.fleet_rounds) {
+        (Section::Fleets, 1) => "1 round".to_owned(),
+        (Section::Fleets, rounds) => format!("{rounds} rounds"),
+        _ => format!("{} rounds of at least {} s", options.rounds, options.seconds),
+    }
 }
 
 /// Returns the text below a heading.
@@ -59,23 +113,30 @@ fn text_of<'a>(page: &'a str, title: &str) -> Option<&'a str> {
 fn run_of<'a>(page: &'a str, title: &str) -> Option<&'a str> {
     text_of(page, "Runs")?.lines().find_map(|line| {
         let (titles, run) = line.strip_prefix("- **")?.split_once(":** ")?;
-        titles.split(", ").any(|it| it == title).then_some(run)
+        titles.split(", ").any(|listed| listed == title).then_some(run)
     })
 }
 
 /// Returns the table of a section.
 pub(crate) fn table(results: &Results, section: Section) -> String {
-    let names: Vec<&str> = section.columns().iter().map(|program| program.name()).collect();
+    let mut names: Vec<&str> = section.columns().iter().map(|program| program.name()).collect();
+    if section == Section::Queues {
+        names.push("limit");
+    }
     let mut lines = vec![
         format!("| workload | {} | znode is |", names.join(" | ")),
         format!("|{}", "---|".repeat(names.len() + 2)),
     ];
-    for row in section.rows() {
+    for row in rows(results, section) {
         let cells = section.columns().iter().map(|program| cell(results, row, *program));
+        let mut cells: Vec<String> = cells.collect();
+        if let (Workload::Workers(load), Some(delay)) = (row.workload, row.delay) {
+            cells.push(load.limit(delay));
+        }
         let verdict = contest(results, row)
             .map(|(ours, _, best)| ours.verdict(best, row.workload.more_is_better()))
             .unwrap_or_else(|| "–".to_owned());
-        let cells = cells.collect::<Vec<_>>().join(" | ");
+        let cells = cells.join(" | ");
         lines.push(format!("| {} | {cells} | {verdict} |", row.title()));
     }
     lines.join("\n")
@@ -86,16 +147,16 @@ pub(crate) fn readme(old: &str, results: &Results) -> Result<String, Error> {
     let (before, rest) = old.split_once(FIGURES).ok_or("README.md has no section Figures")?;
     let after = rest.find("\n## ").map_or("", |next| &rest[next..]);
     let mut text = format!(
-        "{before}{FIGURES}\n[BENCHMARKS.md](BENCHMARKS.md) has all figures, their ranges and the \
-         machine. Locks and counters run on Apache\nZooKeeper, with a delay as their round trip. \
-         The reads go to `znode-server`. By default, servers write to tmpfs.\n\n\
+        "{before}{FIGURES}\n[BENCHMARKS.md](BENCHMARKS.md) has all figures with their ranges, and \
+         the revision and machine of each. Clients and servers\nshare that machine, so only the \
+         rows that name a delay have one. The reads go to `znode-server`; locks, counters and \
+         faults\nrun on Apache ZooKeeper. By default, servers write to tmpfs.\n\n\
          | workload | znode | the best other |\n|---|---|---|\n"
     );
     let (fault, holders) = (Fault::FrozenLeader, Holders::Writing);
     for row in [
         Row { workload: Workload::FreeLock, delay: Some(DELAYS[1]) },
         Row { workload: Workload::HandOver, delay: Some(DELAYS[1]) },
-        Row { workload: Workload::Counter, delay: Some(DELAYS[1]) },
         Row::direct(Workload::Contention(Contest::HOT_LOCK, Measure::Rate)),
         Row::direct(Workload::Contention(Contest::HOT_COUNTER, Measure::Rate)),
         Row::direct(Workload::Reads { tasks: 64 }),
@@ -161,12 +222,18 @@ pub(crate) fn check(page: &Figures, run: &Figures) -> Result<String, Error> {
     }
 }
 
-fn range(results: &Results, row: Row, program: Program) -> Option<Range> {
-    Range::of(results.cells.get(&(row, program))?)
+/// Returns the rows of a table. A run can choose its fleets, so these are the fleets with figures.
+fn rows(results: &Results, section: Section) -> Vec<Row> {
+    if section != Section::Fleets {
+        return section.rows();
+    }
+    let rows = results.cells.keys().chain(results.kept.keys()).map(|(row, _)| *row);
+    let rows: BTreeSet<Row> = rows.filter(|row| row.workload.section() == section).collect();
+    rows.into_iter().collect()
 }
 
 fn cell(results: &Results, row: Row, program: Program) -> String {
-    let Some(range) = range(results, row, program) else { return "–".to_owned() };
+    let Some(range) = results.range(row, program) else { return "–".to_owned() };
     let text = range.text(row.workload.unit().0);
     match results.round_trips.get(&row).and_then(|rounds| Range::of(rounds)) {
         Some(round_trip) if matches!(row.workload, Workload::HandOver | Workload::NewLock) => {
@@ -179,11 +246,11 @@ fn cell(results: &Results, row: Row, program: Program) -> String {
 /// Returns our figure of a row, the other program with the best median, and its figure.
 fn contest(results: &Results, row: Row) -> Option<(Range, Program, Range)> {
     let (ours, others) = row.workload.section().columns().split_first()?;
-    let others = others.iter().filter_map(|other| Some((*other, range(results, row, *other)?)));
+    let others = others.iter().filter_map(|other| Some((*other, results.range(row, *other)?)));
     let cost =
         |range: &Range| if row.workload.more_is_better() { -range.median } else { range.median };
     let (other, best) = others.min_by(|(_, a), (_, b)| cost(a).total_cmp(&cost(b)))?;
-    Some((range(results, row, *ours)?, other, best))
+    Some((results.range(row, *ours)?, other, best))
 }
 
 #[cfg(test)]
@@ -191,6 +258,7 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
+    use crate::fleets::trials;
 
     /// Returns results in which the first column has about 20, the second one 40, and so on.
     fn results() -> Results {
@@ -220,12 +288,42 @@ mod tests {
         let options = Options::parse_from(["compare", "--only", "costs"]);
         let new = page(&old, &costs, &options, "another machine").unwrap();
         assert!(text_of(&new, "Costs").unwrap().contains("77 kB"));
-        assert_eq!(run_of(&new, "Costs"), Some("another machine"));
-        for title in ["Recipes", "Test servers", "Server"] {
+        assert_eq!(run_of(&new, "Costs"), Some("6 rounds of at least 2 s another machine"));
+        for title in ["Recipes", "Fleets", "znode's fleets of 400", "Test servers", "Server"] {
             assert_eq!(text_of(&new, title), text_of(&old, title));
-            assert_eq!(run_of(&new, title), Some("a machine"));
+            assert_eq!(run_of(&new, title), run_of(&old, title));
         }
-        assert!(page("", &costs, &options, "").is_err());
+    }
+
+    #[test]
+    fn table_that_no_run_has_measured_says_so() {
+        let options = Options::parse_from(["compare", "--only", "costs"]);
+        let new = page("", &results(), &options, "a machine").unwrap();
+        assert_eq!(text_of(&new, "Queues"), Some(NOT_MEASURED));
+        assert_eq!(run_of(&new, "Queues"), None);
+        assert_eq!(page(&new, &results(), &options, "a machine").unwrap(), new);
+    }
+
+    #[test]
+    fn fleets_of_one_program_and_size_join_the_others_on_the_page() {
+        let old = page_of(&results());
+        let arguments = "compare --only fleets --fleet-programs znode --fleet-sizes 400";
+        let options = Options::parse_from(arguments.split(' '));
+        let mut fleets = Results { kept: kept_fleets(&old, &options), ..Results::default() };
+        for (program, trial) in options.fleets.schedule() {
+            fleets.add(trial.row(trials::Measure::Recovery), program, 10.0);
+            fleets.add(trial.row(trials::Measure::Connections), program, 1.0);
+        }
+
+        let new = page(&old, &fleets, &options, "elsewhere").unwrap();
+        for line in [
+            "| 400 clients, killed leader, default: recovery | 10 s (10–10) | 40 s (38–42) | 4.0×",
+            "| 600 clients, killed leader, default: recovery | 20 s (19–21) | 40 s (38–42) | 2.0×",
+            "- **znode's fleets of 400:** 1 round elsewhere",
+            "- **znode's fleets of 600, Curator's fleets of 400, Curator's fleets of 600:** 1 round a",
+        ] {
+            assert!(new.contains(line), "{line} is not in {new}");
+        }
     }
 
     #[test]

@@ -5,6 +5,8 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 use crate::contention::{Contest, Measure};
+use crate::fleets::trials::{self, Trial};
+use crate::queues::Load;
 
 /// The round trips that the proxy adds for the recipes.
 pub(crate) const DELAYS: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(20)];
@@ -17,8 +19,10 @@ pub(crate) const LONG_DELAY: Duration = Duration::from_millis(200);
 pub(crate) enum Section {
     Recipes,
     Contention,
+    Queues,
     Costs,
     Availability,
+    Fleets,
     Client,
     TestServers,
     Server,
@@ -45,11 +49,13 @@ pub(crate) enum Workload {
     Queue,
     Counter,
     Contention(Contest, Measure),
+    Workers(Load),
     NewLock,
     DeployReceived,
     DeploySent,
     LocksKept { fault: Fault, setup: Setup, holders: Holders },
     WritePause { fault: Fault, setup: Setup },
+    Fleet(Trial, trials::Measure),
     Reads { tasks: u32 },
     Start,
     Failover,
@@ -61,6 +67,7 @@ pub(crate) enum Workload {
 /// What happens to one of three servers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fault {
+    PausedLeader,
     KilledLeader,
     FrozenFollower,
     FrozenLeader,
@@ -73,6 +80,8 @@ pub(crate) enum Setup {
     Default,
     /// znode's preset for services. The other client gets its session timeout.
     Service,
+    /// That preset with `leave_silent_server(false)`.
+    ServiceWithoutProbes,
 }
 
 /// What the holders of locks do during a fault.
@@ -91,11 +100,13 @@ pub(crate) struct Row {
 }
 
 impl Section {
-    pub(crate) const ALL: [Self; 7] = [
+    pub(crate) const ALL: [Self; 9] = [
         Self::Recipes,
         Self::Contention,
+        Self::Queues,
         Self::Costs,
         Self::Availability,
+        Self::Fleets,
         Self::Client,
         Self::TestServers,
         Self::Server,
@@ -107,9 +118,12 @@ impl Section {
         match self {
             Self::Recipes => &[Znode, Curator, Kazoo, ZookeeperClient],
             Self::Client => &[Znode, ZookeeperClient, TokioZookeeper],
-            Self::Contention | Self::Costs | Self::Availability | Self::TestServers => {
-                &[Znode, Curator]
-            }
+            Self::Contention
+            | Self::Queues
+            | Self::Costs
+            | Self::Availability
+            | Self::Fleets
+            | Self::TestServers => &[Znode, Curator],
             Self::Server => &[ZnodeServer, Apache],
         }
     }
@@ -119,8 +133,10 @@ impl Section {
         match self {
             Self::Recipes => "Recipes",
             Self::Contention => "Contention",
+            Self::Queues => "Queues",
             Self::Costs => "Costs",
             Self::Availability => "Availability",
+            Self::Fleets => "Fleets",
             Self::Client => "Client",
             Self::TestServers => "Test servers",
             Self::Server => "Server",
@@ -138,7 +154,7 @@ impl Section {
 
     /// Returns whether its figures depend on the speed of Apache's server.
     pub(crate) fn needs_warm_apache(self) -> bool {
-        matches!(self, Self::Recipes | Self::Contention | Self::Server)
+        matches!(self, Self::Recipes | Self::Contention | Self::Queues | Self::Server)
     }
 
     pub(crate) fn rows(self) -> Vec<Row> {
@@ -146,11 +162,13 @@ impl Section {
         let workloads = match self {
             Self::Recipes => vec![HandOver, FreeLock, Election, Queue, Counter],
             Self::Contention => Contest::workloads(),
+            Self::Queues => return Load::rows(),
             Self::Costs => {
                 let lock = Row { workload: NewLock, delay: Some(LONG_DELAY) };
                 return vec![lock, Row::direct(DeployReceived), Row::direct(DeploySent)];
             }
-            Self::Availability => Fault::ALL.into_iter().flat_map(Fault::workloads).collect(),
+            Self::Availability => Fault::LASTING.into_iter().flat_map(Fault::workloads).collect(),
+            Self::Fleets => Trial::workloads(),
             Self::Client => [1, 64, 1000].map(|tasks| Reads { tasks }).into(),
             Self::TestServers => vec![Start, Failover, Memory],
             Self::Server => vec![ServerReads, ServerWrites],
@@ -165,11 +183,13 @@ impl Section {
 }
 
 impl Fault {
-    pub(crate) const ALL: [Self; 3] =
+    /// The faults after which the server does not return.
+    pub(crate) const LASTING: [Self; 3] =
         [Self::KilledLeader, Self::FrozenFollower, Self::FrozenLeader];
 
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
+            Self::PausedLeader => "paused leader",
             Self::KilledLeader => "killed leader",
             Self::FrozenFollower => "frozen follower",
             Self::FrozenLeader => "frozen leader",
@@ -190,14 +210,15 @@ impl Setup {
     pub(crate) fn timeout(self) -> f64 {
         match self {
             Self::Default => 10.0,
-            Self::Service => 30.0,
+            Self::Service | Self::ServiceWithoutProbes => 30.0,
         }
     }
 
-    fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Default => "default",
             Self::Service => "service",
+            Self::ServiceWithoutProbes => "service without probes",
         }
     }
 }
@@ -224,8 +245,10 @@ impl Workload {
                 Section::Recipes
             }
             Self::Contention(..) => Section::Contention,
+            Self::Workers(_) => Section::Queues,
             Self::NewLock | Self::DeployReceived | Self::DeploySent => Section::Costs,
             Self::LocksKept { .. } | Self::WritePause { .. } => Section::Availability,
+            Self::Fleet(..) => Section::Fleets,
             Self::Reads { .. } => Section::Client,
             Self::Start | Self::Failover | Self::Memory => Section::TestServers,
             Self::ServerReads | Self::ServerWrites => Section::Server,
@@ -234,7 +257,9 @@ impl Workload {
 
     /// Returns the programs that have this workload. The only recipe of zookeeper-client is a lock.
     pub(crate) fn programs(self) -> Vec<Program> {
-        if let Self::LocksKept { holders: Holders::Strict, .. } = self {
+        if let Self::LocksKept { holders: Holders::Strict, .. }
+        | Self::Fleet(Trial { setup: Setup::ServiceWithoutProbes, .. }, _) = self
+        {
             return vec![Program::Znode];
         }
         let has_lock_only = |program: &Program| *program == Program::ZookeeperClient;
@@ -244,15 +269,16 @@ impl Workload {
     }
 
     /// Returns its name for the drivers or for `bench`, and its number of contenders, candidates,
-    /// waiting items, instances, tasks or sessions.
-    pub(crate) fn request(self) -> (&'static str, u32) {
-        match self {
+    /// waiting items, instances, tasks, workers or sessions.
+    pub(crate) fn request(self) -> (String, u32) {
+        let (name, count) = match self {
             Self::HandOver => ("hand-over", 8),
             Self::FreeLock => ("free-lock", 1),
             Self::Election => ("election", 3),
             Self::Queue => ("queue", 10),
             Self::Counter => ("counter", 1),
             Self::Contention(contest, _) => contest.request(),
+            Self::Workers(load) => return load.request(),
             Self::Reads { tasks } => ("reads", tasks),
             Self::NewLock => ("new-lock", 1),
             Self::DeployReceived | Self::DeploySent => ("provider", 2_000),
@@ -260,20 +286,26 @@ impl Workload {
             Self::LocksKept { holders: Holders::Writing, .. } => ("writing-holders", 6),
             Self::LocksKept { holders: Holders::Strict, .. } => ("strict-holders", 6),
             Self::WritePause { .. } => ("writers", 3),
+            Self::Fleet(Trial { setup: Setup::ServiceWithoutProbes, clients, .. }, _) => {
+                ("fleet-without-probes", clients)
+            }
+            Self::Fleet(trial, _) => ("fleet", trial.clients),
             Self::Start => ("start", 1),
             Self::Failover => ("failover", 1),
             Self::Memory => ("memory", 1),
             Self::ServerReads => ("get", 8),
             Self::ServerWrites => ("set", 8),
-        }
+        };
+        (name.to_owned(), count)
     }
 
-    /// Returns the fault of a workload of availability, and the options of its clients.
+    /// Returns the fault of a workload that has one, and the options of its clients.
     pub(crate) fn fault(self) -> Option<(Fault, Setup)> {
         match self {
             Self::LocksKept { fault, setup, .. } | Self::WritePause { fault, setup } => {
                 Some((fault, setup))
             }
+            Self::Fleet(trial, _) => Some((trial.fault, trial.setup)),
             _ => None,
         }
     }
@@ -281,6 +313,7 @@ impl Workload {
     pub(crate) fn more_is_better(self) -> bool {
         match self {
             Self::Contention(_, measure) => measure != Measure::Requests,
+            Self::Workers(load) => load != Load::Idle,
             _ => self.is_rate() || matches!(self, Self::LocksKept { .. }),
         }
     }
@@ -294,12 +327,14 @@ impl Workload {
     pub(crate) fn unit(self) -> (&'static str, f64) {
         match self {
             Self::Memory => ("MiB", 1.0),
-            Self::Contention(_, Measure::Rate) => ("/s", 1.0),
+            Self::Contention(_, Measure::Rate) | Self::Workers(Load::Backlog { .. }) => ("/s", 1.0),
             Self::Contention(_, Measure::LeastShare) => ("%", 1.0),
             Self::Contention(_, Measure::Requests) => ("requests", 1.0),
             Self::DeployReceived | Self::DeploySent => ("kB", 1e3),
             Self::LocksKept { .. } => ("%", 1.0),
             Self::WritePause { .. } => ("s", 1e3),
+            Self::Fleet(_, trials::Measure::Recovery) => ("s", 1.0),
+            Self::Fleet(_, trials::Measure::Connections) => ("per client", 1.0),
             _ if self.is_rate() => ("k/s", 1e3),
             _ => ("ms", 1.0),
         }
@@ -320,6 +355,7 @@ impl Row {
             Workload::Queue => "queue",
             Workload::Counter => "counter",
             Workload::Contention(contest, measure) => &contest.title(measure),
+            Workload::Workers(load) => &load.title(),
             Workload::Reads { tasks: 1 } => "reads of 1 task",
             Workload::Reads { tasks } => &format!("reads of {tasks} tasks"),
             Workload::NewLock => "lock on a new path",
@@ -335,6 +371,12 @@ impl Row {
             }
             Workload::WritePause { fault, setup } => {
                 &format!("{}, {}: pause of writes", fault.name(), setup.name())
+            }
+            Workload::Fleet(trial, trials::Measure::Recovery) => {
+                &format!("{}: recovery", trial.title())
+            }
+            Workload::Fleet(trial, trials::Measure::Connections) => {
+                &format!("{}: connections", trial.title())
             }
             Workload::Start => "start of a test server",
             Workload::Failover => "failover of a test cluster",

@@ -51,8 +51,8 @@ impl Driver {
         path: &str,
         seconds: f64,
     ) -> Result<f64, Error> {
-        let is_service = matches!(workload.fault(), Some((_, Setup::Service)));
-        let prefix = if is_service && self.program == Program::Znode { "service-" } else { "" };
+        let is_service = workload.fault().is_some_and(|(_, setup)| setup != Setup::Default);
+        let prefix = if is_service { "service-" } else { "" };
         let (workload, count) = workload.request();
         self.ask(&format!("{prefix}{workload} {address} {path} {count} {seconds}\n")).await
     }

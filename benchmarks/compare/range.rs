@@ -1,6 +1,10 @@
 //! The figure of a cell: the median and the range of its rounds.
 
-/// The median of some rounds, and a range that contains all of them.
+/// The cell of a fleet that has recovered in no round.
+const NO_RECOVERY: &str = "no recovery";
+
+/// The median of some rounds, and a range that contains all of them. A round without a recovery has
+/// an infinite time.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(crate) struct Range {
     pub(crate) median: f64,
@@ -22,6 +26,10 @@ impl Range {
 
     /// Reads a cell that begins with the result of [`Self::text`].
     pub(crate) fn parse(cell: &str) -> Option<Self> {
+        if cell.starts_with(NO_RECOVERY) {
+            return Self::of(&[f64::INFINITY]);
+        }
+        let cell = cell.replace('∞', "inf");
         let (median, rest) = cell.split_once(' ')?;
         let (low, high) = rest.split_once('(')?.1.split_once(')')?.0.split_once('–')?;
         Some(Self {
@@ -32,6 +40,9 @@ impl Range {
     }
 
     pub(crate) fn text(self, unit: &str) -> String {
+        if self.low.is_infinite() {
+            return NO_RECOVERY.to_owned();
+        }
         format!("{} {unit} ({}–{})", short(self.median), short(self.low), short(self.high))
     }
 
@@ -50,7 +61,7 @@ impl Range {
         }
         let is_better = (self.median > other.median) == more_is_better;
         let word = if is_better { "better" } else { "worse" };
-        if self.median.min(other.median) == 0.0 {
+        if self.median.min(other.median) == 0.0 || self.median.max(other.median).is_infinite() {
             return word.to_owned();
         }
         let ratio = (self.median / other.median).max(other.median / self.median);
@@ -64,6 +75,9 @@ pub(crate) fn short(value: f64) -> String {
     if value == 0.0 {
         return "0".to_owned();
     }
+    if value.is_infinite() {
+        return "∞".to_owned();
+    }
     let value = rounded(value, f64::round);
     let decimals = (0..9).zip(0..).find(|(_, power)| value * 10_f64.powi(*power) > 9.999);
     format!("{value:.*}", decimals.map_or(9, |(decimals, _)| decimals))
@@ -71,7 +85,7 @@ pub(crate) fn short(value: f64) -> String {
 
 /// Rounds a number to two significant digits.
 fn rounded(value: f64, round: fn(f64) -> f64) -> f64 {
-    if value == 0.0 {
+    if value == 0.0 || value.is_infinite() {
         return value;
     }
     let power = value.log10().floor() - 1.0;
@@ -96,6 +110,8 @@ mod tests {
             (&[1234.0, 987.0, 1301.0], "1200 ms (980–1400)"),
             (&[9.96], "10 ms (9.9–10)"),
             (&[0.996, 1.02], "1.0 ms (0.99–1.1)"),
+            (&[20.0, 30.0, f64::INFINITY], "30 ms (20–∞)"),
+            (&[f64::INFINITY, f64::INFINITY], "no recovery"),
         ] {
             let range = range(rounds);
             assert_eq!(range.text("ms"), text);
@@ -113,6 +129,7 @@ mod tests {
         assert_eq!(ours.verdict(range(&[31.0, 60.0, 70.0]), false), "3.0× better");
         assert_eq!(ours.verdict(range(&[31.0, 60.0, 70.0]), true), "3.0× worse");
         assert_eq!(range(&[98.0]).verdict(range(&[95.0]), true), "1.03× better");
+        assert_eq!(ours.verdict(range(&[f64::INFINITY]), false), "better");
     }
 
     #[test]

@@ -9,10 +9,12 @@ use znode::Client;
 use znode_benchmarks::{Error, Figure};
 
 use crate::contention::{Contest, SESSIONS};
+use crate::ensemble::Ensemble;
 use crate::plan::{DELAYS, LONG_DELAY, Program, Row, Section, Workload};
 use crate::programs::{Driver, bench};
+use crate::range::Range;
 use crate::servers::{Directory, Server};
-use crate::{Options, availability, deploy, proxy};
+use crate::{Options, availability, deploy, fleets, proxy};
 
 /// For how many times the length of a round a virtual machine runs a workload before it is measured.
 pub(crate) const WARM_UP_ROUNDS: f64 = 2.0;
@@ -36,6 +38,8 @@ pub(crate) struct Results {
     pub(crate) cells: BTreeMap<(Row, Program), Vec<f64>>,
     /// The milliseconds that a request through the proxy took during each round.
     pub(crate) round_trips: BTreeMap<Row, Vec<f64>>,
+    /// The figures that stay from the old page, in a table of which only a part was measured.
+    pub(crate) kept: BTreeMap<(Row, Program), Range>,
     /// The number of rounds that failed and were repeated.
     pub(crate) failures: u32,
 }
@@ -49,19 +53,39 @@ struct Run<'a> {
     proxies: BTreeMap<Duration, (String, Client)>,
     apache: &'a Server,
     ours: Option<Server>,
-    ensembles: Option<Vec<availability::Ensemble>>,
+    ensembles: Option<Vec<Ensemble>>,
     results: Results,
+}
+
+/// Measures the selected tables.
+pub(crate) async fn measure(options: &Options) -> Result<Results, Error> {
+    let directory = options.disk.join(format!("znode-compare-{}", std::process::id()));
+    let directory = Directory::create(std::path::absolute(directory)?)?;
+    let mut results = Results::default();
+
+    let mut sections = options.only.clone();
+    sections.retain(|section| *section != Section::Fleets);
+    if !sections.is_empty() {
+        results = measure_rounds(options, &sections, &directory).await?;
+    }
+    // Fleets need the whole machine, so they run after all other processes have ended.
+    if options.only.contains(&Section::Fleets) {
+        fleets::measure(&options.fleets, &directory.0, &mut results).await?;
+    }
+    Ok(results)
 }
 
 /// Measures all rows once, and then again. So the rounds of a row are spread over the whole run,
 /// and its range includes slow changes of the machine's speed.
-pub(crate) async fn measure(options: &Options) -> Result<Results, Error> {
-    let directory = options.disk.join(format!("znode-compare-{}", std::process::id()));
-    let directory = Directory::create(directory)?;
+async fn measure_rounds(
+    options: &Options,
+    sections: &[Section],
+    directory: &Directory,
+) -> Result<Results, Error> {
     let apache = Server::apache(&directory.0).await?;
     let mut run = Run {
         seconds: options.seconds,
-        directory: &directory,
+        directory,
         drivers: BTreeMap::new(),
         proxies: BTreeMap::new(),
         apache: &apache,
@@ -74,7 +98,7 @@ pub(crate) async fn measure(options: &Options) -> Result<Results, Error> {
         let probe = Client::connect(&address).await?;
         run.proxies.insert(delay, (address, probe));
     }
-    if options.only.iter().any(|section| section.needs_warm_apache()) {
+    if sections.iter().any(|section| section.needs_warm_apache()) {
         eprintln!("warming up Apache's server");
         for mode in ["get", "set", "create-delete"] {
             load(&apache, mode, 8, WARM_UP_ROUNDS * options.seconds).await?;
@@ -84,10 +108,10 @@ pub(crate) async fn measure(options: &Options) -> Result<Results, Error> {
         // New processes have another memory layout, whose effect belongs into the range.
         run.drivers.retain(|(_, program), _| *program == Program::Curator);
         run.ours = None;
-        if options.only.iter().any(|section| section.uses_our_server()) {
+        if sections.iter().any(|section| section.uses_our_server()) {
             run.ours = Some(Server::ours(&directory.0).await?);
         }
-        for row in options.only.iter().flat_map(|section| section.rows()) {
+        for row in sections.iter().flat_map(|section| section.rows()) {
             // One contest, deploy or fault gives the results of several rows.
             let rounds = run.results.cells.get(&(row, Program::Znode)).map_or(0, Vec::len);
             if rounds > usize::try_from(round)? {
@@ -98,6 +122,31 @@ pub(crate) async fn measure(options: &Options) -> Result<Results, Error> {
         }
     }
     Ok(run.results)
+}
+
+impl Results {
+    /// Adds the result of a round, in the unit of the drivers.
+    pub(crate) fn add(&mut self, row: Row, program: Program, value: f64) {
+        self.cells.entry((row, program)).or_default().push(value / row.workload.unit().1);
+    }
+
+    /// Returns the figure of a cell, if it has one.
+    pub(crate) fn range(&self, row: Row, program: Program) -> Option<Range> {
+        match self.cells.get(&(row, program)) {
+            Some(rounds) => Range::of(rounds),
+            None => self.kept.get(&(row, program)).copied(),
+        }
+    }
+
+    /// Counts a failed round, which the caller repeats. Returns its error if too many have failed.
+    pub(crate) fn count_failure(&mut self, error: String) -> Result<(), Error> {
+        if self.failures == FAILURES_MAX {
+            return Err(error.into());
+        }
+        eprintln!("{error}; repeating this round");
+        self.failures += 1;
+        Ok(())
+    }
 }
 
 impl Run<'_> {
@@ -112,19 +161,14 @@ impl Run<'_> {
             let error = match timeout(limit, self.samples(row, &programs, round)).await {
                 Ok(Ok(samples)) => {
                     for (row, program, value) in samples {
-                        let rounds = self.results.cells.entry((row, program)).or_default();
-                        rounds.push(value / row.workload.unit().1);
+                        self.results.add(row, program, value);
                     }
                     return Ok(());
                 }
                 Ok(Err(error)) => format!("{}: {error}", row.title()),
                 Err(_) => format!("{}: no result after {limit:?}", row.title()),
             };
-            if self.results.failures == FAILURES_MAX {
-                return Err(error.into());
-            }
-            eprintln!("{error}; repeating this round");
-            self.results.failures += 1;
+            self.results.count_failure(error)?;
         }
     }
 
@@ -150,6 +194,7 @@ impl Run<'_> {
                 Ok(samples)
             }
             Workload::Contention(contest, _) => self.contest(row, contest, programs).await,
+            Workload::Workers(_) => self.workers(row, programs).await,
             _ => self.row(row, programs).await,
         }
     }
@@ -174,6 +219,25 @@ impl Run<'_> {
             self.drivers.insert((Section::Contention, program), driver);
             let figures = contest.figures(rate, &completed, requests);
             samples.extend(figures.map(|(workload, it)| (Row::direct(workload), program, it)));
+        }
+        Ok(samples)
+    }
+
+    /// Runs a round of a queue's workers with each program, while the other one is idle: unlike the
+    /// other workloads with a delay, they can load the server.
+    async fn workers(&mut self, row: Row, programs: &[Program]) -> Result<Vec<Sample>, Error> {
+        let delay = row.delay.ok_or("the rows of queues have a delay")?;
+        let address = self.proxies[&delay].0.clone();
+        let mut samples = Vec::new();
+        for &program in programs {
+            let mut driver = self.take_driver(row.workload, program).await?;
+            let path = self.apache.new_node(&[]).await?;
+            let value = driver.run(row.workload, &address, &path, self.seconds).await?;
+            self.drivers.insert((Section::Queues, program), driver);
+            samples.push((row, program, value));
+
+            // The remaining items of all rounds would slow down the server's snapshots.
+            self.apache.delete_node(&path).await?;
         }
         Ok(samples)
     }
@@ -208,6 +272,7 @@ impl Run<'_> {
     /// Runs a round of one program, while all others are idle.
     async fn alone(&mut self, workload: Workload, program: Program) -> Result<f64, Error> {
         let (name, count) = workload.request();
+        let name = name.as_str();
         match (program, workload) {
             (Program::ZnodeServer, _) => load(self.ours()?, name, count, self.seconds).await,
             (Program::Apache, _) => load(self.apache, name, count, self.seconds).await,

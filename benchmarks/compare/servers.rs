@@ -16,6 +16,9 @@ use crate::programs::{output_of, sibling};
 /// The script that gets, starts and stops Apache's server.
 pub(crate) const APACHE: &str = "tests/interop/zookeeper.sh";
 
+/// The flags of a virtual machine whose speed is measured.
+pub(crate) const JVM_FLAGS: &str = "-Xmx1g -XX:+UseG1GC";
+
 /// A running server. It ends when it is dropped.
 pub(crate) struct Server {
     pub(crate) address: SocketAddr,
@@ -38,7 +41,7 @@ impl Server {
         let address = directory.write_config()?;
         let mut command = Command::new(APACHE);
         command.arg("serve").arg(&directory.0);
-        command.env("ZK_JVM_FLAGS", "-Xmx1g -XX:+UseG1GC").env("ZK_LOG_LEVEL", "WARN");
+        command.env("ZK_JVM_FLAGS", JVM_FLAGS).env("ZK_LOG_LEVEL", "WARN");
         let process = Process::Apache(directory);
         output_of(&mut command).await?;
         Self::connect(address, process).await
@@ -80,6 +83,11 @@ impl Server {
     /// Creates a node for one round, and returns its path.
     pub(crate) async fn new_node(&self, data: &[u8]) -> Result<String, Error> {
         Ok(self.client.create("/round-", data, CreateMode::PersistentSequential).await?.path)
+    }
+
+    /// Deletes the node of a round, with all nodes below it.
+    pub(crate) async fn delete_node(&self, path: &str) -> Result<(), Error> {
+        Ok(self.client.delete_all(path).await?)
     }
 }
 

@@ -7,6 +7,7 @@ use tokio::time::{sleep, timeout};
 use znode::{Client, ConnectOptions, Parents, Supervisor, Version};
 use znode_recipes::{Discovery, Guard, LockOptions, Mutex, Provider, Strategy};
 
+use crate::fleet::Fleet;
 use crate::workloads::{Outcome, Round, now};
 
 /// The pause between two writes of a session.
@@ -21,6 +22,7 @@ pub(crate) enum Background {
     Holders(Vec<(Supervisor, Guard)>),
     /// For each session, the times of its acknowledged writes since the last report.
     Writers(Vec<Arc<StdMutex<Vec<Instant>>>>),
+    Fleet(Fleet),
 }
 
 impl Background {
@@ -70,7 +72,8 @@ impl Background {
     }
 
     /// Returns the percentage of new instances or of locks that are still held, or the longest time
-    /// without an acknowledged write since the last report, in milliseconds.
+    /// without an acknowledged write since the last report, in milliseconds. For a fleet, returns the
+    /// milliseconds for which no write has been late.
     pub(crate) async fn report(&self) -> Outcome<f64> {
         match self {
             Self::Provider(provider, count) => {
@@ -96,6 +99,7 @@ impl Background {
                 }
                 Ok(longest.as_secs_f64() * 1e3)
             }
+            Self::Fleet(fleet) => Ok(fleet.calm_ms()),
         }
     }
 }

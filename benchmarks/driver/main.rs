@@ -3,6 +3,8 @@
 
 mod background;
 mod contention;
+mod fleet;
+mod workers;
 mod workloads;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -13,10 +15,14 @@ use znode_recipes::{Counter, LeaderLatch, LockOptions, Mutex, SimpleQueue};
 
 use crate::background::Background;
 use crate::contention::Completed;
+use crate::fleet::Fleet;
 use crate::workloads::{Locker, Meter, Outcome, Round, Session, await_children, now};
 
 /// The data of an item.
 const DATA: &[u8] = &[b'x'; 100];
+
+/// The prefix of the workloads that empty a queue.
+const BACKLOG: &str = "backlog-";
 
 /// The pause before a leader leaves, so that the work of the newest candidate is not measured.
 const SETTLE: Duration = Duration::from_millis(10);
@@ -32,6 +38,8 @@ fn main() -> Outcome<()> {
         "queue" => queue(round).await,
         "counter" => counter(round).await,
         hot if hot.starts_with("hot-") => completed.measure(round).await,
+        "item-wait" => workers::item_wait(round).await,
+        name if name.starts_with(BACKLOG) => workers::backlog(round, &name[BACKLOG.len()..]).await,
         "completed" => completed.of(round.count),
         "new-lock" => new_lock(round).await,
         "report" => begun.get(&round.path).ok_or("no workload has this path")?.report().await,
@@ -54,6 +62,11 @@ async fn begin(round: &Round) -> Outcome<Background> {
         "writing-holders" => Ok(holders(LockOptions::new()).await?.writing(round)),
         "strict-holders" => holders(LockOptions::new().strict()).await,
         "writers" => Background::writers(round, &options).await,
+        "fleet" => Ok(Background::Fleet(Fleet::start(round, &options).await?)),
+        "fleet-without-probes" => {
+            let options = options.clone().leave_silent_server(false);
+            Ok(Background::Fleet(Fleet::start(round, &options).await?))
+        }
         other => Err(format!("znode has no workload {other}").into()),
     }
 }

@@ -9,10 +9,13 @@ import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.state.ConnectionState;
 import org.apache.curator.retry.RetryNTimes;
 import org.apache.curator.x.discovery.ServiceDiscoveryBuilder;
+import org.apache.zookeeper.client.ZKClientConfig;
 
 /** The workloads of ../../driver/background.rs. Each method begins one, and returns its report. */
 record Background(String address, String path, int count, double timeoutSeconds) {
     private static final long WRITE_PAUSE_MS = 500;
+    /** About the time after which znode's preset leaves a frozen server. */
+    private static final int REQUEST_TIMEOUT_MS = 2_000;
 
     /** The longest time without an acknowledged write of one session. */
     private static final class Pauses {
@@ -33,8 +36,18 @@ record Background(String address, String path, int count, double timeoutSeconds)
         }
     }
 
+    /** Returns the settings of a client that goes through faults. */
+    static CuratorFrameworkFactory.Builder builder(String address, int timeoutMs, ZKClientConfig config) {
+        return CuratorFrameworkFactory.builder()
+                .connectString(address)
+                .sessionTimeoutMs(timeoutMs)
+                .connectionTimeoutMs(timeoutMs)
+                .retryPolicy(new RetryNTimes(3, 100))
+                .zkClientConfig(config);
+    }
+
     Callable<Double> provider() throws Exception {
-        var services = ServiceDiscoveryBuilder.builder(Void.class).client(open(10_000)).basePath(path).build();
+        var services = ServiceDiscoveryBuilder.builder(Void.class).client(open(10_000, new ZKClientConfig())).basePath(path).build();
         services.start();
         var provider = services.serviceProviderBuilder().serviceName("api").build();
         provider.start();
@@ -50,7 +63,7 @@ record Background(String address, String path, int count, double timeoutSeconds)
 
     Callable<Double> holders(boolean areWriting) throws Exception {
         List<Callable<Boolean>> holders = new ArrayList<>();
-        for (CuratorFramework client : spread()) {
+        for (CuratorFramework client : spread(new ZKClientConfig())) {
             AtomicBoolean isLost = new AtomicBoolean();
             client.getConnectionStateListenable().addListener(
                     (ignored, state) -> isLost.compareAndSet(false, state == ConnectionState.LOST));
@@ -71,9 +84,14 @@ record Background(String address, String path, int count, double timeoutSeconds)
         };
     }
 
-    Callable<Double> writers() throws Exception {
+    Callable<Double> writers(boolean isService) throws Exception {
+        ZKClientConfig config = new ZKClientConfig();
+        if (isService) {
+            // Java's client leaves its server when a request times out.
+            config.setProperty(ZKClientConfig.ZOOKEEPER_REQUEST_TIMEOUT, Integer.toString(REQUEST_TIMEOUT_MS));
+        }
         List<Pauses> writers = new ArrayList<>();
-        for (CuratorFramework client : spread()) {
+        for (CuratorFramework client : spread(config)) {
             client.create().orSetData().forPath(path);
             Pauses pauses = new Pauses();
             writers.add(pauses);
@@ -98,11 +116,11 @@ record Background(String address, String path, int count, double timeoutSeconds)
     }
 
     /** Opens equally many sessions at each of three servers. `compare` limits the time. */
-    private List<CuratorFramework> spread() throws Exception {
+    private List<CuratorFramework> spread(ZKClientConfig config) throws Exception {
         List<CuratorFramework> clients = new ArrayList<>();
         int[] opened = new int[3];
         while (clients.size() < count) {
-            CuratorFramework client = open((int) (timeoutSeconds * 1000));
+            CuratorFramework client = open((int) (timeoutSeconds * 1000), config);
             int server = (int) (client.getZookeeperClient().getZooKeeper().getSessionId() >> 56);
             if (3 * opened[server - 1]++ < count) {
                 clients.add(client);
@@ -113,9 +131,8 @@ record Background(String address, String path, int count, double timeoutSeconds)
         return clients;
     }
 
-    private CuratorFramework open(int timeoutMs) throws InterruptedException {
-        CuratorFramework client =
-                CuratorFrameworkFactory.newClient(address, timeoutMs, timeoutMs, new RetryNTimes(3, 100));
+    private CuratorFramework open(int timeoutMs, ZKClientConfig config) throws InterruptedException {
+        CuratorFramework client = builder(address, timeoutMs, config).build();
         client.start();
         client.blockUntilConnected();
         return client;

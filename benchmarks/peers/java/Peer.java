@@ -14,16 +14,18 @@ import java.util.concurrent.Future;
 
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
-import org.apache.curator.framework.recipes.atomic.DistributedAtomicLong;
 import org.apache.curator.framework.recipes.leader.LeaderLatch;
 import org.apache.curator.framework.recipes.leader.LeaderLatchListener;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.apache.curator.framework.recipes.queue.SimpleDistributedQueue;
+import org.apache.curator.framework.recipes.shared.SharedCount;
+import org.apache.curator.framework.recipes.shared.VersionedValue;
 import org.apache.curator.retry.RetryNTimes;
+import org.apache.zookeeper.CreateMode;
 
 /** Runs one round of a workload of `compare` with Curator. ../../driver explains the workloads. */
 public final class Peer {
-    private static final byte[] DATA = new byte[100];
+    static final byte[] DATA = new byte[100];
     private static final long SETTLE_MS = 10;
     static final ExecutorService THREADS = Executors.newCachedThreadPool();
     /** The reports of the workloads in the background, by their paths. */
@@ -67,28 +69,39 @@ public final class Peer {
 
     private double run(String workload) throws Exception {
         Background background = new Background(address, path, count, seconds);
+        Workers workers = new Workers(this::open, path, count, seconds);
         Contention contention = new Contention(this::open, path, count, seconds);
         double result = switch (workload) {
             case "hand-over" -> handOver();
             case "free-lock" -> freeLock();
             case "hot-counter" -> contention.counter();
-            // Curator's lock has no local queue.
-            case "hot-lock", "hot-local-lock" -> contention.lock(false);
-            case "hot-timed-lock", "hot-local-timed-lock" -> contention.lock(true);
+            case "hot-lock" -> contention.lock(false, false);
+            case "hot-timed-lock" -> contention.lock(true, false);
+            case "hot-local-lock" -> contention.lock(false, true);
+            case "hot-local-timed-lock" -> contention.lock(true, true);
+            case "item-wait" -> workers.itemWait();
             case "completed" -> Contention.COMPLETED.get(count);
             case "election" -> election();
             case "queue" -> queue();
             case "counter" -> counter();
             case "new-lock" -> newLock();
             case "provider" -> keep(background.provider());
-            case "holders" -> keep(background.holders(false));
-            case "writing-holders" -> keep(background.holders(true));
-            case "writers" -> keep(background.writers());
+            case "holders", "service-holders" -> keep(background.holders(false));
+            case "writing-holders", "service-writing-holders" -> keep(background.holders(true));
+            case "writers" -> keep(background.writers(false));
+            case "service-writers" -> keep(background.writers(true));
+            case "fleet", "service-fleet" -> keep(new Fleet(address, path, count, seconds).start());
             case "report" -> REPORTS.get(path).call();
             case "start" -> TestServers.start(seconds);
             case "failover" -> TestServers.failover(seconds);
             case "memory" -> TestServers.memory();
-            default -> throw new IllegalArgumentException("Curator has no workload " + workload);
+            default -> {
+                String[] words = workload.split("-");
+                if (words.length != 3 || !words[0].equals("backlog")) {
+                    throw new IllegalArgumentException("Curator has no workload " + workload);
+                }
+                yield workers.backlog(words[1], Integer.parseInt(words[2]));
+            }
         };
         List.copyOf(sessions).forEach(this::close);
         for (Future<?> session : closing) {
@@ -142,6 +155,8 @@ public final class Peer {
         for (int i = 0; !meter.isOver(); i++) {
             InterProcessMutex mutex = new InterProcessMutex(client, path + "/" + i);
             long requested = System.nanoTime();
+            // The mutex would first fail, and then check each of its parents.
+            client.create().withMode(CreateMode.CONTAINER).forPath(path + "/" + i);
             mutex.acquire();
             meter.record(System.nanoTime() - requested);
             mutex.release();
@@ -198,14 +213,17 @@ public final class Peer {
         });
     }
 
+    /** SharedCount remembers the value, whereas DistributedAtomicLong reads it before each write. */
     private double counter() throws Exception {
-        DistributedAtomicLong counter =
-                new DistributedAtomicLong(open(), path + "/counter", new RetryNTimes(0, 0));
-        return repeat(() -> {
-            if (!counter.increment().succeeded()) {
-                throw new IllegalStateException("an increment has failed");
-            }
-        });
+        try (SharedCount counter = new SharedCount(open(), path + "/counter", 0)) {
+            counter.start();
+            return repeat(() -> {
+                VersionedValue<Integer> seen;
+                do {
+                    seen = counter.getVersionedValue();
+                } while (!counter.trySetCount(seen, seen.getValue() + 1));
+            });
+        }
     }
 
     private double repeat(Operation operation) throws Exception {
