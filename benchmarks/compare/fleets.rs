@@ -27,6 +27,8 @@ const RECOVERY_MAX: Duration = Duration::from_secs(120);
 const TRIAL_MAX: Duration = Duration::from_secs(360);
 /// The time between two reports of a driver. It does not limit the precision of the figures.
 const POLL: Duration = Duration::from_millis(250);
+/// Up to this many connections per client, a fleet has not moved: other processes also open some.
+const STRAY_CONNECTIONS_MAX: f64 = 0.05;
 /// The node that all clients write.
 const PATH: &str = "/";
 
@@ -70,7 +72,10 @@ pub(crate) async fn measure(
                     None => Site::start(directory, &config).await?,
                 };
                 let recovery = current.run(program, trial, directory).await?;
-                site = Some(current);
+                // Overloaded servers can need minutes for the connections of a fleet that has ended.
+                if recovery.seconds.is_finite() {
+                    site = Some(current);
+                }
                 Ok::<_, Error>(recovery)
             };
             match timeout(TRIAL_MAX, attempt).await {
@@ -94,7 +99,7 @@ impl Site {
         Ok(Self { fleet: None, ensemble })
     }
 
-    /// Runs a trial, and leaves three servers that serve.
+    /// Runs a trial. If the fleet recovers, all three servers serve afterwards.
     async fn run(
         &mut self,
         program: Program,
@@ -113,21 +118,19 @@ impl Site {
         let recovered_after = fleet.recovered_after(failed_at).await?;
         let connections = accepted_connections()? - accepted_before;
         let connections_per_client = connections / f64::from(trial.clients);
+        let Some(recovered_after) = recovered_after else {
+            return Ok(Recovery { seconds: f64::INFINITY, connections_per_client });
+        };
 
         // Clients that have moved are spread unevenly, and may still back off. A new fleet is ready
-        // sooner than they are. The few connections of other processes do not count as a move.
-        let is_undisturbed = recovered_after.is_some() && connections_per_client < 0.05;
-        if trial.fault == Fault::PausedLeader && is_undisturbed {
-            self.fleet = Some(fleet);
-        } else {
-            drop(fleet);
-        }
+        // sooner than they are.
         if trial.fault != Fault::PausedLeader {
+            drop(fleet);
             self.ensemble.restart(target).await?;
+        } else if connections_per_client <= STRAY_CONNECTIONS_MAX {
+            self.fleet = Some(fleet);
         }
-
-        let seconds = recovered_after.map_or(f64::INFINITY, |time| time.as_secs_f64());
-        Ok(Recovery { seconds, connections_per_client })
+        Ok(Recovery { seconds: recovered_after.as_secs_f64(), connections_per_client })
     }
 }
 
