@@ -24,17 +24,12 @@ const SLOT_MAX: Duration = Duration::from_millis(100);
 /// link.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
-/// The maximum number of competing clients for which the first retry has no pause.
-const FEW: u32 = 16;
+/// The number of competing clients from which the first retry has a pause, too.
+const MANY: u32 = 16;
 
-/// The maximum length of the first pause, in slots. A slot is the time in which one client can
-/// change the node.
-const SLOTS: u32 = 8;
-/// The number of bits by which the maximum length of a pause grows each time: it becomes 32 times
-/// as long.
-const GROWTH_BITS: u32 = 5;
-/// How often the maximum length of a pause grows in this way.
-const GROWTHS_MAX: u32 = 3;
+/// The factor by which the maximum length of a pause grows with each conflict. Doubling would take
+/// many attempts until a thousand clients are spread out.
+const GROWTH: u32 = 8;
 
 /// The number of slots for each competing client by which a change may take longer, because it has
 /// to wait for its turn.
@@ -103,21 +98,14 @@ impl Contention {
     /// Returns the maximum length of the next pause, in slots. Returns `None` if there should be no
     /// pause.
     ///
-    /// The range grows with each pause, until there is a slot for each client that may compete. If
-    /// clients of other libraries compete, too, it continues to grow by a few slots each time.
-    ///
-    /// If a read is faster than the finest timer, several clients wake up in the same slot, and
-    /// there is time for more than one of them. So each tries twice, and half as many slots are
-    /// needed.
+    /// The backoff is capped at one slot for each client that may compete. Clients of other libraries
+    /// cannot be counted, so the cap also grows by two slots with each conflict.
     fn slots(&self) -> Option<u32> {
-        let tries = if self.round_trip < SLOT_MIN { 2 } else { 1 };
-        let earlier = self.defeats.saturating_sub(1);
-        if !earlier.is_multiple_of(tries) || (earlier == 0 && self.children < FEW) {
+        if self.defeats == 1 && self.children < MANY {
             return None;
         }
-        let growth = (earlier / tries).min(GROWTHS_MAX) * GROWTH_BITS;
-        let most = (self.children / tries).max(self.defeats.saturating_mul(2));
-        Some((SLOTS << growth).min(most))
+        let cap = self.children.max(self.defeats.saturating_mul(2));
+        Some(GROWTH.saturating_pow(self.defeats).min(cap))
     }
 }
 
@@ -126,11 +114,8 @@ mod tests {
     use super::*;
 
     /// Returns the maximum lengths of the pauses, in slots, after one lost attempt after the other.
-    /// Each read takes `read_ms` milliseconds.
-    fn ranges(children: i32, read_ms: u64, defeats: usize) -> Vec<u32> {
-        let mut contention = Contention::new();
-        let stat = Stat { num_children: children, ..Stat::default() };
-        contention.read(&stat, Duration::from_millis(read_ms));
+    fn ranges(children: u32, defeats: usize) -> Vec<u32> {
+        let mut contention = Contention { children, ..Contention::new() };
         let range = |_| {
             contention.lost(0);
             contention.slots().unwrap_or(0)
@@ -141,16 +126,13 @@ mod tests {
     /// The pauses grow until each competing client has its own time slot.
     #[test]
     fn repeated_conflicts_lead_to_longer_pauses() {
-        assert_eq!(ranges(1_000, 3, 5), [8, 256, 1_000, 1_000, 1_000]);
-        assert_eq!(ranges(1_000, 0, 8), [8, 0, 256, 0, 500, 0, 500, 0]);
-        assert_eq!(ranges(100, 0, 6), [8, 0, 50, 0, 50, 0]);
+        assert_eq!(ranges(1_000, 5), [8, 64, 512, 1_000, 1_000]);
     }
 
     #[test]
     fn first_retry_has_no_pause_if_few_clients_compete() {
-        assert_eq!(ranges(3, 0, 6), [0, 0, 6, 0, 10, 0]);
-        assert_eq!(ranges(3, 1, 4), [0, 4, 6, 8]);
-        assert_eq!(ranges(0, 0, 201)[200], 402, "clients without witnesses are not counted");
+        assert_eq!(ranges(3, 4), [0, 4, 6, 8]);
+        assert_eq!(ranges(0, 201)[200], 402, "clients without witnesses are not counted");
     }
 
     #[test]
@@ -177,8 +159,8 @@ mod tests {
             (pauses.next().unwrap(), pauses.next().unwrap())
         };
         let ms = Duration::from_millis;
-        assert_eq!(longest(Duration::from_micros(80)), (ms(8), ms(256)));
-        assert_eq!(longest(ms(10)), (ms(80), ms(2_560)));
+        assert_eq!(longest(Duration::from_micros(80)), (ms(8), ms(64)));
+        assert_eq!(longest(ms(10)), (ms(80), ms(640)));
         assert_eq!(longest(Duration::from_secs(9)), (ms(800), PAUSE_MAX));
     }
 }
