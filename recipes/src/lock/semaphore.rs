@@ -89,6 +89,11 @@ use crate::support::recipe_span::RecipeSpan;
 /// [`try_acquire`](Self::try_acquire) first reads which permits are held. If too few are free, it
 /// sends no other request. If enough are free, it sends one request more than
 /// [`acquire`](Self::acquire).
+///
+/// Each waiting call has its own node, and each call that times out wakes the one behind it. So with
+/// hundreds of tasks whose timeouts pass, a grant can cost hundreds of requests instead of about ten.
+/// Let the tasks of a process wait for a local lock first, such as tokio's `Mutex`, within the same
+/// timeout, and release that lock as soon as the permit is granted.
 #[derive(Debug, Clone)]
 pub struct Semaphore(PerSession<SessionSemaphore>);
 

@@ -62,8 +62,10 @@ impl LockQueue {
                 Step::LookAgain => drop(self.client.sync("/")),
                 Step::Watch(limit) => {
                     let place = Place { position, ahead: node.sibling(of) };
-                    // The list can be long, and so can the wait.
+                    // The list can be long, and so can the wait. The reply to the second list is
+                    // short, but keeps the buffer into which both were read.
                     drop(children);
+                    drop(node.take_second_list());
                     tracing::debug!(
                         session_id = %self.client.session_id(),
                         path = node.path(),
