@@ -1,5 +1,6 @@
 //! Counts what the client allocates: for a request, for a watcher that is not read, for an idle
-//! session, and for a node in a cache. Also counts the memory that servers use for large nodes.
+//! session, for a node in a cache, and for calls of recipes that wait or were dropped. Also counts
+//! the memory that servers use for large nodes.
 //!
 //! The client runs on the test's own thread, and only this thread is counted. The server has
 //! another thread, unless its memory is counted, too.
@@ -12,9 +13,9 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use znode::{AddWatchMode, Client, ConnectOptions, CreateMode, Op, Reply, Version, WatchUpdate};
-use znode_recipes::{Cache, LeaderLatch, MultiLock, Mutex};
+use znode_recipes::{AtomicValue, Cache, LeaderLatch, MultiLock, Mutex, Semaphore};
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster, TestingServer};
-use znode_tests::support::{ignore_stalls, size};
+use znode_tests::support::{ignore_stalls, is_pending, size, soon, spawn};
 
 struct Counting;
 
@@ -373,5 +374,50 @@ fn a_leadership_uses_little_memory() {
         }
         let each = (LIVE_BYTES.get() - before) / COUNT;
         assert!(each < 8_000, "{each} bytes");
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_changes_free_their_values_during_an_outage() {
+    const CALLS: i64 = 100;
+
+    let server = TestingServer::start().await.unwrap();
+    let value = AtomicValue::new(&server.connect().await.unwrap(), "/value");
+    let data = vec![7; 100_000];
+    server.stop().await;
+    let mut patient = Box::pin(value.set("first"));
+    assert!(is_pending(&mut patient));
+
+    let before = LIVE_BYTES.get();
+    for _ in 0..CALLS {
+        timeout(Duration::from_millis(1), value.set(&data)).await.unwrap_err();
+        timeout(Duration::from_millis(1), value.compare_and_set(&data, &data)).await.unwrap_err();
+    }
+    let each = (LIVE_BYTES.get() - before) / (2 * CALLS);
+    println!("{each} bytes for a dropped change");
+    assert!(each < 1_000, "{each} bytes");
+}
+
+/// Each waiter has received a list of all waiters ahead of it.
+#[test]
+fn waiter_of_a_semaphore_keeps_no_list() {
+    const WAITERS: usize = 500;
+
+    run(|server| async move {
+        let client = connect(&server).await;
+        let semaphore = Semaphore::new(&client, "/slots", 1);
+        let _held = semaphore.acquire().await.unwrap();
+
+        let before = LIVE_BYTES.get();
+        let _waiters: Vec<_> = (0..WAITERS).map(|_| spawn(semaphore.acquire())).collect();
+        let all_wait = async {
+            while server.watches().await.len() < WAITERS {
+                client.sync("/").await.unwrap();
+            }
+        };
+        soon(all_wait).await;
+        let each = (LIVE_BYTES.get() - before) / i64::try_from(WAITERS).unwrap();
+        println!("{each} bytes for a waiter of a semaphore");
+        assert!(each < 14_000, "{each} bytes");
     });
 }

@@ -4,9 +4,12 @@
 //! closure of an `update` may borrow, and stays with its caller. The task sends the data to that
 //! caller, which answers with a [`Proposal`]. If the caller is not polled, the task goes on with the
 //! next call. A late proposal waits behind the other calls, and holds if the data is still the same.
+//! No caller is late while a closure runs: that closure may be its own, or may occupy its thread.
 
 use std::collections::VecDeque;
 use std::mem;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
@@ -51,9 +54,17 @@ pub(super) struct Proposal {
     pub(super) decision: Decision,
     /// The time from the question until the caller was polled.
     pub(super) unpolled: Duration,
-    /// How long the closure has run.
-    pub(super) took: Duration,
 }
+
+/// Counts the runs of the closures of a handle's callers.
+#[derive(Debug, Default)]
+pub(super) struct ClosureRuns {
+    begun: AtomicUsize,
+    ended: AtomicUsize,
+}
+
+/// Counts the end of a run when it is dropped, also after a panic.
+pub(super) struct ClosureRun<'a>(&'a ClosureRuns);
 
 /// The data before and after a change.
 #[derive(Debug)]
@@ -64,7 +75,9 @@ pub(super) struct Changed {
 }
 
 pub(super) struct Call {
-    pub(super) change: Change,
+    /// The caller owns the change, so that a dropped call frees its data at once. During an outage,
+    /// the task does not look at the calls.
+    pub(super) change: Weak<Change>,
     /// As which kind of node missing parents are created.
     pub(super) parents: Parents,
     pub(super) span: Span,
@@ -96,6 +109,7 @@ pub(super) enum Plan {
 pub(super) struct Calls {
     arrivals: mpsc::UnboundedReceiver<Box<Call>>,
     waiting: VecDeque<Box<Call>>,
+    closure_runs: Arc<ClosureRuns>,
     /// How many further callers were asked without waiting for them, after the last one that was
     /// not polled. This doubles, so that a thousand such callers delay the others only ten times.
     skipped: usize,
@@ -108,20 +122,55 @@ impl Change {
             Self::Addition(decide) | Self::Update(decide) | Self::Replacement(decide) => {
                 Some(decide(data))
             }
-            Self::Borrowed(Some(it)) if it.before.as_deref() == data => Some(it.decision.clone()),
+            Self::Borrowed(Some(proposal)) if proposal.before.as_deref() == data => {
+                Some(proposal.decision.clone())
+            }
             Self::Borrowed(_) => None,
         }
     }
 
-    /// Returns how long the other calls wait for a proposal. That depends on the previous proposal,
-    /// because they would otherwise overtake a slow closure or a busy caller each time.
-    fn proposal_limit(&self) -> Duration {
-        let Self::Borrowed(Some(Proposal { unpolled, took, .. })) = *self else { return POLL_MAX };
-        POLL_MAX + 2 * if unpolled <= POLL_GAP_MAX { unpolled + took } else { took }
+    /// Returns how long the other calls wait until the caller is polled. That depends on the previous
+    /// proposal, because they would otherwise overtake a busy caller each time.
+    fn poll_timeout(&self) -> Duration {
+        match *self {
+            Self::Borrowed(Some(Proposal { unpolled, .. })) if unpolled <= POLL_GAP_MAX => {
+                POLL_MAX + 2 * unpolled
+            }
+            _ => POLL_MAX,
+        }
+    }
+}
+
+impl ClosureRuns {
+    pub(super) fn begin(&self) -> ClosureRun<'_> {
+        self.begun.fetch_add(1, Ordering::SeqCst);
+        ClosureRun(self)
+    }
+
+    /// Waits until a whole `period` has passed in which no closure has run.
+    async fn idle_for(&self, period: Duration, runtime: &Runtime) {
+        loop {
+            let ended_before = self.ended.load(Ordering::SeqCst);
+            runtime.sleep(period).await;
+            if self.begun.load(Ordering::SeqCst) == ended_before {
+                return;
+            }
+        }
+    }
+}
+
+impl Drop for ClosureRun<'_> {
+    fn drop(&mut self) {
+        self.0.ended.fetch_add(1, Ordering::SeqCst);
     }
 }
 
 impl Call {
+    /// Returns `None` if the call was dropped.
+    pub(super) fn change(&self) -> Option<Arc<Change>> {
+        self.change.upgrade()
+    }
+
     fn answer(self, answer: Answer) {
         drop(self.span);
         drop(self.caller.send(answer));
@@ -136,8 +185,11 @@ impl Call {
 }
 
 impl Calls {
-    pub(super) fn new(arrivals: mpsc::UnboundedReceiver<Box<Call>>) -> Self {
-        Self { arrivals, waiting: VecDeque::new(), skipped: 0 }
+    pub(super) fn new(
+        arrivals: mpsc::UnboundedReceiver<Box<Call>>,
+        closure_runs: Arc<ClosureRuns>,
+    ) -> Self {
+        Self { arrivals, waiting: VecDeque::new(), closure_runs, skipped: 0 }
     }
 
     /// Waits for the first call that was not dropped. Returns `None` if the handle was dropped.
@@ -157,11 +209,11 @@ impl Calls {
     pub(super) async fn plan(&mut self, data: Option<&[u8]>, runtime: &Runtime) -> Plan {
         self.waiting.extend(std::iter::from_fn(|| self.arrivals.try_recv().ok()));
         loop {
-            let Some(first) = self.waiting.front().filter(|call| !call.caller.is_closed()) else {
+            let Some(first) = self.waiting.front().and_then(|call| call.change()) else {
                 return Plan::Skip;
             };
-            let is_addition = matches!(first.change, Change::Addition(_));
-            match first.change.decide(data) {
+            let is_addition = matches!(*first, Change::Addition(_));
+            match first.decide(data) {
                 Some(Ok(Some(after))) => {
                     let mut changes = vec![Changed { before: data.map(<[u8]>::to_vec), after }];
                     if is_addition {
@@ -170,7 +222,7 @@ impl Calls {
                     return Plan::Write(changes);
                 }
                 Some(unchanged) => return Plan::Keep(unchanged.map(|_| None)),
-                None => match self.ask_first(data, runtime).await {
+                None => match self.ask_first(data, first.poll_timeout(), runtime).await {
                     Some(call) => self.waiting.push_front(call),
                     None => return Plan::Skip,
                 },
@@ -198,9 +250,11 @@ impl Calls {
         while changes.len() < COMBINED_MAX
             && let Some((last, next)) = changes.last().zip(self.waiting.get(changes.len()))
         {
-            if next.caller.is_closed() {
+            let Some(change) = next.change() else {
                 self.waiting.remove(changes.len());
-            } else if let Change::Addition(add) = &next.change
+                continue;
+            };
+            if let Change::Addition(add) = &*change
                 && let Ok(Some(after)) = add(Some(&last.after))
             {
                 changes.push(Changed { before: Some(last.after.clone()), after });
@@ -211,19 +265,27 @@ impl Calls {
     }
 
     /// Removes the first call, and returns it with a proposal for `data` if that comes in time.
-    async fn ask_first(&mut self, data: Option<&[u8]>, runtime: &Runtime) -> Option<Box<Call>> {
-        let first = self.waiting.pop_front()?;
-        let limit = first.change.proposal_limit();
-        let mut proposed = first.ask(data, runtime.now());
-        if let Ok(call) = runtime.timeout(limit, &mut proposed).await {
-            self.skipped = 0;
-            return call.ok();
+    async fn ask_first(
+        &mut self,
+        data: Option<&[u8]>,
+        poll_timeout: Duration,
+        runtime: &Runtime,
+    ) -> Option<Box<Call>> {
+        let mut proposed = self.waiting.pop_front()?.ask(data, runtime.now());
+        tokio::select! {
+            biased;
+            call = &mut proposed => {
+                self.skipped = 0;
+                return call.ok();
+            }
+            () = self.closure_runs.idle_for(poll_timeout, runtime) => {}
         }
+
         proposed.close();
         self.skipped = self.waiting.len().min(2 * self.skipped + 1);
         let mut left = self.skipped;
         for call in mem::take(&mut self.waiting) {
-            if left > 0 && call.change.decide(data).is_none() {
+            if left > 0 && call.change().is_some_and(|change| change.decide(data).is_none()) {
                 left -= 1;
                 drop(call.ask(data, runtime.now()));
             } else {

@@ -101,17 +101,22 @@ impl Cell {
 
     async fn ask_writer(
         &self,
-        mut change: Change,
+        change: Change,
         mut decide: impl FnMut(Option<&[u8]>) -> Decision,
     ) -> CallResult {
         znode::path::validate(self.path()).map_err(RecipeError::invalid_path)?;
         let writer = self.writer.get_or_init(|| Writer::start(&self.store));
         let runtime = self.client().runtime();
+        let mut change = Arc::new(change);
         let mut place: Option<oneshot::Sender<Box<Call>>> = None;
         loop {
             let (caller, answer) = oneshot::channel();
-            let call =
-                Box::new(Call { change, parents: self.parents, span: Span::current(), caller });
+            let call = Box::new(Call {
+                change: Arc::downgrade(&change),
+                parents: self.parents,
+                span: Span::current(),
+                caller,
+            });
             let unplaced = match place {
                 Some(first) => first.send(call).err(),
                 None => Some(call),
@@ -122,11 +127,11 @@ impl Cell {
             match answer.await.map_err(|_| self.runtime_ended(Outcome::Unknown))? {
                 Answer::Done(result) => return result,
                 Answer::Ask { data, first, asked_at } => {
-                    let begun = runtime.now();
+                    let unpolled = runtime.now() - asked_at;
+                    let _run = writer.closure_runs.begin();
                     let decision = decide(data.as_deref());
-                    let (unpolled, took) = (begun - asked_at, runtime.now() - begun);
-                    let proposal = Proposal { before: data, decision, unpolled, took };
-                    change = Change::Borrowed(Some(proposal));
+                    let proposal = Proposal { before: data, decision, unpolled };
+                    change = Arc::new(Change::Borrowed(Some(proposal)));
                     place = Some(first);
                 }
             }

@@ -38,14 +38,19 @@ use crate::support::per_session::{PerSession, SessionState};
 /// was executed. (In Curator, a lost reply can turn one addition into two.)
 ///
 /// A task makes the changes of a handle and its clones, in the order in which they were first
-/// polled. While no other client changes the number, each change takes one round trip. Additions
-/// and subtractions that wait at the same time share one write, and each gets its own result. So
-/// keep one handle, and clone it for all tasks. A call that is not polled does not stop the others.
+/// polled. Only an [`update`](Self::update) can be overtaken. While no other client changes the
+/// number, each change takes one round trip. Additions and subtractions that wait at the same time
+/// share one write, and each gets its own result. So keep one handle, and clone it for all tasks. A
+/// call that is not polled does not stop the others.
 ///
 /// Clients that change the number at the same time take turns: each has an ephemeral sequential
 /// node below the number's node, and makes a few writes when the one ahead is deleted. A client
 /// that crashes in its turn delays the others for about a second. Clients of other libraries take
 /// no turns, but the sum is exact with them, too.
+///
+/// A turn lasts several round trips of the client that has it. So a busy client that is far from the
+/// servers raises the latency of a near one. If that matters, give each region its own counter, or
+/// let the far client reserve blocks with a [`CachedCounter`](crate::CachedCounter).
 ///
 /// The node can also be the parent of other recipes. They create their parents as containers, which
 /// the servers delete after their last child. So the first write into an empty node that has or had
@@ -240,8 +245,14 @@ impl<N: Number> Counter<N> {
     /// returns `None`, the number stays as it is, and the method returns `None`, too. Calls
     /// `change` again if another client has changed the number first.
     ///
-    /// `change` runs when this future is polled. If it is not polled for a moment, later calls of
-    /// the handle go first.
+    /// `change` runs when this future is polled, and the other calls of the handle wait for it,
+    /// however long it takes. But if the future is not polled for some tens of milliseconds, for
+    /// example because its thread gets no CPU, later calls go first. If the order matters, await the
+    /// update before you begin the next call.
+    ///
+    /// A future that is polled less than about twice a second can starve while other calls keep
+    /// changing the number. Spawn such an update as a task, or use [`add`](Self::add) or
+    /// [`compare_and_set`](Self::compare_and_set), which need no further poll.
     ///
     /// ```no_run
     /// # use znode_recipes::{Counter, RecipeError};
@@ -258,7 +269,7 @@ impl<N: Number> Counter<N> {
     /// As [`add`](Self::add).
     ///
     /// # Cancel safety
-    /// As [`add`](Self::add).
+    /// As [`add`](Self::add), but the future has to be polled for each run of `change`.
     pub async fn update(
         &self,
         mut change: impl FnMut(N) -> Option<N>,

@@ -63,6 +63,13 @@ struct Turn {
     has_waited: bool,
 }
 
+/// The turns ahead of a new one.
+struct Ahead {
+    count: usize,
+    /// The path of the last of them.
+    nearest: String,
+}
+
 impl Turns {
     pub(super) fn new(store: Store) -> Self {
         let state = State::Free { defeats: 0, written: None };
@@ -81,11 +88,10 @@ impl Turns {
     /// Waits for a turn.
     pub(super) async fn wait(&mut self) {
         let (node, has_waited) = match self.enter().await {
-            Ok((node, ahead)) => {
-                if let Some(last) = ahead.last() {
-                    self.check(self.wait_for(last, ahead.len()).await);
-                }
-                (Some(node), !ahead.is_empty())
+            Ok((node, None)) => (Some(node), false),
+            Ok((node, Some(ahead))) => {
+                self.check(self.wait_for(&ahead).await);
+                (Some(node), true)
             }
             Err(error) => {
                 self.check(Err(error));
@@ -160,8 +166,8 @@ impl Turns {
         };
     }
 
-    /// Creates the child of a turn. Returns it with the paths of those ahead, in their order.
-    async fn enter(&mut self) -> Result<(QueueNode, Vec<String>), Error> {
+    /// Creates the child of a turn. Returns it with the turns ahead, if there are any.
+    async fn enter(&mut self) -> Result<(QueueNode, Option<Ahead>), Error> {
         let parent = Path::parse(&self.store.path).expect("each call has validated the path");
         let client = self.store.client.without_compression();
         let names = NameOptions { layout: Layout::Kazoo, prefix: None };
@@ -177,19 +183,23 @@ impl Turns {
                  turns; recreate its node at a time when no client uses it"
             );
         }
-        let ahead = self.open_turns(&children).into_iter().filter(|(number, _)| *number < own);
-        let ahead = ahead.map(|(_, name)| node.sibling(name)).collect();
+        let mut turns = self.open_turns(&children);
+        turns.retain(|(number, _)| *number < own);
+        let ahead =
+            turns.last().map(|(_, name)| Ahead { count: turns.len(), nearest: node.sibling(name) });
         self.last_number = Some(own);
         Ok((node, ahead))
     }
 
-    /// Waits until the turn at `path` is deleted, at most for [`PATIENCE`] for each of the turns
+    /// Waits until the nearest turn is deleted, at most for [`PATIENCE`] for each of the turns
     /// `ahead`, and only while the children keep changing.
-    async fn wait_for(&self, path: &str, ahead: usize) -> Result<(), Error> {
+    async fn wait_for(&self, ahead: &Ahead) -> Result<(), Error> {
         let Store { client, path: parent } = &self.store;
-        let (Some(_), mut deleted) = client.exists_watched(path).await? else { return Ok(()) };
+        let (Some(_), mut deleted) = client.exists_watched(&ahead.nearest).await? else {
+            return Ok(());
+        };
         let mut seen = None;
-        for left in (0..ahead).rev() {
+        for left in (0..ahead.count).rev() {
             if client.runtime().timeout(PATIENCE, &mut deleted).await.is_ok() || left == 0 {
                 break;
             }

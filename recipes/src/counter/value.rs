@@ -151,11 +151,14 @@ impl AtomicValue {
     /// is, and this method returns `None`, too. Calls `change` again if another client has changed
     /// the value first.
     ///
+    /// `change` runs when this future is polled. So later calls can overtake a future that is polled
+    /// late, and one that is rarely polled can starve; see [`Counter::update`](crate::Counter::update).
+    ///
     /// # Errors
     /// As [`set`](Self::set).
     ///
     /// # Cancel safety
-    /// As [`set`](Self::set).
+    /// As [`Counter::update`](crate::Counter::update).
     pub async fn update(
         &self,
         mut change: impl FnMut(&[u8]) -> Option<Vec<u8>>,

@@ -1,21 +1,21 @@
 //! `Writer`: the task that makes the changes of a handle and its clones, one write at a time. So no
 //! call waits for the future of another one, which may not be polled.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tracing::Instrument;
 use znode::{Parents, Version};
 
-use super::calls::{Call, CallResult, Calls, Change, Changed, Plan};
+use super::calls::{Call, CallResult, Calls, Change, Changed, ClosureRuns, Plan};
 use super::contention::Contention;
 use super::store::{Attempt, Snapshot, Store};
 use super::turns::Turns;
 use crate::error::RecipeError;
 use crate::node::witness::Witnesses;
+use crate::support::in_task::ScopedTask;
 use crate::support::retry::Pauses;
-use crate::support::runtime::AbortOnDrop;
 
 /// How long a change tries again while other clients write first. After that, it fails.
 const CONFLICTS_MAX: Duration = Duration::from_secs(30);
@@ -25,18 +25,17 @@ const CONDITIONAL_MAX: Duration = Duration::from_secs(1);
 /// How long a handle keeps its turn without a call, so that a caller can make its next one.
 const IDLE_TURN_MAX: Duration = Duration::from_millis(1);
 
-/// The handle of the task. Dropping it ends the task, and queues the deletion of the witness.
+/// The handle of the task. Dropping it ends the task, and queues the deletions of the witness and
+/// the turn. So the program's next request can delete the node.
 #[derive(Debug)]
 pub(super) struct Writer {
     pub(super) calls: mpsc::UnboundedSender<Box<Call>>,
-    _task: AbortOnDrop<()>,
-    _witnesses: Arc<Witnesses>,
+    pub(super) closure_runs: Arc<ClosureRuns>,
+    _task: ScopedTask,
 }
 
 struct Task {
     store: Store,
-    /// Weak, so that the program can delete the node directly after it has dropped the handle.
-    witnesses: Weak<Witnesses>,
     calls: Calls,
     turns: Turns,
     /// The node after the last change. If another client has written since, the next write fails,
@@ -60,22 +59,22 @@ struct Progress {
 impl Writer {
     pub(super) fn start(store: &Store) -> Self {
         let store = Store { client: store.client.for_background(), path: Arc::clone(&store.path) };
-        let witnesses = Arc::new(Witnesses::new(&store.client, &store.path, None));
+        let witnesses = Witnesses::new(&store.client, &store.path, None);
         let (calls, arrivals) = mpsc::unbounded_channel();
+        let closure_runs = Arc::default();
         let runtime = store.client.runtime().clone();
         let task = Task {
-            witnesses: Arc::downgrade(&witnesses),
-            calls: Calls::new(arrivals),
+            calls: Calls::new(arrivals, Arc::clone(&closure_runs)),
             turns: Turns::new(store.clone()),
             known: None,
             store,
         };
-        Self { calls, _task: runtime.spawn_owned(task.run()), _witnesses: witnesses }
+        Self { calls, closure_runs, _task: ScopedTask::spawn(&runtime, task.run(witnesses)) }
     }
 }
 
 impl Task {
-    async fn run(mut self) {
+    async fn run(mut self, witnesses: Witnesses) {
         let runtime = self.store.client.runtime().clone();
         loop {
             if self.turns.is_ours()
@@ -84,11 +83,10 @@ impl Task {
                 self.turns.leave();
             }
             let Some(first) = self.calls.first().await else { return };
-            let Some(witnesses) = self.witnesses.upgrade() else { return };
-            let (progress, span) = (Progress::of(first), first.span.clone());
+            let progress = Progress::of(first);
+            let span = first.span.clone();
             // Boxed, because a session can have thousands of idle handles.
             let results = Box::pin(self.serve(&witnesses, progress).instrument(span)).await;
-            drop(witnesses);
             self.turns.leave_if_over();
             self.calls.finish(results);
         }
@@ -216,7 +214,7 @@ impl Progress {
     fn of(call: &Call) -> Self {
         Self {
             parents: call.parents,
-            is_replacement: matches!(call.change, Change::Replacement(_)),
+            is_replacement: matches!(call.change().as_deref(), Some(Change::Replacement(_))),
             is_synced: false,
             outdated: None,
             contention: Contention::new(),

@@ -1,14 +1,42 @@
-//! Runs the part of a call that other clients wait for in a task, because nothing may poll the
-//! future of the caller.
+//! Runs work that other clients wait for in a task, because nothing may poll the future of the caller.
+//!
+//! Unlike an aborted task, this work is dropped together with its owner. So the deletions of its nodes
+//! precede the owner's next request. If another thread is polling the work, the drop waits for the end
+//! of that poll.
 
+use std::fmt;
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
+use futures::future::BoxFuture;
 use tracing::Instrument;
 
-use super::runtime::{Runtime, task_result};
+use super::runtime::{AbortOnDrop, Runtime, task_result};
+
+/// A task that serves a handle. Its work is dropped with this value, or when the runtime ends.
+pub(crate) struct ScopedTask {
+    _owner: Owner<()>,
+    _task: AbortOnDrop<()>,
+}
+
+impl ScopedTask {
+    pub(crate) fn spawn(
+        runtime: &Runtime,
+        work: impl Future<Output = ()> + Send + 'static,
+    ) -> Self {
+        let slot = Slot::new(work);
+        let polled = Owner(slot.share());
+        let _task = runtime.spawn_owned(polled.run());
+        Self { _owner: Owner(slot), _task }
+    }
+}
+
+impl fmt::Debug for ScopedTask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ScopedTask").finish_non_exhaustive()
+    }
+}
 
 /// Awaits `work`, which goes on while the returned future is not polled.
 ///
@@ -18,44 +46,52 @@ pub(crate) fn in_task<F>(runtime: &Runtime, work: F) -> impl Future<Output = F::
 where
     F: Future<Output: Send> + Send + 'static,
 {
-    run(runtime.clone(), Slot(Arc::new(Mutex::new(Some(Box::pin(work.in_current_span()))))))
+    run(runtime.clone(), Owner(Slot::new(work.in_current_span())))
 }
 
-async fn run<F>(runtime: Runtime, slot: Slot<F>) -> F::Output
-where
-    F: Future<Output: Send> + Send + 'static,
-{
-    if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(slot.poll(cx))).await {
+async fn run<T: Send + 'static>(runtime: Runtime, owner: Owner<T>) -> T {
+    if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(owner.0.poll(cx))).await {
         return output;
     }
-    let polled = Slot(Arc::clone(&slot.0));
-    let _owner = Owner(&slot);
+    let polled = owner.0.share();
     match task_result(runtime.spawn_owned(poll_fn(move |cx| polled.poll(cx))).await) {
         Some(output) => output,
         // The runtime has ended, and with it the session. The work returns the error for that.
-        None => poll_fn(|cx| slot.poll(cx)).await,
+        None => owner.run().await,
     }
 }
 
-/// The work, until its caller drops it.
-struct Slot<F>(Arc<Mutex<Option<Pin<Box<F>>>>>);
+/// The work, until an owner drops it.
+struct Slot<T>(Arc<Mutex<Option<BoxFuture<'static, T>>>>);
 
-/// Drops the work of a slot. An aborted task would drop it only later.
-struct Owner<'a, F>(&'a Slot<F>);
+/// Drops the work of a slot.
+struct Owner<T>(Slot<T>);
 
-impl<F> Slot<F> {
-    fn lock(&self) -> MutexGuard<'_, Option<Pin<Box<F>>>> {
+impl<T> Slot<T> {
+    fn new(work: impl Future<Output = T> + Send + 'static) -> Self {
+        Self(Arc::new(Mutex::new(Some(Box::pin(work)))))
+    }
+
+    fn share(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+
+    fn poll(&self, cx: &mut Context<'_>) -> Poll<T> {
+        self.lock().as_mut().map_or(Poll::Pending, |work| work.as_mut().poll(cx))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<BoxFuture<'static, T>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<F: Future> Slot<F> {
-    fn poll(&self, cx: &mut Context<'_>) -> Poll<F::Output> {
-        self.lock().as_mut().map_or(Poll::Pending, |work| work.as_mut().poll(cx))
+impl<T> Owner<T> {
+    async fn run(self) -> T {
+        poll_fn(|cx| self.0.poll(cx)).await
     }
 }
 
-impl<F> Drop for Owner<'_, F> {
+impl<T> Drop for Owner<T> {
     fn drop(&mut self) {
         *self.0.lock() = None;
     }
@@ -89,6 +125,21 @@ mod tests {
         let (first, work, _end) = relay(Runtime::new(false).unwrap());
         drop(work);
         assert!(first.is_closed());
+    }
+
+    #[test]
+    fn scoped_work_is_dropped_with_its_handle_or_with_the_runtime() {
+        let tokio = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let runtime = tokio.block_on(async { Runtime::new(false).unwrap() });
+        let spawn = || {
+            let (sender, receiver) = oneshot::channel::<()>();
+            (sender, ScopedTask::spawn(&runtime, receiver.map(drop)))
+        };
+        let (dropped, _) = spawn();
+        let (kept, _task) = spawn();
+        assert!(dropped.is_closed() && !kept.is_closed());
+        drop(tokio);
+        assert!(kept.is_closed());
     }
 
     #[test]

@@ -192,3 +192,33 @@ fn addition_takes_one_round_trip_again_after_the_competition() {
         assert_eq!(add_for(SECOND, 1, &counters[0]).await.len(), 50);
     });
 }
+
+#[test]
+fn node_can_be_deleted_directly_after_competing_handles_are_dropped() {
+    simulation().run(|world| async move {
+        let [client] = connect(&world, [NEAR]).await;
+        for count in 1..=8 {
+            let add = async |_| counter(&client).add(1).await.unwrap();
+            join_all((0..count).map(add)).await;
+            client.delete(COUNTER, Version::ANY).await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn handle_that_is_dropped_while_it_waits_for_a_turn_leaves_no_child() {
+    simulation().run(|world| async move {
+        let [ours, theirs] = connect(&world, [NEAR, Duration::ZERO]).await;
+        let counter = counter(&ours);
+        counter.set(0).await.unwrap();
+        let turn = format!("{COUNTER}/other-turn-");
+        let turn = theirs.create(&turn, "", CreateMode::EphemeralSequential).await.unwrap();
+        // The handle notices the turn in these additions, and then waits behind it.
+        timeout(SECOND / 2, add_for(SECOND, 1, &counter)).await.unwrap_err();
+        assert_eq!(turns(&theirs).await.len(), 2);
+
+        drop(counter);
+        let children = ours.get_children(COUNTER).await.unwrap();
+        assert!(matches!(&children[..], [name] if turn.path.ends_with(name)), "{children:?}");
+    });
+}
