@@ -92,7 +92,9 @@ pub enum LockErrorKind {
     Client,
     /// The server's answer does not match the request.
     Protocol,
-    /// The lock was not acquired within the time limit of the call.
+    /// The lock was not acquired within the time limit of the call. If other clients had the lock,
+    /// there is no [`client_error`](LockError::client_error). If there is one, the client was not
+    /// connected or got no reply in time, and the lock may be free.
     Timeout,
 }
 
@@ -226,6 +228,13 @@ impl LockError {
 
     pub(crate) fn timeout(path: &str, limit: Duration) -> Self {
         Self::with_text(LockErrorKind::Timeout, path, format!("the limit was {limit:?}"))
+    }
+
+    /// Creates the error for a call that the servers have not served in time, for this `reason`.
+    pub(crate) fn timeout_in_outage(path: &str, limit: Duration, reason: &str) -> Self {
+        let advice = format!("{reason}, so the lock may be free; the limit was {limit:?}");
+        let cause = znode::Error::new(ErrorKind::Timeout, "wait for a server", Outcome::NotSent);
+        Self { kind: LockErrorKind::Timeout, ..Self::client(path, cause.with_advice(advice)) }
     }
 
     fn with_text(kind: LockErrorKind, path: &str, what: String) -> Self {

@@ -85,7 +85,8 @@ pub enum RecipeErrorKind {
     Client,
     /// The server's answer does not match the request.
     Protocol,
-    /// A lock was not acquired within the time limit of the call.
+    /// A lock was not acquired within the time limit of the call. With a
+    /// [`client_error`](RecipeError::client_error), the cause is an outage, and the lock may be free.
     Timeout,
 }
 
@@ -270,6 +271,7 @@ impl From<znode::Error> for RecipeError {
 impl From<LockError> for RecipeError {
     fn from(error: LockError) -> Self {
         let kind = match error.kind() {
+            LockErrorKind::Timeout => RecipeErrorKind::Timeout,
             _ if error.client_error().is_some() => RecipeErrorKind::Client,
             LockErrorKind::InvalidPath => RecipeErrorKind::InvalidPath,
             LockErrorKind::SequenceExhausted => RecipeErrorKind::Exhausted,
@@ -280,7 +282,6 @@ impl From<LockError> for RecipeError {
             LockErrorKind::PlaceDeleted | LockErrorKind::LockLost | LockErrorKind::Suspect => {
                 RecipeErrorKind::Lost
             }
-            LockErrorKind::Timeout => RecipeErrorKind::Timeout,
             LockErrorKind::Client => RecipeErrorKind::Client,
             LockErrorKind::Protocol => RecipeErrorKind::Protocol,
         };

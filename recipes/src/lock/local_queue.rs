@@ -17,7 +17,7 @@ use futures::FutureExt;
 use futures::future::FusedFuture;
 use znode::Acl;
 
-use self::task::{Shared, State};
+use self::task::{Answer, Shared, State};
 use super::acquire::{Attempt, LockQueue};
 use super::wait::Wait;
 use crate::error::LockError;
@@ -62,9 +62,9 @@ enum Exit {
     Granted(QueueNode),
     /// The limit has passed, and other callers go on waiting with the nodes.
     GaveUp,
-    /// The caller needs a node of its own. Either the task has ended, and the caller needs the error
-    /// of the session. Or the limit has passed for the last caller, and a node that simply leaves
-    /// could keep others from getting a free lock; see [`Waiter`](super::patience::Waiter).
+    /// The caller needs a node of its own. Either the task has ended or its nodes are refused, and
+    /// the caller needs the error. Or the limit has passed for the last caller, and a node that simply
+    /// leaves could keep others from getting a free lock; see [`Waiter`](super::patience::Waiter).
     Alone,
 }
 
@@ -89,7 +89,7 @@ impl LockQueue {
 
     async fn wait_in_local_queue(&self, wait: Wait) -> Result<Exit, LockError> {
         let (ticket, runtime) = (Ticket::new(self), self.client.runtime());
-        let ahead = || ticket.queue.shared.change(|state| state.ahead.clone());
+        let ahead = || ticket.queue.shared.change(|state| state.blocking_node());
         let exit = pin!(ticket.wait(wait.limit(runtime)));
         LongWait::new(self.kind, runtime.now()).during(&self.client, &self.path, ahead, exit).await
     }
@@ -161,13 +161,13 @@ impl Ticket {
         if let Poll::Ready(ended) = state.callers.poll(self.number, cx.waker()) {
             return Poll::Ready(ended.map(Exit::Granted));
         }
-        // A free lock is acquired with any limit.
-        let may_be_free = !state.is_answered && state.callers.is_next(self.number);
-        let exit = match state.task {
-            None => Exit::Alone,
-            Some(_) if !is_over || may_be_free => return Poll::Pending,
-            Some(_) if state.callers.len() == 1 => Exit::Alone,
-            Some(_) => Exit::GaveUp,
+        let exit = match state.answer {
+            _ if state.task.is_none() => Exit::Alone,
+            _ if !is_over => return Poll::Pending,
+            // A free lock is acquired with any limit, and a silent server is not a busy lock.
+            None => return Poll::Pending,
+            Some(Answer::Busy) if state.callers.len() > 1 => Exit::GaveUp,
+            Some(Answer::Busy | Answer::Refused) => Exit::Alone,
         };
         // At once, so that one of two callers that give up together is the last one.
         state.callers.leave(self.number);

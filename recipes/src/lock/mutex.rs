@@ -168,7 +168,8 @@ impl Mutex {
     ///   [`MultiLock`](crate::MultiLock) create their own nodes, and so pass the callers that have
     ///   none yet. [`participants`](Self::participants) lists only nodes.
     ///
-    /// If the servers refuse a node, the newest caller gets the error. When a caller gives up or is
+    /// If the servers refuse a node, the newest caller gets the error. A caller whose limit passes
+    /// meanwhile tries a node of its own, so that it gets the error, too. When a caller gives up or is
     /// dropped, a node that is no longer needed is deleted in the background.
     ///
     /// The number of nodes and the 100 ms are free to change in any version.
@@ -255,6 +256,10 @@ impl Mutex {
     /// # Errors
     /// [`Timeout`](crate::LockErrorKind::Timeout) after the limit. Otherwise as
     /// [`lock`](Self::lock).
+    ///
+    /// A timeout does not always mean that another client does the work. If it has a
+    /// [`client_error`](LockError::client_error), the client was not connected or got no reply in
+    /// time, and the lock may be free.
     ///
     /// # Cancel safety
     /// As [`lock`](Self::lock).

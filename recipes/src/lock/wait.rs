@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use znode::State;
 
 use super::patience::Patience;
 use crate::error::LockError;
@@ -90,9 +91,24 @@ where
         Some(end) => Wait::Until(end - GRANT_MAX),
         None => Wait::UntilAcquired,
     };
-    let acquired =
-        runtime.timeout(total, request(lock, wait, acquire)).await.unwrap_or(Ok(None))?;
-    acquired.ok_or_else(|| LockError::timeout(lock.settings().path(), limit))
+    let has_ended = match runtime.timeout(total, request(lock, wait, acquire)).await {
+        Ok(Ok(Some(acquired))) => return Ok(acquired),
+        Ok(Err(error)) => return Err(error),
+        Ok(Ok(None)) => true,
+        Err(_) => false,
+    };
+
+    // A request can also end without asking the servers: between two sessions, or in a local queue.
+    // So only a connected client knows that the lock was busy.
+    let path = lock.settings().path();
+    Err(match lock.sessions().client().state() {
+        State::Connected if has_ended => LockError::timeout(path, limit),
+        State::Connected => LockError::timeout_in_outage(path, limit, "the servers reply too late"),
+        State::ConnectedReadOnly => {
+            LockError::timeout_in_outage(path, limit, "the client's server is read-only")
+        }
+        _ => LockError::timeout_in_outage(path, limit, "the client is not connected"),
+    })
 }
 
 /// Waits for a lock for at most `limit`. Returns `None` if it was not acquired by then. If the

@@ -1,15 +1,16 @@
 //! A free lock is granted: under overload, to clients that poll, and after a refusal. The clock is
 //! paused, so the tests run only on our server.
 
+use std::io;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::time::{sleep, timeout};
-use znode::{Client, ConnectOptions, Parents, Quota, Supervisor};
+use znode::{Client, ConnectOptions, ErrorKind, Outcome, Parents, Quota, Supervisor};
 use znode_recipes::{
     ColdStandby, LeaderLatch, LockError, LockErrorKind, LockOptions, MultiLock, Mutex,
-    ReadWriteLock, Semaphore,
+    ReadWriteLock, RecipeError, RecipeErrorKind, Semaphore,
 };
 use znode_testing::{InstanceSpec, TestingServer};
 use znode_tests::support::{Wire, spawn};
@@ -188,6 +189,8 @@ async fn timed_call_fails_a_few_round_trips_after_its_limit() {
         assert!(timeout(SECOND - ROUND_TRIP, &mut call).await.is_err());
         let error = timeout(4 * ROUND_TRIP, call).await.unwrap().unwrap_err();
         assert_eq!(error.kind(), LockErrorKind::Timeout);
+        assert!(error.client_error().is_none(), "{error}");
+        assert!(error.to_string().ends_with("not acquired in time: the limit was 1s"), "{error}");
     }
     client.sync("/").await.unwrap();
     assert_eq!(server.ephemerals().await[&client.session_id()].len(), 3);
@@ -200,5 +203,64 @@ async fn timed_call_waits_one_more_second_for_a_silent_server() {
     server.delay_replies(5 * SECOND);
     let ended = timeout(2 * SECOND + ROUND_TRIP, mutex.lock_within(SECOND)).await;
     let error = ended.unwrap().unwrap_err();
-    assert_eq!(error.to_string(), "lock \"/mutex\": not acquired in time: the limit was 1s");
+    assert_timeout_of_an_outage(error, "reply too late");
+}
+
+/// Checks that the error is a timeout in each of its forms, and that it blames the servers.
+#[track_caller]
+fn assert_timeout_of_an_outage(error: LockError, cause: &str) {
+    assert_eq!(error.kind(), LockErrorKind::Timeout);
+    assert_eq!(error.client_error().map(znode::Error::kind), Some(ErrorKind::Timeout), "{error}");
+    assert!(error.to_string().contains(cause), "{error}");
+    assert_eq!(error.outcome(), Outcome::NotSent);
+    assert!(!error.is_session_over());
+    assert_eq!(RecipeError::from(error.clone()).kind(), RecipeErrorKind::Timeout);
+    assert_eq!(io::Error::from(error).kind(), io::ErrorKind::TimedOut);
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeout_without_a_connection_names_its_cause() {
+    for call in TIMED {
+        let server = TestingServer::start().await.unwrap();
+        let client = server.connect().await.unwrap();
+        server.stop().await;
+        for limit in [Duration::ZERO, SECOND] {
+            assert_timeout_of_an_outage(call(&client, limit).await.unwrap_err(), "not connected");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeout_without_a_session_names_its_cause() {
+    let server = TestingServer::start().await.unwrap();
+    let options = ConnectOptions::new().connector(server.connector());
+    let supervisor = Supervisor::connect(options, &server.connect_string()).await.unwrap();
+    server.stop().await;
+    pass(2 * supervisor.client().session_timeout()).await;
+    let error = Mutex::supervised(&supervisor, LOCK).lock_within(SECOND).await.unwrap_err();
+    assert_timeout_of_an_outage(error, "not connected");
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_timeout_in_a_local_queue_names_a_silent_server() {
+    let server = TestingServer::start().await.unwrap();
+    let mutex = Mutex::new(&server.connect().await.unwrap(), LOCK).with_local_queue();
+    server.delay_replies(5 * SECOND);
+    for ended in join_all((0..9).map(|_| mutex.lock_within(SECOND))).await {
+        assert_timeout_of_an_outage(ended.unwrap_err(), "reply too late");
+    }
+}
+
+/// The callers have seen a holder, but it may have released the lock since.
+#[tokio::test(start_paused = true)]
+async fn each_timeout_in_a_local_queue_names_a_lost_connection() {
+    let server = TestingServer::start().await.unwrap();
+    let mutex = Mutex::new(&server.connect().await.unwrap(), LOCK).with_local_queue();
+    let _held = mutex.lock().await.unwrap();
+    let calls = [(); 9].map(|()| spawn(mutex.lock_within(2 * SECOND)));
+    pass(SECOND).await;
+    server.stop().await;
+    for ended in join_all(calls).await {
+        assert_timeout_of_an_outage(ended.unwrap().unwrap_err(), "not connected");
+    }
 }

@@ -274,6 +274,40 @@ fn refusal_reaches_each_caller_and_is_not_remembered() {
     });
 }
 
+/// The servers refuse only four nodes in each round trip, so most limits pass before that.
+#[test]
+fn refusal_reaches_each_timed_caller() {
+    simulate(async |_, ours, theirs| {
+        theirs.set_acl(LOCK, &[Acl::read_only()], Version::ANY).await.unwrap();
+        for limit in [MILLISECOND, 3 * ROUND_TRIP] {
+            for refused in join_all((0..50).map(|_| local(&ours).lock_within(limit))).await {
+                let error = refused.unwrap_err();
+                let cause = error.client_error().map(znode::Error::kind);
+                assert_eq!(cause, Some(ErrorKind::NoAuth), "{error}");
+            }
+        }
+    });
+}
+
+#[test]
+fn timed_callers_cost_nothing_again_after_a_refusal_has_passed() {
+    simulate(async |world, ours, theirs| {
+        let _held = Mutex::new(&theirs, LOCK).lock().await.unwrap();
+        let acl = |perms| [Acl::new(perms, "world", "anyone").unwrap()];
+        let _oldest = parked(&local(&ours));
+        assert_eq!(nodes(&theirs).await.len(), 2);
+        theirs.set_acl(LOCK, &acl(Perms::READ | Perms::ADMIN), Version::ANY).await.unwrap();
+        local(&ours).lock().await.unwrap_err();
+        theirs.set_acl(LOCK, &acl(Perms::ALL), Version::ANY).await.unwrap();
+        let _later = [(); 3].map(|()| parked(&local(&ours)));
+        assert_eq!(nodes(&theirs).await.len(), 5);
+
+        let requests = world.requests(0);
+        assert!(in_time(local(&ours).lock_within(ROUND_TRIP)).await.unwrap().is_none());
+        assert_eq!(world.requests(0), requests);
+    });
+}
+
 #[test]
 fn end_of_the_runtime_reaches_each_caller() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

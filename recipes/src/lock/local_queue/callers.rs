@@ -59,7 +59,7 @@ impl<N, E> Callers<N, E> {
     }
 
     /// Returns whether this caller gets the next granted node.
-    pub(super) fn is_next(&self, ticket: u64) -> bool {
+    fn is_next(&self, ticket: u64) -> bool {
         self.polled.keys().next() == Some(&ticket)
     }
 
@@ -110,14 +110,15 @@ impl<N, E> Callers<N, E> {
         self.woken.extend(mem::take(&mut self.polled).into_values());
     }
 
-    /// Wakes the caller that gets the next granted node.
-    pub(super) fn wake_next(&mut self) {
-        self.woken.extend(self.polled.values().next().cloned());
+    /// Wakes all callers that have not been skipped.
+    pub(super) fn wake_all(&mut self) {
+        self.woken.extend(self.polled.values().cloned());
     }
 
+    /// Wakes the caller that gets the granted node.
     fn offer(&mut self) {
         if self.granted.is_some() {
-            self.wake_next();
+            self.woken.extend(self.polled.values().next().cloned());
         }
     }
 }

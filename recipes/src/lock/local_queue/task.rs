@@ -1,5 +1,6 @@
 //! The task of a local queue: keeps as many nodes in the queue of the lock as the callers need.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::mem;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -26,22 +27,41 @@ pub(super) struct Shared(Arc<Mutex<State>>);
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) callers: Callers<QueueNode, LockError>,
-    /// Whether a list has shown if the lock was free when the first caller came.
-    pub(super) is_answered: bool,
-    /// The path of the node behind which one of these nodes has last begun to wait, for the log.
-    pub(super) ahead: String,
+    /// `None` until the servers have shown if the lock was free when the first caller came.
+    pub(super) answer: Option<Answer>,
+    /// The path of the node behind which each node waits, by the number of the waiting node.
+    ahead: BTreeMap<u64, String>,
     /// Wakes the task. `None` once the task has ended, as it does with its runtime.
     pub(super) task: Option<Waker>,
+}
+
+/// What the newest node with an answer has shown.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Answer {
+    /// Another client or another caller has the lock.
+    Busy,
+    /// The node has ended with an error.
+    Refused,
 }
 
 /// The futures of the task.
 struct Nodes<'a> {
     queue: &'a LockQueue,
     shared: &'a Shared,
-    /// One for each node that waits for the lock, the oldest first, with the last ticket at its start.
-    waiting: Vec<(BoxFuture<'a, Result<QueueNode, LockError>>, u64)>,
+    /// The oldest is the first.
+    waiting: Vec<WaitingNode<'a>>,
+    /// How many nodes were started.
+    started: u64,
     /// Attends to the granted node until a caller takes it.
     offer: Option<BoxFuture<'a, Result<(), znode::Error>>>,
+}
+
+/// A node that waits for the lock.
+struct WaitingNode<'a> {
+    number: u64,
+    /// The ticket of the newest caller when the node was started.
+    last_ticket: u64,
+    grant: BoxFuture<'a, Result<QueueNode, LockError>>,
 }
 
 /// Tells the callers that the task has ended.
@@ -51,7 +71,8 @@ struct EndOnDrop(Shared);
 pub(super) fn run(queue: LockQueue, shared: Shared) -> impl Future<Output = ()> + Send {
     let end = EndOnDrop(shared);
     async move {
-        let mut nodes = Nodes { queue: &queue, shared: &end.0, waiting: Vec::new(), offer: None };
+        let mut nodes =
+            Nodes { queue: &queue, shared: &end.0, waiting: Vec::new(), started: 0, offer: None };
         poll_fn(|cx| {
             while nodes.step(cx) {}
             Poll::<()>::Pending
@@ -63,8 +84,7 @@ pub(super) fn run(queue: LockQueue, shared: Shared) -> impl Future<Output = ()> 
 impl Shared {
     pub(super) fn new() -> Self {
         let task = Some(Waker::noop().clone());
-        let state =
-            State { callers: Callers::new(), is_answered: false, ahead: String::new(), task };
+        let state = State { callers: Callers::new(), answer: None, ahead: BTreeMap::new(), task };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -86,10 +106,16 @@ impl State {
         self.task.iter().for_each(Waker::wake_by_ref);
     }
 
-    /// Records the first answer, for which a caller may have stayed beyond its limit.
-    fn answer(&mut self) {
-        if !mem::replace(&mut self.is_answered, true) {
-            self.callers.wake_next();
+    /// Returns the path of the node that the oldest node waits for, for the log. The later nodes
+    /// usually wait for each other.
+    pub(super) fn blocking_node(&self) -> String {
+        self.ahead.values().next().cloned().unwrap_or_default()
+    }
+
+    /// Records an answer. Callers may have stayed beyond their limits for the first one.
+    fn record(&mut self, answer: Answer) {
+        if self.answer.replace(answer).is_none() {
+            self.callers.wake_all();
         }
     }
 }
@@ -105,23 +131,31 @@ impl<'a> Nodes<'a> {
             });
         self.waiting.truncate(wanted);
         while self.waiting.len() < wanted {
-            let node = wait(self.queue, self.shared, self.waiting.is_empty());
-            self.waiting.push((node.boxed(), last_ticket));
+            self.started += 1;
+            let number = self.started;
+            let grant = wait(self.queue, self.shared, number, self.waiting.is_empty()).boxed();
+            self.waiting.push(WaitingNode { number, last_ticket, grant });
         }
+        let is_waiting = |number| self.waiting.iter().any(|node| node.number == number);
+        self.shared.change(|state| state.ahead.retain(|number, _| is_waiting(*number)));
+
         self.poll_waiting(cx) || self.poll_offer(granted, cx)
     }
 
     fn poll_waiting(&mut self, cx: &mut Context<'_>) -> bool {
         for index in 0..self.waiting.len() {
-            let Poll::Ready(ended) = self.waiting[index].0.poll_unpin(cx) else { continue };
-            let (_, last_ticket) = self.waiting.remove(index);
+            let Poll::Ready(ended) = self.waiting[index].grant.poll_unpin(cx) else { continue };
+            let last_ticket = self.waiting.remove(index).last_ticket;
             self.offer.take_if(|_| ended.is_ok());
-            self.shared.change(|state| {
-                match ended {
-                    Ok(node) => state.callers.grant(node.token(), node),
-                    Err(error) => state.callers.fail(error, last_ticket),
+            self.shared.change(|state| match ended {
+                Ok(node) => {
+                    state.callers.grant(node.token(), node);
+                    state.record(Answer::Busy);
                 }
-                state.answer();
+                Err(error) => {
+                    state.callers.fail(error, last_ticket);
+                    state.record(Answer::Refused);
+                }
             });
             return true;
         }
@@ -145,13 +179,19 @@ impl<'a> Nodes<'a> {
     }
 }
 
-/// Returns a node that has the lock. The oldest node also reports if it has to wait.
-async fn wait(queue: &LockQueue, shared: &Shared, is_oldest: bool) -> Result<QueueNode, LockError> {
+/// Returns a node that has the lock. Reports each node for which it has to wait.
+async fn wait(
+    queue: &LockQueue,
+    shared: &Shared,
+    number: u64,
+    is_oldest: bool,
+) -> Result<QueueNode, LockError> {
     let on_place = |place: &Place| {
         shared.change(|state| {
-            state.ahead.clone_from(&place.ahead);
-            if is_oldest {
-                state.answer();
+            state.ahead.insert(number, place.ahead.clone());
+            // At first, a later node may wait for the oldest one, which is about to be granted.
+            if is_oldest || state.answer.is_some() {
+                state.record(Answer::Busy);
             }
         });
     };

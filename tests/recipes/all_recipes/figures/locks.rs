@@ -51,6 +51,30 @@ async fn long_wait_is_counted_and_logged_once_with_the_node_ahead() {
     }
 }
 
+/// The local queue gets the lock once, and then waits behind another session.
+#[tokio::test(start_paused = true)]
+async fn long_wait_in_a_local_queue_names_the_node_ahead_of_its_oldest_node() {
+    let scene = Scene::start().await;
+    let (other, _) = scene.connect().await;
+    let (client, _) = scene.connect().await;
+    let theirs = Mutex::new(&other, "/lock");
+    let ours = Mutex::new(&client, "/lock").with_local_queue();
+    let held = theirs.lock().await.unwrap();
+    let _first = spawn(ours.lock().map(drop));
+    pass(1).await;
+    let next_holder = spawn(theirs.lock());
+    pass(1).await;
+    let _later = [(); 8].map(|()| spawn(ours.lock()));
+    pass(1).await;
+    drop(held);
+    let held = next_holder.await.unwrap().unwrap();
+
+    pass(60).await;
+    let lines = scene.lines("still waiting for a lock");
+    assert!(!lines.is_empty());
+    assert!(lines.iter().all(|line| line.contains(held.path())), "{lines:#?}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn each_long_wait_is_counted_while_the_lock_changes_hands() {
     for (kind, acquire) in LOCKS {
