@@ -121,6 +121,8 @@ pub(super) struct AttemptLimits {
     pub(super) time_left: Duration,
     /// The number of servers that the client should be able to try in one session timeout.
     pub(super) servers: usize,
+    /// Whether the servers know the session, which expires unless the client reconnects.
+    pub(super) has_session: bool,
     /// Whether the application holds a strict guard, whose deadline a frozen server must not use up.
     pub(super) is_urgent: bool,
     pub(super) is_tls: bool,
@@ -231,9 +233,16 @@ impl Pacer {
         }
         let accept_by = now + timeout.min(self.dial_timeout);
 
-        // To leave a busy server only puts the client at the end of another server's queue.
-        let are_servers_busy = self.timeouts >= TIMEOUTS_BEFORE_GROWTH && !may_hurry;
-        if are_servers_busy || self.waited > OVERLOAD {
+        // To leave a busy server only puts the client at the end of another server's queue. But a
+        // session first tries two servers as usual, whatever happened before its last connection:
+        // otherwise one frozen server could use up its remaining time.
+        let is_overloaded = self.waited > OVERLOAD;
+        let grows = if self.timeouts >= TIMEOUTS_BEFORE_GROWTH {
+            is_overloaded || !may_hurry
+        } else {
+            is_overloaded && !limits.has_session
+        };
+        if grows {
             timeout = timeout.max(self.waited.min(BACKOFF_MAX));
         }
 
@@ -335,6 +344,7 @@ mod tests {
         session_timeout: Duration::from_secs(9),
         time_left: Duration::MAX,
         servers: 3,
+        has_session: true,
         is_urgent: false,
         is_tls: true,
     };
@@ -357,7 +367,7 @@ mod tests {
         /// Lets an attempt time out at a silent server, and returns its length in seconds.
         fn time_out(&mut self, limits: AttemptLimits, has_session: bool) -> u64 {
             let began_at = self.now;
-            self.pacer.begin_attempt(began_at, limits);
+            self.pacer.begin_attempt(began_at, AttemptLimits { has_session, ..limits });
             self.now = self.pacer.accepted(began_at);
             self.pacer.timed_out(self.now, has_session);
             self.pacer.postpone(&HostPort::new("zk", 1), limits.servers);
@@ -389,6 +399,13 @@ mod tests {
         let mut paced = Paced::new(History::default());
         paced.pacer.postpone(&HostPort::new("zk", 1), 3);
         assert_eq!(paced.time_out(urgent, true), 2);
+    }
+
+    #[test]
+    fn earlier_overload_does_not_let_one_frozen_server_use_up_a_session() {
+        let mut paced = Paced::overloaded();
+        assert_eq!([(); 3].map(|()| paced.time_out(LIMITS, true)), [3, 3, 45]);
+        assert_eq!(Paced::overloaded().time_out(LIMITS, false), 45, "a new session has no hurry");
     }
 
     #[test]

@@ -65,6 +65,7 @@ impl<R> Session<R> {
             session_timeout: self.timers.timeout(),
             time_left: self.timers.time_left(now),
             servers,
+            has_session: self.identity.is_known,
             is_urgent: self.is_urgent,
             is_tls: self.host.scheme() == Scheme::Tls,
         };
