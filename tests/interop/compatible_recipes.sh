@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Lets our counters, queues, barriers, parts, nodes, groups and services use the same nodes as
-# Curator's and kazoo's, and our counters and locks those of the newest release. Each test takes
+# Curator's and kazoo's, and our counters and locks those of released revisions. Each test takes
 # SECONDS seconds.
 #
 #   compatible_recipes.sh SECONDS
@@ -11,7 +11,12 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 make_venv
 tests/interop/curator.sh fetch
-ZNODE_TEST_RELEASED=$(tests/released/programs.sh worker)
+export ZNODE_TEST_SECONDS="${1:?compatible_recipes.sh SECONDS}" ZNODE_TEST_PYTHON="$venv/bin/python"
 export ZNODE_TEST_RELEASED
-ZNODE_TEST_SECONDS="${1:?compatible_recipes.sh SECONDS}" ZNODE_TEST_PYTHON="$venv/bin/python" \
-    cargo test --locked -q --test interop compatible_recipes:: -- --ignored --nocapture --test-threads=2
+
+ZNODE_TEST_RELEASED=$(tests/released/programs.sh worker)
+cargo test --locked -q --test interop compatible_recipes:: -- --ignored --nocapture --test-threads=2
+
+# The counters of 0.1.1 take no turns, unlike those of later releases.
+ZNODE_TEST_RELEASED=$(tests/released/programs.sh worker 0a5a0450)
+cargo test --locked -q --test interop our_counter_works_together_with_that_of_a_release -- --ignored --nocapture

@@ -6,13 +6,13 @@
 #   programs.sh compile REVISION     compile those of one revision
 #   programs.sh revisions            print the released revisions
 #   programs.sh write REVISION DIR   let a released revision store data as in stored/, into DIR
-#   programs.sh worker               build worker.rs with the newest released revision, and print its path
+#   programs.sh worker [REVISION]    build worker.rs with a revision, by default the newest, and print its path
 #
 # The sources come from the git history, so a shallow clone is not enough.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-readonly REVISIONS=(19e53ab 0d719cc9 53683d97 0a5a0450)
+readonly REVISIONS=(19e53ab 0d719cc9 53683d97 0a5a0450 bd513e01)
 readonly ROOT=$PWD
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$ROOT/target}
 
@@ -48,6 +48,7 @@ path = "main.rs"
 since-0d719cc9 = []
 since-53683d97 = ["since-0d719cc9"]
 since-0a5a0450 = ["since-53683d97"]
+since-bd513e01 = ["since-0a5a0450"]
 
 [dependencies]
 tokio = { version = "1", features = ["full"] }
@@ -70,7 +71,7 @@ MANIFEST
 }
 
 worker() {
-    unpack "${REVISIONS[-1]}"
+    unpack "$1"
     mkdir "$old/worker"
     cp tests/released/worker.rs "$old/Cargo.lock" "$old/worker"
     cat >"$old/worker/Cargo.toml" <<'MANIFEST'
@@ -150,7 +151,8 @@ case "${1:-}:$#" in
 :0) for revision in "${REVISIONS[@]}"; do compile "$revision"; done ;;
 compile:2) compile "$2" ;;
 revisions:1) printf '%s\n' "${REVISIONS[@]}" ;;
-worker:1) worker ;;
+worker:1) worker "${REVISIONS[-1]}" ;;
+worker:2) worker "$2" ;;
 write:3) write "$2" "$3" ;;
 *)
     sed -n '2,/^[^#]/s/^# \{0,1\}//p' tests/released/programs.sh >&2

@@ -6,15 +6,19 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use znode::{Acl, Client, Quota, Version};
+use tokio::sync::Notify;
+use znode::proto::OpCode;
+use znode::{Acl, Client, ConnectOptions, Quota, TappedFrame, TappedKind, Version, WireTap};
 use znode_recipes::{
     AtomicValue, Configuration, Counter, HotStandby, Queue, Semaphore, ShardedQueue, SimpleQueue,
     TwoPhaseCommit, UniqueIds,
 };
 use znode_testing::{InstanceSpec, TestingServer};
+use znode_tests::support::soon;
 
 /// Returns a copy of the stored directory, which the server may change.
 fn copy_of(revision: &str) -> TempDir {
@@ -52,6 +56,62 @@ async fn data_stored_by_0a5a0450_can_still_be_used() {
         check_anchors(client).await;
     })
     .await;
+}
+
+#[tokio::test]
+async fn data_stored_by_bd513e01_can_still_be_used() {
+    open("bd513e01", async |client| {
+        check_format_3(client).await;
+        check_anchors(client).await;
+        check_values_with_turns(client).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn competing_counter_waits_behind_a_turn_stored_by_bd513e01() {
+    const PATH: &str = "/turns/counter";
+
+    let copy = copy_of("bd513e01");
+    let server =
+        TestingServer::start_with(InstanceSpec::new().data_dir(copy.path())).await.unwrap();
+    let operator = server.connect().await.unwrap();
+    let turn = stored_turn(&operator, PATH).await;
+    let tap = Arc::new(AwaitedTurn { path: turn.clone(), is_watched: Notify::new() });
+    let options = ConnectOptions::new().wire_tap(Arc::clone(&tap));
+    let client = options.connect(&server.connect_string()).await.unwrap();
+
+    let counter = Counter::<i64>::new(&client, PATH);
+    let mut conflicts = [10_i64, 20, 30, 40].into_iter();
+    let changing = counter.update(|number| {
+        // This write precedes that of the update, which then finds another version.
+        if let Some(other) = conflicts.next() {
+            drop(client.set_data(PATH, other.to_be_bytes(), Version::ANY));
+        }
+        Some(number + 1)
+    });
+    let ending_turn = async {
+        tap.is_watched.notified().await;
+        operator.delete(&turn, Version::ANY).await.unwrap();
+    };
+    let (changed, ()) = soon(futures::future::join(changing, ending_turn)).await;
+    assert_eq!(changed.unwrap(), Some(41));
+    server.stop().await;
+}
+
+/// Reports when a client begins to wait for the turn at `path`.
+struct AwaitedTurn {
+    path: String,
+    is_watched: Notify,
+}
+
+impl WireTap for AwaitedTurn {
+    fn frame(&self, frame: &TappedFrame<'_>) {
+        let is_exists = matches!(frame.kind, TappedKind::Request { op: Some(OpCode::Exists), .. });
+        if is_exists && frame.record.contains(&self.path) {
+            self.is_watched.notify_one();
+        }
+    }
 }
 
 /// Starts a server with the data of a revision. Checks what all revisions have stored, and what
@@ -94,6 +154,23 @@ async fn check_anchors(client: &Client) {
         let anchor = client.exists(&format!("/anchored/{name}/znode-anchor")).await.unwrap();
         assert!(anchor.is_some(), "{name}");
     }
+}
+
+/// Checks a number and a value. Each has the turn and the witness of a client that has crashed.
+async fn check_values_with_turns(client: &Client) {
+    assert_eq!(Counter::<i64>::new(client, "/turns/counter").add(1).await.unwrap(), 8);
+    let value = AtomicValue::new(client, "/turns/value");
+    assert_eq!(value.get().await.unwrap().as_deref(), Some(&b"kept"[..]));
+    value.set("changed").await.unwrap();
+    assert_eq!(value.get().await.unwrap().as_deref(), Some(&b"changed"[..]));
+}
+
+/// Returns the path of the only turn below `path`.
+async fn stored_turn(client: &Client, path: &str) -> String {
+    let mut children = client.get_children(path).await.unwrap();
+    children.retain(|name| name.contains("-turn-"));
+    let [turn] = &children[..] else { panic!("{path} has the turns {children:?}") };
+    znode::path::join(path, turn)
 }
 
 /// Checks attempts, delays and dead letters. In each queue, the first item has a delay of 30 years.

@@ -23,6 +23,8 @@ async fn exports_of_released_revisions_can_be_imported_and_compared() {
         ("53683d97/export-no-acl", Acl::open()),
         ("0a5a0450/export", Acl::read_only()),
         ("0a5a0450/export-no-acl", Acl::open()),
+        ("bd513e01/export", Acl::read_only()),
+        ("bd513e01/export-no-acl", Acl::open()),
     ] {
         let file = test_file(&format!("released/stored/{name}.jsonl"));
         let exported = fs::read(file).unwrap();
@@ -46,7 +48,7 @@ async fn exports_of_released_revisions_can_be_imported_and_compared() {
 
 #[tokio::test]
 async fn null_data_and_the_counter_in_exports_of_released_revisions_are_restored() {
-    for revision in ["53683d97", "0a5a0450"] {
+    for revision in ["53683d97", "0a5a0450", "bd513e01"] {
         let file = test_file(&format!("released/stored/{revision}/export-numbered.jsonl"));
         let fixture = Fixture::start().await;
         fixture.run_with(&["import", "/copy"], &fs::read(file).unwrap()).await.text();
@@ -63,6 +65,11 @@ async fn imports_that_53683d97_has_left_unfinished_are_completed() {
 #[tokio::test]
 async fn imports_that_0a5a0450_has_left_unfinished_are_completed() {
     complete_imports("0a5a0450", "~ /a (acl)\n~ /c (acl)\n").await;
+}
+
+#[tokio::test]
+async fn imports_that_bd513e01_has_left_unfinished_are_completed() {
+    complete_imports("bd513e01", "~ /a (acl)\n~ /c (acl)\n").await;
 }
 
 /// `unfinished` is what `diff` prints for the interrupted imports.

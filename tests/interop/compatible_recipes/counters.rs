@@ -1,4 +1,4 @@
-//! Counters that our clients, Curator's, kazoo's and those of our newest release use together: each
+//! Counters that our clients, Curator's, kazoo's and those of a released revision use together: each
 //! sum is reached exactly once.
 
 use futures::StreamExt;
@@ -57,8 +57,8 @@ async fn add_beside<H>(workers: &mut [Worker], ours: &[H], add: impl AsyncFn(&H)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Curator and a program of the newest release"]
-async fn our_counter_works_together_with_that_of_the_newest_release_and_curators() {
+#[ignore = "needs Curator and a program of a released revision"]
+async fn our_counter_works_together_with_that_of_a_release_and_curators() {
     let mut fixture = Fixture::open().await;
     while let Some(path) = fixture.next_path() {
         let mut workers = [
@@ -72,8 +72,8 @@ async fn our_counter_works_together_with_that_of_the_newest_release_and_curators
 
 /// The holders write without a condition, so two holders at once would reach a sum twice.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a program of the newest release"]
-async fn our_mutex_and_that_of_the_newest_release_keep_a_number_exact() {
+#[ignore = "needs a program of a released revision"]
+async fn our_mutex_and_that_of_a_release_keep_a_number_exact() {
     let mut fixture = Fixture::open().await;
     while let Some(path) = fixture.next_path() {
         fixture.create_parent(&path).await;

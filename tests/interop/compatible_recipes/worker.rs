@@ -1,4 +1,4 @@
-//! A process that uses Curator, kazoo or our newest release, and follows the test's commands.
+//! A process that uses Curator, kazoo or a released revision, and follows the test's commands.
 
 use std::process::Stdio;
 

@@ -7,6 +7,8 @@ mod since_0a5a0450;
 mod since_0d719cc9;
 #[cfg(feature = "since-53683d97")]
 mod since_53683d97;
+#[cfg(feature = "since-bd513e01")]
+mod since_bd513e01;
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -20,7 +22,10 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let directory = std::env::args().nth(1).ok_or("a directory")?;
-    let server = TestingServer::start_with(InstanceSpec::new().data_dir(&directory)).await?;
+    let spec = InstanceSpec::new().data_dir(&directory);
+    #[cfg(feature = "since-bd513e01")]
+    let spec = spec.session_timeout_limits(Duration::from_secs(1), since_bd513e01::SESSION_TIMEOUT);
+    let server = TestingServer::start_with(spec).await?;
     let client = Client::connect(&server.connect_string()).await?;
     write(&client).await?;
     #[cfg(feature = "since-0d719cc9")]
@@ -38,6 +43,8 @@ async fn main() -> Result<(), Error> {
     }
     #[cfg(feature = "since-0a5a0450")]
     since_0a5a0450::write_anchors(&client).await?;
+    #[cfg(feature = "since-bd513e01")]
+    since_bd513e01::write_turns(&client, &server.connect_string()).await?;
     client.close().await?;
     server.stop().await;
     Ok(())
