@@ -390,6 +390,11 @@ impl Error {
         Self::new(ErrorKind::ConnectionLoss, "close", Outcome::Unknown)
     }
 
+    /// Returns the error of an unconfirmed close, with the last error of a connection as its cause.
+    pub(crate) fn close_failed(cause: Option<Arc<io::Error>>) -> Self {
+        Self { source: cause.map(|cause| cause as _), ..Self::close_unconfirmed() }
+    }
+
     pub(crate) fn failed(op: &'static str, failure: Failure) -> Self {
         let kind = match failure.cause {
             Cause::ConnectionLoss => ErrorKind::ConnectionLoss,

@@ -58,8 +58,9 @@ impl Client {
     ///
     /// # Errors
     /// `ConnectionLoss` if no server has confirmed that the session is closed, for example because
-    /// the client has no connection at this time. The session then ends when its timeout has
-    /// passed, at the latest. All handles to the session are closed nevertheless.
+    /// the client has no connection at this time, or because the server refuses the request without
+    /// a login. The session then ends when its timeout has passed, at the latest. All handles to
+    /// the session are closed nevertheless.
     ///
     /// # Cancel safety
     /// The request is queued when this method is called; dropping the future does not cancel it.
@@ -73,9 +74,8 @@ impl Client {
             match shared.ending() {
                 // No server has confirmed a session, so no request was sent.
                 _ if shared.established().session_id == SessionId::NONE => Ok(()),
-                Some(Ending::LeftToExpire | Ending::RuntimeEnded) => {
-                    Err(Error::close_unconfirmed())
-                }
+                Some(Ending::LeftToExpire) => Err(Error::close_failed(shared.last_error())),
+                Some(Ending::RuntimeEnded) => Err(Error::close_unconfirmed()),
                 Some(Ending::Expired | Ending::AuthFailed)
                     if was_open && !shared.handover.is_end_confirmed() =>
                 {

@@ -358,8 +358,23 @@ impl<R> Session<R> {
             out.push(Output::Reply(reply, Ok(answer)));
         }
         if sent.op == OpCode::CloseSession {
-            self.end(Ending::Closed, out);
+            self.close_answered(code, out);
         }
+    }
+
+    /// Ends the session for this client after the reply to `closeSession`. A server that refuses the
+    /// request, for example without a login that it requires, keeps the session and its nodes.
+    fn close_answered(&mut self, code: ErrorCode, out: &mut Outbox<R>) {
+        let is_read_only =
+            matches!(&self.phase, Phase::Connected(connected) if connected.read_only);
+        let refusal = match code {
+            // A server without a quorum cannot end a session for the other servers.
+            ErrorCode::Ok if is_read_only && self.identity.is_known => ErrorCode::NotReadOnly,
+            ErrorCode::Ok | ErrorCode::SessionExpired => return self.end(Ending::Closed, out),
+            refusal => refusal,
+        };
+        out.push(Output::Unconfirmed(Unconfirmed::Refused(refusal)));
+        self.end(Ending::LeftToExpire, out);
     }
 
     /// Handles a transaction that was refused because the session belongs to another server. The

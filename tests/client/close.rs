@@ -2,10 +2,14 @@
 
 use futures::StreamExt;
 use futures::future::join_all;
-use znode::proto::OpCode;
-use znode::{AddWatchMode, ConnectOptions, CreateMode, ErrorKind, EventType, Outcome, State};
+use znode::proto::{ConnectResponse, ErrorCode, JutePut, OpCode};
+use znode::{
+    AddWatchMode, ConnectOptions, CreateMode, ErrorKind, EventType, Outcome, SessionId, State,
+    Supervisor,
+};
 
-use crate::fixture::{Fixture, disconnect, expire, is_pending, soon};
+use crate::fixture::{Fixture, disconnect, expire, is_pending, reach, soon};
+use crate::script::{Script, TIMEOUT_MS};
 use znode_tests::support::{Wire, spawn};
 
 #[tokio::test]
@@ -55,6 +59,71 @@ async fn close_can_be_called_more_than_once() {
     soon(second).await.unwrap();
     soon(client.clone().close()).await.unwrap();
     assert_eq!(wire.count(OpCode::CloseSession), 1);
+}
+
+/// Apache's servers send the first code to a client without a required login, and the second one
+/// while they have no quorum. They keep the session.
+#[tokio::test(start_paused = true)]
+async fn refused_close_is_an_error_with_the_reason() {
+    for code in [ErrorCode::SessionClosedRequireSaslAuth, ErrorCode::NotReadOnly] {
+        let (client, mut peer, _script) = Script::connected().await;
+        let closing = client.close();
+        let request = peer.expect(OpCode::CloseSession).await;
+        peer.answer(request.xid, 0, code).await;
+        let error = soon(closing).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::ConnectionLoss);
+        assert!(error.to_string().contains(&code.to_string()), "{error}");
+        assert_eq!(client.state(), State::Closed);
+        assert!(soon(client.close()).await.is_err(), "the session still exists");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn refused_close_of_a_supervisor_is_an_error() {
+    let (options, mut script) = Script::new();
+    let connecting = spawn(Supervisor::connect(options, "script:1"));
+    let mut peer = script.accept().await;
+    peer.greet(7).await;
+    let supervisor = soon(connecting).await.unwrap().unwrap();
+
+    let closing = spawn(async move { supervisor.close().await });
+    let request = peer.expect(OpCode::CloseSession).await;
+    peer.answer(request.xid, 0, ErrorCode::SessionClosedRequireSaslAuth).await;
+    assert_eq!(soon(closing).await.unwrap().unwrap_err().kind(), ErrorKind::ConnectionLoss);
+}
+
+#[tokio::test(start_paused = true)]
+async fn close_succeeds_if_the_server_replies_that_the_session_has_expired() {
+    let (client, mut peer, _script) = Script::connected().await;
+    let closing = client.close();
+    let request = peer.expect(OpCode::CloseSession).await;
+    peer.answer(request.xid, 0, ErrorCode::SessionExpired).await;
+    soon(closing).await.unwrap();
+}
+
+/// The other servers do not learn of that close, and keep the session's nodes.
+#[tokio::test(start_paused = true)]
+async fn read_only_server_cannot_confirm_the_close_of_a_session_of_the_quorum() {
+    let (options, script) = Script::new();
+    let (client, mut peer, mut script) =
+        script.connected_with(options.read_only(true), "script:1").await;
+    peer.hang_up().await;
+    let mut peer = script.accept().await;
+    peer.hello().await;
+    let response = ConnectResponse {
+        protocol_version: 0,
+        timeout_ms: TIMEOUT_MS,
+        session_id: SessionId(7),
+        password: Some(&[7; 16]),
+        read_only: Some(true),
+    };
+    peer.send(|out| out.put(&response)).await;
+    reach(&mut client.states(), State::ConnectedReadOnly).await;
+
+    let closing = client.close();
+    let request = peer.expect(OpCode::CloseSession).await;
+    peer.answer(request.xid, 0, ErrorCode::Ok).await;
+    assert_eq!(soon(closing).await.unwrap_err().kind(), ErrorKind::ConnectionLoss);
 }
 
 /// Clones with another chroot are closed, too.

@@ -175,6 +175,22 @@ async fn a_server_can_require_one_of_several_authentication_schemes() {
 }
 
 #[tokio::test]
+async fn close_without_the_required_login_fails_and_the_session_keeps_its_nodes() {
+    let server = bobs_server(&["enforce.auth.enabled=true", "enforce.auth.schemes=sasl"]).await;
+    let owner = soon(bob().connect(&server.address)).await.unwrap();
+    soon(owner.create("/owned", "", CreateMode::Ephemeral)).await.unwrap();
+    let ticket = soon(owner.detach()).await.unwrap();
+
+    let stranger = ConnectOptions::new().resume(ticket.clone());
+    let stranger = soon(stranger.connect(&server.address)).await.unwrap();
+    let error = soon(stranger.close()).await.unwrap_err();
+    assert!(error.to_string().contains("requires authentication"), "{error}");
+
+    let owner = soon(bob().resume(ticket).connect(&server.address)).await.unwrap();
+    assert!(soon(owner.exists("/owned")).await.unwrap().is_some());
+}
+
+#[tokio::test]
 async fn access_control_lists_can_name_sasl_users() {
     let server = bobs_server(&["letAnySaslUserDoX=anyone-known"]).await;
     let bob = soon(bob().connect(&server.address)).await.unwrap();
