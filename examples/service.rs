@@ -41,7 +41,7 @@ async fn main() -> Result<(), Error> {
 /// Runs the service until it is stopped, or until one of its parts fails for good. It uses neither
 /// signals nor variables, so a test can run it under exploration.
 pub(crate) async fn serve(supervisor: Supervisor, id: &str, stop: Stop) -> Result<(), Error> {
-    let _servers = supervisor.follow_config(); // members of the ensemble may be replaced
+    let _servers = supervisor.follow_config(); // follows replaced members, except with TLS on 3.9
     let mut events = supervisor.events();
     tokio::spawn(async move {
         while let Some(event) = events.recv().await {

@@ -12,7 +12,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 use crate::client::Client;
-use crate::connect::connect_string::{ConnectString, HostPort};
+use crate::connect::connect_string::{ConnectString, HostPort, Scheme};
 use crate::connect::hosts::client_addresses;
 use crate::error::Error;
 use crate::framework::retry::{Retries, RetryPolicy};
@@ -180,8 +180,12 @@ impl Client {
     ///
     /// The client uses a new list only if it can reach at least one server of that list, because
     /// the configuration can contain addresses that only the servers themselves can reach. Until
-    /// then, it tries again after growing pauses of up to a minute. If the connect string contains
-    /// a `tls://` server, the client uses only the addresses for TLS.
+    /// then, it tries again after growing pauses of up to a minute.
+    ///
+    /// If the connect string contains a `tls://` server, the client uses only the addresses for
+    /// TLS. **ZooKeeper 3.9 and earlier publish none**, so give such a client the new servers by its
+    /// connect string or by [`update_hosts`](Self::update_hosts). The client logs a warning if
+    /// members have no address for it, and keeps its list if none has one.
     ///
     /// If the client cannot read the configuration, its list does not change. This is always the
     /// case with servers before ZooKeeper 3.5. The client logs one warning, and tries again after
@@ -302,6 +306,7 @@ async fn follow_config(client: Client) {
                 retries = None;
                 let config = String::from_utf8_lossy(&config);
                 let hosts = client_addresses(&config, client.shared().scheme());
+                warn_of_members_without_address(&client, &config, &hosts);
                 let mut adopting = pin!(adopt(&client, hosts));
                 tokio::select! {
                     biased;
@@ -330,6 +335,44 @@ async fn follow_config(client: Client) {
                 let _ = retries.pause(&client, ()).await;
             }
         }
+    }
+}
+
+/// Warns if the client cannot follow some members of `config`, because it would lose the ensemble
+/// when they replace the others. `hosts` are the addresses that it can use.
+fn warn_of_members_without_address(client: &Client, config: &str, hosts: &[HostPort]) {
+    let scheme = client.shared().scheme();
+    let members: Vec<_> = config
+        .lines()
+        .filter(|line| line.starts_with("server.") && client_addresses(line, scheme).is_empty())
+        .filter_map(|line| line.split('=').next())
+        .collect();
+    // A standalone server has no members at all.
+    if members.is_empty() {
+        return;
+    }
+
+    let session_id = client.session_id();
+    let members = members.join(",");
+    let reason = match scheme {
+        Scheme::Tcp => "no client address",
+        Scheme::Tls => "no address for TLS, which ZooKeeper 3.9 and earlier never publish",
+    };
+    if hosts.is_empty() {
+        tracing::warn!(
+            %session_id,
+            members,
+            reason,
+            "cannot follow the ensemble's configuration; keeping the old list of servers, so \
+             change the connect string before you remove them"
+        );
+    } else {
+        tracing::warn!(
+            %session_id,
+            members,
+            reason,
+            "cannot use some members of the ensemble's configuration; following only the others"
+        );
     }
 }
 

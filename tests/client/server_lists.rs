@@ -7,9 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use znode::{
-    Client, ConnectOptions, Connecting, Connector, HostPort, Resolving, State, Supervisor, Version,
+    Client, ConnectOptions, Connecting, Connector, HostPort, Resolving, Scheme, State, Supervisor,
+    Version,
 };
 use znode_testing::{InstanceSpec, MemoryConnector, TestingServer};
+use znode_tests::support::Capture;
 
 use crate::fixture::{SUPER_DIGEST, soon};
 
@@ -65,6 +67,10 @@ impl Connector for Network {
         let found = if host.host() == "zk" { vec![address] } else { Vec::new() };
         Box::pin(async { Ok(found) })
     }
+
+    fn supports(&self, _: Scheme) -> bool {
+        true
+    }
 }
 
 async fn start() -> (TestingServer, Network) {
@@ -82,9 +88,14 @@ async fn pass(time: Duration) {
 
 /// Writes a configuration whose only member is `host`.
 async fn configure(server: &TestingServer, host: &str) {
+    publish(server, &format!("server.1={host}:2888:3888:participant;{host}:2181")).await;
+}
+
+/// Writes a configuration with these lines.
+async fn publish(server: &TestingServer, members: &str) {
     let operator = server.connect().await.unwrap();
     operator.add_auth("digest", "super:secret").await.unwrap();
-    let config = format!("server.1={host}:2888:3888:participant;{host}:2181\nversion=1");
+    let config = format!("{members}\nversion=1");
     operator.set_data("/zookeeper/config", config, Version::ANY).await.unwrap();
 }
 
@@ -154,4 +165,46 @@ async fn supervisor_adopts_a_configuration_after_its_session_has_ended() {
     network.set_up(&["new"]);
     pass(3 * MINUTE).await;
     assert_eq!((supervisor.generation(), supervisor.client().state()), (1, State::Connected));
+}
+
+/// Returns the warnings in the log.
+fn warnings(log: &Capture) -> Vec<String> {
+    log.text().lines().filter(|line| line.starts_with("WARN znode::")).map(String::from).collect()
+}
+
+/// ZooKeeper 3.9 publishes no address for TLS, and none for a `clientPort` outside the member's line.
+#[tokio::test(start_paused = true)]
+async fn configuration_without_a_usable_address_is_a_warning_and_keeps_the_list() {
+    for (connect_string, member) in [
+        ("tls://old", "server.1=new:2888:3888:participant;new:2181"),
+        ("old", "server.1=new:2888:3888:participant"),
+    ] {
+        let (log, _capturing) = Capture::start();
+        let (server, network) = start().await;
+        let supervisor = Supervisor::connect(network.options(), connect_string).await.unwrap();
+        let _updater = supervisor.follow_config();
+        pass(SECOND).await;
+        assert_eq!(warnings(&log), [""; 0], "a standalone server has no members");
+
+        publish(&server, member).await;
+        pass(10 * MINUTE).await;
+        let [warning] = &warnings(&log)[..] else { panic!("{:?}", warnings(&log)) };
+        assert!(warning.contains("cannot follow the ensemble's configuration"), "{warning}");
+        assert_eq!(warning.contains("TLS"), connect_string.starts_with("tls://"), "{warning}");
+        assert_eq!(network.take_tried(), ["old"]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_without_a_usable_address_are_named_and_the_others_are_followed() {
+    let (log, _capturing) = Capture::start();
+    let (server, network) = start().await;
+    network.set_up(&["new", "old"]);
+    let client = network.options().connect("tls://old").await.unwrap();
+    let _updater = client.follow_config();
+    publish(&server, "server.1=new:2888:3888;2181;2281\nserver.2=plain:2888:3888;2181").await;
+    pass(MINUTE).await;
+    let [warning] = &warnings(&log)[..] else { panic!("{:?}", warnings(&log)) };
+    assert!(warning.contains(r#"members="server.2""#), "{warning}");
+    assert_eq!(network.take_tried().last().unwrap(), "new");
 }
