@@ -72,21 +72,15 @@ impl DownInstances {
     }
 
     /// Returns the instances from which the next one is chosen: those that are not skipped. If all
-    /// are skipped, returns only the one with the fewest errors. If several instances have the same
-    /// number of errors, returns the one that has been skipped for the longest time.
+    /// are skipped, returns all. They have probably failed for a common reason, and a single one
+    /// could not serve all requests when that has passed.
     pub(super) fn candidates<'a>(
         &self,
         instances: impl Iterator<Item = WeightedInstance<'a>>,
         now: Instant,
     ) -> Vec<WeightedInstance<'a>> {
         let (down, up): (Vec<_>, Vec<_>) = instances.partition(|(it, _)| self.is_down(it, now));
-        if !up.is_empty() {
-            return up;
-        }
-        let badness = |(it, _): &WeightedInstance<'a>| {
-            self.failing.get(&it.origin.node).map(|failing| (failing.errors, failing.since))
-        };
-        down.into_iter().min_by_key(badness).into_iter().collect()
+        if up.is_empty() { down } else { up }
     }
 
     pub(super) fn is_down(&self, instance: &ServiceInstance, now: Instant) -> bool {
@@ -152,24 +146,16 @@ mod tests {
         assert_eq!(candidates(&down, &[&after, &other], now), "b");
     }
 
-    /// This is the instance with the fewest errors.
     #[test]
-    fn one_instance_remains_usable_if_all_instances_fail() {
-        let (mut down, start) = (DownInstances::default(), now());
-        let (a, b, c) = (registered("a", 1), registered("b", 2), registered("c", 3));
-        let all = [&a, &b, &c];
-        for (seconds, failing) in [(0, &c), (0, &c), (1, &b), (1, &b), (2, &a), (2, &a)] {
-            down.note(failing, start + Duration::from_secs(seconds));
-        }
-        let now = start + Duration::from_secs(3);
-        let mut order = String::new();
-        for _ in 0..4 {
-            let next = candidates(&down, &all, now);
-            let failing = all.iter().find(|it| it.id == next).unwrap();
+    fn all_instances_are_candidates_if_all_are_skipped() {
+        let mut down = DownInstances::default();
+        let first = registered("a", 1);
+        let second = registered("b", 2);
+        let now = now();
+        for failing in [&first, &first, &first, &second, &second] {
             down.note(failing, now);
-            order += &next;
         }
-        assert_eq!(order, "cbac", "the instance with the oldest error comes first");
+        assert_eq!(candidates(&down, &[&first, &second], now), "ab");
         assert_eq!(candidates(&down, &[], now), "");
     }
 }

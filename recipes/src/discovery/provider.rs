@@ -146,9 +146,8 @@ impl Provider {
     }
 
     /// Returns the instance for the next request. Returns `None` if the service has no enabled
-    /// instance. If all enabled instances are skipped because of errors, returns the one with the
-    /// fewest errors. If several instances have the same number of errors, returns the one that has
-    /// been skipped for the longest time.
+    /// instance. If all enabled instances are skipped because of errors, the strategy chooses among
+    /// all of them.
     ///
     /// Waits only until the provider has read its first list of instances. After that, returns at
     /// once.
@@ -234,7 +233,12 @@ impl Provider {
             }
             _ => None,
         };
-        seen.down.note(listed.map_or(instance, Arc::as_ref), self.following.client.runtime().now());
+        let failing = listed.map_or(instance, Arc::as_ref);
+        let now = self.following.client.runtime().now();
+        seen.down.note(failing, now);
+        if seen.down.is_down(failing, now) {
+            self.following.strategy.leave(&mut seen.memory, failing);
+        }
     }
 }
 

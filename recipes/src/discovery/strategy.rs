@@ -60,7 +60,8 @@ impl Strategy {
     }
 
     /// Creates a strategy that chooses a random instance, and uses it for all requests until this
-    /// instance is unregistered or skipped because of errors.
+    /// instance is unregistered or skipped because of errors. While all instances are skipped, it
+    /// chooses again after each error.
     pub fn sticky() -> Self {
         Self(Kind::Sticky)
     }
@@ -78,6 +79,14 @@ impl Strategy {
         match &self.0 {
             Kind::Weighted(weight) => weight(instance),
             Kind::RoundRobin | Kind::Random | Kind::Sticky => 1,
+        }
+    }
+
+    /// Makes a sticky strategy choose again if it uses `failing`. Otherwise it would stay there while
+    /// all instances are skipped, even if the others have recovered.
+    pub(super) fn leave(&self, memory: &mut StrategyState, failing: &ServiceInstance) {
+        if matches!(self.0, Kind::Sticky) {
+            memory.last.take_if(|last| last.key() == failing.key());
         }
     }
 

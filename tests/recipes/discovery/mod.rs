@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use znode::proto::OpCode;
-use znode::{Acl, AddWatchMode, Client, CreateMode, ErrorKind, Parents, Version};
+use znode::{Acl, AddWatchMode, Client, ConnectOptions, CreateMode, ErrorKind, Parents, Version};
 use znode_recipes::{
-    Discovery, InstanceChanges, NodeState, RecipeErrorKind, ServiceInstance, ServiceType, Strategy,
-    UriSpec,
+    Discovery, InstanceChanges, NodeState, Provider, RecipeErrorKind, ServiceInstance, ServiceType,
+    Strategy, UriSpec,
 };
 use znode_testing::TestingServer;
 
@@ -352,16 +352,67 @@ async fn provider_skips_an_instance_after_two_reported_errors() {
     let next = provider.instance().await.unwrap().unwrap();
     assert_ne!(next.id, failing.id);
     tokio::time::sleep(Duration::from_secs(29)).await; // virtual: the clock is paused
-    // Both instances are skipped now, so the provider returns the one whose failure is the oldest.
     for _ in 0..2 {
         provider.note_error(&next);
     }
+    tokio::time::sleep(Duration::from_secs(1)).await; // virtual: the clock is paused
     assert_eq!(provider.instance().await.unwrap().unwrap().id, failing.id);
     tokio::time::sleep(Duration::from_secs(30)).await; // virtual: the clock is paused
     let provider = provider.with_down_instance_policy(1, Duration::from_secs(3600)).unwrap();
     provider.note_error(first.instance());
     tokio::time::sleep(Duration::from_secs(3599)).await; // virtual: the clock is paused
     assert_eq!(provider.instance().await.unwrap().unwrap().id, second.instance().id);
+}
+
+/// Sends requests through a provider, and reports those to instances that are not `healthy` as
+/// failed. Returns the id of the instance for each request.
+async fn send_requests(provider: &Provider, count: usize, healthy: &str) -> String {
+    let mut chosen = String::new();
+    for _ in 0..count {
+        let instance = provider.instance().await.unwrap().unwrap();
+        if !healthy.contains(&instance.id) {
+            provider.note_error(&instance);
+        }
+        chosen += &instance.id;
+    }
+    chosen
+}
+
+/// The clock is paused, so that all instances stay skipped.
+#[tokio::test(start_paused = true)]
+async fn provider_spreads_requests_after_all_instances_have_failed() {
+    let server = TestingServer::start().await.unwrap();
+    let client = ConnectOptions::new().connector(server.connector()).seed(1);
+    let discovery = Discovery::new(&client.connect("zk").await.unwrap(), BASE);
+    let mut registrations = Vec::new();
+    for id in ["a", "b", "c"] {
+        registrations.push(discovery.register(instance(id)).await.unwrap());
+    }
+    for strategy in [Strategy::round_robin(), Strategy::random(), Strategy::weighted(|_| 5)] {
+        let provider = discovery.provider("billing", strategy).unwrap();
+        send_requests(&provider, 20, "").await;
+        let chosen = send_requests(&provider, 300, "abc").await;
+        let shares = ['a', 'b', 'c'].map(|id| chosen.matches(id).count());
+        assert!(shares.iter().all(|share| *share > 60), "{provider:?}: {shares:?}");
+    }
+}
+
+/// The clock is paused, so that all instances stay skipped.
+#[tokio::test(start_paused = true)]
+async fn sticky_provider_finds_the_instance_that_has_recovered_and_stays_there() {
+    let server = TestingServer::start().await.unwrap();
+    let client = ConnectOptions::new().connector(server.connector()).seed(1);
+    let discovery = Discovery::new(&client.connect("zk").await.unwrap(), BASE);
+    let mut registrations = Vec::new();
+    for id in ["a", "b", "c"] {
+        registrations.push(discovery.register(instance(id)).await.unwrap());
+    }
+    let provider = discovery.provider("billing", Strategy::sticky()).unwrap();
+    send_requests(&provider, 20, "").await;
+    for healthy in ["a", "b", "c"] {
+        send_requests(&provider, 50, healthy).await;
+        assert_eq!(send_requests(&provider, 10, healthy).await, healthy.repeat(10));
+    }
 }
 
 #[tokio::test]
