@@ -1,8 +1,10 @@
 //! Creates a node together with its missing ancestors.
 
+use std::collections::BTreeSet;
 use std::future::Future;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 
 use super::retry_idempotent::{self, Pauses, is_unanswered};
 use crate::client::Client;
@@ -17,6 +19,10 @@ use crate::types::path;
 /// How often other clients may delete an ancestor while one call creates the missing ones. After
 /// that, the call fails.
 const RACES_MAX: u32 = 16;
+
+/// The most unreadable ancestors that a session remembers. An application usually has one or two,
+/// above its own subtree.
+const UNREADABLE_MAX: usize = 64;
 
 /// The kind of nodes to create for missing ancestors.
 ///
@@ -167,6 +173,8 @@ impl Client {
                             .is_some_and(|above| above != "/") =>
                 {
                     races.pause(self, error).await?;
+                    // The missing ancestor may be one that was not looked for.
+                    self.session_local::<Unreadable>().paths().clear();
                     // A server that lags behind may have shown an ancestor that was deleted.
                     self.retry_idempotent(|| self.sync(path)).await?;
                 }
@@ -192,15 +200,25 @@ impl Client {
             };
         }
         let path_and_ancestors = path_and_ancestors(path);
-        let looks: Vec<_> = path_and_ancestors.iter().map(|path| self.exists(path)).collect();
+        let unreadable = self.session_local::<Unreadable>();
+        let look = |node: &&str| {
+            // If an ancestor is missing after all, the creation of its child shows that. Nothing
+            // would show it for `path` itself.
+            let is_skipped = *node != path && unreadable.paths().contains(&*self.chroot.full(node));
+            OptionFuture::from((!is_skipped).then(|| self.exists(node)))
+        };
+        let looks: Vec<_> = path_and_ancestors.iter().map(look).collect();
         let mut deepest = None;
         for (index, look) in join_all(looks).await.into_iter().enumerate() {
             match look {
-                Ok(Some(_)) => deepest = Some(index),
-                Ok(None) => {}
+                None | Some(Ok(Some(_))) => deepest = Some(index),
+                Some(Ok(None)) => {}
                 // `NoAuth` proves that the node exists.
-                Err(error) if error.kind() == ErrorKind::NoAuth => deepest = Some(index),
-                Err(error) => return Err(error),
+                Some(Err(error)) if error.kind() == ErrorKind::NoAuth => {
+                    unreadable.remember(&self.chroot.full(path_and_ancestors[index]));
+                    deepest = Some(index);
+                }
+                Some(Err(error)) => return Err(error),
             }
         }
         let missing = &path_and_ancestors[deepest.map_or(0, |index| index + 1)..];
@@ -221,6 +239,24 @@ impl Client {
             }
         }
         Ok(())
+    }
+}
+
+/// The nodes for which a server has denied `exists` in this session, by their paths on the server.
+/// They are not looked for again, because each denial counts towards an alert.
+#[derive(Default)]
+struct Unreadable(Mutex<BTreeSet<String>>);
+
+impl Unreadable {
+    fn paths(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn remember(&self, path: &str) {
+        let mut paths = self.paths();
+        if paths.len() < UNREADABLE_MAX {
+            paths.insert(path.to_owned());
+        }
     }
 }
 

@@ -17,9 +17,23 @@ use crate::node::exhaustion;
 use crate::node::read_after_sync::{find_own, read_after_sync};
 use crate::support::retry::none_without_node;
 
-/// How often a request can find the parent missing before it fails. After the first three times,
+/// How often a request can find the parent missing before it fails. After the first four times,
 /// another client has deleted the parent again.
 const MISSES_MAX: usize = 10;
+
+/// How many attempts are sent together with the creation of ancestors. Each finds only one more
+/// missing level, whereas `ensure_path` takes two more round trips for any depth.
+const PIPELINED_MAX: usize = 3;
+
+/// What the creation of the nearest ancestors has shown.
+enum Ancestors {
+    /// The parent of the topmost one is missing, too.
+    MoreMissing,
+    /// Another attempt cannot help.
+    Refused(Error),
+    /// They exist, or another attempt can create them.
+    Requested,
+}
 
 /// The children of another node, which are listed directly after each list of the contenders.
 #[derive(Debug)]
@@ -55,8 +69,9 @@ impl QueueNode {
     ///
     /// The create request and the list request are sent together. The server executes them in this
     /// order, so the list contains the new node, and both take one round trip. If the parent is
-    /// missing, its creation is sent together with the second attempt, and that of all ancestors
-    /// with the third.
+    /// missing, its creation is sent together with the second attempt, and that of the next missing
+    /// ancestor with each further one. Only nodes that were found missing are created: a server
+    /// checks the permission first, so it may deny the creation of a node that exists.
     ///
     /// # Errors
     /// Returns the client's error if a server refuses a request or the session ends, and
@@ -71,6 +86,7 @@ impl QueueNode {
         let mut resends = Resends::new();
         let mut is_lost = false;
         let mut misses = 0;
+        let mut missing_levels = 1;
         // The futures of rare cases are boxed, so that the future of `enter` stays small.
         let mut ancestors = None;
         loop {
@@ -93,15 +109,19 @@ impl QueueNode {
             };
             if error.kind() == ErrorKind::NoNode && node.parent() != "/" && misses < MISSES_MAX {
                 let Some(parents) = node.parents else { return Err(error) };
-                if let Some(Some(refusal)) = made {
-                    return Err(refusal);
+                match made {
+                    Some(Ancestors::Refused(refusal)) => return Err(refusal),
+                    Some(Ancestors::MoreMissing) => missing_levels += 1,
+                    // If the parent is missing again, the other ancestors probably still exist.
+                    Some(Ancestors::Requested) | None => missing_levels = 1,
                 }
-                let (client, parent) = (node.client.clone(), node.parent().to_owned());
+                let client = node.client.clone();
+                let parent = node.parent().to_owned();
                 misses += 1;
-                match misses {
-                    1 => ancestors = Some(try_create(client, parent, parents, 1).boxed()),
-                    2 => ancestors = Some(try_create(client, parent, parents, usize::MAX).boxed()),
-                    _ => Box::pin(client.ensure_path(&parent, parents)).await?,
+                if misses <= PIPELINED_MAX {
+                    ancestors = Some(try_create(client, parent, parents, missing_levels).boxed());
+                } else {
+                    Box::pin(client.ensure_path(&parent, parents)).await?;
                 }
                 continue;
             }
@@ -195,14 +215,8 @@ impl Node {
 }
 
 /// Requests the creation of `path` and its nearest ancestors, at most `levels` nodes, all at the
-/// first poll. Returns the error that explains it if `path` is still missing, unless another
-/// attempt can help. A server may also refuse the creation of a node that exists.
-async fn try_create(
-    client: Client,
-    path: String,
-    parents: Parents,
-    levels: usize,
-) -> Option<Error> {
+/// first poll.
+async fn try_create(client: Client, path: String, parents: Parents, levels: usize) -> Ancestors {
     let upwards = successors(Some(path.as_str()), |path| znode::path::parent(path));
     let paths: Vec<_> = upwards.filter(|path| *path != "/").take(levels).collect();
     let lacks_parent = |error: &Error| error.kind() == ErrorKind::NoNode;
@@ -218,7 +232,14 @@ async fn try_create(
         Parents::Persistent => create(CreateMode::Persistent).await,
         Parents::Container => client.with_container_mode(create).await,
     };
-    let error = created.err()?;
-    let lacks_chroot = lacks_parent(&error) && paths.len() < levels;
-    (lacks_chroot || ErrorClass::of(&error) == ErrorClass::Lasting).then_some(error)
+    let Err(error) = created else { return Ancestors::Requested };
+    if lacks_parent(&error) {
+        // Above the first level, only the chroot can be missing, which no recipe creates.
+        let lacks_chroot = paths.last().and_then(|top| znode::path::parent(top)) == Some("/");
+        return if lacks_chroot { Ancestors::Refused(error) } else { Ancestors::MoreMissing };
+    }
+    match ErrorClass::of(&error) {
+        ErrorClass::Lasting => Ancestors::Refused(error),
+        _ => Ancestors::Requested,
+    }
 }

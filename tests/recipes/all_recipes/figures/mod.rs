@@ -11,9 +11,13 @@ use std::time::Duration;
 use metrics::LocalRecorderGuard;
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::DefaultGuard;
-use znode::{Acl, Client, ConnectOptions, CreateMode, ErrorKind, Op, ReadOp, Supervisor, Version};
+use znode::{
+    Acl, Client, ConnectOptions, CreateMode, ErrorKind, Op, Parents, Perms, ReadOp, Supervisor,
+    Version,
+};
 use znode_recipes::{Cache, LeaderLatch, Mutex, Queue, Semaphore};
 use znode_testing::TestingServer;
+use znode_tests::catalogue::USES;
 use znode_tests::support::{Capture, Recorded, Wire, disconnect, expire, readmit};
 
 /// A server, and what its clients report.
@@ -96,7 +100,7 @@ async fn missing_permission_is_counted_also_in_a_transaction() {
     let (client, _) = scene.connect().await;
     let denied = || scene.metrics.value("znode_requests_denied_total");
     client.create("/open", "", CreateMode::Persistent).await.unwrap();
-    let acl = [Acl::new(znode::Perms::ALL, "digest", "other:hash").unwrap()];
+    let acl = [Acl::new(Perms::ALL, "digest", "other:hash").unwrap()];
     client.create_with_acl("/closed", "", CreateMode::Persistent, &acl).await.unwrap();
     let write = |path| Op::set_data(path, "", Version::ANY);
     assert!(client.get_data("/missing").await.is_err());
@@ -128,4 +132,55 @@ async fn healthy_recipes_log_nothing_and_are_denied_nothing() {
     assert_eq!(scene.lines(""), [""; 0]);
     assert_eq!(scene.metrics.sum("znode_locks_lost_total"), 0);
     assert_eq!(scene.metrics.value("znode_requests_denied_total"), 0);
+}
+
+/// Gives the clients of a scene all permissions below `/tenants/app`. They may only read the root,
+/// and have the permissions `above` on `/tenants`.
+async fn share_ensemble(client: &Client, above: Perms) {
+    client.ensure_path("/tenants/app", Parents::Persistent).await.unwrap();
+    let acl = [Acl::new(above, "world", "anyone").unwrap()];
+    client.set_acl("/tenants", &acl, Version::ANY).await.unwrap();
+    client.set_acl("/", &[Acl::read_only()], Version::ANY).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn locks_with_missing_parents_are_denied_nothing_on_a_shared_ensemble() {
+    let scene = Scene::start().await;
+    let (client, _) = scene.connect().await;
+    share_ensemble(&client, Perms::READ).await;
+    for depth in 0..12 {
+        let path = format!("/tenants/app/lock-{depth}{}", "/below".repeat(depth));
+        Mutex::new(&client, path).lock().await.unwrap().release().await.unwrap();
+        assert_eq!(scene.metrics.value("znode_requests_denied_total"), 0, "{depth} new parents");
+    }
+}
+
+/// A client can only learn from a refusal that it may not read an ancestor.
+#[tokio::test(start_paused = true)]
+async fn recipes_at_new_paths_are_denied_an_unreadable_ancestor_only_once() {
+    let scene = Scene::start().await;
+    let (client, _) = scene.connect().await;
+    share_ensemble(&client, Perms::ADMIN).await;
+    for used in USES {
+        used.run(&client, &format!("/tenants/app/{used}/a/b/c/d")).await.unwrap();
+        assert!(scene.metrics.value("znode_requests_denied_total") <= 1, "{used}");
+    }
+    assert_eq!(scene.metrics.value("znode_requests_denied_total"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_ancestor_is_created_again_after_its_deletion() {
+    let scene = Scene::start().await;
+    let (client, _) = scene.connect().await;
+    let acl = [Acl::new(Perms::CREATE | Perms::DELETE, "world", "anyone").unwrap()];
+    for wanted in ["/hidden/child", "/hidden"] {
+        client.create_with_acl("/hidden", "", CreateMode::Persistent, &acl).await.unwrap();
+        client.ensure_path("/hidden/child", Parents::Persistent).await.unwrap();
+        client.delete("/hidden/child", Version::ANY).await.unwrap();
+        client.delete("/hidden", Version::ANY).await.unwrap();
+
+        client.ensure_path(wanted, Parents::Persistent).await.unwrap();
+        assert!(client.exists(wanted).await.unwrap().is_some(), "{wanted}");
+        client.delete_all("/hidden").await.unwrap();
+    }
 }
