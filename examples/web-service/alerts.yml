@@ -1,7 +1,10 @@
 # Alert rules for Prometheus, for any service that uses znode with its feature `metrics`. List this
 # file under `rule_files`, and scrape all replicas of a service as one `job`.
 #
-#   promtool test rules tests/alerts.yml
+# The rules need a scrape at least once a minute, and no buckets of histograms. Each range spans three
+# scrapes or more, so that it has a rate even if one of them fails.
+#
+#   promtool test rules tests/*.yml
 groups:
   - name: znode
     rules:
@@ -12,11 +15,11 @@ groups:
           summary: "{{ $labels.instance }} has no connection to a ZooKeeper server that accepts writes"
           description: Check the servers and the network. The log has the last error of a connection.
 
-      # Recipes repeat a refused request at least once a minute. A refusal also counts if the
-      # client can do without, as when it looks for parents and may not read one of them.
+      # Recipes repeat a refused request at least once a minute. A single refusal fires no alert:
+      # each session learns from one that it may not read an ancestor of its nodes.
       - alert: ZnodeRequestsDenied
-        expr: increase(znode_requests_denied_total[2m]) > 0
-        for: 5m
+        expr: increase(znode_requests_denied_total[3m]) > 0
+        for: 6m
         annotations:
           summary: "ZooKeeper refuses requests of {{ $labels.instance }} for a missing permission"
           description: Check the password of the service, and the access control lists of its nodes.
@@ -37,21 +40,23 @@ groups:
           summary: "The leader of {{ $labels.path }} changes all the time"
           description: Search the logs for "this client no longer leads", which has the reason.
 
-      # First case: a call has waited for over a minute. Second case: calls with a time limit give
-      # up again and again. 2.5 s is a bucket of the histogram. Choose one between the usual waits
-      # of your service and its time limits.
+      # First case: a call has waited for over a minute. Second case: all calls for one lock time out.
+      # The third case replaces the second for processes of znode 0.1.2, which lack its metric. It
+      # sees only the mean wait of all their locks, so keep 2.5 s below their timeouts.
       - alert: ZnodeLockStuck
         expr: |
           znode_lock_long_waiters > 0
           or
-          increase(znode_lock_wait_seconds_count[1m])
-            - ignoring (le) increase(znode_lock_wait_seconds_bucket{le="2.5"}[1m]) > 0.5
+          increase(znode_lock_stuck_waits_total[3m]) > 0
+          or
+          rate(znode_lock_wait_seconds_sum[3m]) / rate(znode_lock_wait_seconds_count[3m]) > 2.5
+            unless znode_lock_stuck_waits_total
         for: 4m
         annotations:
           summary: "{{ $labels.instance }} does not get a lock of the kind {{ $labels.kind }}"
           description: >-
             The log names the lock in "still waiting for a lock", or in the errors of calls with a
-            time limit. `znode holders` shows its holder.
+            timeout. `znode holders` shows its holder.
 
       # First case: the workers get old items. Second case: they have items, and finish none.
       - alert: ZnodeQueueLate

@@ -5,7 +5,7 @@ use std::time::Duration;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tower::BoxError;
 
-/// The upper limits of the histograms' buckets, in seconds. `alerts.yml` needs the one at 2.5.
+/// The upper limits of the histograms' buckets, in seconds.
 const BUCKETS: [f64; 9] = [0.001, 0.005, 0.025, 0.1, 0.5, 2.5, 10.0, 60.0, 300.0];
 
 /// How often the recorder sorts new values into its buckets. Until then, they take up memory.

@@ -18,7 +18,7 @@ use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{ContenderNode, Naming};
 use crate::support::debug::debug_fields;
-use crate::support::figures::{LockKind, LockWait};
+use crate::support::figures::{LockKind, LockRequest, LockWait};
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
 
@@ -149,7 +149,13 @@ impl LockQueue {
         if wait != Wait::Never {
             lock_order::check(&self.client, &self.path);
         }
-        let _waiting = LockWait::begin(&self.client, self.kind, &self.path, wait != Wait::Never);
+        let request = LockRequest {
+            kind: self.kind,
+            path: &self.path,
+            is_shared: self.mode == Mode::Shared,
+            may_wait: wait != Wait::Never,
+        };
+        let mut waiting = LockWait::begin(&self.client, request);
         let turn = &turn;
         let attempts = pin!(self.repeat(|node| async move {
             let attempt = turn(node).await?;
@@ -159,7 +165,11 @@ impl LockQueue {
                 Attempt::Deleted => Ok(Attempt::Deleted),
             }
         }));
-        RecipeSpan::begin("lock", &self.path).run(attempts).await
+        let acquired = RecipeSpan::begin("lock", &self.path).run(attempts).await;
+        if let Some(waiting) = &mut waiting {
+            waiting.set_result(&acquired);
+        }
+        acquired
     }
 
     /// Makes an attempt with a new queue node, and another one if the node was deleted.

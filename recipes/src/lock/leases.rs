@@ -24,7 +24,7 @@ use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::read_after_sync::{find_own, read_after_sync};
 use crate::node::sequence::Naming;
-use crate::support::figures::{LockKind, LockWait, LongWait};
+use crate::support::figures::{LockKind, LockRequest, LockWait, LongWait};
 use crate::support::in_task::in_task;
 use crate::support::retry::races;
 use crate::support::uninterrupted::Uninterrupted;
@@ -107,14 +107,20 @@ impl Leases {
     ) -> Result<Option<Vec<Guard>>, LockError> {
         let (client, leases) = (&self.queue.client, Arc::clone(&self));
         let kind = LockKind::Semaphore;
-        let _waiting = LockWait::begin(client, kind, &self.semaphore, wait != Wait::Never);
+        let may_wait = wait != Wait::Never;
+        let request = LockRequest { kind, path: &self.semaphore, is_shared: false, may_wait };
+        let mut waiting = LockWait::begin(client, request);
         let creating = async move {
             let Self { queue: LockQueue { client, .. }, semaphore, parent, .. } = &*leases;
             let mut long_wait = LongWait::new(kind, client.runtime().now());
             let create = pin!(leases.create(count, wait));
             long_wait.during(client, semaphore, || parent.as_str().into(), create).await
         };
-        let Some(nodes) = in_task(client.runtime(), creating).await? else { return Ok(None) };
+        let created = in_task(client.runtime(), creating).await;
+        if let Some(waiting) = &mut waiting {
+            waiting.set_result(&created);
+        }
+        let Some(nodes) = created? else { return Ok(None) };
         if let Some(lease) = nodes.first().filter(|_| self.options.strict) {
             // All leases share the deadline of their session, so one renewal is enough.
             let renewed = renew(client, lease.path()).await;

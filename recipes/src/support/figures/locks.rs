@@ -1,7 +1,7 @@
 //! Reports waits for locks, lost locks, and the terms of leaders.
 
 use std::pin::Pin;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -9,8 +9,8 @@ use znode::__private::{Counted, Metric, PATHS_MAX, path_label};
 use znode::{Client, Zxid};
 
 use super::log_limited;
-use crate::error::LostReason;
-use crate::support::runtime::Runtime;
+use super::stuck::{LockKey, Streaks};
+use crate::error::{LockError, LostReason};
 
 const WAITERS: Metric = Metric::gauge("znode_lock_waiters", "Calls that wait for a lock.");
 // Samples of `WAITERS` cannot tell one long wait from short ones that coincide with the scrapes.
@@ -19,6 +19,11 @@ const LONG_WAITERS: Metric =
 const WAIT: Metric = Metric::histogram(
     "znode_lock_wait_seconds",
     "Waits for locks that have ended, with or without the lock.",
+);
+// Calls with a timeout never become long waiters, and `WAIT` mixes them with those of other locks.
+const STUCK_WAITS: Metric = Metric::counter(
+    "znode_lock_stuck_waits_total",
+    "Calls that gave up on a lock that their session has tried to get for over a minute.",
 );
 const LOST: Metric =
     Metric::counter("znode_locks_lost_total", "Locks that were lost before their release.");
@@ -50,12 +55,32 @@ pub(crate) enum LockKind {
     Inner,
 }
 
-/// Counts a call as a waiter until it is dropped, and then records how long it has waited.
+/// What a call asks for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LockRequest<'a> {
+    pub(crate) kind: LockKind,
+    pub(crate) path: &'a str,
+    pub(crate) is_shared: bool,
+    pub(crate) may_wait: bool,
+}
+
+/// Counts a call as a waiter until it is dropped, and then records how long it has waited and
+/// whether it has given up.
 pub(crate) struct LockWait<'a> {
-    runtime: &'a Runtime,
-    kind: &'static str,
+    client: &'a Client,
+    request: LockRequest<'a>,
     began: Instant,
-    _waiter: Counted,
+    outcome: WaitOutcome,
+    _waiter: Option<Counted>,
+}
+
+#[derive(Clone, Copy)]
+enum WaitOutcome {
+    Granted,
+    /// The timeout has passed, or the caller has dropped the call.
+    GaveUp,
+    /// An error says nothing about the lock's holder.
+    Failed,
 }
 
 /// Logs a wait once it is long, and counts it from then until this value is dropped.
@@ -92,7 +117,7 @@ pub(super) fn declare() {
             LOST.declare(&[("kind", kind.label()), ("reason", reason)]);
         }
         if kind.has_waiters() {
-            for metric in [WAITERS, LONG_WAITERS, WAIT] {
+            for metric in [WAITERS, LONG_WAITERS, WAIT, STUCK_WAITS] {
                 metric.declare(&[("kind", kind.label())]);
             }
         }
@@ -126,13 +151,9 @@ impl LockKind {
 }
 
 impl<'a> LockWait<'a> {
-    /// Reports a request for the lock at `path`. Returns `None` if it does not count as a waiter.
-    pub(crate) fn begin(
-        client: &'a Client,
-        kind: LockKind,
-        path: &str,
-        may_wait: bool,
-    ) -> Option<Self> {
+    /// Reports a request for a lock. Returns `None` if its end needs no report.
+    pub(crate) fn begin(client: &'a Client, request: LockRequest<'a>) -> Option<Self> {
+        let LockRequest { kind, path, may_wait, .. } = request;
         if !Metric::IS_ENABLED {
             return None;
         }
@@ -142,18 +163,56 @@ impl<'a> LockWait<'a> {
         {
             [LEADER, TERMS].iter().for_each(|metric| metric.declare(&[("path", path)]));
         }
-        (may_wait && kind.has_waiters()).then(|| {
-            let (runtime, kind) = (client.runtime(), kind.label());
-            let _waiter = WAITERS.count_one(&[("kind", kind)]);
-            Self { runtime, kind, began: runtime.now(), _waiter }
-        })
+        if !kind.has_waiters() {
+            return None;
+        }
+        let _waiter = may_wait.then(|| WAITERS.count_one(&[("kind", kind.label())]));
+        let began = client.runtime().now();
+        Some(Self { client, request, began, outcome: WaitOutcome::GaveUp, _waiter })
+    }
+
+    /// Records the result of the request. Without one, the caller has dropped it.
+    pub(crate) fn set_result<T>(&mut self, result: &Result<Option<T>, LockError>) {
+        self.outcome = match result {
+            Ok(Some(_)) => WaitOutcome::Granted,
+            Ok(None) => WaitOutcome::GaveUp,
+            Err(_) => WaitOutcome::Failed,
+        };
+    }
+
+    /// Adds the outcome to those of the session's earlier calls. Returns whether the lock is stuck.
+    fn record_outcome(&self, now: Instant) -> bool {
+        let streaks = self.client.session_local::<Mutex<Streaks>>();
+        let mut streaks = streaks.lock().unwrap_or_else(PoisonError::into_inner);
+        match self.outcome {
+            // The key is an allocation, which most grants do not need.
+            WaitOutcome::Granted if !streaks.is_empty() => {
+                streaks.granted(&self.key());
+                false
+            }
+            WaitOutcome::GaveUp if self.request.may_wait => {
+                streaks.gave_up(self.key(), self.began, now)
+            }
+            _ => false,
+        }
+    }
+
+    fn key(&self) -> LockKey {
+        let path = znode::path::join(self.client.chroot().as_str(), self.request.path);
+        LockKey { path, is_shared: self.request.is_shared }
     }
 }
 
 impl Drop for LockWait<'_> {
     fn drop(&mut self) {
-        let waited = self.runtime.now().saturating_duration_since(self.began);
-        WAIT.record(&[("kind", self.kind)], waited);
+        let labels = [("kind", self.request.kind.label())];
+        let now = self.client.runtime().now();
+        if self.request.may_wait {
+            WAIT.record(&labels, now.saturating_duration_since(self.began));
+        }
+        if self.record_outcome(now) {
+            STUCK_WAITS.add(&labels, 1);
+        }
     }
 }
 

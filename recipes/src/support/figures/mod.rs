@@ -7,6 +7,7 @@
 mod deliveries;
 mod freshness;
 mod locks;
+mod stuck;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -18,7 +19,7 @@ use znode::Client;
 
 pub(crate) use self::deliveries::{DeliveryOutcome, DeliveryReport};
 pub(crate) use self::freshness::Freshness;
-pub(crate) use self::locks::{Holding, LockKind, LockWait, LongWait};
+pub(crate) use self::locks::{Holding, LockKind, LockRequest, LockWait, LongWait};
 
 /// The most lines with one message that a session logs in a [`PERIOD`]. That is enough for the
 /// elections or caches of a service, and little for a leader that changes all the time.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::{BoxFuture, FutureExt};
-use znode::{Client, Version};
+use znode::{Acl, Client, Version};
 use znode_recipes::{MultiLock, Mutex, Partitioner, ReadWriteLock, Semaphore};
 use znode_tests::support::{drop_at, expire, size, spawn};
 
@@ -86,6 +86,79 @@ async fn each_long_wait_is_counted_while_the_lock_changes_hands() {
         assert_eq!(scene.metrics.sum("znode_lock_long_waiters"), 12, "{kind}");
         assert!(!scene.lines("still waiting for a lock").is_empty(), "{kind}");
     }
+}
+
+const STUCK: &str = "znode_lock_stuck_waits_total";
+
+/// Requests a lock, and drops the call after five seconds.
+async fn give_up(acquiring: impl Future) {
+    assert!(tokio::time::timeout(Duration::from_secs(5), acquiring).await.is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn calls_that_give_up_for_a_minute_count_as_stuck_until_one_gets_the_lock() {
+    for (kind, acquire) in LOCKS {
+        let scene = Scene::start().await;
+        let stuck = || scene.metrics.value(&format!("{STUCK}{{kind={kind}}}"));
+        let ((holder, _), (client, _)) = (scene.connect().await, scene.connect().await);
+        for earlier in [0, 9] {
+            let held = acquire(&holder).await.unwrap();
+            for _ in 0..11 {
+                give_up(acquire(&client)).await;
+                // Grants of other locks say nothing about this one.
+                drop(Mutex::new(&client, "/busy").lock().await.unwrap());
+            }
+            assert_eq!(stuck(), earlier, "{kind}");
+            for _ in 0..9 {
+                give_up(acquire(&client)).await;
+            }
+            assert_eq!((stuck(), scene.metrics.sum(STUCK)), (earlier + 9, earlier + 9), "{kind}");
+            drop(held);
+            drop(acquire(&client).await.unwrap());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeouts_of_a_writer_count_as_stuck_while_readers_get_the_lock() {
+    let scene = Scene::start().await;
+    let (client, _) = scene.connect().await;
+    let lock = ReadWriteLock::new(&client, "/lock");
+    let _hung_reader = lock.read().await.unwrap();
+    for _ in 0..3 {
+        assert!(lock.write_within(Duration::from_secs(40)).await.is_err());
+        drop(lock.read().await.unwrap());
+    }
+    assert_eq!(scene.metrics.sum(STUCK), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn single_timeouts_and_errors_do_not_count_as_stuck() {
+    let scene = Scene::start().await;
+    let ((holder, _), (client, _)) = (scene.connect().await, scene.connect().await);
+    let mutex = Mutex::new(&client, "/lock");
+    // The lock is free between the timeouts.
+    for _ in 0..30 {
+        let held = Mutex::new(&holder, "/lock").lock().await.unwrap();
+        give_up(mutex.lock()).await;
+        held.release().await.unwrap();
+        mutex.try_lock().await.unwrap().unwrap().release().await.unwrap();
+    }
+    // The timeouts are far apart, and `try_lock` does not wait.
+    let _held = Mutex::new(&holder, "/lock").lock().await.unwrap();
+    for _ in 0..3 {
+        assert!(mutex.lock_within(Duration::from_secs(90)).await.is_err());
+        for _ in 0..10 {
+            pass(60).await;
+            assert!(mutex.try_lock().await.unwrap().is_none());
+        }
+    }
+    client.set_acl("/lock", &[Acl::read_only()], Version::ANY).await.unwrap();
+    for _ in 0..3 {
+        assert!(mutex.lock().await.is_err());
+        pass(60).await;
+    }
+    assert_eq!(scene.metrics.value(&format!("{STUCK}{{kind=mutex}}")), 0);
 }
 
 #[tokio::test(start_paused = true)]
