@@ -4,6 +4,9 @@ use std::time::Duration;
 
 /// Data for a [`Queue`](crate::Queue), with an optional priority, delay or id.
 ///
+/// Each kind of queue supports at most one of the three. So [`put`](crate::Queue::put) refuses an
+/// item that has two of them with `InvalidArgument`.
+///
 /// ```
 /// use std::time::Duration;
 /// use znode_recipes::Item;
@@ -18,27 +21,21 @@ use std::time::Duration;
 #[must_use = "an item does nothing until it is put into a queue"]
 pub struct Item {
     pub(super) data: Vec<u8>,
-    pub(super) ordered_by: OrderedBy,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum OrderedBy {
-    Nothing,
-    Priority(i32),
-    Delay(Duration),
-    Id(String),
+    pub(super) priority: Option<i32>,
+    pub(super) delay: Option<Duration>,
+    pub(super) id: Option<String>,
 }
 
 impl Item {
     /// Creates an item with this data.
     pub fn new(data: impl AsRef<[u8]>) -> Self {
-        Self { data: data.as_ref().to_vec(), ordered_by: OrderedBy::Nothing }
+        Self { data: data.as_ref().to_vec(), priority: None, delay: None, id: None }
     }
 
     /// Sets the priority, for a queue [by priority](crate::Queue::by_priority). The item with the
     /// smallest number comes first. Items without a priority have priority zero.
     pub fn with_priority(mut self, priority: i32) -> Self {
-        self.ordered_by = OrderedBy::Priority(priority);
+        self.priority = Some(priority);
         self
     }
 
@@ -48,14 +45,16 @@ impl Item {
     ///
     /// Pausing tokio's clock does not stop the wall clock. Only a simulation replaces it.
     pub fn with_delay(mut self, delay: Duration) -> Self {
-        self.ordered_by = OrderedBy::Delay(delay);
+        self.delay = Some(delay);
         self
     }
 
     /// Sets the id, for a queue [with ids](crate::Queue::by_id), where items can be removed by id.
-    /// The characters `/` and `|` are replaced by `_`.
+    /// The characters `/` and `|` are replaced by `_`, so `a/b` and `a_b` are the same id.
+    ///
+    /// Ids do not deduplicate: each `put` adds an item, also if the queue has one with this id.
     pub fn with_id(mut self, id: impl Into<String>) -> Self {
-        self.ordered_by = OrderedBy::Id(id.into());
+        self.id = Some(id.into());
         self
     }
 }

@@ -6,7 +6,7 @@ use znode::__private::check_transaction;
 use znode::proto::FRAME_LEN_MAX;
 use znode::{CreateMode, ErrorKind, Op, OpResult, Outcome, Version};
 
-use super::item::{Item, OrderedBy};
+use super::item::Item;
 use super::names::Key;
 use super::ordered::Queue;
 use super::paths::QueuePaths;
@@ -116,16 +116,18 @@ impl SessionQueue {
     /// Returns the path and the data of a new item's node. The server appends the sequence number
     /// to the path.
     pub(super) fn node_of(&self, item: &Item) -> Result<(String, Vec<u8>), RecipeError> {
-        let key = match &item.ordered_by {
-            OrderedBy::Nothing => Key::None,
-            OrderedBy::Priority(priority) => Key::Priority(*priority),
-            OrderedBy::Id(id) => Key::Id(id.clone()),
-            OrderedBy::Delay(delay) => {
+        let key = match (item.priority, item.delay, &item.id) {
+            (None, None, None) => Some(Key::None),
+            (Some(priority), None, None) => Some(Key::Priority(priority)),
+            (None, None, Some(id)) => Some(Key::Id(id.clone())),
+            (None, Some(delay), None) => {
                 let ms = i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
-                Key::Due(wall_clock_ms().saturating_add(ms))
+                Some(Key::Due(wall_clock_ms().saturating_add(ms)))
             }
+            // The name of a node has room for only one of them.
+            _ => None,
         };
-        let prefix = self.paths.order.prefix(&key).ok_or_else(|| {
+        let prefix = key.and_then(|key| self.paths.order.prefix(&key)).ok_or_else(|| {
             let what = format!("this queue accepts only items {}", self.paths.order.accepted());
             RecipeError::invalid_argument(self.path(), what)
         })?;

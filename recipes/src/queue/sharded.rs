@@ -132,14 +132,14 @@ impl ShardedQueue {
     /// numbers of items in the shards only from time to time.
     #[must_use]
     pub fn with_limit(self, items: usize) -> Self {
-        Self(self.0.with(|queue| queue.state().shards.limit = items))
+        self.with_own_state(|queue| queue.state().shards.limit = items)
     }
 
     /// Sets the maximum number of shards. The default is 10. When all of them are full, items go to
     /// any shard.
     #[must_use]
     pub fn with_shards_max(self, count: usize) -> Self {
-        Self(self.0.with(|queue| queue.state().shards.count_max = count))
+        self.with_own_state(|queue| queue.state().shards.count_max = count)
     }
 
     /// Sets how long [`put`](Self::put) relies on the known numbers of items in the shards before
@@ -156,10 +156,7 @@ impl ShardedQueue {
     /// suffix `-locks`. The path of the claims must not be below the path of the sharded queue.
     #[must_use]
     pub fn with_claims(self, path: impl Into<String>) -> Self {
-        Self(self.0.with(|it| {
-            it.paths.claims = path.into().into();
-            *it = it.in_session(it.client());
-        }))
+        self.with_own_state(|queue| queue.paths.claims = path.into().into())
     }
 
     /// Sets the path of the leader latch. Only the client that holds this latch adds shards.
@@ -185,9 +182,16 @@ impl ShardedQueue {
     /// ```
     #[must_use]
     pub fn with_dead_letters(self, queue: &Queue, attempts_max: u32) -> Self {
-        Self(self.0.with(|it| {
-            it.dead_letters = Some(DeadLetters::new(queue, attempts_max));
-            *it = it.in_session(it.client());
+        let dead_letters = DeadLetters::new(queue, attempts_max);
+        self.with_own_state(|queue| queue.dead_letters = Some(dead_letters))
+    }
+
+    /// Changes a setting that is part of the state, or that the handles of the shards copy. The
+    /// handle gets a new state first, because its clones share the old one.
+    fn with_own_state(self, change: impl FnOnce(&mut SessionShards)) -> Self {
+        Self(self.0.with(|queue| {
+            *queue = queue.in_session(queue.client());
+            change(queue);
         }))
     }
 
@@ -270,7 +274,7 @@ impl ShardedQueue {
     }
 
     /// Removes from all shards the items that have this id and that no worker has taken. Returns
-    /// how many were removed.
+    /// how many were removed. Ids are compared as in [`Queue::remove`].
     ///
     /// # Errors
     /// As [`take`](Self::take). Also `InvalidArgument` if the items of these shards have no ids.

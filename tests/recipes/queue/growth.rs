@@ -58,6 +58,16 @@ async fn tasks_that_share_a_handle_add_shards_at_the_limit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn settings_of_a_clone_do_not_change_its_original() {
+    let (_server, client, _) = start().await;
+    let queue = open(&client);
+    let _larger = queue.clone().with_limit(10 * LIMIT);
+    let _single = queue.clone().with_shards_max(1);
+    put(&queue, 2 * LIMIT).await;
+    assert_near_limit(&sizes(&queue).await, 2);
+}
+
+#[tokio::test(start_paused = true)]
 async fn burst_of_puts_adds_shards_at_the_limit() {
     let (_server, client, _) = start().await;
     let queue = open(&client);

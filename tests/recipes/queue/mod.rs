@@ -456,6 +456,26 @@ async fn queues_refuse_invalid_paths_and_items() {
 }
 
 #[tokio::test]
+async fn item_with_two_of_priority_delay_and_id_is_refused_by_each_queue() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    let setters: [fn(Item) -> Item; 3] = [
+        |item| item.with_priority(1),
+        |item| item.with_delay(Duration::from_secs(3_600)),
+        |item| item.with_id("x"),
+    ];
+    for open in [Queue::new, Queue::by_priority, Queue::delayed, Queue::by_id] {
+        let queue = open(&client, QUEUE);
+        for (first, second) in [(0, 1), (0, 2), (1, 0), (1, 2), (2, 0), (2, 1)] {
+            let item = setters[second](setters[first](Item::new("a")));
+            let error = soon(queue.put(item)).await.unwrap_err();
+            assert_eq!(error.kind(), RecipeErrorKind::InvalidArgument);
+        }
+        assert_eq!(soon(queue.item_count()).await.unwrap(), 0);
+    }
+}
+
+#[tokio::test]
 async fn futures_of_a_queue_can_be_dropped_at_every_await() {
     let fixture = Fixture::start().await;
     let other = fixture.connect().await;
