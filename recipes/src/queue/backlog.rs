@@ -42,6 +42,10 @@ pub(super) struct Backlog {
 #[derive(Debug)]
 pub(super) struct Search {
     role: Role,
+    /// The call must not overlook an urgent item that was put before this time.
+    began_at: Duration,
+    /// When the call got its most recent step. It sent the request for that step no earlier.
+    asked_at: Duration,
     freshness: Freshness,
     /// Whether an event or a timer has woken this call. It has woken all other waiting calls, too.
     is_woken: bool,
@@ -58,7 +62,7 @@ pub(super) struct Search {
 enum Freshness {
     Outdated,
     Unchecked,
-    /// No item was put since the list was read.
+    /// The list has all items that were put before the call began or waited.
     Complete,
     /// The call has read the list.
     New,
@@ -73,9 +77,11 @@ impl Backlog {
     }
 
     /// Returns the state of a new call.
-    pub(super) fn search(&mut self, role: Role) -> Search {
+    pub(super) fn search(&mut self, role: Role, began_at: Duration) -> Search {
         Search {
             role,
+            began_at,
+            asked_at: began_at,
             freshness: Freshness::Unchecked,
             is_woken: false,
             expects_rivals: role == Role::Outside && self.contention.take_other_waiters(),
@@ -93,15 +99,19 @@ impl Backlog {
         random: impl FnOnce() -> u64,
     ) -> Step {
         self.receive(search, input, now);
+        search.asked_at = now.elapsed;
         self.items.end_delays(now.elapsed);
         let free = self.list.map(|_| self.items.listed_free());
         if search.role == Role::Outside && self.contention.is_crowded(search.is_woken, free) {
             return Step::WaitInLine;
         }
         let Some(list) = self.list.filter(|list| self.is_usable(*list, search, now)) else {
-            return self.list_step(search);
+            return self.list_step(search, now);
         };
-        if self.order.can_insert_before() && search.freshness == Freshness::Unchecked {
+        if self.order.can_insert_before()
+            && search.freshness == Freshness::Unchecked
+            && !self.shares_due_items(list, now)
+        {
             return Step::CountPuts;
         }
         self.choose(list, search, now, random).unwrap_or_else(|| self.wait(list, search, now))
@@ -109,17 +119,22 @@ impl Backlog {
 
     /// Records that this consumer has got an item. If others were in line, the remaining items of
     /// the list are for them.
-    pub(super) fn won(&mut self, had_other_waiters: bool) {
+    pub(super) fn won(&mut self, had_other_waiters: bool, now: Duration) {
         self.contention.won(had_other_waiters);
         if had_other_waiters {
+            self.contention.saw_rival(now);
             self.forget_list();
         }
     }
 
     /// Records that a claim has failed because another one was faster.
-    pub(super) fn missed(&mut self, candidate: &Candidate) {
+    pub(super) fn missed(&mut self, candidate: &Candidate, now: Duration) {
         let was_own_claim = self.items.end_claim(&candidate.place);
-        if !was_own_claim && !candidate.is_trickling {
+        if was_own_claim {
+            return;
+        }
+        self.contention.saw_rival(now);
+        if !candidate.is_trickling {
             self.contention.missed(candidate.is_new);
         }
     }
@@ -142,19 +157,24 @@ impl Backlog {
 
     fn receive(&mut self, search: &mut Search, input: Input, now: Now) {
         search.freshness = match input {
+            // One list or count serves all calls that began before it was sent.
+            Input::Begin if self.list.is_some_and(|list| list.covers(search.began_at)) => {
+                Freshness::Complete
+            }
             Input::Begin => search.freshness.min(Freshness::Complete),
             Input::Listed(listing) => {
                 (search.running, search.has_skipped) = (None, false);
-                self.list = Some(ListAge::new(&listing, self.list, now.elapsed));
+                self.list = Some(ListAge::new(&listing, self.list, search.asked_at, now));
                 self.items.replace(listing.puts.0, listing.items, &listing.claims);
                 if listing.is_watched { Freshness::Watched } else { Freshness::New }
             }
-            Input::Counted(puts) if self.list.is_some_and(|list| list.is_complete(puts)) => {
-                Freshness::Complete
-            }
-            Input::Counted(_) => {
-                self.note_change();
-                Freshness::Outdated
+            Input::Counted(puts) => {
+                if self.list.as_mut().is_some_and(|list| list.confirm(puts, search.asked_at)) {
+                    Freshness::Complete
+                } else {
+                    self.note_change();
+                    Freshness::Outdated
+                }
             }
             Input::VersionsRead(versions) => {
                 if self.list.as_mut().is_some_and(|list| list.renew(versions, now.elapsed)) {
@@ -214,12 +234,27 @@ impl Backlog {
         is_soon && few > 0 && (due.is_some() || self.items.ready().len() <= few)
     }
 
+    /// Returns whether this consumer and its rivals work off items that were already due when they
+    /// were listed. Hardly any new item comes before those, and several consumers have no common
+    /// order. So a put does not cause a new list, which would cost more time than the claim.
+    fn shares_due_items(&self, list: ListAge, now: Now) -> bool {
+        self.order == Order::Due
+            && self.contention.has_rivals(now.elapsed)
+            && self.items.ready().next().is_some_and(|first| list.was_due(first))
+    }
+
     fn is_usable(&self, list: ListAge, search: &Search, now: Now) -> bool {
         match search.freshness {
             Freshness::Outdated => false,
             Freshness::New | Freshness::Watched => true,
             _ if list.is_too_old(now.elapsed) => false,
-            _ if self.is_trickling(now) => true,
+            _ if self.is_trickling(now) || self.shares_due_items(list, now) => true,
+            // The list needs no further request, and has not been wrong yet.
+            Freshness::Complete
+                if self.order.can_insert_before() && self.contention.misses() == 0 =>
+            {
+                true
+            }
             // A new list may be cheaper than counting the puts and missing again.
             _ if self.order.can_insert_before() => {
                 list.costs_more_than(self.contention.misses() + 1)
@@ -229,9 +264,12 @@ impl Backlog {
     }
 
     /// A call that expects rivals sets no watch, because it waits in line if there is no item.
-    fn list_step(&self, search: &Search) -> Step {
+    fn list_step(&self, search: &Search, now: Now) -> Step {
         let watch = match search.role {
             Role::Once | Role::Predecessors => false,
+            // Each task has its own call. Those that began before the handle met its rivals would
+            // keep racing with the line, and the fastest process would get most of the items.
+            Role::Outside if self.contention.has_rivals(now.elapsed) => false,
             Role::Outside => !search.expects_rivals && self.contention.misses() == 0,
             Role::Watcher => true,
         };
@@ -281,13 +319,13 @@ impl Backlog {
         // A watch costs a list. So it is not set for each of many delays that end in a short time.
         let soon = next.filter(|next| list.outlasts(*next));
         match (search.role, search.freshness, soon) {
-            _ if search.has_skipped => self.list_step(search),
+            _ if search.has_skipped => self.list_step(search, now),
             (Role::Once, Freshness::New, _) => Step::GiveUp,
             (Role::Predecessors, Freshness::New, _) | (Role::Outside, Freshness::New, None) => {
                 Step::WaitInLine
             }
             (_, Freshness::Watched, _) => Step::Wait(next),
-            (Role::Once | Role::Predecessors, ..) | (.., None) => self.list_step(search),
+            (Role::Once | Role::Predecessors, ..) | (.., None) => self.list_step(search, now),
             (_, Freshness::Unchecked, Some(_)) => Step::CountPuts,
             (.., Some(soon)) => Step::Sleep(soon.min(POLL)),
         }

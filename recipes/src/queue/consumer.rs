@@ -63,7 +63,13 @@ impl Consumer {
     }
 
     pub(super) fn call(&self, role: Role) -> Call {
-        Call { search: self.backlog().search(role), turn: None, watches: Watches::default() }
+        self.call_since(role, self.0.runtime.now())
+    }
+
+    /// Returns a call that may overlook the urgent items which were put after `began`.
+    pub(super) fn call_since(&self, role: Role, began: Instant) -> Call {
+        let search = self.backlog().search(role, began.saturating_duration_since(self.0.origin));
+        Call { search, turn: None, watches: Watches::default() }
     }
 
     /// Returns the next item to try. Returns `None` if there is none and the call does not wait, or
@@ -92,12 +98,12 @@ impl Consumer {
 
     /// Records that this handle has got an item, and whether others were in line for it.
     pub(super) fn won(&self, had_other_waiters: bool) {
-        self.backlog().won(had_other_waiters);
+        self.backlog().won(had_other_waiters, self.elapsed());
     }
 
     /// Records that another consumer was faster.
     pub(super) fn missed(&self, candidate: &Candidate) {
-        self.backlog().missed(candidate);
+        self.backlog().missed(candidate, self.elapsed());
     }
 
     /// Gives an item that this handle has tried or taken its old place again.
@@ -122,13 +128,18 @@ impl Consumer {
         }
     }
 
-    /// Searches when no other task of this handle does.
+    /// Searches when no other task of this handle does, or at once if the call is in line.
     async fn search_in_turn(
         &self,
         paths: &QueuePaths,
         call: &mut Call,
         deadline: Option<Instant>,
     ) -> Result<Option<Candidate>, Error> {
+        // The task that searches may be waiting in line behind this call.
+        if call.turn.is_some() {
+            return self.search(paths, call).await;
+        }
+
         let task = Arc::clone(&self.0.waiting);
         let patience = task_turn_delay(Arc::strong_count(&task) - 1, deadline, &self.0.runtime);
         let mut locking = pin!(self.0.searching.lock());

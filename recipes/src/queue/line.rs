@@ -15,7 +15,7 @@
 //! The line is an arrangement and not a lock:
 //! - A client that is alone does not need it, so it costs nothing there. A client joins the line
 //!   after it was woken for an item that another client then took, or if that happened during its
-//!   previous wait.
+//!   previous wait. It also joins if it has met another consumer in the last two seconds.
 //! - A client that does not know the line, such as Curator's, takes items as before.
 //! - The first client can be stopped or busy with something else while its session continues. So a
 //!   client with `n` others before it also looks at the queue every `n` seconds. All clients
@@ -25,7 +25,8 @@
 //! Tasks of one client that use clones of one handle need no line: one of them searches for items,
 //! and the others wait for it. But a future can be stopped, too, for example while a `select!`
 //! executes another branch. So if `n` tasks wait, each of them also looks at the queue itself,
-//! about every `n` seconds.
+//! about every `n` seconds. A task that has lost an item keeps its place in line, and searches
+//! without waiting for the other tasks: one of them may be in line behind it.
 
 use std::time::Duration;
 

@@ -23,7 +23,8 @@
 // These depend on what a client remembers, which is only in `backlog`:
 //
 // 5. A consumer without rivals gets the first item that can be taken. That includes items that it
-//    has returned, and urgent items that were put before the call.
+//    has returned, and urgent items that were put before the call. Calls share the list or count
+//    that shows this, if it was requested after they began.
 // 6. Items that other consumers return get their old place with the next list: after two seconds,
 //    or one millisecond for each node of a longer list.
 // 7. Emptying a queue takes a number of requests that is linear in its length. So are the bytes,

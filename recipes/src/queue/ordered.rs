@@ -223,13 +223,15 @@ impl Queue {
     ///
     /// If many clients take items at the same time, each of them takes one of the first few items,
     /// so that they do not all request the same one. In queues by priority or delay, each call
-    /// takes the first item.
+    /// takes the first item. Only a delayed queue with several consumers is less strict: they
+    /// finish the listed items that were already due before they look for new ones.
     ///
     /// The client lists the items, and uses this list for two seconds, or for one second for each
     /// thousand nodes of a longer list. Items that other clients return get their old place with
     /// the next list. Taking an item from the list costs one round trip. In queues by priority or
-    /// delay, the client first asks whether an item was put, and lists the items again if so. If
-    /// many clients wait for an item, they form a line, and a new item wakes only one of them.
+    /// delay, the client first asks whether an item was put, and lists the items again if so. Calls
+    /// on clones of a handle share these requests. If many clients wait for an item, they form a
+    /// line, and a new item wakes only one of them.
     ///
     /// Nodes that are not items of this kind of queue, or cannot be read as items, are skipped and
     /// left unchanged. If a node is an item of another kind of queue, or cannot be read, there is a
@@ -241,7 +243,8 @@ impl Queue {
     ///
     /// # Cancel safety
     /// If the future is dropped, an item that was already taken returns to the queue in the
-    /// background. That does not count as an [attempt](Delivery::attempts).
+    /// background. That does not count as an [attempt](Delivery::attempts), unless the session
+    /// ends first, for example because the client is closed right afterwards.
     pub async fn take(&self) -> Result<Delivery, RecipeError> {
         item_source::take(&self.0).await
     }
@@ -274,6 +277,9 @@ impl Queue {
     }
 
     /// Removes all items with this id that no worker has taken. Returns how many were removed.
+    ///
+    /// In an id, `/` and `|` are stored as `_`. So `remove("a/b")` also removes the items with the
+    /// id `a_b`.
     ///
     /// # Errors
     /// As [`take`](Self::take). Also `InvalidArgument` if the items of this queue have no ids.

@@ -88,9 +88,15 @@ impl SessionQueue {
         Ok(removed)
     }
 
-    /// Returns the next item to try, or `None` if there is none and `role` does not wait.
-    pub(super) async fn find_item(&self, role: Role) -> Result<Option<Candidate>, RecipeError> {
-        let next = self.consumer.next(&self.paths, &mut self.consumer.call(role), None).await;
+    /// Returns the next item to try, or `None` if there is none and `role` does not wait. The
+    /// search is for a call that `began` at this time.
+    pub(super) async fn find_item(
+        &self,
+        role: Role,
+        began: Instant,
+    ) -> Result<Option<Candidate>, RecipeError> {
+        let mut call = self.consumer.call_since(role, began);
+        let next = self.consumer.next(&self.paths, &mut call, None).await;
         next.map_err(|error| self.paths.failed(error))
     }
 

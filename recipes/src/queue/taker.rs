@@ -36,6 +36,7 @@ pub(super) struct Taker {
 #[derive(Debug)]
 pub(super) struct Waiting<'a> {
     taker: &'a Taker,
+    began: Instant,
     is_served: bool,
 }
 
@@ -47,8 +48,10 @@ struct Round {
     names: Option<Watched<(Vec<String>, Stat)>>,
     searched: BTreeSet<Arc<str>>,
     searches: FuturesUnordered<BoxFuture<'static, ShardSearch>>,
+    /// The shards whose search has to begin, for the call that uses the round next.
+    unsearched: Vec<SessionQueue>,
     /// The number of calls so far.
-    calls: Arc<AtomicUsize>,
+    calls: usize,
 }
 
 /// A shard, the item that was found in it, and the call during which the search has begun.
@@ -64,7 +67,7 @@ impl Taker {
     /// dropped.
     pub(super) fn wait(&self) -> Waiting<'_> {
         self.waiting.fetch_add(1, Ordering::AcqRel);
-        Waiting { taker: self, is_served: false }
+        Waiting { taker: self, began: self.client.runtime().now(), is_served: false }
     }
 
     /// Ends the pending searches and removes their watches, unless a task is waiting for them.
@@ -119,11 +122,11 @@ impl Waiting<'_> {
             }
             let names = self.taker.names().await?;
             let shards: Vec<SessionQueue> = names.iter().map(&open).collect();
-            if let Some(found) = Box::pin(search_shards(shards)).await? {
+            if let Some(found) = Box::pin(search_shards(shards, self.began)).await? {
                 return Ok(found);
             }
         };
-        let next = round.next(self.taker, open).await;
+        let next = round.next(self.taker, self.began, open).await;
         if next.is_err() {
             *round = Round::default();
         }
@@ -146,12 +149,14 @@ impl Round {
     async fn next(
         &mut self,
         taker: &Taker,
+        began: Instant,
         open: impl Fn(&Arc<str>) -> SessionQueue,
     ) -> Result<(SessionQueue, Candidate), RecipeError> {
         let path = &*taker.path;
-        let call = self.calls.fetch_add(1, Ordering::Relaxed) + 1;
+        self.calls += 1;
         self.names.get_or_insert_with(|| taker.client.watch_children(path));
         loop {
+            self.begin_searches(began);
             let names = self.names.as_mut().expect("the watch was set above");
             tokio::select! {
                 biased;
@@ -170,14 +175,14 @@ impl Round {
                 Some((queue, found, begun)) = self.searches.next(), if !self.searches.is_empty() => {
                     let found = found?;
                     // List this shard again, after the others, so that the shards take turns.
-                    self.find_item(queue.clone());
+                    self.unsearched.push(queue.clone());
                     match found {
-                        Some(item) if begun == call => return Ok((queue, item)),
+                        Some(item) if begun == self.calls => return Ok((queue, item)),
                         // The list may be older than this call, and lack an urgent item. The shard
                         // keeps its turn.
                         Some(item) => {
                             queue.consumer.put_back(item.place, item.delay);
-                            if let Some(item) = queue.find_item(Role::Once).await? {
+                            if let Some(item) = queue.find_item(Role::Once, began).await? {
                                 return Ok((queue, item));
                             }
                         }
@@ -200,20 +205,20 @@ impl Round {
             self.searched.clear();
             self.searches.clear();
         }
-        for name in names.difference(&self.searched) {
-            self.find_item(open(name));
-        }
+        self.unsearched.extend(names.difference(&self.searched).map(open));
         self.searched = names;
     }
 
-    fn find_item(&self, queue: SessionQueue) {
-        let calls = Arc::clone(&self.calls);
-        self.searches.push(Box::pin(async move {
-            let begun = calls.load(Ordering::Relaxed);
-            // Not in line: it is possible that no task polls this future when its turn comes.
-            let found = queue.find_item(Role::Watcher).await;
-            (queue, found, begun)
-        }));
+    /// Begins the missing searches for the current call, which `began` at this time.
+    fn begin_searches(&mut self, began: Instant) {
+        let call = self.calls;
+        for queue in self.unsearched.drain(..) {
+            self.searches.push(Box::pin(async move {
+                // Not in line: it is possible that no task polls this future when its turn comes.
+                let found = queue.find_item(Role::Watcher, began).await;
+                (queue, found, call)
+            }));
+        }
     }
 }
 
@@ -227,9 +232,10 @@ impl fmt::Debug for Taker {
 /// yet, and its shard, or `None` if there is no such item now.
 async fn search_shards(
     shards: Vec<SessionQueue>,
+    began: Instant,
 ) -> Result<Option<(SessionQueue, Candidate)>, RecipeError> {
     for shard in shards {
-        if let Some(item) = shard.find_item(Role::Once).await? {
+        if let Some(item) = shard.find_item(Role::Once, began).await? {
             return Ok(Some((shard, item)));
         }
     }

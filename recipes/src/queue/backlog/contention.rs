@@ -24,11 +24,20 @@ pub(super) struct Contention {
     first_tried_at: Option<Duration>,
     /// Whether others were in line when this consumer got its previous item.
     had_other_waiters: bool,
+    /// When a rival was last faster, or was in line.
+    rival_seen_at: Option<Duration>,
 }
 
 impl Contention {
     pub(super) fn new(may_skip: bool) -> Self {
-        Self { may_skip, window: 1, misses: 0, first_tried_at: None, had_other_waiters: false }
+        Self {
+            may_skip,
+            window: 1,
+            misses: 0,
+            first_tried_at: None,
+            had_other_waiters: false,
+            rival_seen_at: None,
+        }
     }
 
     /// Records that this consumer has got an item, and whether others were in line.
@@ -46,6 +55,17 @@ impl Contention {
             self.window = WINDOW_MAX.min(self.window * GROWTH);
         }
         self.misses += 1;
+    }
+
+    /// Records that another consumer exists: it has taken an item, or waits in line.
+    pub(super) fn saw_rival(&mut self, now: Duration) {
+        self.rival_seen_at = Some(now);
+    }
+
+    /// Returns whether a rival was seen recently. One that has left must be forgotten, because the
+    /// only consumer has to keep the order.
+    pub(super) fn has_rivals(&self, now: Duration) -> bool {
+        self.rival_seen_at.is_some_and(|at| now <= at + LIST_AGE)
     }
 
     /// Records that an event or a timer has woken a call. Earlier misses were for other items.

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::steps::{Listing, Puts, Versions};
+use super::steps::{Listing, Now, Puts, Versions};
+use crate::queue::names::ItemPosition;
 
 /// For how long a short list is used. The next list has the items that others have returned.
 pub(super) const LIST_AGE: Duration = Duration::from_secs(2);
@@ -17,6 +18,10 @@ pub(super) const NAMES_PER_REQUEST: usize = 64;
 pub(super) struct ListAge {
     /// When the list was read, or was found to be unchanged.
     at: Duration,
+    /// The wall clock when the list was read.
+    wall_ms: i64,
+    /// The list has all items that were put before this time.
+    complete_at: Duration,
     /// The number of items, claims and delays.
     names: usize,
     puts: Puts,
@@ -26,9 +31,17 @@ pub(super) struct ListAge {
 }
 
 impl ListAge {
-    pub(super) fn new(listing: &Listing, previous: Option<Self>, now: Duration) -> Self {
+    /// Takes a list that was requested at `asked_at`, and has arrived `now`.
+    pub(super) fn new(
+        listing: &Listing,
+        previous: Option<Self>,
+        asked_at: Duration,
+        now: Now,
+    ) -> Self {
         Self {
-            at: now,
+            at: now.elapsed,
+            wall_ms: now.wall_ms,
+            complete_at: asked_at,
             names: listing.items.len() + listing.claims.len(),
             puts: listing.puts,
             has_new_items: previous.is_none_or(|previous| previous.puts != listing.puts),
@@ -41,9 +54,25 @@ impl ListAge {
         self.has_new_items
     }
 
-    /// Returns whether no item was put since the list was read, given the present count.
-    pub(super) fn is_complete(self, puts: Puts) -> bool {
-        self.puts == puts
+    /// Takes a count that was requested at `asked_at`. Returns whether no item was put since the
+    /// list was read.
+    pub(super) fn confirm(&mut self, puts: Puts, asked_at: Duration) -> bool {
+        let is_complete = self.puts == puts;
+        if is_complete {
+            self.complete_at = self.complete_at.max(asked_at);
+        }
+        is_complete
+    }
+
+    /// Returns whether the list has all items that were put before a call began. Equal times do not
+    /// show that, because the clock may be coarse or paused.
+    pub(super) fn covers(self, began_at: Duration) -> bool {
+        began_at < self.complete_at
+    }
+
+    /// Returns whether an item of a delayed queue was already due when the list was read.
+    pub(super) fn was_due(self, item: &ItemPosition) -> bool {
+        item.rank <= self.wall_ms
     }
 
     /// Returns whether a call needs a new list because of the time alone.
@@ -97,10 +126,11 @@ mod tests {
     use super::*;
 
     const TICK: Duration = Duration::from_nanos(1);
+    const START: Now = Now { elapsed: Duration::ZERO, wall_ms: 0 };
 
     fn list(names: usize) -> ListAge {
         let claims = (0..names).map(|name| name.to_string()).collect();
-        ListAge::new(&Listing { claims, ..Listing::default() }, None, Duration::ZERO)
+        ListAge::new(&Listing { claims, ..Listing::default() }, None, Duration::ZERO, START)
     }
 
     #[test]
@@ -135,12 +165,27 @@ mod tests {
     }
 
     #[test]
+    fn equal_count_serves_only_the_calls_that_began_before_it_was_requested() {
+        let mut list = list(100);
+        assert!(!list.confirm((Zxid::ZERO, 1), LIST_AGE));
+        assert!(!list.covers(Duration::ZERO));
+        assert!(list.confirm(Puts::default(), TICK));
+        assert!(list.covers(Duration::ZERO));
+        assert!(!list.covers(TICK));
+    }
+
+    #[test]
     fn puts_and_a_recreated_queue_count_as_new_items() {
-        let first = list(0);
+        let mut first = list(0);
         assert!(first.has_new_items());
         for (puts, is_new) in [(first.puts, false), ((Zxid::ZERO, 1), true), ((Zxid(1), 0), true)] {
-            let next = ListAge::new(&Listing { puts, ..Listing::default() }, Some(first), TICK);
-            assert_eq!((next.has_new_items(), first.is_complete(puts)), (is_new, !is_new));
+            let next = ListAge::new(
+                &Listing { puts, ..Listing::default() },
+                Some(first),
+                Duration::ZERO,
+                START,
+            );
+            assert_eq!((next.has_new_items(), first.confirm(puts, TICK)), (is_new, !is_new));
         }
     }
 }

@@ -122,7 +122,7 @@ impl Model {
     /// Claims an item if that is possible, and tells the backlog.
     fn claim(&mut self, backlog: &mut Backlog, candidate: &Candidate) -> bool {
         let Some(item) = self.items.get_mut(&candidate.place).filter(|it| !it.is_claimed) else {
-            backlog.missed(candidate);
+            backlog.missed(candidate, self.now);
             return false;
         };
         if item.delay.is_some_and(|(_, czxid)| candidate.delay != Delay::Over(Some(czxid))) {
@@ -133,13 +133,13 @@ impl Model {
         assert!(item.delay.is_none_or(|(end, _)| end <= now), "{candidate:?} is delayed");
         *item = Stored { is_claimed: true, delay: None };
         self.claims += 1;
-        backlog.won(false);
+        backlog.won(false, now);
         true
     }
 
     /// Runs a call while nothing else happens. Returns `None` if it gives up or would wait forever.
     fn take(&mut self, backlog: &mut Backlog, role: Role) -> Option<ItemPosition> {
-        let (mut search, mut input) = (backlog.search(role), Input::Begin);
+        let (mut search, mut input) = (backlog.search(role, self.now), Input::Begin);
         for _ in 0..STEPS_MAX {
             self.zxid += 1;
             let random = self.zxid.unsigned_abs().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
@@ -294,7 +294,7 @@ fn slow_consumers_list_a_constant_number_of_names_for_each_item() {
 fn waiting_consumer_reads_the_wall_clock_every_minute_without_a_request() {
     let (mut model, mut backlog) = (Model::new(Order::Due), Backlog::new(Order::Due));
     model.put(1, 36_000);
-    let mut search = backlog.search(Role::Outside);
+    let mut search = backlog.search(Role::Outside, model.now);
     let mut step = |input, minutes, wall_ms| {
         backlog.step(&mut search, input, Now { elapsed: CLOCK_AGE_MAX * minutes, wall_ms }, || 0)
     };
@@ -313,6 +313,6 @@ fn first_in_line_keeps_its_list_while_rivals_get_the_trickling_items() {
         model.end(&mut backlog, place, End::Return(30 * nth));
     }
     backlog.contention = Contention::with_window(WINDOW_MAX, None);
-    let mut search = backlog.search(Role::Watcher);
+    let mut search = backlog.search(Role::Watcher, model.now);
     assert_eq!(backlog.step(&mut search, Input::Notified, model.now(), || 0), Step::CountPuts);
 }
