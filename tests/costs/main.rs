@@ -14,7 +14,9 @@ mod calls;
 mod catalogue;
 mod members;
 mod queues;
+mod throughput;
 mod waiters;
+mod waiting_times;
 
 use std::time::Duration;
 
