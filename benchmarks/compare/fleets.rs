@@ -60,7 +60,7 @@ pub(crate) async fn measure(
     directory: &Path,
     results: &mut Results,
 ) -> Result<(), Error> {
-    let config = key_stores::create(directory).await?;
+    let config = key_stores::create(directory, selection.fleet_iterations).await?;
     let mut site = None;
     for (program, trial) in selection.schedule() {
         let title = format!("{}, {}", trial.title(), program.name());

@@ -97,9 +97,10 @@ fn parts(section: Section, options: &Options) -> Vec<(String, bool)> {
 
 /// Describes the rounds with which this run measures a section.
 fn rounds_of(section: Section, options: &Options) -> String {
+    let stores = format!("key stores of {} iterations", options.fleets.fleet_iterations);
     match (section, options.fleets.fleet_rounds) {
-        (Section::Fleets, 1) => "1 round".to_owned(),
-        (Section::Fleets, rounds) => format!("{rounds} rounds"),
+        (Section::Fleets, 1) => format!("1 round with {stores}"),
+        (Section::Fleets, rounds) => format!("{rounds} rounds with {stores}"),
         _ => format!("{} rounds of at least {} s", options.rounds, options.seconds),
     }
 }

@@ -13,11 +13,15 @@ const PASSWORD: &str = "secret";
 ///
 /// The servers have PKCS #12 stores, which `keytool` writes by default. The clients have JKS stores,
 /// which are cheap to open: Java's client opens them for each connection, and on this machine it
-/// would take that processor time from the servers.
-pub(super) async fn create(directory: &Path) -> Result<Vec<String>, Error> {
+/// would take that processor time from the servers. A PKCS #12 store hashes its password `iterations`
+/// times, which is most of the cost of a connection.
+pub(super) async fn create(directory: &Path, iterations: u32) -> Result<Vec<String>, Error> {
+    let counts = ["keyPbe", "certPbe", "mac"]
+        .map(|part| format!("-J-Dkeystore.pkcs12.{part}IterationCount={iterations}"));
     let keytool = async |arguments: String| {
         let mut command = Command::new("keytool");
         command.current_dir(directory).args(arguments.split(' ')).args(["-storepass", PASSWORD]);
+        command.args(&counts);
         // The tool also reports each success, so its messages are shown only after a failure.
         let output = command.kill_on_drop(true).output().await;
         let output = output.map_err(|error| format!("keytool: {error}"))?;
