@@ -320,8 +320,8 @@ mod tests {
         for line in [
             "| 400 clients, killed leader, default: recovery | 10 s (10–10) | 40 s (38–42) | 4.0×",
             "| 600 clients, killed leader, default: recovery | 20 s (19–21) | 40 s (38–42) | 2.0×",
-            "- **znode's fleets of 400:** 1 round elsewhere",
-            "- **znode's fleets of 600, Curator's fleets of 400, Curator's fleets of 600:** 1 round a",
+            "- **znode's fleets of 400:** 1 round with key stores of 10000 iterations elsewhere",
+            "- **znode's fleets of 600, Curator's fleets of 400, Curator's fleets of 600:** 1 round with",
         ] {
             assert!(new.contains(line), "{line} is not in {new}");
         }
