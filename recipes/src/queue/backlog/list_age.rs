@@ -18,8 +18,8 @@ pub(super) const NAMES_PER_REQUEST: usize = 64;
 pub(super) struct ListAge {
     /// When the list was read, or was found to be unchanged.
     at: Duration,
-    /// The wall clock when the list was read.
-    wall_ms: i64,
+    /// The wall clock when the list was requested. Its reply may have waited long for a poll.
+    asked_wall_ms: i64,
     /// The list has all items that were put before this time.
     complete_at: Duration,
     /// The number of items, claims and delays.
@@ -38,9 +38,10 @@ impl ListAge {
         asked_at: Duration,
         now: Now,
     ) -> Self {
+        let age_ms = now.elapsed.saturating_sub(asked_at).as_millis();
         Self {
             at: now.elapsed,
-            wall_ms: now.wall_ms,
+            asked_wall_ms: now.wall_ms.saturating_sub(i64::try_from(age_ms).unwrap_or(i64::MAX)),
             complete_at: asked_at,
             names: listing.items.len() + listing.claims.len(),
             puts: listing.puts,
@@ -70,9 +71,9 @@ impl ListAge {
         began_at < self.complete_at
     }
 
-    /// Returns whether an item of a delayed queue was already due when the list was read.
+    /// Returns whether an item of a delayed queue was already due when the list was requested.
     pub(super) fn was_due(self, item: &ItemPosition) -> bool {
-        item.rank <= self.wall_ms
+        item.rank <= self.asked_wall_ms
     }
 
     /// Returns whether a call needs a new list because of the time alone.
@@ -172,6 +173,13 @@ mod tests {
         assert!(list.confirm(Puts::default(), TICK));
         assert!(list.covers(Duration::ZERO));
         assert!(!list.covers(TICK));
+    }
+
+    #[test]
+    fn items_count_as_due_by_the_time_of_the_request_and_not_of_its_reply() {
+        let arrival = Now { elapsed: Duration::from_millis(500), wall_ms: 10_500 };
+        let list = ListAge::new(&Listing::default(), None, Duration::from_millis(200), arrival);
+        assert_eq!(list.asked_wall_ms, 10_200);
     }
 
     #[test]
