@@ -93,10 +93,10 @@ impl Grant {
             Some(node) => life.node.path == *node,
             None => life.created() == self.token,
         };
-        history
-            .children(&self.lock)
-            .into_iter()
-            .find(is_own)
+        // A create that is repeated in a recreated parent can get the same name again.
+        let lives = history.children(&self.lock).into_iter().filter(is_own);
+        lives
+            .min_by_key(|life| life.created() != self.token)
             .expect("the node of a grant has existed")
     }
 
