@@ -79,17 +79,18 @@ fn fleet_with_the_preset_keeps_its_sessions() {
 
 #[test]
 fn overloaded_servers_recover_because_the_fleet_backs_off() {
-    check_large_fleets(NETTY);
+    check_large_fleets(&[500, 1000, 3000], NETTY);
 }
 
+/// Each attempt waits only briefly, so the backoff begins later. The manual states the smaller limit.
 #[test]
 fn fleet_backs_off_if_a_load_balancer_closes_slow_handshakes() {
-    check_large_fleets(3 * SECOND);
+    check_large_fleets(&[500, 1000], 3 * SECOND);
 }
 
-fn check_large_fleets(handshake_timeout: Duration) {
+fn check_large_fleets(sizes: &[u32], handshake_timeout: Duration) {
     let all = [Trouble::KilledLeader, Trouble::FrozenLeader, Trouble::FrozenFollower];
-    for &clients in size(&[1000][..], &[500, 1000, 3000]) {
+    for &clients in size(&[1000][..], sizes) {
         for &has_preset in size(&[false][..], &[false, true]) {
             for &trouble in &all[..size(1, 3)] {
                 let fleet = Fleet { clients, has_preset, handshake_timeout };
