@@ -223,3 +223,24 @@ async fn client_uses_a_changed_key_store_for_new_connections() {
     let error = soon(options.fail_fast(true).connect(&to)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Tls(TlsFault::UnknownIssuer));
 }
+
+#[tokio::test]
+async fn concurrent_connections_all_use_a_changed_trust_store() {
+    let authority = Authority::new("ca");
+    let identity = authority.issue("zk", &["localhost"], Validity::Now);
+    let tls = ServerTls::new(identity.pem, identity.key);
+    let server = TestingServer::start_with(InstanceSpec::new().tls(tls)).await.unwrap();
+    let to = format!("tls://localhost:{}", server.secure_address().unwrap().port());
+    let files = Files::new();
+    let trusted = files.put("trusted.pem", &authority.pem);
+    let tls = TlsOptions::new().trust_store(KeyStore::file(trusted));
+    let options = ConnectOptions::new().tls(tls).fail_fast(true);
+    soon(options.clone().connect(&to)).await.unwrap().close().await.unwrap();
+
+    // Many certificates, so that the other connections arrive while the first one parses them.
+    files.put("trusted.pem", Authority::new("other").pem.repeat(200));
+    let connects = (0..20).map(|_| options.clone().connect(&to));
+    for result in soon(futures::future::join_all(connects)).await {
+        assert_eq!(result.unwrap_err().kind(), ErrorKind::Tls(TlsFault::UnknownIssuer));
+    }
+}

@@ -1,7 +1,9 @@
 //! Creates the settings of TLS connections from the user's options, and creates them again when a
 //! file has changed.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
@@ -17,11 +19,17 @@ use super::trust::Trust;
 use super::verifier::TrustsAnyone;
 use crate::error::tls::{TlsError, TlsFault};
 
+/// How long a connection waits while another one reads the files. After that, the disk probably
+/// hangs, and the connection uses the current settings.
+const READER_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Provides the settings for each new TLS connection, and reads changed files before that.
 pub(super) struct Loader {
     current: Mutex<Settings>,
     /// The stores of certificates and keys. `None` if they cannot change.
-    files: Option<Mutex<Stores>>,
+    files: Option<Arc<tokio::sync::Mutex<Stores>>>,
+    /// How often a connection has begun to read the files.
+    reads_begun: AtomicU64,
 }
 
 /// All stores of certificates and keys in the user's options, with the newest usable content of
@@ -59,31 +67,46 @@ impl Loader {
     pub(super) fn new(options: &TlsOptions) -> Result<Self, TlsError> {
         if let Some(ready) = &options.ready {
             let settings = Settings { config: Arc::clone(ready), trust: None, identity: None };
-            return Ok(Self { current: Mutex::new(settings), files: None });
+            let current = Mutex::new(settings);
+            return Ok(Self { current, files: None, reads_begun: AtomicU64::new(0) });
         }
         let stores = Stores::read(options)?;
         let current = Mutex::new(stores.settings()?);
-        Ok(Self { current, files: options.can_change().then(|| Mutex::new(stores)) })
+        let files = options.can_change().then(|| Arc::new(tokio::sync::Mutex::new(stores)));
+        Ok(Self { current, files, reads_begun: AtomicU64::new(0) })
     }
 
     /// Returns the settings for a new connection. Before that, reads the files again if they have
     /// changed.
     pub(super) async fn settings(self: Arc<Self>) -> Settings {
-        if self.files.is_some() {
-            let loader = Arc::clone(&self);
-            // It fails only if the runtime stops, and then there is no connection.
-            let changes = tokio::task::spawn_blocking(move || loader.refresh()).await;
-            changes.unwrap_or_default().iter().for_each(Change::log);
-        }
+        self.read_changed_files().await;
         self.current().clone()
     }
 
+    /// Makes the settings reflect the files as they were at this call, or later.
+    ///
+    /// Clients with cloned options share a loader. A read that is in progress may have passed a
+    /// file before it changed, so it does not count. But one later read serves all waiting callers.
+    async fn read_changed_files(self: &Arc<Self>) {
+        let Some(files) = &self.files else { return };
+        let reads_before = self.reads_begun.load(Ordering::SeqCst);
+        let locked = tokio::time::timeout(READER_TIMEOUT, Arc::clone(files).lock_owned()).await;
+        let Ok(mut stores) = locked else { return };
+        if self.reads_begun.load(Ordering::SeqCst) != reads_before {
+            return;
+        }
+        self.reads_begun.fetch_add(1, Ordering::SeqCst);
+
+        let loader = Arc::clone(self);
+        // It fails only if the runtime stops, and then there is no connection.
+        let changes = tokio::task::spawn_blocking(move || loader.refresh(&mut stores)).await;
+        for change in changes.unwrap_or_default() {
+            change.log();
+        }
+    }
+
     /// Reads the files again, and returns what has changed. This blocks the thread.
-    fn refresh(&self) -> Vec<Change> {
-        // While another thread reads the files, perhaps from a disk that hangs, the present
-        // settings are used.
-        let stores = self.files.as_ref().and_then(|stores| stores.try_lock().ok());
-        let Some(mut stores) = stores else { return Vec::new() };
+    fn refresh(&self, stores: &mut Stores) -> Vec<Change> {
         let mut changes = stores.refresh();
         if changes.iter().any(|change| matches!(change, Change::Used { .. })) {
             match stores.settings() {
