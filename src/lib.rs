@@ -188,6 +188,7 @@ mod client;
 mod connect;
 
 mod error;
+mod hosts;
 mod io;
 #[cfg(test)]
 mod manual_links;
@@ -203,16 +204,14 @@ pub use client::reply::Reply;
 pub use client::session_info::{EventStream, StateStream};
 pub use client::session_ticket::SessionTicket;
 pub use client::watcher::{OneshotWatcher, PersistentWatcher};
-pub use connect::attempt::ConnectAttempt;
 pub use connect::config::ConnectConfig;
 #[doc(hidden)]
 pub use connect::config::values as config_values;
-pub use connect::connect_string::{ConnectString, HostPort, InvalidConnectString, Scheme};
 #[expect(deprecated, reason = "the former name still works")]
 pub use connect::follow::Follower;
 pub use connect::follow::HostListUpdater;
-pub use connect::hosts::{Attempt, HostProvider, NearestFirst, ShuffledRing};
 pub use connect::options::ConnectOptions;
+pub use error::connect_attempt::ConnectAttempt;
 #[doc(hidden)]
 pub use error::refusals;
 pub use error::tls::{TlsError, TlsFault};
@@ -228,6 +227,8 @@ pub use framework::{
 };
 #[cfg(feature = "serde")]
 pub use framework::{Typed, TypedWatched};
+pub use hosts::connect_string::{ConnectString, HostPort, InvalidConnectString, Scheme};
+pub use hosts::{Attempt, HostProvider, NearestFirst, ShuffledRing};
 #[doc(hidden)]
 pub use io::last_step::SessionHold;
 pub use io::stats::ClientStats;

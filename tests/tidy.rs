@@ -19,7 +19,7 @@ const PURE: &[&str] = &[
     "src/sasl/",
     "src/session/",
     "src/proto/",
-    "src/connect/hosts/",
+    "src/hosts/",
     "src/supervisor/identities.rs",
     "gssapi/src/exchange.rs",
     "gssapi/src/explain.rs",

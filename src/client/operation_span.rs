@@ -6,8 +6,8 @@ use tracing::field::{Empty, display};
 use tracing::level_filters::LevelFilter;
 use tracing::{Level, Span, debug_span};
 
-use crate::connect::connect_string::HostPort;
 use crate::error::Error;
+use crate::hosts::connect_string::HostPort;
 use crate::io::shared::Shared;
 
 /// The target of the spans of all operations, by which a filter can select them.

@@ -12,10 +12,10 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 
 use crate::client::Client;
-use crate::connect::connect_string::{ConnectString, HostPort, Scheme};
-use crate::connect::hosts::client_addresses;
 use crate::error::Error;
 use crate::framework::retry::{Retries, RetryPolicy};
+use crate::hosts::client_addresses;
+use crate::hosts::connect_string::{ConnectString, HostPort, Scheme};
 use crate::io::probe;
 use crate::io::staggered::first_success;
 use crate::io::task::{AbortOnDrop, Runtime};

@@ -1,9 +1,6 @@
 //! Where and how a client connects: its options, its list of servers, and the choice of the next
 //! server.
 
-pub(crate) mod attempt;
 pub(crate) mod config;
-pub(crate) mod connect_string;
 pub(crate) mod follow;
-pub(crate) mod hosts;
 pub(crate) mod options;

@@ -1,5 +1,6 @@
 //! Errors, and whether a failed operation may have taken effect.
 
+pub(crate) mod connect_attempt;
 mod io_error;
 mod kind;
 mod message;
@@ -16,9 +17,9 @@ use std::sync::Arc;
 pub use self::kind::ErrorKind;
 pub(crate) use self::message::Action;
 use self::message::Remedy;
-use crate::connect::attempt::{ConnectAttempt, NoServer};
-use crate::connect::connect_string::InvalidConnectString;
+use crate::error::connect_attempt::{ConnectAttempt, NoServer};
 use crate::error::tls::TlsError;
+use crate::hosts::connect_string::InvalidConnectString;
 use crate::io::state_log::Purpose;
 use crate::proto::{DecodeError, ErrorCode};
 use crate::session::{Cause, Ending, Failure};

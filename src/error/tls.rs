@@ -5,7 +5,7 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 
 /// The error of a failed TLS connection, or of unusable TLS options: the problem, the server, and
 /// the error of the TLS library.

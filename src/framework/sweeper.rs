@@ -3,7 +3,7 @@
 //!
 //! The task runs only while there are such nodes, and does not keep the session open.
 
-mod leftover;
+mod orphan;
 mod owners;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 
-pub use self::leftover::{Companion, Leftover};
+pub use self::orphan::{Companion, Leftover};
 pub use self::owners::Ownership;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};

@@ -3,8 +3,8 @@
 use std::io;
 
 use super::framing::BadLength;
-use crate::connect::connect_string::Scheme;
 use crate::error::tls::TlsError;
+use crate::hosts::connect_string::Scheme;
 use crate::proto::SessionId;
 use crate::session::{Session, Unconfirmed};
 

@@ -14,7 +14,7 @@ use tokio::task::coop::unconstrained;
 
 use super::framing::FrameReader;
 use super::transport::{Connecting, Connector, Transport};
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::proto::{SessionId, Xid};
 
 /// The client's connection to a server.

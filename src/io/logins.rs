@@ -80,8 +80,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::connect::connect_string::HostPort;
-    use crate::connect::hosts::ShuffledRing;
+    use crate::hosts::ShuffledRing;
+    use crate::hosts::connect_string::HostPort;
     use crate::sasl::{SaslConversation, SaslMechanism, SaslStep};
     use crate::session::{Config, Input, Limits, Outbox, Output, Sasl, Session};
     use crate::types::moment::Moment;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::clock::Clock;
 use super::transport::Resolving;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::types::moment::Moment;
 
 /// How long addresses may be used after a lookup has found them. The time is long enough for the

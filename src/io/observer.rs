@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::shared::Shared;
 use super::state_log::Purpose;
 use super::submissions::Responder;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::proto::{ErrorCode, Xid};
 use crate::session::{Answer, Cause, Failure, Figures, Notice};
 use crate::types::moment::Moment;

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use super::attempt::is_closed;
 use super::shared::Shared;
 use super::transport::Connecting;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::session::Probed;
 
 /// How long a probed server may take to accept the connection and answer. The lookup of its

@@ -16,17 +16,17 @@ use super::batching::yield_to_callers;
 use super::clock::Clock;
 use super::last_step::LastStep;
 use super::link::{Link, LinkEvent};
+use super::liveness_probes::Questions;
 use super::logins::Logins;
 use super::lookups::Lookups;
 use super::observer::{Observer, PendingRequest};
 use super::probe::ProbeResult;
-use super::questions::Questions;
 use super::recent_need::RecentNeed;
 use super::reconnect_jitter::ReconnectJitter;
 use super::shared::Shared;
 use super::submissions::{Batch, Submission};
 use super::watchers::Watchers;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::session::{
     Cause, Config, Ending, Established, Failure, Input, Outbox, Pacer, SaslResult, Session,
 };

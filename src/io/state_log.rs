@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use super::shared::Shared;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::proto::SessionId;
 use crate::session::{Ending, Established};
 use crate::types::state::State;

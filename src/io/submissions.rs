@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::observer::RequestSummary;
 use super::watchers::WatcherSlot;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::proto::OpCode;
 use crate::session::{Answer, Ending, Failure, WatchEffect, WatcherId};
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
 use super::task::SIMULATED_DOMAIN;
 use super::threads::Threads;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 
 /// The threads on which names are looked up.
 static THREADS: Threads = Threads::new("znode-resolver", 256);

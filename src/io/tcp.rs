@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use super::staggered::first_success;
 use super::system_resolver;
 use super::transport::{Connecting, Connector, Resolving, Transport};
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 
 /// The number of bytes that are read at once from a socket before it is closed.
 const LAST_READ_LEN: usize = 16 * 1024;

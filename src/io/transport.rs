@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 
-use crate::connect::connect_string::{HostPort, Scheme};
+use crate::hosts::connect_string::{HostPort, Scheme};
 
 /// An established connection to a server, as a byte stream. All bytes arrive, in order, until the
 /// connection breaks. It may break after any byte.

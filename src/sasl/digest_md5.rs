@@ -6,7 +6,7 @@ use std::fmt;
 use super::challenge::{Challenge, malformed, quoted};
 use super::digest::{Exchange, encoded, hex, is_equal};
 use super::{SaslConversation, SaslError, SaslMechanism, SaslStep};
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::types::secret::Secret;
 
 /// The server's name in the digest URI of ZooKeeper's servers. It is also the realm, unless the

@@ -18,7 +18,7 @@ use std::error::Error as StdError;
 use std::fmt;
 use std::sync::Arc;
 
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 
 #[cfg(feature = "sasl")]
 pub use digest_md5::DigestMd5;

@@ -8,7 +8,7 @@ use super::outgoing::Waiting as Queued;
 use super::output::{Cause, Ending, Failure, Notice, Outbox, Output, Unconfirmed};
 use super::pending::Sent;
 use super::phase::{Authenticating, Connecting, Handshaking, Phase, Waiting};
-use crate::connect::hosts::Attempt;
+use crate::hosts::Attempt;
 use crate::proto::{JutePut, OpCode, Xid};
 use crate::types::moment::Moment;
 use crate::types::state::State;

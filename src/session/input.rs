@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use super::sasl::{Sasl, SaslResult};
 use super::watches::WatcherId;
-use crate::connect::connect_string::HostPort;
-use crate::connect::hosts::HostProvider;
+use crate::hosts::HostProvider;
+use crate::hosts::connect_string::HostPort;
 use crate::proto::{OpCode, SessionId, WatcherType, Xid, Zxid};
 use crate::types::secret::Secret;
 

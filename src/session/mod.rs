@@ -39,12 +39,12 @@
 
 mod auth;
 mod connection;
-mod cut_answers;
+mod cut_replies;
 mod fallback;
 mod frames;
 mod handshake;
 pub mod input;
-mod inquiry;
+mod liveness;
 mod machine;
 mod older_multi;
 mod outgoing;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::sasl::SaslWork;
 use super::watches::WatcherId;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::proto::{ErrorCode, EventType, SessionId, Xid, Zxid};
 use crate::sasl::SaslError;
 use crate::types::secret::Secret;

@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use super::phase::Waiting;
 use super::postponed::Postponed;
-use crate::connect::connect_string::HostPort;
-use crate::connect::hosts::{Attempt, HostProvider};
+use crate::hosts::connect_string::HostPort;
+use crate::hosts::{Attempt, HostProvider};
 use crate::types::backoff::{Backoff, jittered};
 use crate::types::moment::Moment;
 use crate::types::random::Random;
@@ -335,7 +335,7 @@ impl Pacer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::hosts::ShuffledRing;
+    use crate::hosts::ShuffledRing;
 
     const SECOND: Duration = Duration::from_secs(1);
 

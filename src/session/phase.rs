@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::output::Ending;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::proto::{ReplyHeader, Xid};
 use crate::sasl::SaslConversation;
 use crate::types::moment::Moment;

@@ -3,8 +3,8 @@
 //! A frozen server accepts a connection, and reads the handshake when it continues. That gives the
 //! session back to this server, which then executes the requests of the previous connection.
 
-use crate::connect::connect_string::HostPort;
-use crate::connect::hosts::{Attempt, HostProvider};
+use crate::hosts::connect_string::HostPort;
+use crate::hosts::{Attempt, HostProvider};
 
 /// Each postponed server, with the number of attempts at other servers that come before it.
 #[derive(Debug, Clone, Default)]
@@ -44,7 +44,7 @@ impl Postponed {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::connect::hosts::NearestFirst;
+    use crate::hosts::NearestFirst;
 
     #[test]
     fn postponed_server_is_tried_after_all_others() {

@@ -11,8 +11,8 @@ use super::machine::Session;
 use super::output::{Outbox, Output};
 use super::pacing::AttemptLimits;
 use super::phase::{Connecting, Phase, Resolving};
-use crate::connect::connect_string::{HostPort, Scheme};
-use crate::connect::hosts::Attempt;
+use crate::hosts::Attempt;
+use crate::hosts::connect_string::{HostPort, Scheme};
 use crate::types::moment::Moment;
 
 /// How long the session waits for a lookup before it begins to look up the next server, too.

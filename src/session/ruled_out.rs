@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 
 /// The servers that certainly cannot be used, because another attempt to connect to them would fail
 /// in the same way. They are recorded only with the option `fail_fast`, and only until a server has

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::machine::{Session, put_request};
 use super::output::{Ending, Outbox, Output};
 use super::phase::{Authenticating, PendingSasl, Phase};
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::proto::requests::SaslRequest;
 use crate::proto::{Decoder, ErrorCode, JutePut, OpCode, ReplyHeader, Xid};
 use crate::sasl::{SaslConversation, SaslError, SaslMechanism, SaslStep};

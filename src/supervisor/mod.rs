@@ -36,9 +36,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 use crate::client::Client;
-use crate::connect::connect_string::ConnectString;
 use crate::connect::options::ConnectOptions;
 use crate::error::Error;
+use crate::hosts::connect_string::ConnectString;
 use crate::io::event_queue::{EventSender, Keep, event_queue};
 use crate::io::own_thread::Owner;
 use crate::io::state_log::Purpose;

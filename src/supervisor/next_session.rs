@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::identities::Identities;
 use crate::client::Client;
-use crate::connect::connect_string::{ConnectString, HostPort};
 use crate::connect::options::ConnectOptions;
+use crate::hosts::connect_string::{ConnectString, HostPort};
 
 /// The options, identities and servers with which a supervisor opens its next session.
 #[derive(Debug)]

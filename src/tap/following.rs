@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::describe;
 use super::{Direction, TappedFrame, TappedKind, WireTap};
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::proto::{
     ConnectRequest, ConnectResponse, Decoder, OpCode, ReplyHeader, RequestHeader, WatcherEvent, Xid,
 };

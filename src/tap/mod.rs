@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::proto::{ErrorCode, OpCode, Xid, Zxid};
 
 pub(crate) use following::FrameDecoder;

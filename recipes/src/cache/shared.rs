@@ -14,8 +14,8 @@ use super::changes::{CacheChange, Subscriber};
 use super::mirror::{Cause, Connection, Interruption, Mirror, Reach};
 use super::session::Session;
 use crate::error::RecipeError;
-use crate::support::figures::Freshness;
 use crate::support::observed::Observed;
+use crate::support::telemetry::Freshness;
 
 /// The state of a cache that its task shares with the handles.
 #[derive(Debug)]

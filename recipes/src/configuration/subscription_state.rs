@@ -9,7 +9,7 @@ use znode::{Client, State as ClientState};
 
 use super::subscription::PublishedSettings;
 use crate::error::RecipeError;
-use crate::support::figures::Freshness;
+use crate::support::telemetry::Freshness;
 
 /// What the task of a subscription has read, for the streams and handles of the subscription.
 pub(super) struct SubscriptionState<T> {

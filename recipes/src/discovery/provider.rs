@@ -12,10 +12,10 @@ use super::instance::ServiceInstance;
 use super::lists::{InstanceList, lists};
 use super::strategy::{Strategy, StrategyState};
 use crate::error::RecipeError;
-use crate::support::figures::Freshness;
 use crate::support::observed::Observed;
 use crate::support::runtime::AbortOnDrop;
 use crate::support::sessions::Sessions;
+use crate::support::telemetry::Freshness;
 
 /// Chooses an instance of a service for each request; see
 /// [`Discovery::provider`](crate::Discovery::provider).

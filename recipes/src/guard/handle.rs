@@ -25,9 +25,9 @@ use super::validity::Validity;
 use crate::error::LockError;
 use crate::node::Mode;
 use crate::node::queue_node::{QueueNode, Removal};
-use crate::support::figures::{Holding, LockKind};
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::runtime::Runtime;
+use crate::support::telemetry::{Holding, LockKind};
 
 /// The guard of an acquired lock. The client holds the lock until the guard is released or dropped,
 /// or until the lock is lost.

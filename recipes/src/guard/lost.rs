@@ -13,8 +13,8 @@ use tokio::time::Instant;
 use znode::StateListener;
 
 pub use crate::error::LostReason;
-use crate::support::figures::Holding;
 use crate::support::runtime::Runtime;
+use crate::support::telemetry::Holding;
 
 /// A future that resolves when a guard no longer holds its lock; see
 /// [`Guard::lost`](crate::Guard::lost).

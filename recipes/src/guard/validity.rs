@@ -10,7 +10,7 @@ use super::lost::{LossCell, Lost, LostReason};
 use super::options::LockOptions;
 use super::state::GuardState;
 use crate::node::queue_node::QueueNode;
-use crate::support::figures::Holding;
+use crate::support::telemetry::Holding;
 
 /// Knows whether a lock is still held, and until when no other client can get it. The guard of the
 /// lock shares it with everything that writes under the lock.

@@ -8,9 +8,9 @@ use crate::guard::{Guard, LockOptions, lock_order};
 use crate::lock::acquire::LockQueue;
 use crate::node::Mode;
 use crate::node::sequence::Naming;
-use crate::support::figures::LockKind;
 use crate::support::interruption::Interruption;
 use crate::support::sessions::Sessions;
+use crate::support::telemetry::LockKind;
 
 /// An election as one participant sees it.
 #[derive(Debug, Clone)]

@@ -18,9 +18,9 @@ use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{ContenderNode, Naming};
 use crate::support::debug::debug_fields;
-use crate::support::figures::{LockKind, LockRequest, LockWait};
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
+use crate::support::telemetry::{LockKind, LockRequest, LockWait};
 
 /// The maximum number of queue nodes that one request for a lock creates if other clients delete
 /// them. One deletion can have a harmless reason: the server removes an empty parent while the

@@ -24,9 +24,9 @@ use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::read_after_sync::{find_own, read_after_sync};
 use crate::node::sequence::Naming;
-use crate::support::figures::{LockKind, LockRequest, LockWait, LongWait};
 use crate::support::in_task::in_task;
 use crate::support::retry::races;
+use crate::support::telemetry::{LockKind, LockRequest, LockWait, LongWait};
 use crate::support::uninterrupted::Uninterrupted;
 
 /// How often a request for several leases lets smaller requests go first. After that, it stays at

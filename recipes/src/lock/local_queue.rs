@@ -23,8 +23,8 @@ use super::wait::Wait;
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
 use crate::node::queue_node::QueueNode;
-use crate::support::figures::{LockKind, LongWait};
 use crate::support::runtime::AbortOnDrop;
+use crate::support::telemetry::{LockKind, LongWait};
 
 /// The local queues of a session that have callers.
 #[derive(Default)]

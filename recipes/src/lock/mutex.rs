@@ -13,8 +13,8 @@ use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
 use crate::node::Mode;
 use crate::node::sequence::Naming;
-use crate::support::figures::LockKind;
 use crate::support::per_session::PerSession;
+use crate::support::telemetry::LockKind;
 
 /// A distributed exclusive lock at a path of the ensemble. It is fair: clients get the lock in the
 /// order in which they have requested it, unless they have a [local queue](Self::with_local_queue).

@@ -12,8 +12,8 @@ use crate::error::LockError;
 use crate::guard::LockOptions;
 use crate::node::Mode;
 use crate::node::sequence::Naming;
-use crate::support::figures::LockKind;
 use crate::support::per_session::PerSession;
+use crate::support::telemetry::LockKind;
 
 /// A distributed read-write lock at a path of the ensemble. It is fair: requests are granted in the
 /// order in which they were made.

@@ -14,7 +14,7 @@ use crate::error::LockError;
 use crate::node::owner::belongs_to_session;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{Predecessors, QueuePosition};
-use crate::support::figures::LongWait;
+use crate::support::telemetry::LongWait;
 
 impl LockQueue {
     /// Creates `node`, and waits until it does not have to wait for any other node in the queue.

@@ -20,7 +20,7 @@ pub use mode::Mode;
 use znode::__private::Leftover;
 use znode::{Client, Error};
 
-use crate::support::figures::log_limited;
+use crate::support::telemetry::log_limited;
 
 /// Warns that a server has refused to delete a node, and repeats the deletion in the background.
 pub(crate) fn sweep_refused(client: &Client, node: Leftover, error: &Error) {

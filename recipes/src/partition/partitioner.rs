@@ -20,9 +20,9 @@ use crate::member::child;
 use crate::node::sequence::Naming;
 use crate::node::{Layout, Mode};
 use crate::support::debug::debug_fields;
-use crate::support::figures::LockKind;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::sessions::Sessions;
+use crate::support::telemetry::LockKind;
 
 /// The default of [`Partitioner::with_settling`]. If many members start together, this is usually
 /// long enough that the parts are divided only once.

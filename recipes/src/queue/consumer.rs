@@ -16,8 +16,8 @@ use super::line::{Turn, task_turn_delay};
 use super::listing::{self, Watches};
 use super::names::ItemPosition;
 use super::paths::QueuePaths;
-use crate::support::figures;
 use crate::support::runtime::{Runtime, wall_clock_ms};
+use crate::support::telemetry;
 
 /// The search for items that all clones of a queue's handle share, so that each item is tried once.
 #[derive(Debug, Clone)]
@@ -48,7 +48,7 @@ pub(super) struct Call {
 
 impl Consumer {
     pub(super) fn new(paths: &QueuePaths) -> Self {
-        figures::declare(&paths.client);
+        telemetry::declare(&paths.client);
         let (searching, waiting, has_warned) = Default::default();
         let backlog = Mutex::new(Backlog::new(paths.order));
         let runtime = paths.client.runtime().clone();

@@ -19,9 +19,9 @@ use crate::error::RecipeError;
 use crate::node::identity::NodeIdentity;
 use crate::node::owned_node::{Companion, OwnedNode};
 use crate::node::read_after_sync::find_own;
-use crate::support::figures::{DeliveryOutcome, DeliveryReport};
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::{ATTEMPTS_MAX, Pauses, is_retryable};
+use crate::support::telemetry::{DeliveryOutcome, DeliveryReport};
 use crate::support::uninterrupted::Uninterrupted;
 
 /// An item that a worker has taken from a [`Queue`](crate::Queue). No other worker can take the

@@ -17,9 +17,9 @@ use crate::error::RecipeError;
 use crate::lock::acquire::{LockQueue, Wait};
 use crate::node::Mode;
 use crate::node::sequence::Naming;
-use crate::support::figures::LockKind;
 use crate::support::per_session::SessionState;
 use crate::support::runtime::task_result;
+use crate::support::telemetry::LockKind;
 
 /// A check that is aborted when the last call stops waiting for it.
 pub(super) type RunningCheck = WeakShared<Check>;

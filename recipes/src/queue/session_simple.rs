@@ -15,9 +15,9 @@ use super::put::{commit, creations};
 use crate::error::RecipeError;
 use crate::node::Layout;
 use crate::node::witness::{Read, Witnesses};
-use crate::support::figures::{DeliveryOutcome, DeliveryReport};
 use crate::support::per_session::SessionState;
 use crate::support::retry::{Pauses, is_retryable, is_unreadable};
+use crate::support::telemetry::{DeliveryOutcome, DeliveryReport};
 
 /// The suffix that is appended to the path of a queue for its witness nodes, which show whether a
 /// change was executed.

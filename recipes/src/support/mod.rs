@@ -3,7 +3,6 @@
 
 pub(crate) mod catch_up;
 pub(crate) mod debug;
-pub(crate) mod figures;
 pub(crate) mod in_task;
 pub(crate) mod interruption;
 pub(crate) mod observed;
@@ -12,4 +11,5 @@ pub(crate) mod recipe_span;
 pub(crate) mod retry;
 pub(crate) mod runtime;
 pub(crate) mod sessions;
+pub(crate) mod telemetry;
 pub(crate) mod uninterrupted;

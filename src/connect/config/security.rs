@@ -6,8 +6,8 @@ use super::values::{
     ConfigValues, SASL_PASSWORD, SASL_USER, TLS_CERTIFICATE, TLS_KEY, TLS_PASSWORD, TLS_ROOTS,
     TLS_ROOTS_PASSWORD,
 };
-use crate::connect::connect_string::{ConnectString, Scheme};
 use crate::connect::options::ConnectOptions;
+use crate::hosts::connect_string::{ConnectString, Scheme};
 
 /// Settings that have no effect without another one.
 const NEEDS: [(&str, &str); 3] =

@@ -15,9 +15,9 @@ use super::connect::check_schemes;
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::client::session_ticket::SessionTicket;
-use crate::connect::connect_string::{ConnectString, HostPort, Scheme};
 use crate::error::Error;
 use crate::error::tls::TlsError;
+use crate::hosts::connect_string::{ConnectString, HostPort, Scheme};
 #[cfg(feature = "__tls")]
 use crate::io::tls::TlsConnector;
 use crate::io::transport::{Connecting, Connector, Resolving};

@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use crate::client::session_ticket::SessionTicket;
 use crate::connect::config::Origin;
-use crate::connect::connect_string::HostPort;
-use crate::connect::hosts::HostProvider;
+use crate::hosts::HostProvider;
+use crate::hosts::connect_string::HostPort;
 use crate::io::runtime::Runtime;
 use crate::io::state_log::Purpose;
 #[cfg(feature = "__tls")]

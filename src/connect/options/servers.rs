@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{ConnectOptions, Hosts};
-use crate::connect::connect_string::HostPort;
-use crate::connect::hosts::HostProvider;
+use crate::hosts::HostProvider;
+use crate::hosts::connect_string::HostPort;
 use crate::io::transport::Connector;
 
 impl ConnectOptions {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::SendTask;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::io::last_step::Leaving;
 use crate::io::link::Link;
 use crate::io::lookups::Lookups;

@@ -7,8 +7,8 @@ use rustls::sign::CertifiedKey;
 use rustls::{AlertDescription as Alert, CertificateError, Error};
 
 use super::explanation::explain_own;
-use crate::connect::connect_string::HostPort;
 use crate::error::tls::{TlsError, TlsFault};
+use crate::hosts::connect_string::HostPort;
 
 /// The beginning of the text that rustls reports if the server's process was killed. The rest
 /// refers programmers to the manual of rustls.

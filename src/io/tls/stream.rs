@@ -10,7 +10,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::client;
 
 use super::connection_error::explained;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::io::transport::Transport;
 
 /// An encrypted stream. With TLS 1.3, a server can refuse the client's certificate after the

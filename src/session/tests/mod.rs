@@ -4,7 +4,7 @@ mod connecting;
 mod ending;
 mod growth;
 mod hostile;
-mod inquiry;
+mod liveness;
 mod older;
 mod rebalance;
 mod requests;
@@ -21,8 +21,8 @@ use bytes::Bytes;
 
 use super::input::Resume;
 use super::*;
-use crate::connect::connect_string::HostPort;
-use crate::connect::hosts::{NearestFirst, ShuffledRing};
+use crate::hosts::connect_string::HostPort;
+use crate::hosts::{NearestFirst, ShuffledRing};
 use crate::proto::requests::{ReadRequest, SetWatchesRequest};
 use crate::proto::{
     ConnectRequest, ConnectResponse, Decoder, ErrorCode, EventType, FRAME_LEN_MAX, JutePut, OpCode,

@@ -10,9 +10,9 @@ use crate::queue::paths::QueuePaths;
 use crate::queue::put::{check_numbers, or_exhausted};
 use crate::queue::session_queue::SessionQueue;
 use crate::queue::{Item, Queue, payload};
-use crate::support::figures::DeliveryOutcome;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::races;
+use crate::support::telemetry::DeliveryOutcome;
 use crate::support::uninterrupted::Uninterrupted;
 
 impl Delivery {

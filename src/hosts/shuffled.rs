@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::provider::{Attempt, HostProvider};
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::types::backoff::Backoff;
 use crate::types::random::Random;
 

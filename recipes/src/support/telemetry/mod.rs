@@ -91,7 +91,7 @@ impl LogLimit {
 macro_rules! log_limited {
     ($level:ident, $client:expr, $message:expr, $path:expr $(, $($fields:tt)+)?) => {{
         let (client, message, path): (&znode::Client, _, &str) = ($client, $message, $path);
-        let limit = client.session_local::<$crate::support::figures::LogLimit>();
+        let limit = client.session_local::<$crate::support::telemetry::LogLimit>();
         limit.admit(message, path, client.runtime().now(), |similar_lines_omitted| {
             let session_id = client.session_id();
             tracing::$level!(%session_id, path, $($($fields)+,)? similar_lines_omitted, "{message}");

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 
 /// The next attempt to connect: the server, and how long the client waits before the attempt.
 ///

@@ -8,6 +8,7 @@
 //! own configuration.
 
 mod config;
+pub(crate) mod connect_string;
 mod nearest;
 mod provider;
 mod shuffled;

@@ -11,7 +11,7 @@ use super::machine::Session;
 use super::output::{Outbox, Unconfirmed};
 use super::phase::Phase;
 use super::urgency::LAST_READ;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::types::backoff::Backoff;
 use crate::types::moment::Moment;
 

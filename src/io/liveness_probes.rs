@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 
 use super::probe::question;
 use super::shared::Shared;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 
 /// The questions that wait for an answer, the oldest first.
 #[derive(Default)]

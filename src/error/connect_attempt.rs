@@ -5,8 +5,8 @@ use std::fmt;
 use std::io;
 use std::sync::Arc;
 
-use crate::connect::connect_string::HostPort;
 use crate::error::tls::TlsError;
+use crate::hosts::connect_string::HostPort;
 
 /// A server to which a client has tried to connect, and why the newest attempt has failed; see
 /// [`Error::attempts`](crate::Error::attempts).

@@ -1,6 +1,6 @@
 //! Reads the servers that clients can reach from the ensemble's own configuration.
 
-use crate::connect::connect_string::{HostPort, Scheme, parse_host};
+use crate::hosts::connect_string::{HostPort, Scheme, parse_host};
 
 /// Returns the client addresses in an ensemble's configuration, in order. `config` has one line for
 /// each server: `server.N=host:port:port[:role][;[client-host:]client-port[…]]`.

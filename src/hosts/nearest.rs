@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::provider::{Attempt, HostProvider};
 use super::shuffled::pause;
-use crate::connect::connect_string::HostPort;
+use crate::hosts::connect_string::HostPort;
 use crate::types::random::Random;
 
 /// A [`HostProvider`] that prefers near servers, such as those in the client's own zone. The client
