@@ -279,7 +279,7 @@ pub use types::utc;
 pub mod __private {
     pub use crate::connect::options::service::contender_name;
     pub use crate::framework::late::{LATE_MAX, SendMark};
-    pub use crate::framework::sweeper::{Companion, Leftover, Ownership};
+    pub use crate::framework::sweeper::{CleanupOp, OrphanNode, Ownership};
     pub use crate::framework::witness::node::{MakeParent, Witness};
     pub use crate::framework::witness::proof::{Finding, Proof, ProofStep, Proved, write};
     pub use crate::io::metric::{Counted, Labels, Metric, PATHS_MAX, path_label};

@@ -20,8 +20,8 @@ pub enum ErrorClass {
     /// A connection or a session has failed, or another client has changed a node.
     Transient,
     /// A user has to change a permission, a password, a quota or some data.
-    Lasting,
-    /// As `Lasting`, or the server has to be upgraded. In addition, each attempt breaks the
+    Permanent,
+    /// As `Permanent`, or the server has to be upgraded. In addition, each attempt breaks the
     /// connection of the session.
     Disruptive,
 }
@@ -91,7 +91,7 @@ impl ErrorClass {
             | ErrorKind::InvalidData
             | ErrorKind::TooLarge
             | ErrorKind::Marshalling
-            | ErrorKind::Protocol => Self::Lasting,
+            | ErrorKind::Protocol => Self::Permanent,
             // Servers close the connection after an operation that they do not know.
             ErrorKind::Unimplemented | ErrorKind::AnswerTooLarge => Self::Disruptive,
         }
@@ -101,11 +101,11 @@ impl ErrorClass {
     fn backoff(self, work: Work) -> Backoff {
         let (first_ms, longest_s) = match (work, self) {
             (Work::Request, Self::Busy | Self::Transient) => (10, 1),
-            (Work::Request, Self::Lasting) => (100, 60),
+            (Work::Request, Self::Permanent) => (100, 60),
             (Work::Request, Self::Disruptive) => (1_000, 600),
             (Work::Recipe, Self::Busy) => (250, 4),
             // A recipe repeats its requests after lost connections and races, before it fails.
-            (Work::Recipe, Self::Transient | Self::Lasting) => (500, 60),
+            (Work::Recipe, Self::Transient | Self::Permanent) => (500, 60),
             (Work::Recipe, Self::Disruptive) => (10_000, 60),
         };
         Backoff::new(Duration::from_millis(first_ms), Duration::from_secs(longest_s))
@@ -119,13 +119,13 @@ impl<K: PartialEq> Refusals<K> {
     }
 
     fn new(work: Work) -> Self {
-        Self { work, class: ErrorClass::Lasting, pauses: [0; 4], broken: 0, reported: Vec::new() }
+        Self { work, class: ErrorClass::Permanent, pauses: [0; 4], broken: 0, reported: Vec::new() }
     }
 
     /// Records an error, with the client's error if that is its cause. Returns whether the caller
     /// reports it, which is so only for the first error of each kind.
     pub fn record(&mut self, kind: K, cause: Option<&Error>) -> bool {
-        self.class = cause.map_or(ErrorClass::Lasting, ErrorClass::of);
+        self.class = cause.map_or(ErrorClass::Permanent, ErrorClass::of);
         let kinds = (kind, cause.map(Error::kind));
         let is_first = !self.reported.contains(&kinds);
         if is_first {
@@ -142,7 +142,7 @@ impl<K: PartialEq> Refusals<K> {
     /// Returns the pause after the newest error. Pauses double with each error of the same class,
     /// even if other errors come in between. The number `random` shortens the pause by up to one
     /// half, so that many clients do not try again at the same time.
-    pub fn next_pause(&mut self, random: u64) -> Duration {
+    pub fn next_delay(&mut self, random: u64) -> Duration {
         let count = &mut self.pauses[self.class as usize];
         let pause = self.class.backoff(self.work).jittered(*count, random);
         *count = count.saturating_add(1);
@@ -168,7 +168,7 @@ impl Refusals {
         // The session reports a lost connection, unless the request is the cause.
         let is_reported = (!is_lost || is_cause) && self.record((), Some(error));
         self.class = if is_cause { ErrorClass::Disruptive } else { ErrorClass::of(error) };
-        Consequence { pause: self.next_pause(random), is_reported }
+        Consequence { pause: self.next_delay(random), is_reported }
     }
 }
 
@@ -236,7 +236,7 @@ mod tests {
             let mut refusals = Refusals::of_recipe();
             refusals.record((), cause.as_ref());
             // The random number 0 halves each pause.
-            let pauses: Vec<_> = (0..40).map(|_| 2 * refusals.next_pause(0)).collect();
+            let pauses: Vec<_> = (0..40).map(|_| 2 * refusals.next_delay(0)).collect();
             let first = Duration::from_millis(first_ms);
             let expected = [first, 2 * first, Duration::from_secs(longest_s)];
             assert_eq!([pauses[0], pauses[1], pauses[39]], expected, "{cause:?}");

@@ -7,7 +7,7 @@ use super::ephemeral_budget::Reservation;
 use super::guid;
 use super::late::SendMark;
 use super::resends::Resends;
-use super::sweeper::Leftover;
+use super::sweeper::OrphanNode;
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind, Outcome};
@@ -212,12 +212,12 @@ impl Node {
     async fn find_or_sweep(&self) -> Result<Option<Created>, Error> {
         let found = self.find().await?;
         if found.is_none() && self.mark.may_be_late(&self.client) {
-            self.sweep(Leftover::late);
+            self.sweep(OrphanNode::late);
         }
         Ok(found)
     }
 
-    fn sweep(&self, leftover: fn(&Client, &str, Reservation) -> Leftover) {
+    fn sweep(&self, leftover: fn(&Client, &str, Reservation) -> OrphanNode) {
         let node = leftover(&self.client, &self.prefix, Reservation::default());
         let node = if self.mode.is_sequential() { node.sequential() } else { node };
         if self.mode.is_ephemeral() { node } else { node.persistent(self.seen) }.sweep();
@@ -283,7 +283,7 @@ impl Node {
             found => found.map(drop),
         };
         if deleted.is_err_and(|error| error.kind() != ErrorKind::NoNode) {
-            self.sweep(Leftover::refused);
+            self.sweep(OrphanNode::refused);
         }
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{StreamExt, stream};
 
-pub use self::orphan::{Companion, Leftover};
+pub use self::orphan::{CleanupOp, OrphanNode};
 pub use self::owners::Ownership;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
@@ -27,17 +27,17 @@ const AT_ONCE: usize = 16;
 
 /// The nodes that the task has not taken yet. `None` while no task runs.
 #[derive(Default)]
-struct Inbox(Mutex<Option<Vec<Leftover>>>);
+struct Inbox(Mutex<Option<Vec<OrphanNode>>>);
 
 struct Sweeper {
     client: Client,
     inbox: Arc<Inbox>,
     /// The nodes by the path of their parent on the server.
-    parents: BTreeMap<String, VecDeque<Leftover>>,
+    parents: BTreeMap<String, VecDeque<OrphanNode>>,
     is_finished: bool,
 }
 
-impl Leftover {
+impl OrphanNode {
     /// Hands the node to the task of its session.
     pub fn sweep(self) {
         let client = self.client.clone();
@@ -58,7 +58,7 @@ impl Leftover {
 }
 
 impl Inbox {
-    fn lock(&self) -> MutexGuard<'_, Option<Vec<Leftover>>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Vec<OrphanNode>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -81,7 +81,7 @@ impl Sweeper {
             self.take_inbox();
             let client = &self.client;
             // A server that lags behind would not show a node that was created.
-            if self.parents.values().flatten().any(Leftover::is_due)
+            if self.parents.values().flatten().any(OrphanNode::is_due)
                 && client.retry_idempotent_write(|| client.sync("/")).await.is_ok()
             {
                 let parents = stream::iter(self.parents.values_mut());
@@ -117,7 +117,7 @@ impl Drop for Sweeper {
 ///
 /// The parent's access control list decides about all of them. So the first node is tried alone,
 /// and a refusal ends the round.
-async fn sweep_siblings(siblings: &mut VecDeque<Leftover>) {
+async fn sweep_siblings(siblings: &mut VecDeque<OrphanNode>) {
     let Ok(names) = list(siblings).await else { return };
     let (mut left, mut at_once) = (siblings.len(), 1);
     while left > 0 {
@@ -136,7 +136,7 @@ async fn sweep_siblings(siblings: &mut VecDeque<Leftover>) {
 }
 
 /// Returns the sorted children of the parent, if the name of one of the nodes is not known.
-async fn list(siblings: &VecDeque<Leftover>) -> Result<Vec<String>, Error> {
+async fn list(siblings: &VecDeque<OrphanNode>) -> Result<Vec<String>, Error> {
     let Some(node) = siblings.iter().find(|node| node.is_sequential) else { return Ok(vec![]) };
     let listed = node.client.retry_idempotent(|| node.client.get_children(node.parent())).await;
     let mut names = match listed {

@@ -15,7 +15,7 @@ use crate::client::watcher::OneshotWatcher;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::framework::ephemeral_budget::Reservation;
 use crate::framework::late::SendMark;
-use crate::framework::sweeper::{Leftover, Ownership};
+use crate::framework::sweeper::{OrphanNode, Ownership};
 use crate::proto::{ErrorCode, SessionId, Stat, Version};
 use crate::types::create_mode::CreateMode;
 use crate::types::path::Path;
@@ -222,7 +222,7 @@ impl Drop for Keeping {
         drop(client.runtime().clone().spawn(async move {
             let has_server = client.retry_idempotent(|| client.exists("/")).await.is_ok();
             if has_server && mark.may_be_late(&client) {
-                let node = Leftover::late(&client, path.as_str(), Reservation::default());
+                let node = OrphanNode::late(&client, path.as_str(), Reservation::default());
                 node.with_data(&data).sweep();
             }
         }));

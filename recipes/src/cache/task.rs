@@ -92,7 +92,7 @@ async fn follow_sessions(shared: &Shared, mut sessions: Sessions) -> RecipeError
                 let client = &session.client;
                 let op = error.client_error().map(Error::op);
                 if client.ends_with_connection() && op == Some("add_watch") {
-                    client.runtime().sleep(fatal_watches.next_pause(client.random())).await;
+                    client.runtime().sleep(fatal_watches.next_delay(client.random())).await;
                 }
                 if let Err(error) = sessions.next_after(error).await {
                     return error;

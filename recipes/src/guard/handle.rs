@@ -111,7 +111,7 @@ pub struct Guard {
 }
 
 /// The parameters of a new guard.
-pub(crate) struct Terms<'a> {
+pub(crate) struct GuardParams<'a> {
     /// The path of the lock, as the caller gave it.
     pub(crate) lock: Arc<str>,
     pub(crate) kind: LockKind,
@@ -136,8 +136,8 @@ impl Drop for Released {
 
 impl Guard {
     /// Creates the guard of a lock that the queue node of this client has acquired.
-    pub(crate) fn new(queue_node: QueueNode, terms: Terms<'_>) -> Self {
-        let Terms { lock, kind, writer, mode, options, died, held_lock } = terms;
+    pub(crate) fn new(queue_node: QueueNode, terms: GuardParams<'_>) -> Self {
+        let GuardParams { lock, kind, writer, mode, options, died, held_lock } = terms;
         let _hold = queue_node.client().hold_session();
         let holding = Holding::begin(queue_node.client(), kind, &lock, queue_node.token());
         let validity = Validity::new(&queue_node, writer, options, holding);

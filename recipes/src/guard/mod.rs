@@ -38,7 +38,7 @@ pub(crate) mod validity;
 
 pub use guarded_client::{GuardedClient, GuardedReply};
 pub use handle::Guard;
-pub(crate) use handle::Terms;
+pub(crate) use handle::GuardParams;
 pub use lost::{Lost, LostReason};
 pub(crate) use monitor::REVOKE;
 pub use monitor::Revoked;

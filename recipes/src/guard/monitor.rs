@@ -10,7 +10,7 @@ use std::{fmt, mem};
 
 use futures::future::{BoxFuture, FutureExt, OptionFuture, Shared};
 use tokio::sync::oneshot;
-use znode::__private::Leftover;
+use znode::__private::OrphanNode;
 use znode::{Client, ErrorKind, EventType, Reservation, StateListener};
 
 use super::lost::LostReason;
@@ -151,7 +151,7 @@ impl SessionWatch {
         match client.delete_guaranteed(path).await {
             Err(error) if error.kind() != ErrorKind::NoNode && !error.is_session_over() => {
                 // The guard still has the reservation.
-                let node = Leftover::refused(client, path, Reservation::default());
+                let node = OrphanNode::refused(client, path, Reservation::default());
                 sweep_refused(client, node, &error);
             }
             _ => {}

@@ -13,7 +13,7 @@ use super::wait::granted;
 use crate::error::LockError;
 use crate::guard::lock_order::{self, HeldLock};
 use crate::guard::renewal::renew;
-use crate::guard::{Guard, LockOptions, REVOKE, Terms, tombstone};
+use crate::guard::{Guard, GuardParams, LockOptions, REVOKE, tombstone};
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::sequence::{ContenderNode, Naming};
@@ -222,7 +222,7 @@ impl LockQueue {
         node.keep_death_record(false);
         let (lock, held_lock) = (Arc::clone(&self.path), HeldLock::held(&self.client, &self.path));
         let (writer, mode, options) = (&self.writer, self.mode, &self.options);
-        let terms = Terms { lock, kind: self.kind, writer, mode, options, died, held_lock };
+        let terms = GuardParams { lock, kind: self.kind, writer, mode, options, died, held_lock };
         Ok(Attempt::Granted(Guard::new(node, terms)))
     }
 

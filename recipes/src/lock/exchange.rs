@@ -1,7 +1,7 @@
 //! Exchanges the queue node of a client that holds or wants a lock for another node with the same
 //! sequence number, so that the client keeps its place in the queue.
 
-use znode::__private::{Leftover, SendMark};
+use znode::__private::{OrphanNode, SendMark};
 use znode::{CreateMode, Error, ErrorKind, Op, Resends, Reservation, Version, Zxid};
 
 use super::acquire::LockQueue;
@@ -129,7 +129,7 @@ impl LockQueue {
     async fn find(&self, path: &str, sent_at: SendMark) -> Result<Option<Zxid>, Error> {
         let found = find_own(&self.client, path).await?;
         if found.is_none() && sent_at.may_be_late(&self.client) {
-            Leftover::late(&self.client, path, Reservation::existing(&self.client, path)).sweep();
+            OrphanNode::late(&self.client, path, Reservation::existing(&self.client, path)).sweep();
         }
         Ok(found.map(|stat| stat.czxid))
     }

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use znode::__private::{Leftover, SendMark, check_transaction};
+use znode::__private::{OrphanNode, SendMark, check_transaction};
 use znode::{
     ChildNames, Client, CreateMode, Error, ErrorKind, Op, OpResult, Path, Reply, Resends, Version,
     Zxid,
@@ -19,7 +19,7 @@ use super::wait::Wait;
 use crate::error::LockError;
 use crate::guard::lock_order::HeldLock;
 use crate::guard::renewal::renew;
-use crate::guard::{Guard, LockOptions, Terms};
+use crate::guard::{Guard, GuardParams, LockOptions};
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::node::read_after_sync::{find_own, read_after_sync};
@@ -376,7 +376,9 @@ impl Leases {
         let sent_at = SendMark::new(client);
         let sweep_late_leases = || {
             if sent_at.may_be_late(client) {
-                Leftover::late(client, &prefix, znode::Reservation::default()).sequential().sweep();
+                OrphanNode::late(client, &prefix, znode::Reservation::default())
+                    .sequential()
+                    .sweep();
             }
         };
         loop {
@@ -448,7 +450,15 @@ impl Leases {
         let (writer, mode) = (&self.queue.writer, Mode::Shared);
         Guard::new(
             lease,
-            Terms { lock, kind: LockKind::Semaphore, writer, mode, options, died: None, held_lock },
+            GuardParams {
+                lock,
+                kind: LockKind::Semaphore,
+                writer,
+                mode,
+                options,
+                died: None,
+                held_lock,
+            },
         )
     }
 

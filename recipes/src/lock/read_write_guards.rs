@@ -7,7 +7,7 @@ use super::acquire::LockQueue;
 use super::wait::Wait;
 use crate::error::LockError;
 use crate::guard::lock_order::HeldLock;
-use crate::guard::{Guard, LostReason, Terms};
+use crate::guard::{Guard, GuardParams, LostReason};
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
 use crate::support::runtime::Runtime;
@@ -197,7 +197,7 @@ fn successor_guard(
     let (lock, writer, options) = (queue.path.clone(), &queue.writer, &queue.options);
     let guard = Guard::new(
         queue_node,
-        Terms { lock, kind: queue.kind, writer, mode, options, died: None, held_lock },
+        GuardParams { lock, kind: queue.kind, writer, mode, options, died: None, held_lock },
     );
     (guard, queue)
 }

@@ -17,13 +17,13 @@ pub(crate) mod witness;
 pub use layout::Layout;
 pub(crate) use layout::NameOptions;
 pub use mode::Mode;
-use znode::__private::Leftover;
+use znode::__private::OrphanNode;
 use znode::{Client, Error};
 
 use crate::support::telemetry::log_limited;
 
 /// Warns that a server has refused to delete a node, and repeats the deletion in the background.
-pub(crate) fn sweep_refused(client: &Client, node: Leftover, error: &Error) {
+pub(crate) fn sweep_refused(client: &Client, node: OrphanNode, error: &Error) {
     if !client.state().is_terminal() {
         let message =
             "cannot delete this client's node; retrying, because other clients may wait for it";

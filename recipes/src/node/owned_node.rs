@@ -5,7 +5,7 @@ mod deletion;
 use std::iter::once;
 use std::mem;
 
-use znode::__private::{self, Leftover, Ownership, SendMark};
+use znode::__private::{self, OrphanNode, Ownership, SendMark};
 use znode::{
     Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Parents, Resends, Reservation,
     Zxid,
@@ -37,12 +37,12 @@ pub(crate) struct OwnedNode {
     /// Keeps the sweeper from the path while this handle wants a node. A claim has its mark instead.
     ownership: Option<Ownership>,
     /// Takes back the other operations of a create request that is executed late.
-    undo: Option<__private::Companion>,
+    undo: Option<__private::CleanupOp>,
 }
 
 /// An operation that accompanies the deletion, and the node that it is about. The operation is left
 /// out if that node no longer exists.
-pub(crate) type Companion = Option<(Op, NodeIdentity)>;
+pub(crate) type CleanupOp = Option<(Op, NodeIdentity)>;
 
 /// Which other clients can create a node at the same path.
 #[derive(Debug)]
@@ -105,7 +105,7 @@ impl OwnedNode {
     }
 
     /// Sets the operation that accompanies the deletion of a node which a late request has created.
-    pub(crate) fn set_undo(&mut self, undo: Option<__private::Companion>) {
+    pub(crate) fn set_undo(&mut self, undo: Option<__private::CleanupOp>) {
         self.undo = undo;
     }
 
@@ -226,9 +226,9 @@ impl OwnedNode {
     fn sweep_if_late(&mut self, data: &[u8]) -> bool {
         let may_be_late = self.sent_at.may_be_late(&self.client);
         if may_be_late {
-            let node = Leftover::late(&self.client, &self.path, mem::take(&mut self.reservation));
+            let node = OrphanNode::late(&self.client, &self.path, mem::take(&mut self.reservation));
             let data = self.sharing.mark().map_or(data, str::as_bytes);
-            node.with_data(data).with_companion(self.undo.clone()).sweep();
+            node.with_data(data).with_cleanup_op(self.undo.clone()).sweep();
             if let PathSharing::Marked(mark) = &mut self.sharing {
                 *mark = self.client.guid();
             }

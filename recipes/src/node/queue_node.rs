@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 
 use futures::future::{TryFutureExt, ready};
-use znode::__private::{Companion, Leftover, SendMark};
+use znode::__private::{CleanupOp, OrphanNode, SendMark};
 use znode::{
     Client, Created, Error, ErrorKind, Op, OpResult, Outcome, Parents, Path, Reply, Reservation,
     Version, Zxid,
@@ -304,15 +304,15 @@ impl Node {
             State::Absent => return,
             _ if error.is_session_over() => return,
             State::Creating(_) | State::Unknown => {
-                Leftover::late(client, &self.prefix, reservation).sequential()
+                OrphanNode::late(client, &self.prefix, reservation).sequential()
             }
             State::QueuePosition { path, .. }
             | State::Leaving { path, .. }
-            | State::Lingering { path, .. } => Leftover::refused(client, &path, reservation),
+            | State::Lingering { path, .. } => OrphanNode::refused(client, &path, reservation),
         };
         let removal = self.tombstone.as_ref().and_then(Tombstone::removal);
-        let companion = removal.map(|op| Companion::new(move |_| ready(Some(op.clone()))));
-        super::sweep_refused(client, node.with_companion(companion), error);
+        let companion = removal.map(|op| CleanupOp::new(move |_| ready(Some(op.clone()))));
+        super::sweep_refused(client, node.with_cleanup_op(companion), error);
     }
 
     async fn remove(&mut self) -> Result<Removal, Error> {

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use znode::__private::Companion;
+use znode::__private::CleanupOp;
 use znode::{Client, CreateMode, Error, ErrorKind, Op, Outcome, Parents, Stat, Version};
 
 use super::backlog::{Candidate, Delay};
@@ -315,9 +315,9 @@ async fn undo_attempt(client: &Client, claim: &OwnedNode, item: &str) -> Result<
 }
 
 /// Returns what raises the version of an item when the sweeper deletes a late claim to it.
-fn undo_late_attempt(item: &str) -> Companion {
+fn undo_late_attempt(item: &str) -> CleanupOp {
     let item: Arc<str> = item.into();
-    Companion::new(move |client| {
+    CleanupOp::new(move |client| {
         let item = Arc::clone(&item);
         async move {
             let (data, stat) = client.retry_idempotent(|| client.get_data(&item)).await.ok()?;

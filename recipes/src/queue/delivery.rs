@@ -17,7 +17,7 @@ use super::session_queue::SessionQueue;
 use super::{claim, delays};
 use crate::error::RecipeError;
 use crate::node::identity::NodeIdentity;
-use crate::node::owned_node::{Companion, OwnedNode};
+use crate::node::owned_node::{CleanupOp, OwnedNode};
 use crate::node::read_after_sync::find_own;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::{ATTEMPTS_MAX, Pauses, is_retryable};
@@ -366,7 +366,7 @@ impl Delivery {
     /// Returns the operation that delays the item after its return to the queue, or none if the
     /// delay is zero. The transaction that deletes this worker's claim to the item must contain
     /// this operation.
-    fn delayed(&self, delay: Duration) -> Companion {
+    fn delayed(&self, delay: Duration) -> CleanupOp {
         let path = self.paths.delay(&self.place.name);
         let create = Op::create(path, delays::encode(delay), CreateMode::Persistent);
         (!delay.is_zero()).then(|| (create, self.node.clone()))

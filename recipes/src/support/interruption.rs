@@ -39,7 +39,7 @@ impl<E: SessionError> Refusals<E> {
     /// # Cancel safety
     /// If the future is dropped, the failed attempt still counts.
     pub(crate) async fn pause(&mut self, client: &Client) {
-        client.runtime().sleep(self.policy.next_pause(client.random())).await;
+        client.runtime().sleep(self.policy.next_delay(client.random())).await;
         if self.is_read_only {
             client.until_writable().await;
         }

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use znode::__private::{Leftover, SendMark};
+use znode::__private::{OrphanNode, SendMark};
 use znode::{Client, Error, ErrorKind, Op, Reservation, Version};
 
 use crate::node::read_after_sync::find_own;
@@ -104,12 +104,12 @@ impl Drop for CoordinatorNode {
                     .await
                     .map(drop),
                 Ok(None) if created_after.may_be_late(&client) => {
-                    return Leftover::late(&client, &path, reservation).sweep();
+                    return OrphanNode::late(&client, &path, reservation).sweep();
                 }
                 found => found.map(drop),
             };
             if let Some(error) = left.err().filter(|error| error.kind() != ErrorKind::NoNode) {
-                sweep_refused(&client, Leftover::refused(&client, &path, reservation), &error);
+                sweep_refused(&client, OrphanNode::refused(&client, &path, reservation), &error);
             }
         }));
     }

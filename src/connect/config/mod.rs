@@ -22,10 +22,10 @@ use self::values::{
     AUTH, CONNECT, CONNECT_TIMEOUT, CREATE_CHROOT, ConfigValues, Kind, LEAVE_SILENT_SERVER,
     REQUEST_LEN_MAX, SESSION_TIMEOUT, TICK_TIME,
 };
-use super::connect_string::ConnectString;
 use super::options::ConnectOptions;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
+use crate::hosts::connect_string::ConnectString;
 
 /// The servers, options and credentials of a client, read from environment variables or, with the
 /// feature `serde`, from any format that describes itself, such as TOML, YAML or JSON. The command

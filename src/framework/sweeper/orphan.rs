@@ -20,12 +20,12 @@ use crate::types::path;
 /// An operation for the transaction that deletes a node. If the server refuses this operation, the
 /// node is deleted alone.
 #[derive(Clone)]
-pub struct Companion(Arc<dyn Fn(Client) -> BoxFuture<'static, Option<Op>> + Send + Sync>);
+pub struct CleanupOp(Arc<dyn Fn(Client) -> BoxFuture<'static, Option<Op>> + Send + Sync>);
 
 /// An ephemeral node of this session that the program has given up. A node is never deleted while
 /// a handle has the [`Ownership`](super::Ownership) of its path.
 #[must_use = "the node is deleted only after `sweep`"]
-pub struct Leftover {
+pub struct OrphanNode {
     pub(super) client: Client,
     pub(super) path: String,
     /// Whether a sequence number follows `path`.
@@ -35,7 +35,7 @@ pub struct Leftover {
     kept_until: Instant,
     /// The node can be created until this time.
     expected_until: Instant,
-    companion: Option<Companion>,
+    companion: Option<CleanupOp>,
     _reservation: Reservation,
 }
 
@@ -50,7 +50,7 @@ enum Identity {
     NewerThan(Zxid),
 }
 
-impl Companion {
+impl CleanupOp {
     /// Calls `op` for the operation before each attempt to delete the node.
     ///
     /// # Cancel safety
@@ -63,13 +63,13 @@ impl Companion {
     }
 }
 
-impl fmt::Debug for Companion {
+impl fmt::Debug for CleanupOp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Companion").finish_non_exhaustive()
+        f.debug_struct("CleanupOp").finish_non_exhaustive()
     }
 }
 
-impl Leftover {
+impl OrphanNode {
     /// Describes a node whose deletion a server has refused.
     pub fn refused(client: &Client, path: &str, reservation: Reservation) -> Self {
         Self::new(client, path, reservation, Duration::ZERO, Duration::ZERO)
@@ -126,7 +126,7 @@ impl Leftover {
     }
 
     /// Adds an operation to the deletion.
-    pub fn with_companion(self, companion: Option<Companion>) -> Self {
+    pub fn with_cleanup_op(self, companion: Option<CleanupOp>) -> Self {
         Self { companion, ..self }
     }
 

@@ -11,7 +11,7 @@ use crate::error::{Error, ErrorKind};
 use crate::framework::ephemeral_budget::Reservation;
 use crate::framework::late::SendMark;
 use crate::framework::resends::Resends;
-use crate::framework::sweeper::Leftover;
+use crate::framework::sweeper::OrphanNode;
 use crate::ops::Op;
 use crate::proto::Zxid;
 use crate::types::path;
@@ -119,7 +119,7 @@ impl Witness {
 
     /// Leaves a fence in place while late transactions are possible.
     pub fn keep_as_fence(self, client: &Client) {
-        Leftover::fence(client, &self.path, self.reservation).sweep();
+        OrphanNode::fence(client, &self.path, self.reservation).sweep();
     }
 
     /// Queues the deletion of the witness. The future waits for it. If the creation of the witness
@@ -136,7 +136,7 @@ impl Witness {
         async move {
             let (deleted, reservation) = (deletion.await, mem::take(&mut self.reservation));
             if is_unknown && self.mark.may_be_late(&client) {
-                Leftover::late(&client, &self.path, reservation).sweep();
+                OrphanNode::late(&client, &self.path, reservation).sweep();
             } else {
                 reservation.release(&deleted);
             }

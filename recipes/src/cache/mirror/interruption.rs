@@ -151,7 +151,7 @@ impl Mirror {
             // `start` returns the error to its caller.
             Cause::Refused if self.phase == Phase::Filling => AfterError::End,
             Cause::Busy | Cause::Refused => {
-                AfterError::Retry(self.sessions.refusals.next_pause(random))
+                AfterError::Retry(self.sessions.refusals.next_delay(random))
             }
             Cause::Invalid => AfterError::End,
         }

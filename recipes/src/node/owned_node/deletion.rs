@@ -3,10 +3,10 @@
 use std::mem;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use znode::__private::Leftover;
+use znode::__private::OrphanNode;
 use znode::{Client, Error, ErrorKind, Op, Outcome, Version};
 
-use super::{Companion, Found, OwnedNode, PathSharing, State, find_marked, is_of_node};
+use super::{CleanupOp, Found, OwnedNode, PathSharing, State, find_marked, is_of_node};
 use crate::node::read_after_sync::find_own;
 use crate::node::sweep_refused;
 use crate::support::runtime::task_result;
@@ -35,7 +35,7 @@ impl OwnedNode {
     ///
     /// # Cancel safety
     /// As [`leave`](Self::leave).
-    pub(crate) async fn leave_with(&mut self, companion: Companion) -> Result<bool, Error> {
+    pub(crate) async fn leave_with(&mut self, companion: CleanupOp) -> Result<bool, Error> {
         let Some(leaving) = self.departure(companion) else { return Ok(false) };
         match task_result(self.client.runtime().spawn(leaving).await) {
             Some(left) => left,
@@ -53,7 +53,7 @@ impl OwnedNode {
     /// Its argument says whether the node is known to have existed until then.
     pub(crate) fn abandon_then(
         &mut self,
-        companion: Companion,
+        companion: CleanupOp,
         then: impl FnOnce(bool) + Send + 'static,
     ) {
         if self.client.state().is_terminal() {
@@ -68,7 +68,7 @@ impl OwnedNode {
     /// `None` if this handle has no node.
     fn departure(
         &mut self,
-        companion: Companion,
+        companion: CleanupOp,
     ) -> Option<impl Future<Output = Result<bool, Error>> + Send + use<>> {
         let state = mem::replace(&mut self.state, State::Absent);
         self.ownership = None;
@@ -93,12 +93,12 @@ impl OwnedNode {
             };
             let node = match (state, &deleted) {
                 (State::Created(czxid), Err(_)) => {
-                    Leftover::refused(&client, &path, reservation).with_czxid(czxid)
+                    OrphanNode::refused(&client, &path, reservation).with_czxid(czxid)
                 }
                 (State::Unknown(_), Ok(false)) if sent_at.may_be_late(&client) => {
-                    Leftover::late(&client, &path, reservation).with_companion(undo)
+                    OrphanNode::late(&client, &path, reservation).with_cleanup_op(undo)
                 }
-                (_, Err(_)) => Leftover::late(&client, &path, reservation),
+                (_, Err(_)) => OrphanNode::late(&client, &path, reservation),
                 (_, Ok(_)) => return deleted,
             };
             let node = match (state, &mark) {
@@ -121,7 +121,7 @@ async fn delete_ours(
     path: &str,
     state: State,
     mark: Option<&str>,
-    companion: Companion,
+    companion: CleanupOp,
 ) -> Result<bool, Error> {
     let may_be_done = AtomicBool::new(false);
     let delete = || async {

@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::{FutureExt, OptionFuture, join, join_all};
-use znode::__private::{Leftover, SendMark};
+use znode::__private::{OrphanNode, SendMark};
 use znode::refusals::ErrorClass;
 use znode::{
     ChildNames, Client, CreateMode, Created, Error, ErrorKind, Outcome, Parents, Path, Reply,
@@ -203,7 +203,7 @@ impl Node {
         }
         self.state = State::Absent;
         if self.mark.may_be_late(client) {
-            Leftover::late(client, &self.prefix, mem::take(&mut self.reservation))
+            OrphanNode::late(client, &self.prefix, mem::take(&mut self.reservation))
                 .sequential()
                 .sweep();
             let guid = client.guid();
@@ -239,7 +239,7 @@ async fn try_create(client: Client, path: String, parents: Parents, levels: usiz
         return if lacks_chroot { Ancestors::Refused(error) } else { Ancestors::MoreMissing };
     }
     match ErrorClass::of(&error) {
-        ErrorClass::Lasting => Ancestors::Refused(error),
+        ErrorClass::Permanent => Ancestors::Refused(error),
         _ => Ancestors::Requested,
     }
 }
