@@ -2,7 +2,7 @@
 //! queue of the lock. The node is found again after a lost reply, and deleted when its handle is
 //! dropped.
 
-mod entry;
+mod recovery;
 
 use std::future::Future;
 use std::mem;
@@ -17,7 +17,7 @@ use znode::{
     Version, Zxid,
 };
 
-use self::entry::SecondList;
+use self::recovery::SecondList;
 use super::layout::NameOptions;
 use super::mode::Mode;
 use super::sequence::Naming;
