@@ -13,8 +13,8 @@ use crate::support::retry::none_without_node;
 /// with their session.
 const NODES_MAX: usize = 16;
 
-/// How the names of a candidate's most recent nodes begin. Each contains most of a
-/// GUID. Clones share the names.
+/// The name prefixes of a candidate's most recent nodes. Each contains most of a GUID. Clones share
+/// the prefixes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct CandidateNodes(Arc<Mutex<VecDeque<String>>>);
 
@@ -38,13 +38,18 @@ impl CandidateNodes {
         if prefixes.is_empty() {
             return Ok(());
         }
+
         let listed = read_after_sync(&client, election, || client.get_children(election)).await;
         for name in none_without_node(listed)? {
-            if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
-                match client.delete_guaranteed(&znode::path::join(election, &name)).await {
-                    Err(error) if error.kind() != ErrorKind::NoNode => return Err(error),
-                    _ => {}
-                }
+            if !prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+                continue;
+            }
+
+            let path = znode::path::join(election, &name);
+            if let Err(error) = client.delete_guaranteed(&path).await
+                && error.kind() != ErrorKind::NoNode
+            {
+                return Err(error);
             }
         }
         Ok(())

@@ -5,9 +5,9 @@ use znode::Client;
 
 /// The warnings begin when fewer numbers than this are left. A lock that is requested a hundred
 /// times a second uses them up in eleven days.
-const FEW: i32 = 100_000_000;
-/// The end of the names that cause a warning. So at most one node in a million causes one.
-const MILLIONTH: &str = "000000";
+const WARN_BELOW: i32 = 100_000_000;
+/// Only names with this suffix cause a warning, so at most one node in a million does.
+const SAMPLED_SUFFIX: &str = "000000";
 /// The number of digits of a sequence number.
 const DIGITS: usize = 10;
 
@@ -28,11 +28,14 @@ pub(crate) fn check(client: &Client, node: &str) {
 
 /// Returns how many numbers are left after that of a new node, if this should be logged.
 fn remaining_if_low(node: &str) -> Option<i32> {
-    if !node.ends_with(MILLIONTH) {
+    if !node.ends_with(SAMPLED_SUFFIX) {
         return None;
     }
-    let number: i32 = node.get(node.len().checked_sub(DIGITS)?..)?.parse().ok()?;
-    i32::MAX.checked_sub(number).filter(|left| *left < FEW)
+
+    let digits = node.get(node.len().checked_sub(DIGITS)?..)?;
+    let number: i32 = digits.parse().ok()?;
+    let left = i32::MAX.checked_sub(number)?;
+    (left < WARN_BELOW).then_some(left)
 }
 
 #[cfg(test)]

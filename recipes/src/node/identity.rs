@@ -1,4 +1,4 @@
-//! Tells a node that was read apart from a later node with the same path.
+//! Distinguishes a node that was read from a later node with the same path.
 
 use std::time::Duration;
 
@@ -22,17 +22,18 @@ pub(crate) struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// Returns whether a write that is queued now can be expected to meet this node. Sends no
+    /// Returns whether a write that is queued now can be expected to reach this node. Sends no
     /// request if the node was read a moment ago, and the write would not wait for a connection.
     pub(crate) async fn is_current(&self, client: &Client) -> Result<bool, Error> {
-        let is_fresh =
-            client.runtime().now() - self.read_at < READ_AGE_MAX && client.state().is_connected();
+        let age = client.runtime().now() - self.read_at;
+        let is_fresh = age < READ_AGE_MAX && client.state().is_connected();
         Ok(is_fresh || self.exists(client).await?)
     }
 
     /// Returns whether this node exists, after all earlier requests of the session were executed.
     pub(crate) async fn exists(&self, client: &Client) -> Result<bool, Error> {
-        let find = || read_after_sync(client, &self.path, || client.exists(&self.path));
-        Ok(client.retry_idempotent_write(find).await?.is_some_and(|it| it.czxid == self.czxid))
+        let attempt = || read_after_sync(client, &self.path, || client.exists(&self.path));
+        let stat = client.retry_idempotent_write(attempt).await?;
+        Ok(stat.is_some_and(|stat| stat.czxid == self.czxid))
     }
 }

@@ -17,8 +17,8 @@ use std::sync::Arc;
 /// clients use the same lock, use `Kazoo`. Do not let Curator's clients and kazoo's clients use the
 /// same lock: Curator's clients do not wait for kazoo's nodes, whatever layout this client has.
 ///
-/// The `shared_lock` of the crate `zookeeper-async` needs `Kazoo`, too. For the locks of the crate
-/// `zookeeper-client`, see [`LockOptions::name_prefix`](crate::LockOptions::name_prefix).
+/// The `shared_lock` of the `zookeeper-async` crate needs `Kazoo`, too. For the locks of the
+/// `zookeeper-client` crate, see [`LockOptions::name_prefix`](crate::LockOptions::name_prefix).
 ///
 /// ```no_run
 /// # fn example(client: znode::Client) {
@@ -46,11 +46,12 @@ pub enum Layout {
     GoZookeeper,
 }
 
-/// The options of a lock that decide how its nodes are named, and for which others they wait.
+/// The options of a lock that decide how its nodes are named, and which other nodes they wait for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct NameOptions {
     pub(crate) layout: Layout,
-    /// The text before each name; see [`LockOptions::name_prefix`](crate::LockOptions::name_prefix).
+    /// The text before each name; see
+    /// [`LockOptions::name_prefix`](crate::LockOptions::name_prefix).
     pub(crate) prefix: Option<Arc<str>>,
 }
 

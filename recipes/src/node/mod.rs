@@ -22,7 +22,7 @@ use znode::{Client, Error};
 
 use crate::support::telemetry::log_limited;
 
-/// Warns that a server has refused to delete a node, and repeats the deletion in the background.
+/// Warns that a server has refused to delete a node, and retries the deletion in the background.
 pub(crate) fn sweep_refused(client: &Client, node: OrphanNode, error: &Error) {
     if !client.state().is_terminal() {
         let message =

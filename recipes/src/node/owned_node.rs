@@ -30,13 +30,15 @@ pub(crate) struct OwnedNode {
     reservation: Reservation,
     /// Whether the previous call has lost the replies to all its create requests. Then the request
     /// itself probably breaks the connection, so the next call fails after one lost reply.
-    is_disruptive: bool,
+    breaks_connection: bool,
+    /// See [`was_resent`](Self::was_resent).
     was_resent: bool,
     /// The moment before the newest create request.
     sent_at: SendMark,
-    /// Keeps the sweeper from the path while this handle wants a node. A claim has its mark instead.
+    /// Keeps the sweeper away from the path while this handle wants a node. A claim does not need
+    /// this, because the sweeper recognizes its old nodes by their marks.
     ownership: Option<Ownership>,
-    /// Takes back the other operations of a create request that is executed late.
+    /// Reverts the other operations of a create request that is executed late.
     undo: Option<__private::CleanupOp>,
 }
 
@@ -48,10 +50,10 @@ pub(crate) type CleanupOp = Option<(Op, NodeIdentity)>;
 #[derive(Debug)]
 enum PathSharing {
     /// No other client, because the path is unique.
-    Ours,
+    Unique,
     /// Clients with other sessions. So the handle checks which session owns the node before it
     /// deletes the node.
-    Sessions,
+    OtherSessions,
     /// Clients with other sessions, and other handles of this session. The data of the node is this
     /// unique mark, which shows which handle has created the node.
     Marked(String),
@@ -68,35 +70,56 @@ enum State {
     Created(Zxid),
 }
 
+/// What the error of a create request says about the node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CreateFailure {
+    /// The connection was lost before the reply. A read shows whether the node was created.
+    ReplyLost,
+    /// A node exists at the path.
+    PathTaken,
+    /// The node may have been created, and the client cannot find out: the session has ended, for
+    /// example.
+    OutcomeUnknown,
+    /// The request was not sent, or the server has refused it for another reason.
+    NotExecuted,
+}
+
+/// Which client owns the node at the path, if a node exists there.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Found {
+    Nothing,
+    Ours(Zxid),
+    Foreign,
+}
+
 impl OwnedNode {
     /// Creates a handle for a node at a path that no other client uses. The node itself is created
     /// by [`enter`](Self::enter).
     pub(crate) fn new(client: &Client, path: String) -> Self {
-        Self::of(client, path, PathSharing::Ours)
+        Self::with_sharing(client, path, PathSharing::Unique)
     }
 
     /// Creates a handle for a node at a path where clients with other sessions can create nodes,
     /// too. The node itself is created by [`enter`](Self::enter).
     pub(crate) fn at_shared_path(client: &Client, path: String) -> Self {
-        Self::of(client, path, PathSharing::Sessions)
+        Self::with_sharing(client, path, PathSharing::OtherSessions)
     }
 
     /// Creates a handle for a claim: all handles of all clients can try to create a node at this
     /// path, and only one of them can have it at a time. The node itself is created by
     /// [`enter`](Self::enter).
     pub(crate) fn claim(client: &Client, path: String) -> Self {
-        Self::of(client, path, PathSharing::Marked(client.guid()))
+        Self::with_sharing(client, path, PathSharing::Marked(client.guid()))
     }
 
-    fn of(client: &Client, path: String, sharing: PathSharing) -> Self {
-        let state = State::Absent;
+    fn with_sharing(client: &Client, path: String, sharing: PathSharing) -> Self {
         Self {
             client: client.without_deadline(),
             path,
             sharing,
-            state,
+            state: State::Absent,
             reservation: Reservation::default(),
-            is_disruptive: false,
+            breaks_connection: false,
             was_resent: false,
             sent_at: SendMark::default(),
             ownership: None,
@@ -134,34 +157,24 @@ impl OwnedNode {
     pub(crate) async fn enter(&mut self, data: &[u8], parents: Parents) -> Result<bool, Error> {
         let mut attempt = 1;
         loop {
-            match self.enter_below(data).await {
+            match self.enter_with(data, &[]).await {
                 Err(error) if error.kind() == ErrorKind::NoNode && attempt < PARENTS_MAX => {
                     let parent = znode::path::parent(&self.path).unwrap_or("/");
+                    // If the root is missing, that is the chroot, which no recipe creates.
                     if parent == "/" {
                         return Err(error);
                     }
                     self.client.ensure_path(parent, parents).await?;
                     attempt += 1;
                 }
-                entered => return entered,
+                result => return result,
             }
         }
     }
 
-    /// Creates the node as [`enter`](Self::enter) does, but returns `NoNode` if the parent is
-    /// missing. The node of a claim contains a mark that identifies this handle, and not `data`.
-    ///
-    /// # Errors
-    /// As [`enter`](Self::enter).
-    ///
-    /// # Cancel safety
-    /// As [`enter`](Self::enter).
-    pub(crate) async fn enter_below(&mut self, data: &[u8]) -> Result<bool, Error> {
-        self.enter_with(data, &[]).await
-    }
-
-    /// Creates the node as [`enter_below`](Self::enter_below) does, in one transaction with the
-    /// operations `others`, which follow the creation.
+    /// Creates the node as [`enter`](Self::enter) does, in one transaction with the operations
+    /// `others`, which follow the creation. Returns `NoNode` if the parent is missing. The node of
+    /// a claim contains a mark that identifies this handle, and not `data`.
     ///
     /// # Errors
     /// As [`enter`](Self::enter). Also the error of another operation, with its index in the
@@ -170,70 +183,119 @@ impl OwnedNode {
     /// # Cancel safety
     /// As [`enter`](Self::enter).
     pub(crate) async fn enter_with(&mut self, data: &[u8], others: &[Op]) -> Result<bool, Error> {
-        let seen = self.client.last_zxid();
-        self.take_path();
+        // A node that this call creates has a higher `czxid`, unlike an older one of this session.
+        let zxid_before = self.client.last_zxid();
+        self.take_ownership();
         self.was_resent = false;
-        let (mut resends, mut has_late_twin) = (Resends::new(), false);
-        let made = loop {
-            drop(mem::take(&mut self.reservation));
-            self.reservation = Reservation::node(&self.client, &self.path)?;
-            (self.state, self.sent_at) = (State::Unknown(seen), SendMark::new(&self.client));
-            let error = match self
-                .create(self.sharing.mark().map_or(data, str::as_bytes), others, seen)
-                .await
-            {
-                Ok(state) => break Some(state),
+
+        let mut resends = Resends::new();
+        // Whether a silent server may still execute an earlier request of this call.
+        let mut has_late_request = false;
+
+        let state = loop {
+            self.begin_attempt(zxid_before)?;
+            let error = match self.create(data, others, zxid_before).await {
+                Ok(state) => break state,
                 Err(error) => error,
             };
-            let exists = error.kind() == ErrorKind::NodeExists && is_of_node(&error);
-            let is_lost = Resends::needs_check(&error);
-            if is_lost || exists && has_late_twin {
-                let found = self.find(seen).await?;
-                if is_lost && !matches!(found, Found::Ours(_)) {
-                    has_late_twin |= self.sweep_if_late(data);
+
+            let failure = CreateFailure::classify(&error);
+            match failure {
+                CreateFailure::ReplyLost => {
+                    let found = self.find(zxid_before).await?;
+                    if let Found::Ours(czxid) = found {
+                        break State::Created(czxid);
+                    }
+                    // The request has had no effect so far. If it still can, the node would have no
+                    // owner, so the sweeper has to expect it.
+                    if self.sent_at.may_be_late(&self.client) {
+                        self.sweep_late_request(data);
+                        has_late_request = true;
+                    }
+                    if found == Found::Foreign {
+                        break State::Absent;
+                    }
                 }
-                match found {
-                    Found::Ours(czxid) => break Some(State::Created(czxid)),
-                    Found::Nothing if is_lost => {}
-                    Found::Nothing | Found::Others => break None,
+                // The late request may have overtaken this one. Then the node is ours.
+                CreateFailure::PathTaken if has_late_request => {
+                    break match self.find(zxid_before).await? {
+                        Found::Ours(czxid) => State::Created(czxid),
+                        Found::Nothing | Found::Foreign => State::Absent,
+                    };
                 }
-            } else if exists {
-                break None;
-            } else if error.outcome() == Outcome::Unknown {
-                return Err(error);
+                CreateFailure::PathTaken => break State::Absent,
+                // The state stays `Unknown`, so that a later deletion looks for the node.
+                CreateFailure::OutcomeUnknown => return Err(error),
+                CreateFailure::NotExecuted => {}
             }
+
             self.state = State::Absent;
-            if is_lost && self.is_disruptive {
-                return Err(error);
-            }
-            self.was_resent = true;
-            let paused = resends.pause(&self.client, error).await;
-            paused.inspect_err(|_| self.is_disruptive |= is_lost)?;
+            self.back_off(&mut resends, failure, error).await?;
         };
-        self.state = made.unwrap_or(State::Absent);
-        self.is_disruptive = false;
-        Ok(made.is_some())
+
+        self.state = state;
+        self.breaks_connection = false;
+        Ok(!self.is_absent())
     }
 
-    fn take_path(&mut self) {
+    /// Keeps the sweeper from deleting a node at the path, until this handle gives the path up.
+    fn take_ownership(&mut self) {
         if self.sharing.mark().is_none() && self.ownership.is_none() {
             self.ownership = Some(Ownership::new(&self.client, &self.path));
         }
     }
 
-    /// Tells the sweeper of the newest create request, if that may still be executed. A claim then
-    /// gets a new mark, and any other node is deleted only after this handle has given up its path.
-    fn sweep_if_late(&mut self, data: &[u8]) -> bool {
-        let may_be_late = self.sent_at.may_be_late(&self.client);
-        if may_be_late {
-            let node = OrphanNode::late(&self.client, &self.path, mem::take(&mut self.reservation));
-            let data = self.sharing.mark().map_or(data, str::as_bytes);
-            node.with_data(data).with_cleanup_op(self.undo.clone()).sweep();
-            if let PathSharing::Marked(mark) = &mut self.sharing {
-                *mark = self.client.guid();
-            }
+    /// Records that a create request is about to be sent. If the caller is dropped from here on,
+    /// the handle knows that it may have a node.
+    fn begin_attempt(&mut self, zxid_before: Zxid) -> Result<(), Error> {
+        // The previous reservation ends first, so that the node never counts twice.
+        self.reservation = Reservation::default();
+        self.reservation = Reservation::node(&self.client, &self.path)?;
+
+        self.state = State::Unknown(zxid_before);
+        self.sent_at = SendMark::new(&self.client);
+        Ok(())
+    }
+
+    /// Waits until the next create request is due. Returns `error` if there will be none: it is
+    /// permanent, or too many replies were lost.
+    async fn back_off(
+        &mut self,
+        resends: &mut Resends,
+        failure: CreateFailure,
+        error: Error,
+    ) -> Result<(), Error> {
+        let is_reply_lost = failure == CreateFailure::ReplyLost;
+        // Each further attempt would probably break the connection for all users of the session.
+        if is_reply_lost && self.breaks_connection {
+            return Err(error);
         }
-        may_be_late
+
+        self.was_resent = true;
+        let result = resends.pause(&self.client, error).await;
+        if result.is_err() && is_reply_lost {
+            self.breaks_connection = true;
+        }
+        result
+    }
+
+    /// Tells the sweeper of the newest create request, which may still be executed. A claim then
+    /// gets a new mark, and any other node is deleted only after this handle has given up its path.
+    fn sweep_late_request(&mut self, data: &[u8]) {
+        let reservation = mem::take(&mut self.reservation);
+        OrphanNode::late(&self.client, &self.path, reservation)
+            .with_data(self.node_data(data))
+            .with_cleanup_op(self.undo.clone())
+            .sweep();
+
+        if let PathSharing::Marked(mark) = &mut self.sharing {
+            *mark = self.client.guid();
+        }
+    }
+
+    /// Returns the data for the node: the mark of a claim, or else the caller's `data`.
+    fn node_data<'a>(&'a self, data: &'a [u8]) -> &'a [u8] {
+        self.sharing.mark().map_or(data, str::as_bytes)
     }
 
     /// Returns whether the newest call has sent its create request more than once. Then a read that
@@ -242,35 +304,38 @@ impl OwnedNode {
         self.was_resent
     }
 
-    /// Sends the create request. Returns the state of the node after it. `seen` is the id of a
-    /// transaction from before the request.
-    async fn create(&self, data: &[u8], others: &[Op], seen: Zxid) -> Result<State, Error> {
-        let (path, mode) = (&self.path, CreateMode::Ephemeral);
+    /// Sends the create request, and returns the state of the node after it. `zxid_before` is the
+    /// id of a transaction from before the request.
+    async fn create(&self, data: &[u8], others: &[Op], zxid_before: Zxid) -> Result<State, Error> {
+        let data = self.node_data(data);
         if others.is_empty() {
-            let created = self.client.create(path, data, mode).await?;
+            let created = self.client.create(&self.path, data, CreateMode::Ephemeral).await?;
             return Ok(State::Created(created.stat.czxid));
         }
-        let ops = once(Op::create(path, data, mode)).chain(others.iter().cloned());
-        Ok(match self.client.multi(ops).await?.first() {
-            Some(OpResult::Created(created)) => State::Created(created.stat.czxid),
-            _ => State::Unknown(seen),
-        })
+
+        let create = Op::create(&self.path, data, CreateMode::Ephemeral);
+        let results = self.client.multi(once(create).chain(others.iter().cloned())).await?;
+        match results.first() {
+            Some(OpResult::Created(created)) => Ok(State::Created(created.stat.czxid)),
+            // The transaction has succeeded, but its reply does not tell the `czxid`.
+            _ => Ok(State::Unknown(zxid_before)),
+        }
     }
 
     /// Finds out whether a create request without a reply was executed. If it was, the `czxid` of
-    /// the node is higher than `seen`.
-    async fn find(&self, seen: Zxid) -> Result<Found, Error> {
-        let (client, path) = (&self.client, &*self.path);
+    /// the node is higher than `zxid_before`.
+    async fn find(&self, zxid_before: Zxid) -> Result<Found, Error> {
+        let client = &self.client;
+        let path = self.path.as_str();
         if let PathSharing::Marked(mark) = &self.sharing {
             return find_marked(client, path, mark).await;
         }
-        Ok(match read_after_sync(client, path, || client.exists(path)).await? {
-            None => Found::Nothing,
-            Some(stat) if stat.czxid > seen && stat.ephemeral_owner == client.session_id() => {
-                Found::Ours(stat.czxid)
-            }
-            Some(_) => Found::Others,
-        })
+
+        let Some(stat) = read_after_sync(client, path, || client.exists(path)).await? else {
+            return Ok(Found::Nothing);
+        };
+        let is_ours = stat.czxid > zxid_before && stat.ephemeral_owner == client.session_id();
+        Ok(if is_ours { Found::Ours(stat.czxid) } else { Found::Foreign })
     }
 
     /// Returns whether this handle certainly has no node.
@@ -284,7 +349,7 @@ impl OwnedNode {
     /// Returns the client's error if a server refuses a request or the session ends.
     pub(crate) async fn exists(&self) -> Result<bool, Error> {
         let found = self.client.retry_idempotent_write(|| self.find(Zxid::ZERO)).await?;
-        Ok(matches!(found, Found::Ours(czxid) if self.state.is_of(czxid)))
+        Ok(matches!(found, Found::Ours(czxid) if self.state.matches(czxid)))
     }
 
     /// Moves the node to a new handle. This handle must not be used after that.
@@ -293,7 +358,7 @@ impl OwnedNode {
         mem::replace(self, empty)
     }
 
-    /// Prepares the handle for a task that no value of the program owns.
+    /// Prepares the handle for a task that no value of the application owns.
     pub(crate) fn into_background(mut self) -> Self {
         self.client = self.client.for_background();
         self
@@ -301,7 +366,7 @@ impl OwnedNode {
 
     /// Makes the handle own a node that this session has created before.
     pub(crate) fn adopt(&mut self, czxid: Zxid) {
-        self.take_path();
+        self.take_ownership();
         self.reservation = Reservation::existing(&self.client, &self.path);
         self.state = State::Created(czxid);
     }
@@ -312,13 +377,6 @@ impl OwnedNode {
     }
 }
 
-/// Which client owns the node at the path, if a node exists there.
-enum Found {
-    Nothing,
-    Ours(Zxid),
-    Others,
-}
-
 /// Reads the node of a claim after all earlier requests were executed, and returns which client
 /// owns it. `mark` is the data of this handle's own node.
 async fn find_marked(client: &Client, path: &str, mark: &str) -> Result<Found, Error> {
@@ -327,34 +385,48 @@ async fn find_marked(client: &Client, path: &str, mark: &str) -> Result<Found, E
             Ok(Found::Ours(stat.czxid))
         }
         Err(error) if error.kind() == ErrorKind::NoNode => Ok(Found::Nothing),
+        Ok(_) => Ok(Found::Foreign),
         // A node that cannot be read belongs to another client.
-        Ok(_) => Ok(Found::Others),
-        Err(error) if is_unreadable(&error) => Ok(Found::Others),
+        Err(error) if is_unreadable(&error) => Ok(Found::Foreign),
         Err(error) => Err(error),
     }
 }
 
 /// Returns whether the error of a transaction is about the node itself, which is its first
 /// operation.
-fn is_of_node(error: &Error) -> bool {
+fn is_about_node(error: &Error) -> bool {
     error.op_index().unwrap_or(0) == 0
+}
+
+impl CreateFailure {
+    fn classify(error: &Error) -> Self {
+        if Resends::needs_check(error) {
+            Self::ReplyLost
+        } else if error.kind() == ErrorKind::NodeExists && is_about_node(error) {
+            Self::PathTaken
+        } else if error.outcome() == Outcome::Unknown {
+            Self::OutcomeUnknown
+        } else {
+            Self::NotExecuted
+        }
+    }
 }
 
 impl PathSharing {
     fn mark(&self) -> Option<&str> {
         match self {
             Self::Marked(mark) => Some(mark),
-            Self::Ours | Self::Sessions => None,
+            Self::Unique | Self::OtherSessions => None,
         }
     }
 }
 
 impl State {
     /// Returns whether the node with this `czxid` can be the node that this handle has created.
-    fn is_of(self, czxid: Zxid) -> bool {
+    fn matches(self, czxid: Zxid) -> bool {
         match self {
             Self::Absent => false,
-            Self::Unknown(since) => czxid > since,
+            Self::Unknown(zxid_before) => czxid > zxid_before,
             Self::Created(ours) => czxid == ours,
         }
     }

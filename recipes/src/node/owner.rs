@@ -11,7 +11,8 @@ const TTL: i64 = 0xff;
 /// Returns whether a node with this metadata is deleted when a session ends.
 pub(crate) fn belongs_to_session(stat: &Stat) -> bool {
     let SessionId(owner) = stat.ephemeral_owner;
-    stat.is_ephemeral() && owner != CONTAINER && owner >> 56 & 0xff != TTL
+    let first_byte = (owner >> 56) & 0xff;
+    stat.is_ephemeral() && owner != CONTAINER && first_byte != TTL
 }
 
 #[cfg(test)]

@@ -1,6 +1,15 @@
 //! Queue nodes: each client that wants a lock, a contender, has an ephemeral sequential node in the
-//! queue of the lock. The node is found again after a lost reply, and deleted when its handle is
-//! dropped.
+//! lock's wait queue. This file creates the node, lists the contenders, and deletes the node.
+//!
+//! If nothing fails, a queue node costs these requests:
+//!
+//! | method | requests |
+//! |---|---|
+//! | [`QueueNode::enter`] | `create` and `child_names` of the parent, in one round trip |
+//! | [`QueueNode::siblings`] | `child_names` of the parent |
+//! | [`QueueNode::remove`], or the drop | `delete`, or a `multi` if there is a tombstone |
+//!
+//! `recovery` takes over if the `create` fails: after a lost reply, or without the parent.
 
 mod recovery;
 
@@ -8,29 +17,31 @@ use std::future::Future;
 use std::mem;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
-use futures::future::{TryFutureExt, ready};
+use futures::future::ready;
 use znode::__private::{CleanupOp, OrphanNode, SendMark};
 use znode::{
-    Client, Created, Error, ErrorKind, Op, OpResult, Outcome, Parents, Path, Reply, Reservation,
-    Version, Zxid,
+    ChildNames, Client, CreateMode, Created, Error, ErrorKind, Op, OpResult, Outcome, Parents,
+    Path, Reply, Reservation, Version, Zxid,
 };
 
-use self::recovery::SecondList;
+use super::exhaustion;
 use super::layout::NameOptions;
 use super::mode::Mode;
 use super::sequence::Naming;
 use super::tombstone::Tombstone;
-use crate::support::retry::is_retryable;
+use crate::support::retry::{is_retryable, none_without_node};
 use crate::support::runtime::Runtime;
 
 /// A handle to the ephemeral sequential node by which a client waits for a lock or holds it. The
 /// handle exists from before the creation of the node until the node is certainly deleted.
 ///
 /// Dropping it never blocks: a background task continues the deletion until the node does not exist
-/// or the session has ended, also after a refusal. If the client was detached from its session, the node stays, and a
-/// warning is logged. Then the client that resumes the session decides what happens to the node.
+/// or the session has ended, also after a refusal. If the client was detached from its session, the
+/// node stays, and a warning is logged. Then the client that resumes the session decides what
+/// happens to the node.
 #[derive(Debug)]
 pub(crate) struct QueueNode {
     /// Boxed, because the handle is moved from the future of the waiting client to the guard of the
@@ -52,12 +63,12 @@ struct Node {
     client: Client,
     /// The path of the node without its sequence number: `<parent>/_c_<uuid>-<marker>`.
     prefix: String,
-    /// The position in `prefix` of the digits of the GUID that change after a request that may be
-    /// late.
-    variable_at: usize,
+    /// The position in `prefix` of the last group of the GUID. These digits are replaced after a
+    /// create request that may be executed late, so that the next request has another name.
+    guid_tail_at: usize,
     /// The moment before the newest create request.
-    mark: SendMark,
-    /// As which kind of node missing parents are created. `None` if they are not created.
+    sent_at: SendMark,
+    /// The kind of node that is created for a missing parent. `None` if parents are not created.
     parents: Option<Parents>,
     state: State,
     reservation: Reservation,
@@ -78,30 +89,28 @@ enum State {
     /// The reply to the create request was lost, so the node may exist or not.
     Unknown,
     /// The node exists, unless another client has deleted it.
-    QueuePosition { path: String, token: Zxid },
+    Exists { path: String, token: Zxid },
     /// The delete request was sent, and its reply is pending.
-    Leaving { path: String, departure: PendingDelete },
-    /// The reply to the delete request was lost, or the request was not accepted.
-    Lingering { path: String, may_be_done: bool },
+    Deleting { path: String, reply: DeleteReply },
+    /// The delete request has failed for a temporary reason, and has to be sent again. If its reply
+    /// was lost, it `may_be_done` already.
+    DeleteFailed { path: String, may_be_done: bool },
 }
 
 /// The pending reply to the request that deletes a queue node.
 #[derive(Debug)]
-enum PendingDelete {
-    Alone(Reply<()>),
+enum DeleteReply {
+    NodeOnly(Reply<()>),
     /// The reply to a transaction that deletes the queue node and then updates the tombstone.
-    Both(Reply<Vec<OpResult>>),
+    WithTombstone(Reply<Vec<OpResult>>),
 }
 
-impl Future for PendingDelete {
-    type Output = Result<(), Error>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        match &mut *self {
-            Self::Alone(reply) => Pin::new(reply).poll(cx),
-            Self::Both(reply) => Pin::new(reply).poll(cx).map_ok(drop),
-        }
-    }
+/// The children of another node, which are listed directly after each list of the contenders.
+#[derive(Debug)]
+struct SecondList {
+    path: Path,
+    /// The reply to the newest request, until it is taken.
+    reply: Mutex<Option<Reply<ChildNames>>>,
 }
 
 impl QueueNode {
@@ -115,9 +124,10 @@ impl QueueNode {
     ) -> Self {
         let guid = client.guid();
         let prefix = znode::path::join(parent.as_str(), &naming.prefix(options, mode, &guid));
-        let variable_at = prefix.rfind(last_group(&guid)).expect("each layout has the whole GUID");
+        let guid_tail_at = prefix.rfind(guid_tail(&guid)).expect("each layout has the whole GUID");
+
         let mut queue_node = Self::absent(client, prefix);
-        queue_node.node.variable_at = variable_at;
+        queue_node.node.guid_tail_at = guid_tail_at;
         queue_node.node.parents = Some(options.layout.parents());
         queue_node
     }
@@ -128,28 +138,78 @@ impl QueueNode {
         self
     }
 
+    /// Sends a request for the children of `path` directly after each request for the contenders.
+    /// The server executes them in this order. So if the first list grants a lock, the second one
+    /// was read after the grant, and needs no round trip of its own.
+    pub(crate) fn with_second_list(mut self, path: Path) -> Self {
+        self.node.second_list = Some(Box::new(SecondList { path, reply: Mutex::default() }));
+        self
+    }
+
     /// Creates a handle for a queue node that exists, at `path` and with this fencing token.
     pub(crate) fn existing(client: &Client, path: String, token: Zxid) -> Self {
         let mut queue_node = Self::absent(client, path.clone());
         queue_node.node.reservation = Reservation::existing(client, &path);
-        queue_node.node.state = State::QueuePosition { path, token };
+        queue_node.node.state = State::Exists { path, token };
         queue_node
     }
 
     fn absent(client: &Client, prefix: String) -> Self {
-        let (client, state) = (client.clone(), State::Absent);
         let node = Node {
-            client,
-            variable_at: prefix.len(),
+            client: client.clone(),
+            guid_tail_at: prefix.len(),
             prefix,
-            mark: SendMark::default(),
+            sent_at: SendMark::default(),
             parents: None,
-            state,
+            state: State::Absent,
             reservation: Reservation::default(),
             tombstone: None,
             second_list: None,
         };
         Self { node: Box::new(node) }
+    }
+
+    /// Creates the node, and its parents if they are missing. Returns the names of all children of
+    /// the parent, as they were directly after the creation or later.
+    ///
+    /// # Errors
+    /// Returns the client's error if a server refuses a request or the session ends, and
+    /// `ConnectionLoss` after several attempts.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the server may still create the node. Dropping `self` deletes the
+    /// node.
+    pub(crate) async fn enter(&mut self, data: &[u8]) -> Result<ChildNames, Error> {
+        let node = &mut *self.node;
+        node.reservation = Reservation::sequential(&node.client, &node.prefix, 1)?;
+
+        // Both requests are sent together. The server executes them in this order, so the list
+        // contains the new node, and both take one round trip.
+        node.send_create(data);
+        let list = node.send_list();
+
+        if let Err(error) = node.await_create().await {
+            drop(list);
+            // Boxed, so that the future of the ordinary case stays small.
+            return Box::pin(node.recover(data, error)).await;
+        }
+        node.await_list(Some(list)).await
+    }
+
+    /// Returns the names of all children of the parent, which include the other contenders. The
+    /// list is empty if the parent does not exist any more.
+    ///
+    /// # Errors
+    /// Returns the client's error if a server refuses the request or the session ends.
+    pub(crate) async fn siblings(&self) -> Result<ChildNames, Error> {
+        let node = &*self.node;
+        none_without_node(node.client.retry_idempotent(|| node.send_list()).await)
+    }
+
+    /// Takes the reply to the [second list](Self::with_second_list) that has followed the newest
+    /// list of the contenders.
+    pub(crate) fn take_second_list(&self) -> Option<Reply<ChildNames>> {
+        self.node.second_list.as_ref()?.reply().take()
     }
 
     /// Deletes the node, and waits until it certainly does not exist any more.
@@ -162,8 +222,8 @@ impl QueueNode {
     /// # Cancel safety
     /// If the future is dropped, the deletion continues in the background.
     pub(crate) async fn remove(mut self) -> Result<Removal, Error> {
-        self.node.leave();
-        self.node.removed().await
+        self.node.begin_delete();
+        self.node.delete_or_sweep().await
     }
 
     pub(crate) fn client(&self) -> &Client {
@@ -179,7 +239,7 @@ impl QueueNode {
     /// is missing.
     pub(crate) fn path(&self) -> &str {
         match &self.node.state {
-            State::QueuePosition { path, .. } => path,
+            State::Exists { path, .. } => path,
             _ => &self.node.prefix,
         }
     }
@@ -189,9 +249,10 @@ impl QueueNode {
         name(self.path())
     }
 
-    /// Returns how the names of all nodes of this handle begin, and those of no other handle.
+    /// Returns the prefix that the names of all nodes of this handle share, and that no other
+    /// handle uses.
     pub(crate) fn stem(&self) -> &str {
-        name(&self.node.prefix[..self.node.variable_at])
+        name(&self.node.prefix[..self.node.guid_tail_at])
     }
 
     /// Returns the path of the parent, whose children are the queue nodes of all contenders.
@@ -235,7 +296,7 @@ impl QueueNode {
     /// has replaced in the queue. Returns zero before the node exists.
     pub(crate) fn token(&self) -> Zxid {
         match self.node.state {
-            State::QueuePosition { token, .. } => token,
+            State::Exists { token, .. } => token,
             _ => Zxid::ZERO,
         }
     }
@@ -247,169 +308,244 @@ impl Drop for QueueNode {
         if std::thread::panicking() {
             self.node.tombstone = None;
         }
-        if let Some(mut rest) = self.node.take_for_cleanup() {
-            drop(self.runtime().spawn(async move {
-                let (path, session_id) = (rest.prefix.clone(), rest.client.session_id());
-                let removal = rest.removed().await;
+
+        if let Some(mut node) = self.node.take_for_cleanup() {
+            self.runtime().spawn(async move {
+                let path = node.prefix.clone();
+                let session_id = node.client.session_id();
+                let removal = node.delete_or_sweep().await;
                 tracing::debug!(%session_id, path, ?removal, "this client has left a queue");
-            }));
+            });
         }
     }
 }
 
 impl Node {
-    /// Sends the request that deletes the node, if the path of the node is known.
-    fn leave(&mut self) {
-        if self.tombstone.as_ref().is_some_and(|tombstone| !tombstone.is_settled()) {
-            return;
-        }
-        if let State::QueuePosition { path, .. } = &mut self.state {
-            let path = mem::take(path);
-            let departure = self.departure(&path);
-            self.state = State::Leaving { path, departure };
-        }
+    /// Sends the request that creates the node.
+    fn send_create(&mut self, data: &[u8]) {
+        self.sent_at = SendMark::new(&self.client);
+        let reply = self.client.create(&self.prefix, data, CreateMode::EphemeralSequential);
+        // The reply belongs to the handle, so that the node can be deleted if the caller is
+        // dropped.
+        self.state = State::Creating(reply);
     }
 
-    fn departure(&self, path: &str) -> PendingDelete {
-        match self.tombstone.as_ref().and_then(Tombstone::removal) {
-            None => PendingDelete::Alone(self.client.delete(path, Version::ANY)),
-            Some(removal) => {
-                PendingDelete::Both(self.client.multi([Op::delete(path, Version::ANY), removal]))
+    /// Sends the request for the contenders, and then that for the second list.
+    fn send_list(&self) -> Reply<ChildNames> {
+        let contenders = self.client.child_names(self.parent());
+        if let Some(second) = &self.second_list {
+            *second.reply() = Some(self.client.child_names(second.path.as_str()));
+        }
+        contenders
+    }
+
+    /// Waits for the reply to the create request, if one is in flight, and records the result.
+    async fn await_create(&mut self) -> Result<(), Error> {
+        let State::Creating(reply) = &mut self.state else {
+            return Ok(());
+        };
+
+        match reply.await {
+            Ok(Created { path, stat }) => {
+                exhaustion::check(&self.client, &path);
+                self.state = State::Exists { path, token: stat.czxid };
+                Ok(())
+            }
+            Err(error) => {
+                let is_unknown = error.outcome() == Outcome::Unknown;
+                self.state = if is_unknown { State::Unknown } else { State::Absent };
+                Err(error)
             }
         }
     }
 
-    /// Deletes the node, whatever its state is. If the server is read-only, waits for a server that
-    /// accepts writes.
-    async fn removed(&mut self) -> Result<Removal, Error> {
+    /// Waits for the list of the contenders. Sends a request only if none is `in_flight`, or if
+    /// that one gets no reply.
+    async fn await_list(
+        &self,
+        mut in_flight: Option<Reply<ChildNames>>,
+    ) -> Result<ChildNames, Error> {
+        let listed =
+            self.client.retry_idempotent(|| in_flight.take().unwrap_or_else(|| self.send_list()));
+        none_without_node(listed.await)
+    }
+
+    /// Sends the delete request now, if that needs no other reply first.
+    fn begin_delete(&mut self) {
+        // The transaction needs the version of the tombstone, which `try_delete` has to read.
+        if self.tombstone.as_ref().is_some_and(|tombstone| !tombstone.is_version_known()) {
+            return;
+        }
+
+        if let State::Exists { path, .. } = &mut self.state {
+            let path = mem::take(path);
+            let reply = self.send_delete(&path);
+            self.state = State::Deleting { path, reply };
+        }
+    }
+
+    /// Sends the request that deletes the node at `path`, together with the tombstone.
+    fn send_delete(&self, path: &str) -> DeleteReply {
+        match self.tombstone.as_ref().and_then(Tombstone::release_op) {
+            None => DeleteReply::NodeOnly(self.client.delete(path, Version::ANY)),
+            Some(release_op) => {
+                let ops = [Op::delete(path, Version::ANY), release_op];
+                DeleteReply::WithTombstone(self.client.multi(ops))
+            }
+        }
+    }
+
+    /// Deletes the node, whatever its state is. After a permanent error, hands it to the sweeper.
+    async fn delete_or_sweep(&mut self) -> Result<Removal, Error> {
         loop {
-            match self.remove().await {
+            match self.try_delete().await {
+                Ok(removal) => return Ok(removal),
+                // A read-only server refuses a `sync`, too. So this waits for a server that accepts
+                // writes.
                 Err(error) if is_retryable(&error) => {
                     let client = &self.client;
                     client.retry_idempotent_write(|| client.sync("/")).await?;
                 }
                 Err(error) => {
-                    self.give_up(&error);
+                    self.hand_to_sweeper(&error);
                     return Err(error);
                 }
-                removed => return removed,
             }
         }
     }
 
-    /// Leaves the node to the sweeper, because a server has refused a request with this error.
-    fn give_up(&mut self, error: &Error) {
-        let (client, reservation) = (&self.client, mem::take(&mut self.reservation));
-        let node = match mem::replace(&mut self.state, State::Absent) {
-            State::Absent => return,
-            _ if error.is_session_over() => return,
-            State::Creating(_) | State::Unknown => {
-                OrphanNode::late(client, &self.prefix, reservation).sequential()
-            }
-            State::QueuePosition { path, .. }
-            | State::Leaving { path, .. }
-            | State::Lingering { path, .. } => OrphanNode::refused(client, &path, reservation),
-        };
-        let removal = self.tombstone.as_ref().and_then(Tombstone::removal);
-        let companion = removal.map(|op| CleanupOp::new(move |_| ready(Some(op.clone()))));
-        super::sweep_refused(client, node.with_cleanup_op(companion), error);
-    }
-
-    async fn remove(&mut self) -> Result<Removal, Error> {
+    /// Takes the node from its current state to `Absent`. After an error or a cancellation, the
+    /// next call continues from the state that was reached.
+    async fn try_delete(&mut self) -> Result<Removal, Error> {
         loop {
             match &mut self.state {
                 State::Absent => return Ok(Removal::WasGone),
-                // The reason why the node was not created does not matter here.
-                State::Creating(_) => drop(self.created().await),
-                // The futures of rare cases are boxed, as in `enter`.
-                State::Unknown => Box::pin(self.find()).await?,
-                State::QueuePosition { .. } => {
-                    if let Some(tombstone) = &mut self.tombstone {
-                        Box::pin(tombstone.settle(&self.client)).await?;
-                    }
-                    self.leave();
+                State::Creating(_) => {
+                    // The new state shows whether there is a node. The error does not matter here.
+                    let _ = self.await_create().await;
                 }
-                State::Leaving { path, departure } => match departure.await {
+                // The futures of rare cases are boxed, as in `enter`.
+                State::Unknown => Box::pin(self.find_after_lost_reply()).await?,
+                State::Exists { .. } => {
+                    if let Some(tombstone) = &mut self.tombstone {
+                        Box::pin(tombstone.resolve_version(&self.client)).await?;
+                    }
+                    self.begin_delete();
+                }
+                State::Deleting { path, reply } => match reply.await {
                     Err(error) if is_retryable(&error) => {
                         let may_be_done = error.outcome() == Outcome::Unknown;
-                        self.state = State::Lingering { path: mem::take(path), may_be_done };
+                        self.state = State::DeleteFailed { path: mem::take(path), may_be_done };
                     }
-                    answered => match self.evaluate(answered, Removal::WasGone) {
-                        Some(end) => return end,
-                        None => self.tombstone = None,
-                    },
+                    result => {
+                        if let Some(removal) = self.handle_delete_reply(result, Removal::WasGone)? {
+                            return Ok(removal);
+                        }
+                    }
                 },
-                State::Lingering { path, may_be_done } => {
-                    let (path, may_be_done) = (path.clone(), AtomicBool::new(*may_be_done));
-                    let depart = || {
-                        let departure = self.departure(&path);
-                        departure.inspect_err(|error| {
-                            let is_unknown = error.outcome() == Outcome::Unknown;
-                            may_be_done.fetch_or(is_unknown, Ordering::Relaxed);
-                        })
+                State::DeleteFailed { path, may_be_done } => {
+                    let path = path.clone();
+                    // Atomic, because the futures of the attempts share it and have to be `Send`.
+                    let may_be_done = AtomicBool::new(*may_be_done);
+                    let attempt = || async {
+                        let result = self.send_delete(&path).await;
+                        if result.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown) {
+                            may_be_done.store(true, Ordering::Relaxed);
+                        }
+                        result
                     };
-                    let answered = self.client.retry_idempotent_write(depart).await;
+                    let result = self.client.retry_idempotent_write(attempt).await;
+
                     // If the node does not exist, it was most likely deleted by the request whose
                     // reply was lost.
-                    let missing = match may_be_done.into_inner() {
-                        true => Removal::Removed,
-                        false => Removal::WasGone,
-                    };
-                    match self.evaluate(answered, missing) {
-                        Some(end) => return end,
-                        None => self.tombstone = None,
+                    let if_missing =
+                        if may_be_done.into_inner() { Removal::Removed } else { Removal::WasGone };
+                    if let Some(removal) = self.handle_delete_reply(result, if_missing)? {
+                        return Ok(removal);
                     }
                 }
             }
         }
     }
 
-    /// Evaluates the reply to the request that deletes the node. `missing` is the result if the
-    /// node did not exist. Returns `None` if the request has failed because of the tombstone, which
-    /// was deleted or belongs to another client. The caller then deletes the node without the
-    /// tombstone.
-    fn evaluate(
+    /// Records the reply to the delete request. `if_missing` is the result if the node did not
+    /// exist. Returns `None` if the request has to be sent again, without the tombstone.
+    fn handle_delete_reply(
         &mut self,
-        answered: Result<(), Error>,
-        missing: Removal,
-    ) -> Option<Result<Removal, Error>> {
-        let end = match answered {
+        result: Result<(), Error>,
+        if_missing: Removal,
+    ) -> Result<Option<Removal>, Error> {
+        let removal = match result {
             Ok(()) => Removal::Removed,
+            // The second operation has failed: the tombstone was deleted, or belongs to another
+            // client. That must not keep the lock from being released.
             Err(error) if error.op_index() == Some(1) => {
-                tracing::warn!(
-                    session_id = %self.client.session_id(),
-                    path = self.prefix,
-                    %error,
-                    "the lock is released, but the node that records its holder cannot be deleted; \
-                     the next holder may be told that this holder has crashed"
-                );
-                if let State::Leaving { path, .. } | State::Lingering { path, .. } = &mut self.state
-                {
-                    let path = mem::take(path);
-                    self.state = State::QueuePosition { path, token: Zxid::ZERO };
-                }
-                return None;
+                self.give_up_tombstone(&error);
+                return Ok(None);
             }
-            Err(error) if error.kind() == ErrorKind::NoNode => missing,
-            Err(error) => return Some(Err(error)),
+            Err(error) if error.kind() == ErrorKind::NoNode => if_missing,
+            Err(error) => return Err(error),
         };
-        (self.state, self.reservation) = (State::Absent, Reservation::default());
-        Some(Ok(end))
+
+        self.state = State::Absent;
+        self.reservation = Reservation::default();
+        Ok(Some(removal))
+    }
+
+    /// Returns to the state before the delete request, so that the next one omits the tombstone.
+    fn give_up_tombstone(&mut self, error: &Error) {
+        tracing::warn!(
+            session_id = %self.client.session_id(),
+            path = self.prefix,
+            %error,
+            "the lock is released, but the node that records its holder cannot be deleted; \
+             the next holder may be told that this holder has crashed"
+        );
+
+        if let State::Deleting { path, .. } | State::DeleteFailed { path, .. } = &mut self.state {
+            self.state = State::Exists { path: mem::take(path), token: Zxid::ZERO };
+        }
+        self.tombstone = None;
+    }
+
+    /// Hands the node to the sweeper, because a server has refused a request with this error.
+    fn hand_to_sweeper(&mut self, error: &Error) {
+        let client = &self.client;
+        let reservation = mem::take(&mut self.reservation);
+        let orphan = match mem::replace(&mut self.state, State::Absent) {
+            State::Absent => return,
+            // The servers delete the node with its session.
+            _ if error.is_session_over() => return,
+            // The sequence number is not known, so the sweeper looks for the prefix.
+            State::Creating(_) | State::Unknown => {
+                OrphanNode::late(client, &self.prefix, reservation).sequential()
+            }
+            State::Exists { path, .. }
+            | State::Deleting { path, .. }
+            | State::DeleteFailed { path, .. } => OrphanNode::refused(client, &path, reservation),
+        };
+
+        let release_op = self.tombstone.as_ref().and_then(Tombstone::release_op);
+        let cleanup = release_op.map(|op| CleanupOp::new(move |_| ready(Some(op.clone()))));
+        super::sweep_refused(client, orphan.with_cleanup_op(cleanup), error);
     }
 
     /// Moves the node out of this handle, for a background task that completes its deletion.
     /// Returns `None` if there is nothing left to do.
     fn take_for_cleanup(&mut self) -> Option<Self> {
-        self.leave();
+        // The request is queued here and not in the task, so that it precedes all later requests of
+        // the client.
+        self.begin_delete();
         let state = mem::replace(&mut self.state, State::Absent);
         if matches!(state, State::Absent) {
             return None;
         }
+
         if self.client.is_detached() {
             // The session continues without this client, and so does the node. This client cannot
             // delete it.
             let path = match &state {
-                State::Leaving { path, .. } | State::Lingering { path, .. } => path,
+                State::Deleting { path, .. } | State::DeleteFailed { path, .. } => path,
                 _ => &self.prefix,
             };
             tracing::warn!(
@@ -422,20 +558,17 @@ impl Node {
         if self.client.state().is_terminal() {
             return None;
         }
-        let (prefix, tombstone) = (mem::take(&mut self.prefix), self.tombstone.take());
-        let (client, parents) = (self.client.for_background(), self.parents);
-        let reservation = mem::take(&mut self.reservation);
-        let (variable_at, mark, second_list) = (self.variable_at, self.mark, None);
+
         Some(Self {
-            client,
-            prefix,
-            variable_at,
-            mark,
-            parents,
+            client: self.client.for_background(),
+            prefix: mem::take(&mut self.prefix),
+            guid_tail_at: self.guid_tail_at,
+            sent_at: self.sent_at,
+            parents: self.parents,
             state,
-            reservation,
-            tombstone,
-            second_list,
+            reservation: mem::take(&mut self.reservation),
+            tombstone: self.tombstone.take(),
+            second_list: None,
         })
     }
 
@@ -448,12 +581,29 @@ impl Node {
     }
 }
 
+impl Future for DeleteReply {
+    type Output = Result<(), Error>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        match &mut *self {
+            Self::NodeOnly(reply) => Pin::new(reply).poll(cx),
+            Self::WithTombstone(reply) => Pin::new(reply).poll(cx).map_ok(|_results| ()),
+        }
+    }
+}
+
+impl SecondList {
+    fn reply(&self) -> MutexGuard<'_, Option<Reply<ChildNames>>> {
+        self.reply.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// Returns the last component of a path.
 fn name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
 /// Returns the twelve digits at the end of a GUID, which all layouts write in the same way.
-fn last_group(guid: &str) -> &str {
+fn guid_tail(guid: &str) -> &str {
     guid.rsplit('-').next().unwrap_or(guid)
 }

@@ -4,11 +4,11 @@ use std::future::Future;
 
 use znode::{Client, Error, ErrorKind, Stat};
 
-/// Sends a `sync` and then the read `look`. Repeats both if the connection is lost.
+/// Sends a `sync` and then the request `read`. Retries both if the connection is lost.
 ///
 /// The result also shows whether an earlier request of this session whose reply was lost has taken
 /// effect. If the old connection has delivered that request to the leader, it is executed before
-/// this read. It can be executed later only after a silent server, which a `SendMark` tells.
+/// this read. It can be executed later only after a silent server, which a `SendMark` detects.
 /// Without the `sync`, a follower that lags behind could return older data.
 ///
 /// # Errors
@@ -17,22 +17,24 @@ use znode::{Client, Error, ErrorKind, Stat};
 pub(crate) async fn read_after_sync<T, F>(
     client: &Client,
     path: &str,
-    mut look: impl FnMut() -> F,
+    mut read: impl FnMut() -> F,
 ) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>> + Send,
 {
-    let looked = client.retry_idempotent(|| {
+    let attempt = || {
         // Both requests are sent in one write, in this order.
-        let (sync, look) = (client.sync(path), look());
+        let sync_reply = client.sync(path);
+        let read_reply = read();
         async move {
-            match sync.await {
+            match sync_reply.await {
                 Err(error) if error.kind() != ErrorKind::NoNode => Err(error),
-                _ => look.await,
+                // The read itself reports a missing node, in the form that its caller expects.
+                _ => read_reply.await,
             }
         }
-    });
-    looked.await
+    };
+    client.retry_idempotent(attempt).await
 }
 
 /// Returns the metadata of an ephemeral node if this session owns it, and otherwise `None`. The

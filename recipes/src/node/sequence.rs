@@ -1,7 +1,7 @@
 //! The names of sequential nodes: which children are contenders for a lock, in which order, and
 //! which of them hold the lock.
 //!
-//! This file does no I/O: it derives everything from a list of names.
+//! This file is sans-IO: it derives everything from a list of names.
 
 mod foreign;
 pub mod inspect;
@@ -48,7 +48,7 @@ pub(crate) struct ContenderNode<'a> {
     pub(crate) name: &'a str,
 }
 
-/// The place of a contender in the queue of a lock.
+/// The position of a contender in a lock's wait queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QueuePosition<'a> {
     /// The contender holds the lock.
@@ -103,11 +103,10 @@ const MARKERS: [&str; 9] =
 /// The minimum number of characters in a sequence number.
 const DIGITS: usize = 10;
 
-/// The name of the child of a semaphore's path below which there is a lock. The lock lets one
-/// client at a time acquire a lease.
+/// The child of a semaphore's path that is the path of its internal lock. The lock lets one client
+/// at a time acquire a lease.
 pub(crate) const LOCKS: &str = "locks";
-/// The name of the child of a semaphore's path below which there is one node for each lease that is
-/// held or wanted.
+/// The child of a semaphore's path that has one node for each lease that is held or wanted.
 pub(crate) const LEASES: &str = "leases";
 
 impl Naming {
@@ -139,7 +138,7 @@ impl Naming {
     };
 
     /// The names of the turns at a counter. With [`Layout::Kazoo`] they are `<hex>-turn-<number>`,
-    /// which no lock takes for the node of another lock.
+    /// which no lock mistakes for the node of another lock.
     pub(crate) const TURN: Self = Self {
         curator: Markers { exclusive: "turn-", shared: None },
         kazoo: Markers { exclusive: "-turn-", shared: None },
@@ -147,7 +146,8 @@ impl Naming {
 
     /// Returns the name of a new node of this recipe, without the sequence number.
     pub(crate) fn prefix(self, options: &NameOptions, mode: Mode, guid: &str) -> String {
-        let mut name = options.layout.prefix(guid, self.markers(options.layout).of(mode));
+        let marker = self.markers(options.layout).for_mode(mode);
+        let mut name = options.layout.prefix(guid, marker);
         if let Some(prefix) = &options.prefix {
             name.insert_str(0, prefix);
         }
@@ -182,7 +182,7 @@ impl Naming {
         Ok(contenders)
     }
 
-    /// Calls `each` with those children that are contenders for the lock, in no particular order.
+    /// Calls `visit` with those children that are contenders for the lock, in no particular order.
     /// Returns one of the sequential children that were ignored.
     ///
     /// # Errors
@@ -191,12 +191,14 @@ impl Naming {
         self,
         children: impl Iterator<Item = &'a S>,
         options: &NameOptions,
-        mut each: impl FnMut(ContenderNode<'a>),
+        mut visit: impl FnMut(ContenderNode<'a>),
     ) -> Result<Option<&'a str>, Refusal> {
-        let (mut has_leases, mut has_locks) = (false, false);
+        let mut has_leases = false;
+        let mut has_locks = false;
         let mut ignored = None;
+
         for name in children.map(AsRef::as_ref) {
-            let contending = match self.parse_contender(name) {
+            let contender = match self.parse_contender(name) {
                 // In a latch with an empty id, the second hyphen is not a minus sign.
                 Some(ContenderNode { sequence: Sequence(..0), .. })
                     if name.starts_with("latch--0") =>
@@ -206,19 +208,25 @@ impl Naming {
                 None => self.foreign_contender(name, options)?,
                 marked => marked,
             };
-            match contending {
+
+            match contender {
+                // With these numbers, the order of the children is no longer that of their
+                // creation.
                 Some(ContenderNode { sequence: Sequence(..0 | i32::MAX), .. }) => {
                     return Err(Refusal::RolledOver(name.to_owned()));
                 }
-                Some(contending) => each(contending),
+                Some(contender) => visit(contender),
                 None => {
-                    ignored = ignored.or_else(|| is_unknown_sequential(name).then_some(name));
+                    if ignored.is_none() && is_unknown_sequential(name) {
+                        ignored = Some(name);
+                    }
                     has_leases |= name == LEASES;
                     has_locks |= name == LOCKS;
                 }
             }
         }
-        // These two are the nodes of a semaphore.
+
+        // Together, these two children show that a semaphore uses the path.
         if has_leases && has_locks {
             return Err(Refusal::OtherRecipe(LEASES.to_owned()));
         }
@@ -236,21 +244,29 @@ impl Naming {
         name: &'a str,
         options: &NameOptions,
     ) -> Result<Option<ContenderNode<'a>>, Refusal> {
-        let other_recipe = || Err(Refusal::OtherRecipe(name.to_owned()));
         let Some((stem, sequence)) = split_sequential(name) else {
-            return if is_marked(name) { other_recipe() } else { Ok(None) };
+            // A name with another recipe's marker gets here only if its number is negative.
+            if is_marked(name) {
+                return Err(Refusal::OtherRecipe(name.to_owned()));
+            }
+            return Ok(None);
         };
-        let contender = Ok(Some(ContenderNode { sequence, mode: Mode::Exclusive, name }));
+        let contender = ContenderNode { sequence, mode: Mode::Exclusive, name };
+
+        // With a name prefix, the user has said that the clients of such nodes wait for ours.
         if options.prefix.as_deref().is_some_and(|prefix| stem.contains(prefix)) {
-            return contender;
+            return Ok(Some(contender));
         }
+
         let our_marker = self.markers(options.layout).exclusive;
-        match Foreign::of(stem) {
-            Some(Foreign::Latch) if self == Self::LATCH => contender,
-            Some(Foreign::Latch) => other_recipe(),
-            Some(Foreign::SharedLock) if our_marker.ends_with('_') => contender,
+        match Foreign::parse(stem) {
+            Some(Foreign::Latch) if self == Self::LATCH => Ok(Some(contender)),
+            Some(Foreign::Latch) => Err(Refusal::OtherRecipe(name.to_owned())),
+            // That lock waits only for children whose number follows an underscore.
+            Some(Foreign::SharedLock) if our_marker.ends_with('_') => Ok(Some(contender)),
             Some(Foreign::SharedLock) => Err(Refusal::SharedLock(name.to_owned())),
-            _ if is_marked(name) => other_recipe(),
+            // This comes before `Foreign::Lock`, whose pattern also matches Curator's names.
+            _ if is_marked(name) => Err(Refusal::OtherRecipe(name.to_owned())),
             Some(Foreign::Lock { name: lock }) => {
                 Err(Refusal::NamedLock { child: name.into(), name: lock.into() })
             }
@@ -258,7 +274,7 @@ impl Naming {
         }
     }
 
-    /// Returns the place in the queue of the contender whose node has the name `ours`.
+    /// Returns the position in the wait queue of the contender whose node has the name `ours`.
     ///
     /// A waiting contender watches only one other child: the nearest one before it that it has to
     /// wait for. So the deletion of a child wakes one waiter, or all readers that wait for the same
@@ -275,40 +291,51 @@ impl Naming {
         options: &NameOptions,
         on_ignored: impl FnOnce(&str),
     ) -> Result<QueuePosition<'a>, Refusal> {
-        let us = self.parse_contender(ours);
-        let (mut is_listed, mut position) = (false, 0);
-        // The last contender for which this one has to wait.
-        let mut last: Option<ContenderNode<'a>> = None;
-        let ignored = self.for_each_contender(children.into_iter(), options, |other| match us {
+        let own_node = self.parse_contender(ours);
+        let mut is_listed = false;
+        let mut position = 0;
+        // The last contender that this one has to wait for.
+        let mut predecessor: Option<ContenderNode<'a>> = None;
+
+        // One pass is enough, so the list is neither copied nor sorted.
+        let ignored = self.for_each_contender(children.into_iter(), options, |other| {
+            let Some(own_node) = own_node else { return };
             // Two nodes have the same number only if one has replaced another, or if a user has
             // created one by hand. Then the names determine the order.
-            Some(us) if other < us => {
+            if other < own_node {
                 position += 1;
-                if other.mode.excludes(us.mode) {
-                    last = last.max(Some(other));
+                if other.mode.excludes(own_node.mode) {
+                    predecessor = predecessor.max(Some(other));
                 }
+            } else if other == own_node {
+                is_listed = true;
             }
-            us => is_listed |= us == Some(other),
         })?;
         if let Some(ignored) = ignored {
             on_ignored(ignored);
         }
-        Ok(match last {
-            _ if !is_listed => QueuePosition::Gone,
+
+        // Only a list that contains the contender's own node can grant the lock.
+        if !is_listed {
+            return Ok(QueuePosition::Gone);
+        }
+        Ok(match predecessor {
             None => QueuePosition::Held,
-            Some(last) => QueuePosition::Predecessors(Predecessors { of: last.name, position }),
+            Some(node) => QueuePosition::Predecessors(Predecessors { of: node.name, position }),
         })
     }
 
     /// Returns the sequence number and the mode of a child, or `None` if the child has no marker
     /// of this recipe.
     pub(crate) fn parse_contender(self, name: &str) -> Option<ContenderNode<'_>> {
-        let numbered = Numbered::of(name);
+        let numbered = NumberedName::parse(name);
         for markers in [self.curator, self.kazoo] {
-            if let Some(sequence) = numbered.number(markers.exclusive) {
+            if let Some(sequence) = numbered.sequence_after(markers.exclusive) {
                 return Some(ContenderNode { sequence, mode: Mode::Exclusive, name });
             }
-            if let Some(sequence) = markers.shared.and_then(|marker| numbered.number(marker)) {
+            if let Some(sequence) =
+                markers.shared.and_then(|marker| numbered.sequence_after(marker))
+            {
                 return Some(ContenderNode { sequence, mode: Mode::Shared, name });
             }
         }
@@ -317,7 +344,7 @@ impl Naming {
 }
 
 impl Markers {
-    fn of(self, mode: Mode) -> &'static str {
+    fn for_mode(self, mode: Mode) -> &'static str {
         match mode {
             Mode::Exclusive => self.exclusive,
             Mode::Shared => self.shared.unwrap_or(self.exclusive),
@@ -334,57 +361,68 @@ fn is_unknown_sequential(name: &str) -> bool {
 /// Checks that no contenders are directly below a path, because those of this recipe are further
 /// below. Returns an error if there are any.
 pub(crate) fn check_no_contenders(children: &[String]) -> Result<(), Refusal> {
-    let is_foreign =
-        |name| split_sequential(name).and_then(|(stem, _)| Foreign::of(stem)).is_some();
     match children.iter().find(|name| is_marked(name) || is_foreign(name)) {
         Some(name) => Err(Refusal::OtherRecipe(name.clone())),
         None => Ok(()),
     }
 }
 
+/// Returns whether a child is named like the node of another Rust client's recipe.
+fn is_foreign(name: &str) -> bool {
+    split_sequential(name).is_some_and(|(stem, _)| Foreign::parse(stem).is_some())
+}
+
 /// Returns whether a child has the marker of any recipe.
 fn is_marked(name: &str) -> bool {
-    let name = Numbered::of(name);
-    MARKERS.iter().any(|marker| name.number(marker).is_some())
+    let name = NumberedName::parse(name);
+    MARKERS.iter().any(|marker| name.sequence_after(marker).is_some())
 }
 
 /// The name of a node, split before the digits at its end.
 #[derive(Clone, Copy)]
-struct Numbered<'a> {
-    before: &'a str,
-    /// The number of digits.
-    len: usize,
+struct NumberedName<'a> {
+    stem: &'a str,
+    digit_count: usize,
     /// The value of the digits, or `i64::MAX` if more than ten of them are significant.
     value: i64,
 }
 
-impl<'a> Numbered<'a> {
+impl<'a> NumberedName<'a> {
     /// Reads the digits once for all markers. A contender does this for every name in its queue.
-    fn of(name: &'a str) -> Self {
-        let mut before = name.as_bytes();
-        let (mut value, mut weight) = (0, 1);
-        while let [rest @ .., digit @ b'0'..=b'9'] = before {
+    fn parse(name: &'a str) -> Self {
+        let mut stem = name.as_bytes();
+        let mut value = 0;
+        let mut weight = 1;
+
+        while let [rest @ .., digit @ b'0'..=b'9'] = stem {
             if weight < 10_000_000_000 {
                 value += i64::from(*digit - b'0') * weight;
                 weight *= 10;
             } else if *digit != b'0' {
+                // This is too large for a sequence number, and further digits could overflow.
                 value = i64::MAX;
             }
-            before = rest;
+            stem = rest;
         }
-        Self { before: &name[..before.len()], len: name.len() - before.len(), value }
+
+        Self { stem: &name[..stem.len()], digit_count: name.len() - stem.len(), value }
     }
 
     /// Returns the sequence number, if a server has appended it to this marker. Such a number has
     /// at least ten characters, which are digits, except for the minus sign of a negative number.
     /// So a node that a user has named `lock-7` is not a contender.
-    fn number(self, marker: &str) -> Option<Sequence> {
-        let (len, value) = match self.before.strip_suffix('-') {
-            Some(before_minus) if before_minus.ends_with(marker) => (self.len + 1, -self.value),
-            _ if self.before.ends_with(marker) => (self.len, self.value),
-            _ => return None,
-        };
-        i32::try_from(value).ok().filter(|_| len >= DIGITS).map(Sequence)
+    fn sequence_after(self, marker: &str) -> Option<Sequence> {
+        let is_negative = self.stem.strip_suffix('-').is_some_and(|stem| stem.ends_with(marker));
+        if !is_negative && !self.stem.ends_with(marker) {
+            return None;
+        }
+
+        let len = self.digit_count + usize::from(is_negative);
+        if len < DIGITS {
+            return None;
+        }
+        let value = if is_negative { -self.value } else { self.value };
+        i32::try_from(value).ok().map(Sequence)
     }
 }
 

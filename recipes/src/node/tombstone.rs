@@ -16,7 +16,7 @@ pub(crate) struct Tombstone {
     pub(crate) version: Option<Version>,
     /// The record of the previous holder that was found in the tombstone.
     pub(crate) previous: Option<Vec<u8>>,
-    /// Whether a release restores that record, because no program has dealt with it.
+    /// Whether a release restores that record, because no application has dealt with it.
     keeps_previous: AtomicBool,
 }
 
@@ -28,19 +28,20 @@ impl Tombstone {
 
     /// Returns whether the version of the tombstone is known, so that it can be removed without
     /// reading it first.
-    pub(crate) fn is_settled(&self) -> bool {
+    pub(crate) fn is_version_known(&self) -> bool {
         self.version.is_some()
     }
 
     /// Returns the operation that removes the tombstone, and that fails if another client has
     /// written to it. If the record of the previous holder is kept, the operation restores that
     /// record instead. Returns `None` if the version of the tombstone is not known yet.
-    pub(crate) fn removal(&self) -> Option<Op> {
-        let is_kept = self.keeps_previous.load(Ordering::Relaxed);
-        Some(match self.previous.as_ref().filter(|_| is_kept) {
-            Some(last) => Op::set_data(&self.path, last, self.version?),
-            None => Op::delete(&self.path, self.version?),
-        })
+    pub(crate) fn release_op(&self) -> Option<Op> {
+        let version = self.version?;
+        let keeps_previous = self.keeps_previous.load(Ordering::Relaxed);
+        match &self.previous {
+            Some(previous) if keeps_previous => Some(Op::set_data(&self.path, previous, version)),
+            _ => Some(Op::delete(&self.path, version)),
+        }
     }
 
     /// Sets whether a release restores the record of the previous holder.
@@ -48,18 +49,20 @@ impl Tombstone {
         self.keeps_previous.store(is_kept, Ordering::Relaxed);
     }
 
-    /// Finds out whether the tombstone was written, if the caller stopped waiting before the answer
-    /// came.
-    pub(crate) async fn settle(&mut self, client: &Client) -> Result<(), Error> {
-        if self.is_settled() {
+    /// Finds out whether the tombstone was written, if the caller stopped waiting before the reply
+    /// arrived, and records its version.
+    pub(crate) async fn resolve_version(&mut self, client: &Client) -> Result<(), Error> {
+        if self.is_version_known() {
             return Ok(());
         }
-        let found = read_after_sync(client, &self.path, || client.get_data(&self.path)).await;
-        let found = found_or_none(found)?;
-        let ours = found.filter(|(data, _)| *data == self.text.as_bytes());
-        // If the tombstone does not exist or belongs to another client, use a version that never
-        // matches.
-        self.version = Some(ours.map_or(Version(i32::MAX), |(_, version)| version));
+
+        let read = read_after_sync(client, &self.path, || client.get_data(&self.path)).await;
+        self.version = match found_or_none(read)? {
+            Some((data, version)) if data == self.text.as_bytes() => Some(version),
+            // The tombstone does not exist or belongs to another client, so use a version that
+            // never matches.
+            _ => Some(Version(i32::MAX)),
+        };
         Ok(())
     }
 }

@@ -8,7 +8,7 @@
 //!
 //! | file | duty |
 //! |---|---|
-//! | `chain` | the state machine: which transaction is sent next, and what has become of each |
+//! | `chain` | the state machine: which transaction is sent next, and the outcome of each |
 //! | `verdict` | what the error of one transaction means |
 //! | `sender` | sends what the chain has decided |
 //! | `task` | waits for the replies, so that a future that is not polled stops no other call |
@@ -39,7 +39,7 @@ use crate::error::RecipeError;
 /// value deletes its witness.
 pub(crate) struct Witnesses {
     shared: Arc<Shared>,
-    /// The last field: if this is the program's last client, its drop waits for the deletion.
+    /// The last field: if this is the application's last client, its drop waits for the deletion.
     client: Client,
 }
 
@@ -61,17 +61,18 @@ pub(crate) type MakeParents =
 /// The reply to a read of a node.
 pub(crate) type Read = Reply<(Bytes, Stat)>;
 
-/// Tells a witness apart from the earlier and later ones of its handle.
+/// Distinguishes a witness from the earlier and later ones of its handle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct WitnessId(u64);
 
-/// Keeps a witness from being deleted for the sake of other handles. See [`Witnesses::keep`].
+/// Keeps a witness from being deleted to make room for other handles. See [`Witnesses::keep`].
 #[must_use = "dropping it allows the deletion of the witness"]
 pub(crate) struct KeptWitness<'a>(&'a Shared);
 
 /// The result of a transaction with a witness.
 #[derive(Debug)]
 pub(crate) enum Committed {
+    /// The transaction was executed, with these results.
     Answered(Vec<OpResult>),
     /// The transaction was executed, but its reply was lost.
     Unheard,
@@ -84,10 +85,14 @@ impl Witnesses {
     /// Creates a handle whose witness is a child of `parent`. With `make_parents`, a transaction
     /// that lacks a parent is repeated, and keeps its position among the others.
     pub(crate) fn new(client: &Client, parent: &str, make_parents: Option<MakeParents>) -> Self {
-        let sender = Mutex::new(Sender::new(Chain::new(parent, make_parents.is_some())));
-        let (parent, changed) = (parent.to_owned(), Notify::new());
-        let shared =
-            Shared { client: client.for_background(), parent, make_parents, sender, changed };
+        let chain = Chain::new(parent, make_parents.is_some());
+        let shared = Shared {
+            client: client.for_background(),
+            parent: parent.to_owned(),
+            make_parents,
+            sender: Mutex::new(Sender::new(chain)),
+            changed: Notify::new(),
+        };
         Self { shared: Arc::new(shared), client: client.clone() }
     }
 
@@ -99,10 +104,10 @@ impl Witnesses {
     /// operation that failed. The index after the last operation belongs to the witness; `NoNode`
     /// then means that its parent is missing. `ConnectionLoss` is returned only after 10 attempts.
     /// The outcome is `Unknown` if the session ends before the result is known, if another client
-    /// deletes the witness after a lost reply, or if the transaction may be late and no fence can be
-    /// written. There is one exception: if the reply to the
-    /// creation of the witness is lost and another client deletes it immediately, this is not
-    /// detected, and the transactions are executed again.
+    /// deletes the witness after a lost reply, or if the transaction may be late and no fence can
+    /// be written. There is one exception: if the reply to the creation of the witness is lost and
+    /// another client deletes it immediately, this is not detected, and the transactions are
+    /// executed again.
     ///
     /// # Cancel safety
     /// If the future is dropped, a transaction that is already queued is executed completely or not
@@ -112,9 +117,9 @@ impl Witnesses {
         ops: Vec<Op>,
         required: Option<WitnessId>,
     ) -> Result<Committed, RecipeError> {
-        let (caller, result) = oneshot::channel();
+        let (caller, receiver) = oneshot::channel();
         self.push(Transaction { ops, required, read: None, span: Span::current(), caller });
-        self.shared.result(result).await
+        self.shared.await_result(receiver).await
     }
 
     /// Executes a transaction as [`commit`](Self::commit) does, and returns a read of `path` that
@@ -125,25 +130,29 @@ impl Witnesses {
         path: &str,
         ops: Vec<Op>,
     ) -> Result<Option<Read>, RecipeError> {
-        let (caller, result) = oneshot::channel();
-        let (sent, mut reads) = mpsc::unbounded_channel();
-        let (read, span) = (Some((path.to_owned(), sent)), Span::current());
-        self.push(Transaction { ops, required: None, read, span, caller });
-        Ok(match self.shared.result(result).await? {
+        let (caller, receiver) = oneshot::channel();
+        let (read_sender, mut reads) = mpsc::unbounded_channel();
+        let read = Some((path.to_owned(), read_sender));
+        self.push(Transaction { ops, required: None, read, span: Span::current(), caller });
+
+        match self.shared.await_result(receiver).await? {
+            // Several attempts may have sent a read. The last one precedes the executed attempt.
             Committed::Answered(_) | Committed::Unheard => {
-                std::iter::from_fn(|| reads.try_recv().ok()).last()
+                Ok(std::iter::from_fn(|| reads.try_recv().ok()).last())
             }
-            Committed::NoWitness => None,
-        })
+            Committed::NoWitness => Ok(None),
+        }
     }
 
+    /// Adds a transaction to the chain, and starts the task unless it is running.
     fn push(&self, transaction: Transaction) {
-        let needs_task = self.shared.change(|sender| {
+        let had_task = self.shared.step_and_wake(|sender| {
             sender.chain.push(transaction);
-            !std::mem::replace(&mut sender.has_task, true)
+            std::mem::replace(&mut sender.has_task, true)
         });
-        if needs_task {
-            drop(self.client.runtime().spawn(task::run(Arc::clone(&self.shared))));
+
+        if !had_task {
+            self.client.runtime().spawn(task::run(Arc::clone(&self.shared)));
         }
     }
 
@@ -167,11 +176,14 @@ impl Witnesses {
         if self.current().is_some() {
             return Ok(());
         }
+
+        // A transaction without operations only writes the witness.
         match self.commit(Vec::new(), None).await {
-            Err(error) if error.client_error().map(Error::kind) != Some(ErrorKind::NoNode) => {
-                Err(error)
+            Ok(_) => Ok(()),
+            Err(error) if error.client_error().map(Error::kind) == Some(ErrorKind::NoNode) => {
+                Ok(())
             }
-            _ => Ok(()),
+            Err(error) => Err(error),
         }
     }
 
@@ -182,15 +194,16 @@ impl Witnesses {
     /// The caller's future may not be polled, so this ends after a session timeout without a
     /// transaction.
     pub(crate) fn keep(&self) -> KeptWitness<'_> {
-        self.shared.change(|sender| sender.changes += 1);
+        self.shared.step_and_wake(|sender| sender.active_keeps += 1);
         KeptWitness(&self.shared)
     }
 }
 
 impl Drop for Witnesses {
     fn drop(&mut self) {
-        // The deletion is queued here, so that the program's next request can delete the parent.
-        self.shared.change(|sender| sender.chain.retire());
+        // The deletion is queued here, so that the application's next request can delete the
+        // parent.
+        self.shared.step_and_wake(|sender| sender.chain.retire());
     }
 }
 
@@ -202,9 +215,9 @@ impl fmt::Debug for Witnesses {
 
 impl Drop for KeptWitness<'_> {
     fn drop(&mut self) {
-        self.0.change(|sender| {
-            sender.changes -= 1;
-            sender.ended_changes += 1;
+        self.0.step_and_wake(|sender| {
+            sender.active_keeps -= 1;
+            sender.ended_keeps += 1;
         });
     }
 }
@@ -223,17 +236,19 @@ impl Shared {
     }
 
     /// Makes a [`step`](Self::step) for a caller, and wakes the task.
-    fn change<T>(&self, change: impl FnOnce(&mut Sender) -> T) -> T {
+    fn step_and_wake<T>(&self, change: impl FnOnce(&mut Sender) -> T) -> T {
         let result = self.step(change);
         self.changed.notify_one();
         result
     }
 
-    async fn result(
+    /// Waits for the result of a transaction.
+    async fn await_result(
         &self,
-        result: oneshot::Receiver<Result<Committed, RecipeError>>,
+        receiver: oneshot::Receiver<Result<Committed, RecipeError>>,
     ) -> Result<Committed, RecipeError> {
-        result.await.unwrap_or_else(|_| Err(self.runtime_ended(Outcome::Unknown)))
+        // A transaction is dropped without a result only if the task ends while it is in flight.
+        receiver.await.unwrap_or_else(|_| Err(self.runtime_ended(Outcome::Unknown)))
     }
 
     fn runtime_ended(&self, outcome: Outcome) -> RecipeError {

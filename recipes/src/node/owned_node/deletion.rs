@@ -4,9 +4,9 @@ use std::mem;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use znode::__private::OrphanNode;
-use znode::{Client, Error, ErrorKind, Op, Outcome, Version};
+use znode::{Client, Error, ErrorKind, Op, Outcome, Version, Zxid};
 
-use super::{CleanupOp, Found, OwnedNode, PathSharing, State, find_marked, is_of_node};
+use super::{CleanupOp, Found, OwnedNode, PathSharing, State, find_marked, is_about_node};
 use crate::node::read_after_sync::find_own;
 use crate::node::sweep_refused;
 use crate::support::runtime::task_result;
@@ -26,19 +26,21 @@ impl OwnedNode {
         self.leave_with(None).await
     }
 
-    /// Deletes the node as [`leave`](Self::leave) does, in one transaction with `companion`. If
-    /// that is refused, deletes the node without it, and logs a warning. Also returns `false` if
-    /// the node of `companion` no longer exists.
+    /// Deletes the node as [`leave`](Self::leave) does, in one transaction with `cleanup`. If that
+    /// is refused, deletes the node without it, and logs a warning. Also returns `false` if the
+    /// node of `cleanup` no longer exists.
     ///
     /// # Errors
     /// As [`leave`](Self::leave).
     ///
     /// # Cancel safety
     /// As [`leave`](Self::leave).
-    pub(crate) async fn leave_with(&mut self, companion: CleanupOp) -> Result<bool, Error> {
-        let Some(leaving) = self.departure(companion) else { return Ok(false) };
-        match task_result(self.client.runtime().spawn(leaving).await) {
-            Some(left) => left,
+    pub(crate) async fn leave_with(&mut self, cleanup: CleanupOp) -> Result<bool, Error> {
+        let Some(deletion) = self.begin_deletion(cleanup) else { return Ok(false) };
+
+        // A task completes the deletion, even if the caller drops this future or does not poll it.
+        match task_result(self.client.runtime().spawn(deletion).await) {
+            Some(result) => result,
             // The client's runtime has stopped, and so has the session. So this request fails.
             None => self.client.sync("/").await.map(|()| false),
         }
@@ -49,65 +51,85 @@ impl OwnedNode {
         self.abandon_then(None, |_| {});
     }
 
-    /// Deletes the node and executes `companion` in the background, and then calls `then`.
+    /// Deletes the node and executes `cleanup` in the background, and then calls `on_done`.
     /// Its argument says whether the node is known to have existed until then.
     pub(crate) fn abandon_then(
         &mut self,
-        companion: CleanupOp,
-        then: impl FnOnce(bool) + Send + 'static,
+        cleanup: CleanupOp,
+        on_done: impl FnOnce(bool) + Send + 'static,
     ) {
         if self.client.state().is_terminal() {
             return;
         }
-        if let Some(leaving) = self.departure(companion) {
-            drop(self.client.runtime().spawn(async move { then(leaving.await.unwrap_or(false)) }));
+
+        if let Some(deletion) = self.begin_deletion(cleanup) {
+            self.client.runtime().spawn(async move {
+                let existed = deletion.await.unwrap_or(false);
+                on_done(existed);
+            });
         }
     }
 
     /// Returns a future that deletes the node, and then returns whether the node existed. Returns
     /// `None` if this handle has no node.
-    fn departure(
+    fn begin_deletion(
         &mut self,
-        companion: CleanupOp,
+        cleanup: CleanupOp,
     ) -> Option<impl Future<Output = Result<bool, Error>> + Send + use<>> {
         let state = mem::replace(&mut self.state, State::Absent);
         self.ownership = None;
         if let State::Absent = state {
             return None;
         }
+
+        let client = self.client.for_background();
+        let path = self.path.clone();
         let mark = self.sharing.mark().map(str::to_owned);
-        let is_certain = matches!((&self.sharing, state), (PathSharing::Ours, State::Created(_)))
-            && companion.is_none();
-        let (client, path) = (self.client.for_background(), self.path.clone());
-        // `delete_guaranteed` queues its first request when it is called.
-        let deleting = is_certain.then(|| client.delete_guaranteed(&path));
-        let (reservation, sent_at) = (mem::take(&mut self.reservation), self.sent_at);
+        let reservation = mem::take(&mut self.reservation);
+        let sent_at = self.sent_at;
         let undo = self.undo.clone();
+
+        // A node at a unique path cannot be another client's, so no read has to come first.
+        // `delete_guaranteed` queues its first request when it is called.
+        let direct_delete = match (&self.sharing, state) {
+            (PathSharing::Unique, State::Created(_)) if cleanup.is_none() => {
+                Some(client.delete_guaranteed(&path))
+            }
+            _ => None,
+        };
+
         Some(async move {
-            let deleted = match deleting {
-                Some(deleting) => match deleting.await {
+            let deleted = match direct_delete {
+                Some(delete) => match delete.await {
+                    Ok(()) => Ok(true),
                     Err(error) if error.kind() == ErrorKind::NoNode => Ok(false),
-                    deleted => deleted.map(|()| true),
+                    Err(error) => Err(error),
                 },
-                None => delete_ours(&client, &path, state, mark.as_deref(), companion).await,
+                None => delete_if_ours(&client, &path, state, mark.as_deref(), cleanup).await,
             };
-            let node = match (state, &deleted) {
+
+            let mut orphan = match (state, &deleted) {
+                // The node may still exist, and its `czxid` identifies it.
                 (State::Created(czxid), Err(_)) => {
                     OrphanNode::refused(&client, &path, reservation).with_czxid(czxid)
                 }
+                // There is no node now, but a silent server may still execute the create request.
                 (State::Unknown(_), Ok(false)) if sent_at.may_be_late(&client) => {
                     OrphanNode::late(&client, &path, reservation).with_cleanup_op(undo)
                 }
+                // It is still not known whether the node was created.
                 (_, Err(_)) => OrphanNode::late(&client, &path, reservation),
                 (_, Ok(_)) => return deleted,
             };
-            let node = match (state, &mark) {
-                (State::Unknown(_), Some(mark)) => node.with_data(mark.as_bytes()),
-                _ => node,
-            };
+            // Without a `czxid`, only the mark tells a claim from those of the session's other
+            // handles.
+            if let (State::Unknown(_), Some(mark)) = (state, &mark) {
+                orphan = orphan.with_data(mark.as_bytes());
+            }
+
             match &deleted {
-                Ok(_) => node.sweep(),
-                Err(error) => sweep_refused(&client, node, error),
+                Ok(_) => orphan.sweep(),
+                Err(error) => sweep_refused(&client, orphan, error),
             }
             deleted
         })
@@ -115,42 +137,60 @@ impl OwnedNode {
 }
 
 /// Deletes the node if it belongs to this handle. Does not delete another client's node at this
-/// path. Returns `false` if the node, or that of `companion`, did not exist.
-async fn delete_ours(
+/// path. Returns `false` if the node, or that of `cleanup`, did not exist.
+async fn delete_if_ours(
     client: &Client,
     path: &str,
     state: State,
     mark: Option<&str>,
-    companion: CleanupOp,
+    cleanup: CleanupOp,
 ) -> Result<bool, Error> {
+    // Whether an attempt has lost its reply. A missing node then counts as deleted by that attempt.
     let may_be_done = AtomicBool::new(false);
-    let delete = || async {
-        let found = match mark {
-            Some(mark) => match find_marked(client, path, mark).await? {
-                Found::Ours(czxid) => Some(czxid),
-                Found::Nothing | Found::Others => None,
-            },
-            None => find_own(client, path).await?.map(|stat| stat.czxid),
-        };
-        if !found.is_some_and(|czxid| state.is_of(czxid)) {
+
+    // Each attempt reads first: after a lost reply, the path may have another client's node.
+    let attempt = || async {
+        let czxid = find_czxid(client, path, mark).await?;
+        if !czxid.is_some_and(|czxid| state.matches(czxid)) {
             return Ok(may_be_done.load(Ordering::Relaxed));
         }
-        let other = match &companion {
-            Some((op, about)) => about.is_current(client).await?.then_some(op),
-            None => None,
+
+        // The operation must not hit a later node with the same path.
+        let cleanup_op = match &cleanup {
+            Some((op, target)) if target.is_current(client).await? => Some(op),
+            _ => None,
         };
-        match delete_with(client, path, other).await {
+
+        match delete_with(client, path, cleanup_op).await {
+            Ok(()) => Ok(cleanup.is_none() || cleanup_op.is_some()),
             Err(error) if error.kind() == ErrorKind::NoNode => {
                 Ok(may_be_done.load(Ordering::Relaxed))
             }
             Err(error) => {
-                may_be_done.fetch_or(error.outcome() == Outcome::Unknown, Ordering::Relaxed);
+                if error.outcome() == Outcome::Unknown {
+                    may_be_done.store(true, Ordering::Relaxed);
+                }
                 Err(error)
             }
-            Ok(()) => Ok(other.is_some() == companion.is_some()),
         }
     };
-    client.retry_idempotent_write(delete).await
+    client.retry_idempotent_write(attempt).await
+}
+
+/// Returns the `czxid` of the node at `path` if it belongs to this session and, for a claim, has
+/// this mark.
+async fn find_czxid(
+    client: &Client,
+    path: &str,
+    mark: Option<&str>,
+) -> Result<Option<Zxid>, Error> {
+    match mark {
+        Some(mark) => match find_marked(client, path, mark).await? {
+            Found::Ours(czxid) => Ok(Some(czxid)),
+            Found::Nothing | Found::Foreign => Ok(None),
+        },
+        None => Ok(find_own(client, path).await?.map(|stat| stat.czxid)),
+    }
 }
 
 /// Deletes a node in one transaction with the operation `other`. If that is refused, deletes only
@@ -158,14 +198,16 @@ async fn delete_ours(
 async fn delete_with(client: &Client, path: &str, other: Option<&Op>) -> Result<(), Error> {
     if let Some(other) = other {
         match client.multi([Op::delete(path, Version::ANY), other.clone()]).await {
-            Err(error) if !is_of_node(&error) => {
+            Err(error) if !is_about_node(&error) => {
                 // Only queues add operations: they store the delay of an item that returns.
-                let what = "an item returns to its queue without a delay, because the node that \
-                            stores the delay cannot be created";
-                tracing::warn!(session_id = %client.session_id(), path, %error, "{what}");
+                let message = "an item returns to its queue without a delay, because the node \
+                               that stores the delay cannot be created";
+                tracing::warn!(session_id = %client.session_id(), path, %error, "{message}");
             }
-            deleted => return deleted.map(drop),
+            Err(error) => return Err(error),
+            Ok(_) => return Ok(()),
         }
     }
+
     client.delete(path, Version::ANY).await
 }

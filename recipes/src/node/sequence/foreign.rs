@@ -26,18 +26,20 @@ pub(super) enum Foreign<'a> {
 
 impl<'a> Foreign<'a> {
     /// Returns the recipe whose nodes have this name before their sequence number.
-    pub(super) fn of(stem: &'a str) -> Option<Self> {
-        let is_between = |start| stem.strip_prefix(start).is_some_and(|rest| rest.ends_with('-'));
-        if is_between("latch-") {
+    pub(super) fn parse(stem: &'a str) -> Option<Self> {
+        if has_id_after(stem, "latch-") {
             Some(Self::Latch)
-        } else if is_between("x-") {
+        } else if has_id_after(stem, "x-") {
             Some(Self::Lock { name: "x-" })
         } else if stem == "n-" {
             Some(Self::Lock { name: stem })
         } else if let Some(protected) = stem.strip_prefix("_c_") {
-            Some(Self::Lock { name: strip_uuid(protected)?.strip_prefix('-')? })
+            let name = strip_uuid(protected)?.strip_prefix('-')?;
+            Some(Self::Lock { name })
+        } else if strip_uuid(stem) == Some("_") {
+            Some(Self::SharedLock)
         } else {
-            (strip_uuid(stem)? == "_").then_some(Self::SharedLock)
+            None
         }
     }
 }
@@ -50,6 +52,11 @@ pub(super) fn split_sequential(name: &str) -> Option<(&str, Sequence)> {
         return None;
     }
     Some((stem, Sequence(digits.parse().ok()?)))
+}
+
+/// Returns whether `stem` has the form `<prefix><id>-`.
+fn has_id_after(stem: &str, prefix: &str) -> bool {
+    stem.strip_prefix(prefix).is_some_and(|rest| rest.ends_with('-'))
 }
 
 /// Returns the rest of a text that begins with a UUID.

@@ -1,7 +1,7 @@
-//! Recognises the contenders among the children of any node, for the command `znode holders`. It is
+//! Recognises the contenders among the children of any node, for the `znode holders` command. It is
 //! outside semver.
 
-use super::{ContenderNode, Naming, Numbered};
+use super::{ContenderNode, Naming, NumberedName};
 use crate::node::{Layout, Mode, NameOptions};
 
 /// The recipe to which contenders belong.
@@ -48,40 +48,57 @@ pub fn contenders(children: &[String]) -> Option<Contenders> {
         (Recipe::ReadWriteLock, Naming::READ_WRITE),
         (Recipe::Lock, Naming::LOCK),
     ];
-    let all = recipes.into_iter().map(|(recipe, naming)| of_recipe(recipe, naming, children));
-    all.filter(|found| !found.nodes.is_empty()).max_by_key(|found| found.nodes.len())
+
+    recipes
+        .into_iter()
+        .map(|(recipe, naming)| contenders_of_recipe(recipe, naming, children))
+        .filter(|found| !found.nodes.is_empty())
+        .max_by_key(|found| found.nodes.len())
 }
 
-fn of_recipe(recipe: Recipe, naming: Naming, children: &[String]) -> Contenders {
+fn contenders_of_recipe(recipe: Recipe, naming: Naming, children: &[String]) -> Contenders {
     // This layout accepts the most nodes of other Rust clients.
     let options = NameOptions { layout: Layout::Kazoo, prefix: None };
     let mut nodes = Vec::new();
-    let doubt = match naming.for_each_contender(children.iter(), &options, |node| nodes.push(node))
-    {
-        Ok(None) => mixed_names(&nodes),
+    let ignored = naming.for_each_contender(children.iter(), &options, |node| nodes.push(node));
+
+    let doubt = match ignored {
+        Ok(None) => mixed_layouts_warning(&nodes),
         Ok(Some(ignored)) => {
             Some(format!("the child {ignored:?} has an unknown name; it may hold the lock, too"))
         }
         Err(refusal) => {
+            // The search may have stopped at the refused child, so `nodes` can be incomplete.
             nodes = children.iter().filter_map(|name| naming.parse_contender(name)).collect();
             Some(refusal.to_string())
         }
     };
+
     nodes.sort_unstable();
-    let owned = |ContenderNode { sequence, mode, name }| Contender {
-        name: name.to_owned(),
-        sequence: sequence.0,
-        mode,
-    };
-    Contenders { recipe, nodes: nodes.into_iter().map(owned).collect(), doubt }
+    let nodes = nodes
+        .into_iter()
+        .map(|node| Contender {
+            name: node.name.to_owned(),
+            sequence: node.sequence.0,
+            mode: node.mode,
+        })
+        .collect();
+    Contenders { recipe, nodes, doubt }
 }
 
-fn mixed_names(nodes: &[ContenderNode<'_>]) -> Option<String> {
-    let is_kazoos = |node: &ContenderNode<'_>| {
-        Numbered::of(node.name).number(Naming::READ_WRITE.kazoo.of(node.mode)).is_some()
-    };
-    let doubt = "only some nodes have kazoo's names; Curator does not wait for these, and kazoo \
-                 waits for the others only with extra_lock_patterns, so a waiter may hold the \
-                 lock, too";
-    (nodes.iter().any(is_kazoos) && !nodes.iter().all(is_kazoos)).then(|| doubt.to_owned())
+/// Returns a warning if some of the nodes, but not all, have kazoo's names.
+fn mixed_layouts_warning(nodes: &[ContenderNode<'_>]) -> Option<String> {
+    if !nodes.iter().any(has_kazoo_name) || nodes.iter().all(has_kazoo_name) {
+        return None;
+    }
+
+    let warning = "only some nodes have kazoo's names; Curator does not wait for these, and kazoo \
+                   waits for the others only with extra_lock_patterns, so a waiter may hold the \
+                   lock, too";
+    Some(warning.to_owned())
+}
+
+fn has_kazoo_name(node: &ContenderNode<'_>) -> bool {
+    let marker = Naming::READ_WRITE.kazoo.for_mode(node.mode);
+    NumberedName::parse(node.name).sequence_after(marker).is_some()
 }

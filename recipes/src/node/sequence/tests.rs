@@ -37,7 +37,7 @@ fn contenders(naming: Naming, children: &[String]) -> Result<Vec<ContenderNode<'
 }
 
 fn sequence(name: &str) -> Option<i32> {
-    Naming::LOCK.parse_contender(name).map(|contending| contending.sequence.0)
+    Naming::LOCK.parse_contender(name).map(|contender| contender.sequence.0)
 }
 
 #[test]
@@ -122,7 +122,7 @@ proptest! {
     /// The first contender holds the lock.
     #[test]
     fn each_contender_waits_for_its_predecessor(
-        (sorted, foreign, shuffled) in families(),
+        (sorted, foreign, shuffled) in child_lists(),
     ) {
         for (index, us) in sorted.iter().enumerate() {
             let expected = match index {
@@ -166,12 +166,12 @@ proptest! {
     ) {
         let expected = text.parse().ok().filter(|_| text.len() >= DIGITS).map(Sequence);
         let name = format!("x-lock-{text}");
-        prop_assert_eq!(Naming::LOCK.parse_contender(&name).map(|it| it.sequence), expected);
+        prop_assert_eq!(Naming::LOCK.parse_contender(&name).map(|node| node.sequence), expected);
     }
 }
 
-fn behind(of: &str, position: usize) -> QueuePosition<'_> {
-    QueuePosition::Predecessors(Predecessors { of, position })
+fn behind(predecessor: &str, position: usize) -> QueuePosition<'_> {
+    QueuePosition::Predecessors(Predecessors { of: predecessor, position })
 }
 
 #[test]
@@ -284,7 +284,7 @@ fn only_sequential_children_are_reported_as_ignored() {
 
 /// Generates three lists: contenders in order, children that are not contenders, and all of
 /// them together in random order.
-fn families() -> impl Strategy<Value = (Vec<String>, Vec<String>, Vec<String>)> {
+fn child_lists() -> impl Strategy<Value = (Vec<String>, Vec<String>, Vec<String>)> {
     let is_foreign =
         |name: &String| contenders(Naming::LOCK, std::slice::from_ref(name)) == Ok(vec![]);
     let foreign = any::<[String; 3]>()

@@ -1,12 +1,12 @@
-//! The transactions of a handle as a state machine: which one is sent next, and what has become of
-//! each. No IO.
+//! The transactions of a handle as a state machine: which one is sent next, and the outcome of
+//! each. Sans-IO.
 //!
 //! The chain works in rounds. A round sends transactions without waiting for each other, and takes
 //! their replies in order. If some have failed, it gets a proof for the lost ones and has missing
 //! parents created. Then each failed transaction has its result, or waits for the next round.
 //!
 //! The driver sends what [`Chain::poll_send`] returns, waits for what [`Chain::need`] names, passes
-//! the result to the method of that need, and executes the [`Output`]s.
+//! the result to the matching `handle_` method, and executes the [`Output`]s.
 
 #[cfg(test)]
 mod tests;
@@ -17,13 +17,13 @@ use std::mem;
 use znode::__private::Proved;
 use znode::{Error, OpResult};
 
-use super::verdict::{Cause, Failure, Verdict, judge};
+use super::verdict::{Cause, Failure, Verdict, classify};
 use super::{Committed, WitnessId};
 use crate::error::RecipeError;
 use crate::support::retry::ATTEMPTS_MAX;
 
-/// The maximum number of transactions in one round. Between two rounds, no transaction is under
-/// way, and another handle can get the slot. Apache's servers accept 1,000 requests at a time.
+/// The maximum number of transactions in one round. Between two rounds, no transaction is in
+/// flight, and another handle can get the slot. Apache's servers accept 1,000 requests at a time.
 const WINDOW_MAX: usize = 1_024;
 /// The number of transactions after which a witness is replaced, so that its version never
 /// overflows.
@@ -35,13 +35,14 @@ pub(super) trait Call {
     fn is_cancelled(&self) -> bool;
     /// Returns the witness without which the transaction must not be executed.
     fn required(&self) -> Option<WitnessId>;
-    fn repetition(&self) -> Repetition;
+    /// Returns when the transaction may be sent again after a lost connection.
+    fn resend_policy(&self) -> ResendPolicy;
 }
 
 /// When a transaction is sent again after a lost connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Repetition {
-    /// Never, because it rests on a read of that connection.
+pub(super) enum ResendPolicy {
+    /// Never, because it depends on a read of that connection.
     Never,
     /// If it is proved that it was not executed.
     AfterProof,
@@ -55,8 +56,8 @@ pub(super) struct Chain<T> {
     makes_parents: bool,
     waiting: VecDeque<Entry<T>>,
     witness: Option<Witness>,
-    /// The number of witnesses so far.
-    witnesses: u64,
+    /// The number of witness_count so far.
+    witness_count: u64,
     /// The maximum number of transactions in the next round. It shrinks when transactions have to
     /// be repeated, so that frequent failures do not multiply the requests.
     window: usize,
@@ -68,15 +69,15 @@ pub(super) struct Chain<T> {
 pub(super) enum Output<T> {
     Resolve(T, Result<Committed, RecipeError>),
     /// The chain does not use its witness any more.
-    EndWitness(End),
+    EndWitness(WitnessEnd),
 }
 
 /// What happens to the node of a witness that is not used any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum WitnessEnd {
     /// Nothing: it was never created.
     Forget,
-    /// It is deleted. A transaction that creates it may still be under way if that `is_unknown`.
+    /// It is deleted. With `is_unknown`, the transaction that creates it may still be in flight.
     Delete { is_unknown: bool },
     /// It stays, so that late transactions fail.
     Fence,
@@ -91,8 +92,8 @@ pub(super) enum Need {
     Proof { known: i32, sent: i32 },
     /// The creation of missing parents.
     Parents,
-    /// Nothing: the round is over. If it was futile, it has only made transactions wait again.
-    NextRound { was_futile: bool },
+    /// Nothing: the round is over. It needs a backoff if it has given no transaction a result.
+    NextRound { needs_backoff: bool },
 }
 
 /// A transaction that the driver has to send now.
@@ -130,13 +131,14 @@ struct Round<T> {
     sent: VecDeque<Entry<T>>,
     failed: Vec<(Entry<T>, Failure)>,
     /// The result of the proof, once it is known.
-    count: Option<Count>,
+    proof: Option<ProofResult>,
+    /// The number of transactions that have got their result.
     resolved: usize,
-    was_futile: bool,
+    needs_backoff: bool,
 }
 
 /// The number of a chain's executed transactions, or why it is not known.
-type Count = Result<Option<Proved>, Error>;
+type ProofResult = Result<Option<Proved>, Error>;
 
 impl<T: Call> Chain<T> {
     pub(super) fn new(parent: &str, makes_parents: bool) -> Self {
@@ -145,7 +147,7 @@ impl<T: Call> Chain<T> {
             makes_parents,
             waiting: VecDeque::new(),
             witness: None,
-            witnesses: 0,
+            witness_count: 0,
             window: WINDOW_MAX,
             round: Round::new(0),
             outputs: VecDeque::new(),
@@ -154,7 +156,8 @@ impl<T: Call> Chain<T> {
 
     /// Returns the witness that is known to exist.
     pub(super) fn current(&self) -> Option<WitnessId> {
-        self.witness.as_ref().filter(|it| it.executed > 0).map(|it| it.id)
+        let witness = self.witness.as_ref()?;
+        (witness.executed > 0).then_some(witness.id)
     }
 
     pub(super) fn has_witness(&self) -> bool {
@@ -179,7 +182,7 @@ impl<T: Call> Chain<T> {
         if let Some(witness) = self.witness.take() {
             self.round.credit = 0;
             let is_unknown = witness.executed == 0;
-            self.outputs.push_back(Output::EndWitness(End::Delete { is_unknown }));
+            self.outputs.push_back(Output::EndWitness(WitnessEnd::Delete { is_unknown }));
         }
     }
 
@@ -195,42 +198,63 @@ impl<T: Call> Chain<T> {
 
     /// Returns the next transaction to send, if the round has room for it.
     pub(super) fn poll_send(&mut self) -> Option<Attempt<'_, T>> {
-        let mut entry = loop {
-            let entry = self.waiting.pop_front()?;
-            if entry.call.required().is_some_and(|id| Some(id) != self.current()) {
-                self.outputs.push_back(Output::Resolve(entry.call, Ok(Committed::NoWitness)));
-            } else if !entry.call.is_cancelled() {
-                break entry;
-            }
-        };
+        let mut entry = self.pop_sendable()?;
         if self.round.credit == 0 {
             self.waiting.push_front(entry);
             return None;
         }
         self.round.credit -= 1;
-        let witness = self.witness.get_or_insert_with(|| {
-            self.witnesses += 1;
-            Witness { id: WitnessId(self.witnesses), executed: 0, sent: 0 }
-        });
-        let (position, is_first) = (witness.sent, witness.sent == witness.executed);
+
+        // Without a witness, this transaction begins a new chain, and creates one.
+        if self.witness.is_none() {
+            self.witness_count += 1;
+        }
+        let id = WitnessId(self.witness_count);
+        let witness = self.witness.get_or_insert(Witness { id, executed: 0, sent: 0 });
+
+        let position = witness.sent;
+        let is_first = witness.sent == witness.executed;
         witness.sent += 1;
         entry.position = position;
+
         self.round.sent.push_back(entry);
-        let Entry { call, lacked_room, .. } = self.round.sent.back()?;
-        Some(Attempt { call, position, is_first, lacked_room: *lacked_room })
+        let entry = self.round.sent.back()?;
+        Some(Attempt { call: &entry.call, position, is_first, lacked_room: entry.lacked_room })
     }
 
+    /// Takes the first waiting transaction that may be sent. Resolves those before it whose
+    /// required witness is gone, and drops the cancelled ones.
+    fn pop_sendable(&mut self) -> Option<Entry<T>> {
+        loop {
+            let entry = self.waiting.pop_front()?;
+            if entry.call.required().is_some_and(|id| Some(id) != self.current()) {
+                self.outputs.push_back(Output::Resolve(entry.call, Ok(Committed::NoWitness)));
+            } else if !entry.call.is_cancelled() {
+                return Some(entry);
+            }
+        }
+    }
+
+    /// Returns what the driver has to wait for next.
     pub(super) fn need(&self) -> Need {
         let round = &self.round;
-        let last_lost = round.failed.iter().rfind(|(_, it)| it.cause == Cause::Lost);
-        match (&self.witness, last_lost) {
-            _ if !round.sent.is_empty() => Need::Reply,
-            _ if round.failed.is_empty() => Need::NextRound { was_futile: round.was_futile },
-            (Some(witness), Some((last, _))) if round.count.is_none() => {
-                Need::Proof { known: witness.executed, sent: last.position + 1 }
-            }
-            _ => Need::Parents,
+        if !round.sent.is_empty() {
+            return Need::Reply;
         }
+        if round.failed.is_empty() {
+            return Need::NextRound { needs_backoff: round.needs_backoff };
+        }
+
+        // One proof covers all transactions up to the last one whose reply was lost.
+        let last_lost = round.failed.iter().rfind(|(_, failure)| failure.cause == Cause::Lost);
+        if let Some((entry, _)) = last_lost
+            && let Some(witness) = &self.witness
+            && round.proof.is_none()
+        {
+            return Need::Proof { known: witness.executed, sent: entry.position + 1 };
+        }
+        // If no parent is missing, `advance` ends the round before the driver sees this.
+        Need::Parents
     }
 
     /// Lets no further transaction into this round.
@@ -239,11 +263,14 @@ impl<T: Call> Chain<T> {
     }
 
     /// Takes the reply to the oldest sent transaction, without the result of the witness.
-    pub(super) fn replied(&mut self, reply: Result<Vec<OpResult>, Failure>) {
+    pub(super) fn handle_reply(&mut self, reply: Result<Vec<OpResult>, Failure>) {
         let Some(entry) = self.round.sent.pop_front() else { return };
+
         match reply {
             Ok(results) => {
-                self.witness.iter_mut().for_each(|it| it.executed = entry.position + 1);
+                if let Some(witness) = &mut self.witness {
+                    witness.executed = entry.position + 1;
+                }
                 self.resolve(entry, Ok(Committed::Answered(results)));
             }
             Err(failure) => {
@@ -256,96 +283,142 @@ impl<T: Call> Chain<T> {
     }
 
     /// Takes the result of the proof.
-    pub(super) fn proved(&mut self, count: Count) {
-        self.round.count = Some(count);
+    pub(super) fn handle_proof(&mut self, proof: ProofResult) {
+        self.round.proof = Some(proof);
         self.advance();
     }
 
     /// Takes the result of the creation of the parents.
-    pub(super) fn parents_made(&mut self, made: &Result<(), RecipeError>) {
-        self.settle(Some(made));
+    pub(super) fn handle_parents(&mut self, created: &Result<(), RecipeError>) {
+        self.end_round(Some(created));
     }
 
     /// Ends the round if it needs nothing more.
     fn advance(&mut self) {
-        let lacks_parents = self.round.failed.iter().any(|(_, it)| it.lacks_parent);
+        let lacks_parents = self.round.failed.iter().any(|(_, failure)| failure.lacks_parent);
         match self.need() {
             Need::Reply | Need::Proof { .. } => {}
             Need::Parents if self.makes_parents && lacks_parents => {}
-            Need::Parents | Need::NextRound { .. } => self.settle(None),
+            Need::Parents | Need::NextRound { .. } => self.end_round(None),
         }
     }
 
     /// Gives each failed transaction its result, or makes it wait again, and ends the round.
-    fn settle(&mut self, parents: Option<&Result<(), RecipeError>>) {
-        let known =
-            self.witness.as_ref().map(|it| Proved { executed: it.executed, is_fenced: false });
-        let count = self.round.count.take().unwrap_or(Ok(known));
-        let mut proved = count.clone().unwrap_or(None);
-        let (executed, mut repeated) = (proved.map(|it| it.executed), Vec::new());
+    /// `parents` is the result of their creation, if the round has asked for that.
+    fn end_round(&mut self, parents: Option<&Result<(), RecipeError>>) {
+        // If no reply was lost, there is no proof: the replies have shown what was executed.
+        let known = self
+            .witness
+            .as_ref()
+            .map(|witness| Proved { executed: witness.executed, is_fenced: false });
+        let proof = self.round.proof.take().unwrap_or(Ok(known));
+        let mut proved = proof.clone().unwrap_or(None);
+        let executed = proved.map(|proved| proved.executed);
+        let is_fenced = proved.is_some_and(|proved| proved.is_fenced);
+
+        let mut to_resend = Vec::new();
         for (mut entry, failure) in mem::take(&mut self.round.failed) {
-            let verdict = judge(failure.cause, entry.position, executed);
-            proved = proved.filter(|it| it.is_fenced || !verdict.ends_chain());
-            entry.losses += usize::from(matches!(verdict, Verdict::Lost | Verdict::Unknown));
+            let verdict = classify(failure.cause, entry.position, executed);
+            // An unreliable witness is deleted, but a fence has to stay and stop late transactions.
+            if verdict.ends_chain() && !is_fenced {
+                proved = None;
+            }
+            if matches!(verdict, Verdict::Lost | Verdict::Unknown) {
+                entry.losses += 1;
+            }
             entry.lacked_room = failure.cause == Cause::NoRoom;
-            let parents = parents.filter(|_| failure.lacks_parent);
-            match self.result(&entry, failure, verdict, parents, &count) {
+
+            let parents = if failure.lacks_parent { parents } else { None };
+            match self.final_result(&entry, failure, verdict, parents, &proof) {
                 Some(result) => self.resolve(entry, result),
-                None => repeated.push(entry),
+                None => to_resend.push(entry),
             }
         }
         self.rewind(proved);
-        let resolved = mem::replace(&mut self.round, Round::new(0)).resolved;
-        self.round.was_futile = resolved == 0;
-        self.window = if repeated.is_empty() { self.window * 2 } else { resolved };
-        self.window = self.window.clamp(1, WINDOW_MAX);
-        repeated.into_iter().rev().for_each(|entry| self.waiting.push_front(entry));
+
+        let resolved = self.round.resolved;
+        self.round = Round::new(0);
+        self.round.needs_backoff = resolved == 0;
+
+        // A failure makes all later transactions of its round fail. So the next round sends only as
+        // many as this one has completed.
+        let window = if to_resend.is_empty() { self.window * 2 } else { resolved };
+        self.window = window.clamp(1, WINDOW_MAX);
+
+        // They go before the newer transactions, which keeps the order of the calls.
+        for entry in to_resend.into_iter().rev() {
+            self.waiting.push_front(entry);
+        }
     }
 
-    /// Returns the result of a failed transaction, or `None` if it is sent again.
-    fn result(
+    /// Returns the result of a failed transaction, or `None` if it is sent again. `parents` is the
+    /// result of their creation, if this transaction has lacked them.
+    fn final_result(
         &self,
         entry: &Entry<T>,
-        Failure { cause, error, .. }: Failure,
+        failure: Failure,
         verdict: Verdict,
         parents: Option<&Result<(), RecipeError>>,
-        count: &Count,
+        proof: &ProofResult,
     ) -> Option<Result<Committed, RecipeError>> {
-        let failed = |error| RecipeError::client(&self.parent, error);
-        let (repetition, has_attempts) = (entry.call.repetition(), entry.losses < ATTEMPTS_MAX);
-        let is_harmless = repetition == Repetition::Always && cause == Cause::Lost && count.is_ok();
-        Some(match (verdict, parents) {
-            (Verdict::Executed, _) => Ok(Committed::Unheard),
-            (Verdict::Unknown, _) if is_harmless && has_attempts => return None,
-            (Verdict::Unknown, _) => {
-                Err(failed(count.clone().err().unwrap_or(error)).but_unknown())
+        let Failure { cause, error, .. } = failure;
+        let policy = entry.call.resend_policy();
+        let has_attempts_left = entry.losses < ATTEMPTS_MAX;
+
+        match verdict {
+            Verdict::Executed => Some(Ok(Committed::Unheard)),
+            Verdict::Unknown => {
+                // A transaction that only writes the witness is idempotent, so it needs no proof.
+                let can_resend =
+                    policy == ResendPolicy::Always && cause == Cause::Lost && proof.is_ok();
+                if can_resend && has_attempts_left {
+                    return None;
+                }
+                // If the proof has failed, its error says why the outcome is unknown.
+                let error = proof.clone().err().unwrap_or(error);
+                Some(Err(RecipeError::client(&self.parent, error).but_unknown()))
             }
-            (Verdict::Refused, None) => Err(failed(error)),
-            (Verdict::Refused, Some(Err(of_parents))) => Err(of_parents.clone()),
-            (Verdict::Lost | Verdict::Repeat, _)
-                if repetition == Repetition::Never
+            Verdict::Refused => match parents {
+                None => Some(Err(RecipeError::client(&self.parent, error))),
+                Some(Err(parents_error)) => Some(Err(parents_error.clone())),
+                // The missing parent exists now.
+                Some(Ok(())) => None,
+            },
+            // The transaction depends on a read of the lost connection, which may be outdated.
+            Verdict::Lost | Verdict::Resend
+                if policy == ResendPolicy::Never
                     && matches!(cause, Cause::Lost | Cause::Unsent) =>
             {
-                Ok(Committed::NoWitness)
+                Some(Ok(Committed::NoWitness))
             }
-            (Verdict::Lost, _) if !has_attempts => Err(failed(error)),
-            (Verdict::Refused, Some(Ok(())))
-            | (Verdict::Lost | Verdict::Repeat | Verdict::BadWitness, _) => return None,
-        })
+            // The transaction itself probably breaks the connection.
+            Verdict::Lost if !has_attempts_left => {
+                Some(Err(RecipeError::client(&self.parent, error)))
+            }
+            Verdict::Lost | Verdict::Resend | Verdict::BadWitness => None,
+        }
     }
 
-    /// Lets the chain continue behind its executed transactions, or ends it.
+    /// Lets the chain continue after its executed transactions, or ends it.
     fn rewind(&mut self, proved: Option<Proved>) {
         let Some(witness) = &mut self.witness else { return };
+
         let end = match proved {
-            Some(Proved { is_fenced: true, .. }) => End::Fence,
-            Some(Proved { executed: 0, .. }) => End::Forget,
+            Some(Proved { is_fenced: true, .. }) => WitnessEnd::Fence,
+            // The first transaction would have created the node.
+            Some(Proved { executed: 0, .. }) => WitnessEnd::Forget,
             Some(Proved { executed, .. }) if executed < CHAIN_MAX => {
-                (witness.executed, witness.sent) = (executed, executed);
+                witness.executed = executed;
+                witness.sent = executed;
                 return;
             }
-            _ => return self.retire(),
+            // The version of the witness is not known, or is too close to an overflow.
+            _ => {
+                self.retire();
+                return;
+            }
         };
+
         self.witness = None;
         self.outputs.push_back(Output::EndWitness(end));
     }
@@ -358,7 +431,13 @@ impl<T: Call> Chain<T> {
 
 impl<T> Round<T> {
     fn new(credit: usize) -> Self {
-        let (sent, failed) = (VecDeque::new(), Vec::new());
-        Self { credit, sent, failed, count: None, resolved: 0, was_futile: false }
+        Self {
+            credit,
+            sent: VecDeque::new(),
+            failed: Vec::new(),
+            proof: None,
+            resolved: 0,
+            needs_backoff: false,
+        }
     }
 }

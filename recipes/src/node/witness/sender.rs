@@ -9,24 +9,25 @@ use tracing::Span;
 use znode::__private::Witness;
 use znode::{Client, Error, Op, OpResult, Reply};
 
-use super::chain::{Attempt, Call, Chain, End, Output, Repetition};
+use super::chain::{Attempt, Call, Chain, Output, ResendPolicy, WitnessEnd};
 use super::{Committed, Read, WitnessId};
 use crate::error::RecipeError;
 
 /// The state of a handle.
 pub(super) struct Sender {
     pub(super) chain: Chain<Transaction>,
-    /// The node of the chain's witness, or why the session has no room for it. The task has the node
-    /// during a proof.
+    /// The node of the chain's witness, or why the session has no room for it. The task has the
+    /// node during a proof.
     pub(super) node: Option<Result<Witness, Error>>,
-    /// One for each transaction that the chain has sent.
-    pub(super) replies: VecDeque<Sent>,
+    /// One for each transaction that the chain has sent, oldest first.
+    pub(super) in_flight: VecDeque<InFlight>,
     /// The deletion of the previous witness, which needs its slot until then.
     pub(super) deletion: Option<BoxFuture<'static, ()>>,
     /// The number of running changes that [keep](super::Witnesses::keep) the witness.
-    pub(super) changes: usize,
+    pub(super) active_keeps: usize,
     /// The number of such changes that have ended.
-    pub(super) ended_changes: u64,
+    pub(super) ended_keeps: u64,
+    /// Whether the task of the handle is running.
     pub(super) has_task: bool,
 }
 
@@ -44,22 +45,31 @@ pub(super) struct Transaction {
 type Unsent = Ready<Result<Vec<OpResult>, Error>>;
 
 /// An attempt that waits for its reply.
-pub(super) struct Sent {
+pub(super) struct InFlight {
     pub(super) reply: Either<Reply<Vec<OpResult>>, Unsent>,
     /// The number of operations before that of the witness.
-    pub(super) ops: usize,
+    pub(super) op_count: usize,
     pub(super) span: Span,
 }
 
 impl Sender {
     pub(super) fn new(chain: Chain<Transaction>) -> Self {
-        let (node, replies, deletion) = (None, VecDeque::new(), None);
-        Self { chain, node, replies, deletion, changes: 0, ended_changes: 0, has_task: false }
+        Self {
+            chain,
+            node: None,
+            in_flight: VecDeque::new(),
+            deletion: None,
+            active_keeps: 0,
+            ended_keeps: 0,
+            has_task: false,
+        }
     }
 
     /// Does everything that the chain has decided.
     pub(super) fn flush(&mut self, client: &Client, parent: &str) {
+        // An output can end the witness. The next transaction must not use its node.
         self.execute_outputs(client);
+
         while let Some(attempt) = self.chain.poll_send() {
             let node = self.node.get_or_insert_with(|| Witness::new(client, parent));
             let Transaction { ops, span, .. } = attempt.call;
@@ -67,8 +77,10 @@ impl Sender {
                 Ok(node) => Either::Left(span.in_scope(|| send(client, node, &attempt))),
                 Err(error) => Either::Right(ready(Err(error.clone()))),
             };
-            self.replies.push_back(Sent { reply, ops: ops.len(), span: span.clone() });
+            self.in_flight.push_back(InFlight { reply, op_count: ops.len(), span: span.clone() });
         }
+
+        // `poll_send` resolves the transactions whose required witness is gone.
         self.execute_outputs(client);
     }
 
@@ -81,24 +93,25 @@ impl Sender {
         }
     }
 
-    pub(super) fn end_witness(&mut self, client: &Client, end: End) {
+    pub(super) fn end_witness(&mut self, client: &Client, end: WitnessEnd) {
         let Some(Ok(node)) = self.node.take() else { return };
         match end {
-            End::Delete { is_unknown } if !client.state().is_terminal() => {
+            WitnessEnd::Delete { is_unknown } if !client.state().is_terminal() => {
                 self.deletion = Some(node.delete(client, is_unknown).boxed());
             }
-            End::Fence => node.keep_as_fence(client),
-            End::Forget | End::Delete { .. } => {}
+            WitnessEnd::Fence => node.keep_as_fence(client),
+            WitnessEnd::Forget | WitnessEnd::Delete { .. } => {}
         }
     }
 
-    /// Returns a number that changes when one of the changes ends that keep the witness, or `None`
+    /// Returns a number that changes whenever a change that keeps the witness ends, or `None`
     /// if there is no such change.
-    pub(super) fn kept_for(&self) -> Option<u64> {
-        (self.changes > 0).then_some(self.ended_changes)
+    pub(super) fn keep_generation(&self) -> Option<u64> {
+        (self.active_keeps > 0).then_some(self.ended_keeps)
     }
 }
 
+/// Sends one attempt: its read, if it has one, and the transaction with the write to the witness.
 fn send(
     client: &Client,
     node: &mut Witness,
@@ -107,18 +120,25 @@ fn send(
     if attempt.is_first {
         node.begin(client);
     }
+
     // The client's queue may never have room for two requests. The earlier read has to do then.
-    if let Some((path, caller)) = attempt.call.read.as_ref().filter(|_| !attempt.lacked_room) {
-        drop(caller.send(client.get_data(path)));
+    if let Some((path, read_sender)) = &attempt.call.read
+        && !attempt.lacked_room
+    {
+        // The caller may have stopped waiting.
+        let _ = read_sender.send(client.get_data(path));
     }
-    client.multi(attempt.call.ops.iter().cloned().chain([node.write(attempt.position)]))
+
+    let witness_write = node.write(attempt.position);
+    client.multi(attempt.call.ops.iter().cloned().chain([witness_write]))
 }
 
 impl Transaction {
     /// Returns the result to the caller, if that still waits.
     pub(super) fn resolve(self, result: Result<Committed, RecipeError>) {
+        // A clone would keep the caller's span open after its operation has returned.
         drop(self.span);
-        drop(self.caller.send(result));
+        let _ = self.caller.send(result);
     }
 }
 
@@ -131,11 +151,11 @@ impl Call for Transaction {
         self.required
     }
 
-    fn repetition(&self) -> Repetition {
+    fn resend_policy(&self) -> ResendPolicy {
         match &self.read {
-            Some(_) => Repetition::Never,
-            None if self.ops.is_empty() => Repetition::Always,
-            None => Repetition::AfterProof,
+            Some(_) => ResendPolicy::Never,
+            None if self.ops.is_empty() => ResendPolicy::Always,
+            None => ResendPolicy::AfterProof,
         }
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::Semaphore;
 use znode::Client;
 
 /// The maximum number of witnesses of a session's recipes. Their paths are a small part of what a
@@ -34,8 +34,10 @@ impl Slot {
     pub(super) async fn acquire(client: &Client) -> Self {
         let slots = client.session_local::<Slots>();
         if slots.tasks.fetch_add(1, Ordering::SeqCst) >= WITNESSES_MAX {
+            // All slots are taken, so ask one of their tasks to give up its slot.
             slots.recalls.add_permits(1);
         }
+
         take_permit(&slots.free).await;
         Self { slots, is_recalled: false }
     }
@@ -51,9 +53,11 @@ impl Slot {
 
     /// Recalls this slot if another handle needs one, and no witness is idle.
     pub(super) fn offer(&mut self) {
-        if !self.is_recalled {
-            self.is_recalled =
-                self.slots.recalls.try_acquire().map(SemaphorePermit::forget).is_ok();
+        if !self.is_recalled
+            && let Ok(recall) = self.slots.recalls.try_acquire()
+        {
+            recall.forget();
+            self.is_recalled = true;
         }
     }
 
@@ -73,8 +77,11 @@ impl Drop for Slot {
 
 impl Default for Slots {
     fn default() -> Self {
-        let (free, recalls) = (Semaphore::new(WITNESSES_MAX), Semaphore::new(0));
-        Self { free, recalls, tasks: AtomicUsize::new(0) }
+        Self {
+            free: Semaphore::new(WITNESSES_MAX),
+            recalls: Semaphore::new(0),
+            tasks: AtomicUsize::new(0),
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The task of a handle: waits for a slot, and for what its chain needs. It runs while the handle
+//! A handle's task: waits for a slot, and for what its chain needs. It runs while the handle
 //! has a witness or a transaction.
 
 use std::sync::Arc;
@@ -6,30 +6,34 @@ use std::sync::Arc;
 use futures::FutureExt;
 use tracing::{Instrument, Span};
 use znode::__private::MakeParent;
-use znode::Outcome;
+use znode::{OpResult, Outcome};
 
 use super::Shared;
-use super::chain::{End, Need};
-use super::sender::Sent;
+use super::chain::{Need, WitnessEnd};
+use super::sender::InFlight;
 use super::slots::Slot;
 use super::verdict::Failure;
 use crate::support::retry::Pauses;
 
 struct Task {
     shared: Arc<Shared>,
-    pauses: Pauses,
+    backoff: Pauses,
     is_finished: bool,
 }
 
 /// Returns the task of a handle.
 pub(super) fn run(shared: Arc<Shared>) -> impl Future<Output = ()> + Send {
-    // This is dropped even if the task has never run.
-    let mut task = Task { shared, pauses: Pauses::new(), is_finished: false };
+    // Created outside of the future, so that its `Drop` fails the transactions even if the task has
+    // never run.
+    let mut task = Task { shared, backoff: Pauses::new(), is_finished: false };
     async move {
         while !task.is_finished {
             let slot = Slot::acquire(&task.shared.client).await;
             // Boxed, because thousands of tasks can wait for a slot.
             Box::pin(task.use_slot(slot)).await;
+
+            // Under the lock of `push`, so that a new transaction finds this task or starts
+            // another.
             let mut sender = task.shared.sender();
             sender.has_task = sender.chain.has_waiting();
             task.is_finished = !sender.has_task;
@@ -41,21 +45,31 @@ impl Task {
     /// Executes transactions with one witness, and then deletes it.
     async fn use_slot(&mut self, mut slot: Slot) {
         let shared = Arc::clone(&self.shared);
-        let mut kept_for = shared.sender().kept_for();
+        let mut keep_generation = shared.sender().keep_generation();
+
         loop {
             shared.step(|sender| sender.chain.begin_round());
-            if shared.step(|sender| sender.replies.is_empty() && sender.chain.has_witness()) {
+            let is_idle =
+                shared.step(|sender| sender.in_flight.is_empty() && sender.chain.has_witness());
+            if is_idle {
                 self.idle(&mut slot).await;
             }
             self.finish_round().await;
-            let before = std::mem::replace(&mut kept_for, shared.sender().kept_for());
-            if kept_for.is_none() || kept_for != before {
+
+            // A change that keeps the witness must be able to commit. But changes can overlap for
+            // ever, so another handle can get the slot whenever one of them has ended.
+            let previous_generation = keep_generation;
+            keep_generation = shared.sender().keep_generation();
+            if keep_generation.is_none() || keep_generation != previous_generation {
                 slot.offer();
             }
+
             if slot.is_recalled() || !shared.sender().chain.has_witness() {
                 break;
             }
         }
+
+        // The witness needs its slot until it is deleted.
         shared.step(|sender| sender.chain.retire());
         let deletion = shared.sender().deletion.take();
         if let Some(deletion) = deletion {
@@ -65,13 +79,16 @@ impl Task {
 
     /// Waits until the handle is used or dropped, or until its slot is recalled.
     async fn idle(&self, slot: &mut Slot) {
-        let (client, is_kept) = (&self.shared.client, self.shared.sender().changes > 0);
+        let client = &self.shared.client;
+        let is_kept = self.shared.sender().active_keeps > 0;
         let recalled = async {
+            // The future that keeps the witness may not be polled, so it gets only this much time.
             if is_kept {
                 client.runtime().sleep(client.session_timeout()).await;
             }
             slot.recalled().await;
         };
+
         tokio::select! {
             biased;
             () = self.shared.changed.notified() => {}
@@ -82,68 +99,111 @@ impl Task {
     /// Waits for everything that the chain needs, until the round is over.
     async fn finish_round(&mut self) {
         let shared = &*self.shared;
+        // The requests for a proof or for parents go into the span of the first failed transaction.
         let mut first_failed: Option<Span> = None;
+
         loop {
-            let (need, sent) = shared.step(|sender| {
-                let sent = sender.replies.pop_front();
-                if sent.is_none() {
+            // One step, so that no caller sends a transaction between the check and the close.
+            let (need, oldest) = shared.step(|sender| {
+                let oldest = sender.in_flight.pop_front();
+                if oldest.is_none() {
                     sender.chain.close_round();
                 }
-                (sender.chain.need(), sent)
+                (sender.chain.need(), oldest)
             });
-            let span = || first_failed.clone().unwrap_or_else(Span::none);
-            match (need, sent) {
-                (_, Some(Sent { reply, ops, span })) => {
-                    let mut reply = reply.await.map_err(|error| Failure::new(error, ops));
-                    reply.iter_mut().for_each(|results| results.truncate(ops));
-                    first_failed = first_failed.or(Some(span).filter(|_| reply.is_err()));
-                    shared.step(|sender| sender.chain.replied(reply));
+
+            if let Some(oldest) = oldest {
+                let reply = await_reply(oldest, &mut first_failed).await;
+                shared.step(|sender| sender.chain.handle_reply(reply));
+                continue;
+            }
+
+            let span = first_failed.clone().unwrap_or_else(Span::none);
+            match need {
+                Need::Proof { known, sent } => {
+                    Box::pin(prove(shared, known, sent).instrument(span)).await;
                 }
-                (Need::Proof { known, sent }, None) => {
-                    Box::pin(prove(shared, known, sent).instrument(span())).await;
-                }
-                (Need::Parents, None) => {
-                    let made = match &shared.make_parents {
-                        Some(make) => make().instrument(span()).await,
+                Need::Parents => {
+                    let created = match &shared.make_parents {
+                        Some(make_parents) => make_parents().instrument(span).await,
                         None => Ok(()),
                     };
-                    shared.step(|sender| sender.chain.parents_made(&made));
+                    shared.step(|sender| sender.chain.handle_parents(&created));
                 }
-                (Need::NextRound { was_futile: true }, None) => {
-                    return self.pauses.next(&shared.client).await;
+                Need::NextRound { needs_backoff: true } => {
+                    self.backoff.next(&shared.client).await;
+                    return;
                 }
-                (Need::NextRound { .. } | Need::Reply, None) => return self.pauses = Pauses::new(),
+                Need::NextRound { needs_backoff: false } | Need::Reply => {
+                    self.backoff = Pauses::new();
+                    return;
+                }
             }
+        }
+    }
+}
+
+/// Waits for the reply to a transaction, and returns the results of the caller's operations. If the
+/// transaction is the first of its round to fail, stores its span in `first_failed`.
+async fn await_reply(
+    sent: InFlight,
+    first_failed: &mut Option<Span>,
+) -> Result<Vec<OpResult>, Failure> {
+    let InFlight { reply, op_count, span } = sent;
+    match reply.await {
+        Ok(mut results) => {
+            // The last result belongs to the witness.
+            results.truncate(op_count);
+            Ok(results)
+        }
+        Err(error) => {
+            if first_failed.is_none() {
+                *first_failed = Some(span);
+            }
+            Err(Failure::new(error, op_count))
         }
     }
 }
 
 /// Finds out which transactions were executed, and tells the chain.
 async fn prove(shared: &Shared, known: i32, sent: i32) {
+    // The node is taken out, because the mutex cannot be held while the proof waits for replies.
     let node = shared.sender().node.take();
-    let Some(Ok(mut node)) = node else { return shared.step(|it| it.chain.proved(Ok(None))) };
-    let make = shared.make_parents.as_ref().map(|make| || make().map(|it| it.is_ok()).boxed());
-    let make = make.as_ref().map(|make| -> MakeParent<'_> { make });
-    let count = node.prove(&shared.client, known, sent, make).await;
+    let Some(Ok(mut node)) = node else {
+        shared.step(|sender| sender.chain.handle_proof(Ok(None)));
+        return;
+    };
+
+    // A fence may need the parent, too. The proof only asks whether its creation has succeeded.
+    let try_make_parents = shared
+        .make_parents
+        .as_ref()
+        .map(|make_parents| || make_parents().map(|created| created.is_ok()).boxed());
+    let make_parent = try_make_parents.as_ref().map(|make| -> MakeParent<'_> { make });
+    let proof = node.prove(&shared.client, known, sent, make_parent).await;
+
     shared.step(|sender| {
         sender.node = Some(Ok(node));
-        // The handle was dropped meanwhile.
+        // The handle was dropped meanwhile, and could not delete the node.
         if !sender.chain.has_witness() {
-            sender.end_witness(&shared.client, End::Delete { is_unknown: true });
+            sender.end_witness(&shared.client, WitnessEnd::Delete { is_unknown: true });
         }
-        sender.chain.proved(count);
+        sender.chain.handle_proof(proof);
     });
 }
 
 impl Drop for Task {
     fn drop(&mut self) {
-        if !self.is_finished {
-            let mut sender = self.shared.sender();
-            for transaction in sender.chain.abort() {
-                transaction.resolve(Err(self.shared.runtime_ended(Outcome::NotSent)));
-            }
-            sender.replies.clear();
-            sender.has_task = false;
+        if self.is_finished {
+            return;
         }
+
+        // The runtime has ended, so no transaction will get its result in another way.
+        let mut sender = self.shared.sender();
+        for transaction in sender.chain.abort() {
+            transaction.resolve(Err(self.shared.runtime_ended(Outcome::NotSent)));
+        }
+        sender.in_flight.clear();
+        sender.has_task = false;
     }
 }

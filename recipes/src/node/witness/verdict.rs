@@ -1,4 +1,4 @@
-//! Decides what has become of one transaction of a chain whose reply was an error. No IO.
+//! Determines the outcome of one transaction of a chain whose reply was an error. Sans-IO.
 
 use znode::{Error, ErrorKind, Outcome};
 
@@ -29,7 +29,7 @@ pub(super) enum Cause {
     Refused,
 }
 
-/// What has become of a transaction.
+/// The outcome of a failed transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Verdict {
     /// It was executed, and only its reply was lost.
@@ -38,8 +38,8 @@ pub(super) enum Verdict {
     Unknown,
     /// It was not executed, and the error is its result.
     Refused,
-    /// It was not executed, because a predecessor was not, or for a reason that passes.
-    Repeat,
+    /// It was not executed, because a predecessor was not, or for a temporary reason.
+    Resend,
     /// It is the first one that a lost connection has prevented. It may be the cause of the loss.
     Lost,
     /// It was not executed, because the witness was deleted or changed, or cannot be written.
@@ -47,15 +47,16 @@ pub(super) enum Verdict {
 }
 
 impl Failure {
-    /// Classifies the error of a transaction that has `ops` operations before that of the witness.
-    pub(super) fn new(error: Error, ops: usize) -> Self {
+    /// Classifies the error of a transaction that has `op_count` operations before that of the
+    /// witness.
+    pub(super) fn new(error: Error, op_count: usize) -> Self {
         let cause = match (error.kind(), error.outcome()) {
             (ErrorKind::ConnectionLoss, Outcome::Unknown) => Cause::Lost,
             (_, Outcome::Unknown) => Cause::Unknown,
             (ErrorKind::ConnectionLoss, _) => Cause::Unsent,
             (ErrorKind::Overloaded, Outcome::NotSent) => Cause::NoRoom,
             (ErrorKind::Overloaded, _) => Cause::Throttled,
-            _ if error.op_index() == Some(ops) => Cause::Witness,
+            _ if error.op_index() == Some(op_count) => Cause::Witness,
             _ => Cause::Refused,
         };
         Self { cause, lacks_parent: error.is_parent_missing(), error }
@@ -69,17 +70,20 @@ impl Verdict {
     }
 }
 
-/// Judges the transaction that has `position` predecessors. `executed` is the number of the chain's
-/// executed transactions, if it is known.
-pub(super) fn judge(cause: Cause, position: i32, executed: Option<i32>) -> Verdict {
+/// Returns the outcome of the transaction that has `position` predecessors. `executed` is the
+/// number of the chain's executed transactions, if it is known.
+pub(super) fn classify(cause: Cause, position: i32, executed: Option<i32>) -> Verdict {
     match (cause, executed) {
         (Cause::Unknown, _) | (Cause::Lost, None) => Verdict::Unknown,
+        // A chain is executed in order, so the number tells which transactions were.
         (Cause::Lost, Some(executed)) if position < executed => Verdict::Executed,
         (Cause::Lost, Some(executed)) if position == executed => Verdict::Lost,
-        (Cause::Lost | Cause::Unsent | Cause::NoRoom | Cause::Throttled, _) => Verdict::Repeat,
+        (Cause::Lost | Cause::Unsent | Cause::NoRoom | Cause::Throttled, _) => Verdict::Resend,
         (Cause::Refused, _) => Verdict::Refused,
+        // The first transaction creates the witness. A new witness would be refused, too.
         (Cause::Witness, _) if position == 0 => Verdict::Refused,
-        (Cause::Witness, Some(executed)) if position > executed => Verdict::Repeat,
+        // A predecessor has failed, so the witness did not have the expected version.
+        (Cause::Witness, Some(executed)) if position > executed => Verdict::Resend,
         (Cause::Witness, _) => Verdict::BadWitness,
     }
 }

@@ -13,18 +13,19 @@ use super::*;
 
 #[derive(Debug, Clone, Copy)]
 enum Event {
-    Call(Repetition),
+    Call(ResendPolicy),
     Cancel(usize),
-    /// The driver makes a step. If that takes the reply to a request, the request has this fate.
-    Step(Fate),
+    /// The driver makes a step. If that takes the reply to a request, the request suffers this
+    /// fault.
+    Step(Fault),
     /// The server executes one of the requests that a frozen server has kept.
     Thaw(usize),
     Retire,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
-    Answered,
+enum Fault {
+    None,
     Refused,
     LacksParent,
     Throttled,
@@ -39,7 +40,7 @@ enum Fate {
 struct Caller {
     number: usize,
     is_cancelled: Rc<Cell<bool>>,
-    repetition: Repetition,
+    resend_policy: ResendPolicy,
 }
 
 /// A transaction: the number of its call, unless it is a fence, and its writes to a witness.
@@ -56,7 +57,7 @@ struct Server {
 struct Model {
     chain: Chain<Caller>,
     server: Server,
-    /// The path of the present witness.
+    /// The path of the current witness.
     path: String,
     in_flight: VecDeque<Request>,
     /// How many more requests get no reply, because their connection was lost.
@@ -77,8 +78,8 @@ impl Call for Caller {
         None
     }
 
-    fn repetition(&self) -> Repetition {
-        self.repetition
+    fn resend_policy(&self) -> ResendPolicy {
+        self.resend_policy
     }
 }
 
@@ -95,7 +96,7 @@ impl Server {
             let succeeds = |data: &String| match node {
                 Some((_, version)) => [Version(version), Version::ANY]
                     .iter()
-                    .any(|it| *op == Op::set_data(path, data, *it)),
+                    .any(|expected| *op == Op::set_data(path, data, *expected)),
                 None => *op == Op::create(path, data, CreateMode::Ephemeral),
             };
             let Some(data) = texts.find(succeeds) else { return false };
@@ -133,13 +134,17 @@ impl Model {
 
     fn apply(&mut self, event: Event) {
         match event {
-            Event::Call(repetition) => {
+            Event::Call(resend_policy) => {
                 let (number, is_cancelled) = (self.cancellers.len(), Rc::default());
                 self.cancellers.push(Rc::clone(&is_cancelled));
-                self.chain.push(Caller { number, is_cancelled, repetition });
+                self.chain.push(Caller { number, is_cancelled, resend_policy });
             }
-            Event::Cancel(number) => self.cancellers.get(number).iter().for_each(|it| it.set(true)),
-            Event::Step(fate) => self.step(fate),
+            Event::Cancel(number) => {
+                if let Some(is_cancelled) = self.cancellers.get(number) {
+                    is_cancelled.set(true);
+                }
+            }
+            Event::Step(fault) => self.step(fault),
             Event::Thaw(index) if !self.server.frozen.is_empty() => {
                 let request = self.server.frozen.remove(index % self.server.frozen.len());
                 self.server.execute(&request);
@@ -162,8 +167,8 @@ impl Model {
                 }
                 Output::EndWitness(end) => {
                     let exists = self.server.nodes.contains_key(&self.path);
-                    assert!(end != End::Forget || !exists, "a witness is left behind");
-                    if end != End::Fence {
+                    assert!(end != WitnessEnd::Forget || !exists, "a witness is left behind");
+                    if end != WitnessEnd::Fence {
                         self.server.nodes.remove(&self.path);
                     }
                     self.path.push('w');
@@ -176,28 +181,28 @@ impl Model {
         }
     }
 
-    fn step(&mut self, fate: Fate) {
+    fn step(&mut self, fault: Fault) {
         match self.chain.need() {
             Need::Reply => {
-                let reply = self.reply(fate);
-                self.chain.replied(reply.map(|()| Vec::new()));
+                let reply = self.reply(fault);
+                self.chain.handle_reply(reply.map(|()| Vec::new()));
             }
-            Need::Proof { known, sent } => self.prove(known, sent, fate),
-            Need::Parents => self.chain.parents_made(&Ok(())),
+            Need::Proof { known, sent } => self.prove(known, sent, fault),
+            Need::Parents => self.chain.handle_parents(&Ok(())),
             Need::NextRound { .. } => self.chain.begin_round(),
         }
     }
 
-    fn reply(&mut self, fate: Fate) -> Result<(), Failure> {
-        if let (Fate::Lost { executed, is_frozen }, 0) = (fate, self.lost) {
+    fn reply(&mut self, fault: Fault) -> Result<(), Failure> {
+        if let (Fault::Lost { executed, is_frozen }, 0) = (fault, self.lost) {
             self.server.lose(self.in_flight.make_contiguous(), executed, is_frozen);
             (self.lost, self.may_be_late) = (self.in_flight.len(), is_frozen);
         }
         let request = self.in_flight.pop_front().unwrap();
-        let cause = match fate {
+        let cause = match fault {
             _ if self.lost > 0 => Cause::Lost,
-            Fate::Refused | Fate::LacksParent => Cause::Refused,
-            Fate::Throttled => Cause::Throttled,
+            Fault::Refused | Fault::LacksParent => Cause::Refused,
+            Fault::Throttled => Cause::Throttled,
             _ if self.server.execute(&request) => return Ok(()),
             _ => Cause::Witness,
         };
@@ -206,22 +211,22 @@ impl Model {
         let error = Error::new(ErrorKind::ConnectionLoss, "multi", outcome);
         Err(Failure {
             cause,
-            lacks_parent: cause == Cause::Refused && fate == Fate::LacksParent,
+            lacks_parent: cause == Cause::Refused && fault == Fault::LacksParent,
             error,
         })
     }
 
     /// Makes one request of the proof: a read, or the write of a fence.
-    fn prove(&mut self, known: i32, sent: i32, fate: Fate) {
+    fn prove(&mut self, known: i32, sent: i32, fault: Fault) {
         let (proof, fence) = self.proof.get_or_insert_with(|| (Proof::new(known, sent), None));
         let proved = if let Some(executed) = fence.take() {
             let request = (None, proof.fence(&self.path));
-            match fate {
-                Fate::Refused => None,
-                Fate::Lost { executed, is_frozen } => {
+            match fault {
+                Fault::Refused => None,
+                Fault::Lost { executed, is_frozen } => {
                     return self.server.lose(&[request], executed, is_frozen);
                 }
-                Fate::Answered if self.server.execute(&request) => {
+                Fault::None if self.server.execute(&request) => {
                     Some(Proved { executed, is_fenced: true })
                 }
                 _ => return,
@@ -241,24 +246,24 @@ impl Model {
             }
         };
         self.proof = None;
-        self.chain.proved(Ok(proved));
+        self.chain.handle_proof(Ok(proved));
     }
 }
 
 fn event() -> impl Strategy<Value = Event> {
-    let lost = |(executed, is_frozen)| Fate::Lost { executed, is_frozen };
-    let fate = prop_oneof![
-        12 => Just(Fate::Answered),
-        1 => Just(Fate::Refused),
-        1 => Just(Fate::LacksParent),
-        1 => Just(Fate::Throttled),
+    let lost = |(executed, is_frozen)| Fault::Lost { executed, is_frozen };
+    let fault = prop_oneof![
+        12 => Just(Fault::None),
+        1 => Just(Fault::Refused),
+        1 => Just(Fault::LacksParent),
+        1 => Just(Fault::Throttled),
         4 => (0..3_usize, prop::bool::weighted(0.7)).prop_map(lost),
     ];
     prop_oneof![
-        4 => Just(Event::Call(Repetition::AfterProof)),
-        1 => Just(Event::Call(Repetition::Never)),
+        4 => Just(Event::Call(ResendPolicy::AfterProof)),
+        1 => Just(Event::Call(ResendPolicy::Never)),
         1 => (0..20_usize).prop_map(Event::Cancel),
-        14 => fate.prop_map(Event::Step),
+        14 => fault.prop_map(Event::Step),
         3 => (0..4_usize).prop_map(Event::Thaw),
         1 => Just(Event::Retire),
     ]
@@ -272,14 +277,14 @@ proptest! {
         let mut model = Model::new();
         events.into_iter().for_each(|event| model.apply(event));
         for _ in 0..1_000 {
-            model.apply(Event::Step(Fate::Answered));
+            model.apply(Event::Step(Fault::None));
         }
         model.apply(Event::Retire);
         while !model.server.frozen.is_empty() {
             model.apply(Event::Thaw(0));
         }
         for (number, is_cancelled) in model.cancellers.iter().enumerate() {
-            let times = model.server.executed.iter().filter(|it| **it == number).count();
+            let times = model.server.executed.iter().filter(|call| **call == number).count();
             let allowed = match model.results.get(&number) {
                 Some(Ok(Committed::Answered(_) | Committed::Unheard)) => 1..=1,
                 Some(Err(error)) if error.outcome() == Outcome::Unknown => 0..=1,
