@@ -80,7 +80,7 @@ pub enum LockErrorKind {
     Duplicate,
     /// More permits were requested than the semaphore has; nothing was sent.
     Unsatisfiable,
-    /// Another client has repeatedly deleted this client's node in the lock's queue.
+    /// Another client has repeatedly deleted this client's node in the lock's wait queue.
     PlaceDeleted,
     /// The lock is no longer held.
     LockLost,
@@ -90,9 +90,9 @@ pub enum LockErrorKind {
     /// A request of the client has failed. [`client_error`](LockError::client_error) returns the
     /// error of that request.
     Client,
-    /// The server's answer does not match the request.
+    /// The server's reply does not match the request.
     Protocol,
-    /// The lock was not acquired within the time limit of the call. If other clients had the lock,
+    /// The lock was not acquired within the timeout of the call. If other clients had the lock,
     /// there is no [`client_error`](LockError::client_error). If there is one, the client was not
     /// connected or got no reply in time, and the lock may be free.
     Timeout,
@@ -160,7 +160,7 @@ impl LockError {
         }
     }
 
-    // ---- how errors are made ------------------------------------------------------------------
+    // ---- constructors -------------------------------------------------------------------------
 
     fn new(kind: LockErrorKind, path: Option<Box<str>>, cause: Cause) -> Self {
         Self { kind, path, cause, checks: 1 }
@@ -205,10 +205,10 @@ impl LockError {
         )
     }
 
-    pub(crate) fn not_a_tombstone(path: &str, beside: &str) -> Self {
+    pub(crate) fn not_a_tombstone(path: &str, tombstone_path: &str) -> Self {
         let what = format!(
-            "this lock records its previous holder in the node {beside:?}, but that node contains \
-             data of another program; use another path for the lock"
+            "this lock records its previous holder in the node {tombstone_path:?}, but that node \
+             contains data of another program; use another path for the lock"
         );
         Self::with_text(LockErrorKind::OtherRecipe, path, what)
     }
@@ -263,8 +263,10 @@ impl LockError {
     /// of one or more locks.
     pub(crate) fn guarded_by(path: &str, error: znode::Error, checks: usize) -> Self {
         let is_check = error.op_index().is_some_and(|index| index < checks);
-        let is_missing = is_check && error.kind() == ErrorKind::NoNode;
-        let error = if is_missing || error.is_session_over() {
+        // `NoNode` from one of the caller's operations says nothing about the lock.
+        let is_lock_node_missing = is_check && error.kind() == ErrorKind::NoNode;
+
+        let error = if is_lock_node_missing || error.is_session_over() {
             Self::lost_by(path, error)
         } else {
             Self::client(path, error)

@@ -13,8 +13,8 @@ use znode::State;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum LostReason {
-    /// The session has expired: a server said so, or the session timeout has passed without an
-    /// answer.
+    /// The session has expired: a server said so, or the session timeout has passed without a
+    /// reply.
     #[error("the session expired")]
     SessionExpired,
     /// A server refused the client's authentication, which ended the session for this client.
@@ -29,7 +29,7 @@ pub enum LostReason {
     /// No server has confirmed the lock in time, although the session may still exist. For a
     /// [strict](crate::LockOptions::strict) guard, its deadline has passed, and as far as the
     /// client knows, no other client has the lock yet. For other guards, a session timeout has
-    /// passed since the client sent the last request that was answered.
+    /// passed since the client sent the last request that got a reply.
     ///
     /// A strict guard then deletes its node. Any other guard keeps its node, and with it blocks the
     /// lock, until the guard is dropped or the session ends.
@@ -47,7 +47,7 @@ pub enum LostReason {
 impl LostReason {
     /// Returns why a session in this state has lost its locks, or `None` if the session still
     /// exists.
-    pub(crate) fn of(state: State) -> Option<Self> {
+    pub(crate) fn from_session(state: State) -> Option<Self> {
         match state {
             State::Expired => Some(Self::SessionExpired),
             State::AuthFailed => Some(Self::AuthFailed),

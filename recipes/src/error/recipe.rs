@@ -67,7 +67,7 @@ pub enum RecipeErrorKind {
     /// The request can never succeed, whatever the state of the servers; nothing was sent.
     InvalidArgument,
     /// A value is not valid for its type. If the caller wanted to write the value, nothing was
-    /// written. If the value was read, the recipe goes on using the valid value that it had read
+    /// written. If the value was read, the recipe keeps using the valid value that it had read
     /// before.
     InvalidValue,
     /// The node at the path was not written by this recipe. It was left unchanged.
@@ -83,10 +83,11 @@ pub enum RecipeErrorKind {
     /// A request of the client has failed. [`client_error`](RecipeError::client_error) returns the
     /// error of that request.
     Client,
-    /// The server's answer does not match the request.
+    /// The server's reply does not match the request.
     Protocol,
-    /// A lock was not acquired within the time limit of the call. With a
-    /// [`client_error`](RecipeError::client_error), the cause is an outage, and the lock may be free.
+    /// A lock was not acquired within the timeout of the call. With a
+    /// [`client_error`](RecipeError::client_error), the cause is an outage, and the lock may be
+    /// free.
     Timeout,
 }
 
@@ -164,7 +165,8 @@ impl RecipeError {
         };
 
         // A guarded write learns of the loss by `NoNode`, which must not look like missing data.
-        let is_lost = self.lock_error().is_some_and(|it| it.kind() == LockErrorKind::LockLost);
+        let is_lost =
+            self.lock_error().is_some_and(|error| error.kind() == LockErrorKind::LockLost);
         match (self.client_error(), self.kind) {
             (Some(error), _) if !is_lost => io::Error::from(error.clone()).kind(),
             (_, InvalidPath | InvalidArgument) => io::ErrorKind::InvalidInput,
@@ -174,7 +176,7 @@ impl RecipeError {
         }
     }
 
-    // ---- how errors are made ------------------------------------------------------------------
+    // ---- constructors -------------------------------------------------------------------------
 
     fn new(kind: RecipeErrorKind, path: &str, cause: Cause) -> Self {
         Self { kind, path: path.into(), cause, may_be_done: false }
@@ -271,6 +273,7 @@ impl From<znode::Error> for RecipeError {
 impl From<LockError> for RecipeError {
     fn from(error: LockError) -> Self {
         let kind = match error.kind() {
+            // A timeout during an outage has a client error, too, and stays a timeout.
             LockErrorKind::Timeout => RecipeErrorKind::Timeout,
             _ if error.client_error().is_some() => RecipeErrorKind::Client,
             LockErrorKind::InvalidPath => RecipeErrorKind::InvalidPath,
@@ -343,12 +346,10 @@ impl fmt::Display for RecipeError {
             }
             Cause::Text(text) => {
                 write!(f, "{:?}: {}: {text}", self.path, self.kind)?;
-                match self.kind {
-                    RecipeErrorKind::Protocol => {
-                        f.write_str("; the operation may have taken effect")
-                    }
-                    _ => Ok(()),
+                if self.kind == RecipeErrorKind::Protocol {
+                    f.write_str("; the operation may have taken effect")?;
                 }
+                Ok(())
             }
         }
     }

@@ -21,10 +21,11 @@ pub(crate) struct DeferredWrite {
     pub(crate) lock: Arc<str>,
     /// The operations of the transaction: the checks of the locks' nodes, then those of the caller.
     pub(crate) ops: Vec<Op>,
+    /// The number of checks at the beginning of `ops`.
     pub(crate) checks: usize,
     /// The maximum time to wait for a connection.
     pub(crate) grace: Duration,
-    /// The pending answer, if the write was sent at once.
+    /// The pending reply, if the write was sent at once.
     pub(crate) reply: Option<Reply<Vec<OpResult>>>,
 }
 
@@ -33,11 +34,12 @@ impl DeferredWrite {
     /// the write was sent. A write that may have taken effect is never sent again.
     pub(crate) async fn write(mut self) -> Result<Vec<OpResult>, LockError> {
         let runtime = self.client().runtime().clone();
-        let mut limit = pin!(runtime.sleep(self.grace));
+        let mut grace_end = pin!(runtime.sleep(self.grace));
+
         loop {
             let reply = match self.reply.take() {
                 Some(reply) => reply,
-                None => match select(pin!(self.connected()), limit.as_mut()).await {
+                None => match select(pin!(self.until_connected()), grace_end.as_mut()).await {
                     Either::Left((Ok(()), _)) => self.client().multi(self.ops.clone()),
                     Either::Left((Err(reason), _)) => {
                         return Err(LockError::lost(&self.lock, reason));
@@ -45,26 +47,28 @@ impl DeferredWrite {
                     Either::Right(_) => return Err(LockError::suspect(&self.lock)),
                 },
             };
+
             match reply.await {
+                Ok(results) => return Ok(results),
+                // The write has certainly had no effect, so it can wait for the next connection.
                 Err(error) if is_unsent(&error) => {}
-                answered => {
-                    return answered
-                        .map_err(|error| LockError::guarded_by(&self.lock, error, self.checks));
-                }
+                Err(error) => return Err(LockError::guarded_by(&self.lock, error, self.checks)),
             }
         }
     }
 
     /// Waits until the client is connected. Returns an error if a lock is lost before.
-    async fn connected(&self) -> Result<(), LostReason> {
+    async fn until_connected(&self) -> Result<(), LostReason> {
         let mut states = self.client().states();
         loop {
             if let Some(reason) = self.validities.iter().find_map(Validity::lost_by_now) {
                 return Err(reason);
             }
-            if self.client().liveness().0.state == State::Connected {
+            let (connection, _) = self.client().liveness();
+            if connection.state == State::Connected {
                 return Ok(());
             }
+
             let lost = select_all(self.validities.iter().map(Validity::lost));
             if let Either::Left(((reason, ..), _)) = select(lost, states.next()).await {
                 return Err(reason);

@@ -49,6 +49,7 @@ use crate::support::debug::debug_fields;
 /// future does not cancel the request. Writes that are [deferred](Self::with_grace) are the
 /// exception: they are not sent if the future is dropped.
 #[derive(Clone)]
+#[doc(alias("fencing", "FencedClient"))]
 pub struct GuardedClient {
     /// The locks that must all be held. There is at least one.
     validities: Arc<[Validity]>,
@@ -62,7 +63,7 @@ pub struct GuardedClient {
 
 debug_fields!(GuardedClient: lock);
 
-/// A future that resolves with the answer to a guarded write. The write is already queued, or it is
+/// A future that resolves with the reply to a guarded write. The write is already queued, or it is
 /// [deferred](GuardedClient::with_grace) until the client is connected again.
 ///
 /// ```no_run
@@ -84,19 +85,20 @@ debug_fields!(GuardedClient: lock);
 /// write is not sent.
 #[must_use = "the operation is under way, but its failure would go unnoticed"]
 pub struct GuardedReply<T> {
-    answer: Answer,
+    state: WriteState,
     /// Converts the results of the caller's operations; returns `None` if they are of the wrong
     /// kind.
-    result: fn(Vec<OpResult>) -> Option<T>,
+    convert: fn(Vec<OpResult>) -> Option<T>,
     /// The number of checks before the caller's operations.
     checks: usize,
     lock: Arc<str>,
 }
 
-enum Answer {
+enum WriteState {
     /// The lock was already lost, so nothing was sent.
     Lost(LostReason),
-    InLine(Reply<Vec<OpResult>>),
+    /// The write was queued when it was called.
+    Queued(Reply<Vec<OpResult>>),
     /// The write waits for a connection if there is none.
     Deferred(BoxFuture<'static, Result<Vec<OpResult>, LockError>>),
 }
@@ -154,7 +156,7 @@ impl GuardedClient {
     ///
     /// # Errors
     /// - `LockLost` if the lock is no longer held. Usually the write was not executed. But if the
-    ///   [outcome](LockError::outcome) is `Unknown`, the session ended before the answer arrived,
+    ///   [outcome](LockError::outcome) is `Unknown`, the session ended before the reply arrived,
     ///   and the write may have been executed while the lock was still held;
     /// - `Suspect` if the connection was down for the whole [grace period](Self::with_grace). The
     ///   write was not executed;
@@ -165,10 +167,10 @@ impl GuardedClient {
         data: impl AsRef<[u8]>,
         mode: CreateMode,
     ) -> GuardedReply<Created> {
-        self.checked([Op::create(path, data, mode)], created)
+        self.send_guarded([Op::create(path, data, mode)], created)
     }
 
-    /// Creates a node with the access control list `acl` while the lock is held.
+    /// Creates a node with the ACL `acl` while the lock is held.
     ///
     /// # Errors
     /// As [`create`](Self::create).
@@ -179,7 +181,7 @@ impl GuardedClient {
         mode: CreateMode,
         acl: &[Acl],
     ) -> GuardedReply<Created> {
-        self.checked([Op::create_with_acl(path, data, mode, acl)], created)
+        self.send_guarded([Op::create_with_acl(path, data, mode, acl)], created)
     }
 
     /// Writes the data of a node while the lock is held; see
@@ -193,9 +195,11 @@ impl GuardedClient {
         data: impl AsRef<[u8]>,
         version: impl Into<Version>,
     ) -> GuardedReply<Stat> {
-        self.checked([Op::set_data(path, data, version)], |mut results| match results.pop()? {
-            OpResult::DataSet(stat) => Some(stat),
-            _ => None,
+        self.send_guarded([Op::set_data(path, data, version)], |mut results| {
+            match results.pop()? {
+                OpResult::DataSet(stat) => Some(stat),
+                _ => None,
+            }
         })
     }
 
@@ -204,7 +208,7 @@ impl GuardedClient {
     /// # Errors
     /// As [`create`](Self::create).
     pub fn delete(&self, path: &str, version: impl Into<Version>) -> GuardedReply<()> {
-        self.checked([Op::delete(path, version)], |mut results| match results.pop()? {
+        self.send_guarded([Op::delete(path, version)], |mut results| match results.pop()? {
             OpResult::Deleted => Some(()),
             _ => None,
         })
@@ -216,34 +220,50 @@ impl GuardedClient {
     /// # Errors
     /// As [`create`](Self::create). [`LockError::op_index`] is the index of the failed operation in
     /// `ops`.
+    #[doc(alias("transaction", "txn"))]
     pub fn multi(&self, ops: impl IntoIterator<Item = Op>) -> GuardedReply<Vec<OpResult>> {
-        self.checked(ops, Some)
+        self.send_guarded(ops, Some)
     }
 
-    fn checked<T>(
+    /// Sends `ops` in one transaction, after the checks of the locks' nodes.
+    fn send_guarded<T>(
         &self,
         ops: impl IntoIterator<Item = Op>,
-        result: fn(Vec<OpResult>) -> Option<T>,
+        convert: fn(Vec<OpResult>) -> Option<T>,
     ) -> GuardedReply<T> {
         let ops = self.checks.iter().cloned().chain(ops);
+
+        // The server's check is not enough: the node of an overdue guard may still exist.
         let lost = self.validities.iter().find_map(Validity::lost_by_now);
-        let answer = match (lost, self.grace) {
-            (Some(reason), _) => Answer::Lost(reason),
-            (None, None) => Answer::InLine(self.validities[0].writer().multi(ops)),
-            (None, Some(grace)) => self.write_deferred(ops.collect(), grace),
+        let state = match (lost, self.grace) {
+            (Some(reason), _) => WriteState::Lost(reason),
+            (None, None) => WriteState::Queued(self.validities[0].writer().multi(ops)),
+            (None, Some(grace)) => self.send_or_defer(ops.collect(), grace),
         };
-        GuardedReply { answer, result, checks: self.checks.len(), lock: Arc::clone(&self.lock) }
+        GuardedReply { state, convert, checks: self.checks.len(), lock: Arc::clone(&self.lock) }
     }
 
-    fn write_deferred(&self, ops: Vec<Op>, grace: Duration) -> Answer {
-        let (validities, lock) = (Arc::clone(&self.validities), Arc::clone(&self.lock));
-        let client = validities[0].writer();
-        let has_connection = client.liveness().0.state == State::Connected;
-        let reply = has_connection.then(|| client.multi(ops.clone()));
-        let checks = self.checks.len();
-        Answer::Deferred(
-            DeferredWrite { validities, lock, ops, checks, grace, reply }.write().boxed(),
-        )
+    /// Begins a write that can wait for a connection for up to `grace`.
+    fn send_or_defer(&self, ops: Vec<Op>, grace: Duration) -> WriteState {
+        let client = self.validities[0].writer();
+        let (connection, _) = client.liveness();
+        // With a connection, the write is queued now like any other, and keeps its place in the
+        // order of the calls.
+        let reply = if connection.state == State::Connected {
+            Some(client.multi(ops.clone()))
+        } else {
+            None
+        };
+
+        let deferred = DeferredWrite {
+            validities: Arc::clone(&self.validities),
+            lock: Arc::clone(&self.lock),
+            ops,
+            checks: self.checks.len(),
+            grace,
+            reply,
+        };
+        WriteState::Deferred(deferred.write().boxed())
     }
 }
 
@@ -260,20 +280,23 @@ impl<T> Future for GuardedReply<T> {
     /// # Panics
     /// If the future is polled again after it was ready.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { answer, result, checks, lock } = &mut *self;
-        let answer = match answer {
-            Answer::Lost(reason) => Err(LockError::lost(lock, *reason)),
-            Answer::InLine(reply) => {
-                let answered = ready!(Pin::new(reply).poll(cx));
-                answered.map_err(|error| LockError::guarded_by(lock, error, *checks))
-            }
-            Answer::Deferred(write) => ready!(write.poll_unpin(cx)),
+        let Self { state, convert, checks, lock } = &mut *self;
+        let mut results = match state {
+            WriteState::Lost(reason) => return Poll::Ready(Err(LockError::lost(lock, *reason))),
+            WriteState::Queued(reply) => ready!(reply.poll_unpin(cx))
+                .map_err(|error| LockError::guarded_by(lock, error, *checks))?,
+            WriteState::Deferred(write) => ready!(write.poll_unpin(cx))?,
         };
-        Poll::Ready(answer.and_then(|mut results| {
-            let is_checked = results.iter().take(*checks).all(|it| *it == OpResult::Checked);
-            let rest = (is_checked && results.len() >= *checks).then(|| results.split_off(*checks));
-            rest.and_then(*result).ok_or_else(|| LockError::unexpected(lock))
-        }))
+
+        // The results of the checks come first. Anything else does not match the request.
+        let has_check_results = results.len() >= *checks
+            && results[..*checks].iter().all(|result| *result == OpResult::Checked);
+        if !has_check_results {
+            return Poll::Ready(Err(LockError::unexpected(lock)));
+        }
+
+        let caller_results = results.split_off(*checks);
+        Poll::Ready(convert(caller_results).ok_or_else(|| LockError::unexpected(lock)))
     }
 }
 

@@ -14,7 +14,7 @@ use znode::{Client, Op, OpResult, SessionHold, Zxid};
 use super::guarded_client::{GuardedClient, GuardedReply};
 use super::lock_order::HeldLock;
 use super::lost::{LossCell, Lost, LostReason};
-use super::monitor::{Monitor, Revoked, deletion};
+use super::monitor::{Monitor, Revoked, until_deleted};
 use super::options::LockOptions;
 use super::renewal::renew;
 use super::run::Run;
@@ -69,11 +69,11 @@ use crate::support::telemetry::{Holding, LockKind};
 ///
 /// - write data in ZooKeeper through [`client`](Self::client), whose writes fail once the lock is
 ///   lost;
-/// - send the [`token`](Self::token) with each request to another system. That system should
+/// - send the [fencing token](Self::token) with each request to another system. That system should
 ///   remember the highest token that it has seen, and reject requests with a lower token.
 ///
 /// [`lost`](Self::lost) and [`state`](Self::state) report a loss as early as it can be detected.
-/// Use them to stop useless work, not as a substitute for guarded writes and tokens.
+/// Use them to stop useless work, not as a substitute for guarded writes and fencing tokens.
 ///
 /// # Drop
 /// Dropping a guard releases the lock without waiting. The deletion of the lock's node is queued at
@@ -82,7 +82,7 @@ use crate::support::telemetry::{Holding, LockKind};
 /// tokio runtime. It also works after the end of the runtime in which the lock was acquired,
 /// because the deletion continues in the runtime in which the client was connected.
 ///
-/// Guards are also released when the program ends, however it leaves `main`. A guard on another
+/// Guards are also released when the process ends, however it leaves `main`. A guard on another
 /// thread keeps its lock until it is dropped, or until its session expires; see
 /// [the end of a program](znode#the-end-of-a-program).
 ///
@@ -91,13 +91,14 @@ use crate::support::telemetry::{Holding, LockKind};
 /// logged. The node of a caller that was waiting for the lock stays, too. So release a lock before
 /// you detach the client, unless the client that resumes the session should hold the lock.
 #[must_use = "dropping a guard releases it"]
+#[doc(alias("LockGuard", "MutexGuard", "Locker"))]
 pub struct Guard {
     // Fields are dropped in this order. `released` is first, so that a released lock is not
     // reported as lost. `queue_node` is dropped before `monitor`: its deletion fires the monitor's
     // watch, which then need not be removed.
     released: Released,
     queue_node: QueueNode,
-    /// Also knows whether the lock is still held.
+    /// Watches the lock, and has the [`Validity`] that says whether it is still held.
     monitor: Monitor,
     kind: LockKind,
     mode: Mode,
@@ -106,8 +107,10 @@ pub struct Guard {
     died: Option<UncleanDeath>,
     /// When the lock was granted.
     granted_at: Instant,
+    /// The record for the deadlock warnings of debug builds.
     held_lock: HeldLock,
-    _hold: SessionHold,
+    /// Keeps the end of the runtime from closing the session while the lock is held.
+    _session_hold: SessionHold,
 }
 
 /// The parameters of a new guard.
@@ -130,32 +133,34 @@ struct Released(Arc<LossCell>);
 
 impl Drop for Released {
     fn drop(&mut self) {
-        self.0.decide(LostReason::Released);
+        self.0.set_reason(LostReason::Released);
     }
 }
 
 impl Guard {
     /// Creates the guard of a lock that the queue node of this client has acquired.
-    pub(crate) fn new(queue_node: QueueNode, terms: GuardParams<'_>) -> Self {
-        let GuardParams { lock, kind, writer, mode, options, died, held_lock } = terms;
-        let _hold = queue_node.client().hold_session();
+    pub(crate) fn new(queue_node: QueueNode, params: GuardParams<'_>) -> Self {
+        let GuardParams { lock, kind, writer, mode, options, died, held_lock } = params;
+        let session_hold = queue_node.client().hold_session();
+
         let holding = Holding::begin(queue_node.client(), kind, &lock, queue_node.token());
         let validity = Validity::new(&queue_node, writer, options, holding);
         let released = Released(Arc::clone(validity.verdict()));
-        let monitor = Monitor::over(validity, options);
-        let (grace, granted_at) = (options.grace, queue_node.runtime().now());
+        let monitor = Monitor::new(validity, options);
+        let granted_at = queue_node.runtime().now();
+
         Self {
             released,
             queue_node,
             monitor,
             kind,
             mode,
-            grace,
+            grace: options.grace,
             lock,
             died,
             granted_at,
             held_lock,
-            _hold,
+            _session_hold: session_hold,
         }
     }
 
@@ -184,10 +189,11 @@ impl Guard {
         tokio::select! {
             biased;
             reason = self.validity().lost() => reason,
-            () = deletion(client, self.path(), None).boxed() => LostReason::Deleted,
+            () = until_deleted(client, self.path(), None).boxed() => LostReason::Deleted,
         }
     }
 
+    /// Returns the reason if the lock is lost; see [`Validity::lost_by_now`].
     pub(crate) fn lost_by_now(&self) -> Option<LostReason> {
         self.validity().lost_by_now()
     }
@@ -208,11 +214,13 @@ impl Guard {
     /// [downgrade](crate::WriteGuard::downgrade) keeps the token of the write lock, and tokens
     /// begin again in an ensemble that was rebuilt, or restored from a backup. (The sequence number
     /// in the node's name is not a token: it restarts when the parent is recreated.)
+    #[doc(alias("fencing_token", "fence", "epoch", "revision"))]
     pub fn token(&self) -> Zxid {
         self.queue_node.token()
     }
 
     /// Returns the path of the node by which this client holds the lock.
+    #[doc(alias("getLockPath", "key"))]
     pub fn path(&self) -> &str {
         self.queue_node.path()
     }
@@ -236,12 +244,13 @@ impl Guard {
     /// ask(&guard.sequencer().to_string()).await;
     /// # }
     /// ```
+    #[doc(alias = "GetSequencer")]
     pub fn sequencer(&self) -> Sequencer {
         let client = self.queue_node.client();
         Sequencer::new(client, self.path(), self.mode, self.token())
     }
 
-    /// Returns the previous holder if it did not release the lock, for example because its program
+    /// Returns the previous holder if it did not release the lock, for example because its process
     /// has crashed. This is known only if both the previous holder and this holder have set a
     /// [lock-delay](crate::Mutex::with_lock_delay). Otherwise the method returns `None`.
     ///
@@ -270,40 +279,46 @@ impl Guard {
     /// # Cancel safety
     /// The future can be dropped, and the method called again. If the lock is released before a
     /// call has finished, the next holder learns of the same death.
+    #[doc(alias = "lock_delay")]
     pub async fn wait_out_delay(&self) -> Result<(), LockError> {
         let Some(died) = &self.died else { return Ok(()) };
-        let until = self.granted_at.checked_add(died.delay());
-        self.keep_death_record(true);
-        self.run(async {
-            match until {
-                Some(until) => self.queue_node.runtime().sleep_until(until).await,
+        let delay_end = self.granted_at.checked_add(died.delay());
+        let delay = async {
+            match delay_end {
+                Some(delay_end) => self.queue_node.runtime().sleep_until(delay_end).await,
+                // The delay is too long for the clock.
                 None => pending().await,
             }
-        })
-        .await?;
+        };
+
+        // If the wait is cut short, the next holder has to wait for the same death.
+        self.keep_death_record(true);
+        self.run(delay).await?;
         self.keep_death_record(false);
         Ok(())
     }
 
     /// Sets whether the next holder learns of the previous holder's death, too, after this guard
-    /// was released. It must if no program has got this guard, or if the lock-delay was cut short.
+    /// was released. It must if the application never got this guard, or if the lock-delay was cut
+    /// short.
     pub(crate) fn keep_death_record(&self, is_kept: bool) {
         self.queue_node.keep_death_record(is_kept);
     }
 
-    /// Returns the present state of the lock, as far as the client knows it.
+    /// Returns the current state of the lock, as far as the client knows it.
     ///
     /// The first call of this method, or of [`states`](Self::states), [`lost`](Self::lost),
     /// [`revoked`](Self::revoked) or [`run`](Self::run), sets a watch on the lock's node, which
     /// costs one request. A [strict](LockOptions::strict) guard has this watch from the start.
     /// Any other guard learns of an earlier deletion of its node one round trip after the first
     /// call, and is `Held` until then. [`renew`](Self::renew) waits for the server.
+    #[doc(alias("isAcquiredInThisProcess", "is_held"))]
     pub fn state(&self) -> GuardState {
         self.monitor.start();
         self.validity().state()
     }
 
-    /// Returns a stream of the present state of the lock and each later state. The stream ends
+    /// Returns a stream of the current state of the lock and each later state. The stream ends
     /// after [`GuardState::Lost`], or when the guard is released.
     ///
     /// ```no_run
@@ -314,6 +329,7 @@ impl Guard {
     /// }
     /// # }
     /// ```
+    #[doc(alias = "ConnectionStateListener")]
     pub fn states(&self) -> GuardStates {
         self.monitor.start();
         GuardStates::new(self.validity())
@@ -324,7 +340,7 @@ impl Guard {
     ///
     /// The first call sets a watch on the lock's node, which reports a deletion by another client.
     /// The session counts as expired when a server says so, or when a full session timeout has
-    /// passed since the client sent the last request that was answered. If that answer came from a
+    /// passed since the client sent the last request that got a reply. If that reply came from a
     /// follower that was cut off from the leader, another client can get the lock before this
     /// future resolves. With a [strict](LockOptions::strict) guard, this cannot happen.
     ///
@@ -365,6 +381,7 @@ impl Guard {
     ///
     /// # Cancel safety
     /// The future can be dropped, and the method called again.
+    #[doc(alias("makeRevocable", "RevocationListener"))]
     pub fn revoked(&self) -> Revoked {
         self.monitor.revoked()
     }
@@ -375,14 +392,15 @@ impl Guard {
     ///
     /// This is the time until which the leader certainly keeps the session
     /// ([`Client::session_valid_until`](znode::Client::session_valid_until)), minus the allowed
-    /// [clock drift](LockOptions::clock_drift). Only committed writes extend it. Answers to pings
+    /// [clock drift](LockOptions::clock_drift). Only committed writes extend it. Replies to pings
     /// do not, since a server sends them without asking the leader. So the deadline may already
     /// have passed when the lock is granted, if the client was idle before or waited for the lock.
     /// [`renew`](Self::renew) extends the deadline, and a [strict](LockOptions::strict) guard
     /// extends it regularly.
     ///
     /// After a machine was suspended, the deadline may be wrong, since the monotonic clock can stop
-    /// during the suspension. Tokens and guarded writes do not depend on any clock.
+    /// during the suspension. Fencing tokens and guarded writes do not depend on any clock.
+    #[doc(alias("lease", "valid_until"))]
     pub fn deadline(&self) -> Option<Instant> {
         self.validity().promise_if_held()
     }
@@ -404,10 +422,12 @@ impl Guard {
     ///
     /// # Cancel safety
     /// The future can be dropped, and the method called again.
+    #[doc(alias("keep_alive", "refresh"))]
     pub async fn renew(&self) -> Result<Instant, LockError> {
         if let Some(reason) = self.validity().lost_by_now() {
             return Err(LockError::lost(&self.lock, reason));
         }
+
         let renewed = renew(self.queue_node.client(), self.path()).await;
         renewed.map_err(|error| LockError::guarded(&self.lock, error))?;
         Ok(self.validity().promise())
@@ -415,6 +435,7 @@ impl Guard {
 
     /// Returns a client whose writes take effect only while the lock is held. Each write is one
     /// transaction that also checks that the lock's node exists.
+    #[doc(alias("IsOwner", "fenced"))]
     pub fn client(&self) -> GuardedClient {
         GuardedClient::new(self.validity(), &self.lock, self.grace)
     }
@@ -431,8 +452,9 @@ impl Guard {
     /// Runs `work` while the lock is held, and drops the work as soon as the lock is lost.
     ///
     /// Requests that the work has already sent are not cancelled, so its writes should be guarded
-    /// or carry the token. The returned future can be moved away from the guard, and spawned. Keep
-    /// the guard until the work is complete, since dropping the guard releases the lock.
+    /// or carry the fencing token. The returned future can be moved away from the guard, and
+    /// spawned. Keep the guard until the work is complete, since dropping the guard releases the
+    /// lock.
     ///
     /// ```no_run
     /// # async fn work(token: znode::Zxid) -> Result<u32, znode::Error> { Ok(0) }
@@ -463,27 +485,35 @@ impl Guard {
     ///
     /// # Errors
     /// - `LockLost` if the lock was already lost, so that there was nothing to release;
-    /// - `Client` if the server refuses to delete the node. The deletion is then repeated in the
+    /// - `Client` if the server refuses to delete the node. The deletion is then retried in the
     ///   background.
     ///
     /// # Cancel safety
     /// If the future is dropped, polled or not, the lock is released in the background. (Curator
     /// forgets a lock whose release has failed: CURATOR-678, GH-1193.)
+    #[doc(alias = "unlock")]
     pub async fn release(self) -> Result<(), LockError> {
         RecipeSpan::begin("release", &self.lock).run(pin!(self.release_node())).await
     }
 
     async fn release_node(self) -> Result<(), LockError> {
         let Self { released, queue_node, monitor, kind, lock, .. } = self;
+
+        // Only the first reason counts, so a loss has to be noticed before the release is recorded.
         let loss = monitor.validity().lost_by_now();
         drop(released);
+
+        // The monitor outlives the deletion, which fires its watch. That saves the request that
+        // would remove the watch.
         let removal = queue_node.remove().await;
         drop(monitor);
+
         if let Some(reason) = loss {
             return Err(LockError::lost(&lock, reason));
         }
         match removal {
             Ok(Removal::Removed) => Ok(()),
+            // The guard has recorded a release, so the metrics do not know of this loss yet.
             Ok(Removal::WasGone) => {
                 kind.count_loss(LostReason::Deleted);
                 Err(LockError::lost(&lock, LostReason::Deleted))

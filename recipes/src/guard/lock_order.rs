@@ -16,7 +16,7 @@ pub(crate) fn check(client: &Client, lock: &str) {
     let _ = (client, lock);
 }
 
-/// Makes `work` a caller of its own, whichever task polls it. A service often takes part in several
+/// Makes `work` its own caller, whichever task polls it. A service often takes part in several
 /// elections in one task, and none of them waits for another.
 pub(crate) fn independent<F: Future>(work: F) -> impl Future<Output = F::Output> {
     #[cfg(debug_assertions)]
@@ -60,7 +60,7 @@ mod imp {
     /// covered by the pairs that were recorded when it has requested the newer ones.
     const NEWEST_MAX: usize = 8;
 
-    /// The most locks of a session that get the warning of a second request.
+    /// The maximum number of locks per session that get the warning about a second request.
     const WARNED_MAX: usize = 100;
 
     static ORDERS: Mutex<LockOrders> = Mutex::new(LockOrders::new());
@@ -76,7 +76,7 @@ mod imp {
     struct Caller(u64);
 
     impl Caller {
-        fn present() -> Self {
+        fn current() -> Self {
             let mut hasher = DefaultHasher::new();
             match (INDEPENDENT.try_with(|number| *number), tokio::task::try_id()) {
                 (Ok(number), _) => ("future", number).hash(&mut hasher),
@@ -88,13 +88,13 @@ mod imp {
         }
     }
 
-    /// The locks of a session that a holder has requested again. Under `buffered` or `join!`, correct
-    /// programs do that all the time, so each lock gets one warning.
+    /// The locks of a session that a holder has requested again. Under `buffered` or `join!`,
+    /// correct applications do that all the time, so each lock gets one warning.
     #[derive(Default)]
     struct Warned(Mutex<BTreeSet<String>>);
 
     impl Warned {
-        fn is_first(&self, lock: &str) -> bool {
+        fn should_warn(&self, lock: &str) -> bool {
             let mut locks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             locks.len() < WARNED_MAX && locks.insert(lock.into())
         }
@@ -105,9 +105,11 @@ mod imp {
         held: BTreeMap<(Caller, u64), (Client, String)>,
         /// The same grants, by their callers and locks.
         by_lock: BTreeSet<(Caller, String, u64)>,
+        /// The number of grants so far.
         grants: u64,
         /// For each lock, the locks that were requested while it was held.
         after: BTreeMap<String, BTreeSet<String>>,
+        /// The number of pairs in `after`.
         pairs: usize,
     }
 
@@ -124,20 +126,25 @@ mod imp {
     }
 
     pub(super) fn check(client: &Client, lock: &str) {
-        let caller = Caller::present();
+        let caller = Caller::current();
         let mut orders = orders();
-        if orders.holds(caller, lock) && client.session_local::<Warned>().is_first(lock) {
+
+        if orders.holds(caller, lock) && client.session_local::<Warned>().should_warn(lock) {
             tracing::warn!(
                 lock,
                 "possible deadlock: the caller holds this lock already and requests it again, \
                  so it may wait for itself, unless another future of its task has the guard"
             );
         }
-        for held in orders.newest(caller) {
+
+        for held in orders.newest_held(caller) {
+            // A pair that is recorded was checked before.
             if held == lock || orders.after.get(&held).is_some_and(|known| known.contains(lock)) {
                 continue;
             }
-            if orders.has_path(lock, &held) {
+
+            // A pair that closes a cycle is not recorded, so each such request gets the warning.
+            if orders.may_wait_for(lock, &held) {
                 tracing::warn!(
                     held,
                     requested = lock,
@@ -145,7 +152,7 @@ mod imp {
                      lock; always acquire these locks in the same order"
                 );
             } else {
-                orders.note(held, lock);
+                orders.record_pair(held, lock);
             }
         }
     }
@@ -158,7 +165,7 @@ mod imp {
             let mut orders = orders();
             orders.grants += 1;
             let number = orders.grants;
-            let caller = Caller::present();
+            let caller = Caller::current();
             orders.by_lock.insert((caller, lock.clone(), number));
             orders.held.insert((caller, number), (client.clone(), lock));
             Self(caller, number)
@@ -186,40 +193,51 @@ mod imp {
             }
         }
 
+        /// Returns whether the caller holds `lock`, in a session that has not ended.
         fn holds(&self, caller: Caller, lock: &str) -> bool {
-            let [first, last] = [0, u64::MAX].map(|number| (caller, lock.to_owned(), number));
-            let grants = self.by_lock.range(first..=last);
-            let mut held = grants.filter_map(|(.., number)| self.held.get(&(caller, *number)));
-            held.any(|(client, _)| !client.state().is_terminal())
+            let first = (caller, lock.to_owned(), 0);
+            let last = (caller, lock.to_owned(), u64::MAX);
+            self.by_lock
+                .range(first..=last)
+                .filter_map(|(.., number)| self.held.get(&(caller, *number)))
+                .any(|(client, _)| !client.state().is_terminal())
         }
 
-        fn newest(&self, caller: Caller) -> Vec<String> {
-            let newest = self.held.range((caller, 0)..=(caller, u64::MAX)).rev().take(NEWEST_MAX);
-            let held = newest.filter(|(_, (client, _))| !client.state().is_terminal());
-            held.map(|(_, (_, lock))| lock.clone()).collect()
+        /// Returns the caller's newest locks, without those whose session has ended.
+        fn newest_held(&self, caller: Caller) -> Vec<String> {
+            let grants = self.held.range((caller, 0)..=(caller, u64::MAX));
+            let mut locks = Vec::new();
+            for (_, (client, lock)) in grants.rev().take(NEWEST_MAX) {
+                if !client.state().is_terminal() {
+                    locks.push(lock.clone());
+                }
+            }
+            locks
         }
 
-        fn note(&mut self, first: String, then: &str) {
+        /// Records that a holder of `held` has requested the lock `requested`.
+        fn record_pair(&mut self, held: String, requested: &str) {
             if self.pairs == PAIRS_MAX {
                 self.after.clear();
                 self.pairs = 0;
             }
-            if self.after.entry(first).or_default().insert(then.into()) {
+            if self.after.entry(held).or_default().insert(requested.into()) {
                 self.pairs += 1;
             }
         }
 
         /// Returns whether a holder of `from` may have to wait for `to`, directly or through other
         /// locks.
-        fn has_path(&self, from: &str, to: &str) -> bool {
-            let (mut seen, mut open) = (BTreeSet::from([from]), vec![from]);
-            while let Some(lock) = open.pop() {
+        fn may_wait_for(&self, from: &str, to: &str) -> bool {
+            let mut seen = BTreeSet::from([from]);
+            let mut to_visit = vec![from];
+            while let Some(lock) = to_visit.pop() {
                 for next in self.after.get(lock).into_iter().flatten() {
                     if next == to {
                         return true;
                     }
                     if seen.insert(next) {
-                        open.push(next);
+                        to_visit.push(next);
                     }
                 }
             }
@@ -238,11 +256,11 @@ mod imp {
         #[test]
         fn possible_deadlock_is_found_across_several_locks() {
             let mut orders = LockOrders::new();
-            orders.note("a".into(), "b");
-            orders.note("b".into(), "c");
-            orders.note("c".into(), "b");
-            assert!(orders.has_path("a", "c") && orders.has_path("b", "b"));
-            assert!(!orders.has_path("c", "a") && !orders.has_path("x", "a"));
+            orders.record_pair("a".into(), "b");
+            orders.record_pair("b".into(), "c");
+            orders.record_pair("c".into(), "b");
+            assert!(orders.may_wait_for("a", "c") && orders.may_wait_for("b", "b"));
+            assert!(!orders.may_wait_for("c", "a") && !orders.may_wait_for("x", "a"));
         }
     }
 }

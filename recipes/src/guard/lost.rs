@@ -30,23 +30,22 @@ use crate::support::telemetry::Holding;
 #[derive(Clone)]
 #[must_use = "futures do nothing unless awaited"]
 pub struct Lost {
-    pub(super) verdict: Arc<LossCell>,
+    pub(super) cell: Arc<LossCell>,
     /// Resolves once the reason is set.
     announced: Shared<BoxFuture<'static, ()>>,
 }
 
-/// The place where the reason is stored why a guard no longer holds its lock. Only the first reason
-/// counts.
+/// Stores the reason why a guard no longer holds its lock. Only the first reason counts.
 #[derive(Debug, Default)]
 pub(crate) struct LossCell {
     reason: OnceLock<LostReason>,
     /// Reports the reason to the operator. `None` once the reason is set.
     holding: Mutex<Option<Holding>>,
-    /// Whether `Closed` stands for the end of the runtime, and not for a call of the program.
+    /// Whether `Closed` stands for the end of the runtime, and not for a call by the application.
     has_runtime_ended: AtomicBool,
     /// The latest deadline that was reported to the holder before the reason was set.
     promised: Mutex<Option<Instant>>,
-    /// Looks at the session and the clock, and sets the reason if the lock is lost.
+    /// Checks the session and the clock, and sets the reason if the lock is lost.
     check: OnceLock<Weak<dyn StateListener>>,
     /// Notifies the tasks that await [`Lost`]. `None` until the first caller asks for that future,
     /// which few guards need.
@@ -70,7 +69,8 @@ impl LossCell {
         self.reason.get().copied()
     }
 
-    /// Returns whether the program itself has given up the lock, as the last step of some work may.
+    /// Returns whether the application itself has given up the lock, as the last step of some work
+    /// may.
     pub(crate) fn is_voluntary(&self) -> bool {
         match self.decided() {
             Some(LostReason::Closed) => !self.has_runtime_ended.load(Ordering::Acquire),
@@ -85,31 +85,39 @@ impl LossCell {
     /// Records that the holder is about to learn a deadline, and returns what it may be told. After
     /// the loss, that is no time in the future: the guard may delete its node.
     pub(super) fn promise(&self, deadline: Instant, runtime: &Runtime) -> Instant {
+        // The reason is checked under the mutex, so that `promised` is final once the reason is
+        // set.
         let mut promised = self.promised.lock().unwrap_or_else(PoisonError::into_inner);
         if self.decided().is_some() {
             return deadline.min(runtime.now());
         }
+
         *promised = (*promised).max(Some(deadline));
         deadline
     }
 
-    /// Returns the latest deadline that the holder has learnt. It is final once the reason is set.
+    /// Returns the latest deadline that the holder was told. It is final once the reason is set.
     pub(crate) fn promised(&self) -> Option<Instant> {
         *self.promised.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sets what each poll of [`Lost`] calls. After a pause of the process, such a poll may come
     /// before any task has noticed the loss.
-    pub(super) fn check_with(&self, check: Weak<dyn StateListener>) {
+    pub(super) fn set_check(&self, check: Weak<dyn StateListener>) {
         self.check.get_or_init(|| check);
     }
 
-    pub(crate) fn decide(&self, reason: LostReason) {
+    /// Sets the reason unless one was set before, and wakes all tasks that wait for it.
+    pub(crate) fn set_reason(&self, reason: LostReason) {
         if self.reason.set(reason).is_ok() {
             let holding = self.holding.lock().unwrap_or_else(PoisonError::into_inner).take();
-            holding.into_iter().for_each(|holding| holding.end(reason));
+            if let Some(holding) = holding {
+                holding.end(reason);
+            }
         }
-        let sender = self.announcement().as_mut().and_then(|made| made.sender.take());
+
+        let sender =
+            self.announcement().as_mut().and_then(|announcement| announcement.sender.take());
         // Dropping the sender notifies all tasks. Their wakers may run any code, so the mutex is
         // unlocked first.
         drop(sender);
@@ -119,7 +127,7 @@ impl LossCell {
     pub(crate) fn lost(self: &Arc<Self>) -> Lost {
         let mut announcement = self.announcement();
         let announced = &announcement.get_or_insert_with(Announcement::new).announced;
-        Lost { verdict: Arc::clone(self), announced: announced.clone() }
+        Lost { cell: Arc::clone(self), announced: announced.clone() }
     }
 
     fn announcement(&self) -> MutexGuard<'_, Option<Announcement>> {
@@ -138,20 +146,21 @@ impl Future for Lost {
     type Output = LostReason;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<LostReason> {
-        if let Some(check) = self.verdict.check.get().and_then(Weak::upgrade) {
+        if let Some(check) = self.cell.check.get().and_then(Weak::upgrade) {
             check.state_changed();
         }
+
         // The reason may have been set before the announcement was created.
-        if self.verdict.decided().is_none() {
+        if self.cell.decided().is_none() {
             ready!(self.announced.poll_unpin(cx));
         }
-        self.verdict.decided().map_or(Poll::Pending, Poll::Ready)
+        self.cell.decided().map_or(Poll::Pending, Poll::Ready)
     }
 }
 
 impl fmt::Debug for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Lost").field(&self.verdict.decided()).finish()
+        f.debug_tuple("Lost").field(&self.cell.decided()).finish()
     }
 }
 
@@ -161,25 +170,25 @@ mod tests {
 
     #[test]
     fn first_reason_is_kept_and_reported_to_early_and_late_callers() {
-        let verdict = Arc::new(LossCell::default());
-        let early = verdict.lost();
+        let cell = Arc::new(LossCell::default());
+        let early = cell.lost();
         assert_eq!(early.clone().now_or_never(), None);
-        verdict.decide(LostReason::Deleted);
-        verdict.decide(LostReason::Released);
-        for lost in [early.clone(), early, verdict.lost()] {
+        cell.set_reason(LostReason::Deleted);
+        cell.set_reason(LostReason::Released);
+        for lost in [early.clone(), early, cell.lost()] {
             assert_eq!(lost.now_or_never(), Some(LostReason::Deleted));
         }
-        assert_eq!(verdict.decided(), Some(LostReason::Deleted));
+        assert_eq!(cell.decided(), Some(LostReason::Deleted));
     }
 
     #[test]
     fn caller_learns_the_reason_that_another_thread_sets_at_the_same_time() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         for _ in 0..200 {
-            let verdict = Arc::new(LossCell::default());
+            let cell = Arc::new(LossCell::default());
             std::thread::scope(|scope| {
-                scope.spawn(|| verdict.decide(LostReason::Deleted));
-                let reason = runtime.block_on(verdict.lost());
+                scope.spawn(|| cell.set_reason(LostReason::Deleted));
+                let reason = runtime.block_on(cell.lost());
                 assert_eq!(reason, LostReason::Deleted);
             });
         }

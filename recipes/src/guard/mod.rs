@@ -3,12 +3,12 @@
 //!
 //! # What a guard proves
 //! A [`Guard`] in the state [`Held`](GuardState::Held) is no proof that the lock is still held: a
-//! follower that was cut off can still answer pings after the leader has given the lock to another
-//! client. But three things are certain:
+//! follower that was cut off can still reply to pings after the leader has given the lock to
+//! another client. But three things are certain:
 //!
 //! - A write through [`Guard::client`] takes effect while the lock is held, or not at all.
-//! - A resource that compares [tokens](Guard::token), or verifies a [`Sequencer`], can reject
-//!   requests from former holders.
+//! - A resource that compares [fencing tokens](Guard::token), or verifies a [`Sequencer`], can
+//!   reject requests from former holders.
 //! - No other client can get the lock before the [deadline](Guard::deadline) of the guard, unless a
 //!   client deletes the lock's node. A [strict](LockOptions::strict) guard extends its deadline
 //!   regularly, and is lost if the deadline passes. The [manual](znode::manual::locks) says what

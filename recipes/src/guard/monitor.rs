@@ -1,12 +1,12 @@
 //! Watches a held lock: its session and its deadline. If the guard is strict, or once the holder
 //! asks for its state, it also watches the lock's node, and the data that others write into it.
 
+use std::fmt;
 use std::future::{Future, pending};
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
-use std::{fmt, mem};
 
 use futures::future::{BoxFuture, FutureExt, OptionFuture, Shared};
 use tokio::sync::oneshot;
@@ -40,9 +40,9 @@ pub(crate) struct Monitor {
 struct SessionWatch {
     validity: Validity,
     /// Whether the lock was released or reported as lost.
-    is_over: AtomicBool,
+    is_stopped: AtomicBool,
     /// Whether the node is deleted when the guard is overdue.
-    frees_lock: bool,
+    deletes_overdue_node: bool,
 }
 
 /// The task that watches the lock's node and the clock, and extends the deadline of a strict lock.
@@ -72,21 +72,25 @@ pub struct Revoked(Revocation);
 
 #[derive(Clone)]
 enum Revocation {
-    Awaited(Shared<BoxFuture<'static, ()>>),
+    Pending(Shared<BoxFuture<'static, ()>>),
     Requested,
 }
 
 impl Monitor {
     /// Begins to watch a lock, without delaying the caller that has acquired it.
-    pub(crate) fn over(validity: Validity, options: &LockOptions) -> Self {
-        let frees_lock = options.strict && !options.keeps_overdue_node;
-        let session =
-            Arc::new(SessionWatch { validity, is_over: AtomicBool::new(false), frees_lock });
+    pub(crate) fn new(validity: Validity, options: &LockOptions) -> Self {
+        let session = Arc::new(SessionWatch {
+            validity,
+            is_stopped: AtomicBool::new(false),
+            deletes_overdue_node: options.strict && !options.keeps_overdue_node,
+        });
         session.validity.client().on_state_change(&session);
-        session.validity.verdict().check_with(Arc::downgrade(&session) as _);
-        // The session may have ended before.
+        session.validity.verdict().set_check(Arc::downgrade(&session) as _);
+        // The session may have ended before the listener was added.
         session.state_changed();
+
         let monitor = Self { session, task: OnceLock::new() };
+        // Only the task extends the deadline, which a strict guard needs from the start.
         if monitor.validity().is_strict() {
             monitor.start();
         }
@@ -107,8 +111,7 @@ impl Monitor {
     }
 
     fn task(&self) -> &Task {
-        let start = || Box::new(Task::start(Arc::clone(&self.session)));
-        self.task.get_or_init(start)
+        self.task.get_or_init(|| Box::new(Task::start(Arc::clone(&self.session))))
     }
 }
 
@@ -124,49 +127,56 @@ impl SessionWatch {
         if !self.stop() {
             return;
         }
-        let (session_id, path) = (self.validity.client().session_id(), self.validity.node());
+
+        let session_id = self.validity.client().session_id();
+        let path = self.validity.node();
         if reason == LostReason::Closed {
             tracing::debug!(%session_id, %path, "lock given up: client closed or detached");
-        // The guard's own release deletes the node, too.
         } else if !self.validity.is_released() {
-            let what = match reason == LostReason::Overdue && !self.frees_lock {
-                true => "lock lost; its node blocks other clients until the guard is dropped",
-                false => "lock lost",
+            // The guard's own release deletes the node, too. Any other end is worth a warning.
+            let message = if reason == LostReason::Overdue && !self.deletes_overdue_node {
+                "lock lost; its node blocks other clients until the guard is dropped"
+            } else {
+                "lock lost"
             };
-            tracing::warn!(%session_id, %path, %reason, "{what}");
+            tracing::warn!(%session_id, %path, %reason, "{message}");
         }
-        self.validity.decide(reason);
+
+        self.validity.record_loss(reason);
     }
 
-    /// Deletes the node of an overdue guard, which the program may keep for any length of time. The
-    /// record of a lock-delay stays, because the holder's work may be unfinished.
-    async fn free_lock(&self) {
-        let (client, path) = (self.validity.client(), self.validity.node());
+    /// Deletes the node of an overdue guard, which the application may keep for any length of time.
+    /// The record of a lock-delay stays, because the holder's work may be unfinished.
+    async fn delete_overdue_node(&self) {
+        let client = self.validity.client();
+        let path = self.validity.node();
+
         // Another thread may still be reporting the loss.
         self.validity.lost().await;
         // The holder may know a later deadline, if a server has since granted a shorter timeout.
         if let Some(promised) = self.validity.verdict().promised() {
             client.runtime().sleep_until(promised).await;
         }
-        match client.delete_guaranteed(path).await {
-            Err(error) if error.kind() != ErrorKind::NoNode && !error.is_session_over() => {
-                // The guard still has the reservation.
-                let node = OrphanNode::refused(client, path, Reservation::default());
-                sweep_refused(client, node, &error);
-            }
-            _ => {}
+
+        if let Err(error) = client.delete_guaranteed(path).await
+            && error.kind() != ErrorKind::NoNode
+            && !error.is_session_over()
+        {
+            // The guard still has the reservation.
+            let orphan = OrphanNode::refused(client, path, Reservation::default());
+            sweep_refused(client, orphan, &error);
         }
     }
 
     /// Stops watching the session. Returns `false` if this was done before.
     fn stop(&self) -> bool {
-        !self.is_over.swap(true, Ordering::AcqRel)
+        !self.is_stopped.swap(true, Ordering::AcqRel)
     }
 }
 
 impl StateListener for SessionWatch {
     fn state_changed(&self) {
-        if let Some(reason) = self.validity.loss() {
+        if let Some(reason) = self.validity.detect_loss() {
             self.report(reason);
         }
     }
@@ -176,35 +186,43 @@ impl Task {
     fn start(session: Arc<SessionWatch>) -> Self {
         let runtime = session.validity.client().runtime().clone();
         let (revoker, receiver) = oneshot::channel();
-        let task = runtime.spawn_owned(async move {
-            let validity = &session.validity;
-            // Boxed, because most guards are not strict.
-            let renewal = validity.is_strict().then(|| renew_until_deleted(validity).boxed());
-            let mut deleted = pin!(deletion(validity.client(), validity.node(), Some(revoker)));
-            let reason = tokio::select! {
-                biased;
-                reason = validity.lost() => reason,
-                () = &mut deleted => LostReason::Deleted,
-                () = validity.overdue() => LostReason::Overdue,
-                Some(()) = OptionFuture::from(renewal) => LostReason::Deleted,
-            };
-            // The end of the session also deletes the node.
-            session.report(validity.session_end().unwrap_or(reason));
-            match reason {
-                LostReason::Overdue if session.frees_lock => session.free_lock().await,
-                // The release fires the watch, which saves the request that would remove it.
-                LostReason::Released => deleted.await,
-                _ => {}
-            }
-        });
+        let handle = runtime.spawn_owned(Self::run(session, revoker));
+
         // If the node is deleted without a revocation, this future never resolves.
         let revoked = async move {
             if receiver.await.is_err() {
                 pending::<()>().await;
             }
         };
-        let revoked = Revoked(Revocation::Awaited(revoked.boxed().shared()));
-        Self { _handle: task, revoked }
+        let revoked = Revoked(Revocation::Pending(revoked.boxed().shared()));
+        Self { _handle: handle, revoked }
+    }
+
+    /// Waits until the lock is lost or released, and reports that.
+    async fn run(session: Arc<SessionWatch>, revoker: oneshot::Sender<()>) {
+        let validity = &session.validity;
+        // Boxed, because most guards are not strict.
+        let renewal = validity.is_strict().then(|| renew_until_deleted(validity).boxed());
+        let mut deleted = pin!(until_deleted(validity.client(), validity.node(), Some(revoker)));
+
+        let reason = tokio::select! {
+            biased;
+            reason = validity.lost() => reason,
+            () = &mut deleted => LostReason::Deleted,
+            () = validity.until_overdue() => LostReason::Overdue,
+            Some(()) = OptionFuture::from(renewal) => LostReason::Deleted,
+        };
+        // The end of the session also deletes the node, and is then the real reason.
+        session.report(validity.session_end().unwrap_or(reason));
+
+        match reason {
+            LostReason::Overdue if session.deletes_overdue_node => {
+                session.delete_overdue_node().await;
+            }
+            // The release fires the watch, which saves the request that would remove it.
+            LostReason::Released => deleted.await,
+            _ => {}
+        }
     }
 }
 
@@ -212,11 +230,12 @@ impl Future for Revoked {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        if let Revocation::Awaited(request) = &mut self.0 {
+        if let Revocation::Pending(request) = &mut self.0 {
             if request.poll_unpin(cx).is_pending() {
                 return Poll::Pending;
             }
-            drop(mem::replace(&mut self.0, Revocation::Requested));
+            // A `Shared` panics if it is polled after its completion.
+            self.0 = Revocation::Requested;
         }
         Poll::Ready(())
     }
@@ -230,7 +249,7 @@ impl fmt::Debug for Revoked {
 
 /// Waits until the lock's node is deleted. Notifies `revoker` if the data of the node asks for the
 /// release of the lock. Waits forever if the node cannot be watched.
-pub(super) async fn deletion(
+pub(super) async fn until_deleted(
     client: &Client,
     path: &str,
     mut revoker: Option<oneshot::Sender<()>>,
@@ -238,14 +257,18 @@ pub(super) async fn deletion(
     loop {
         match client.retry_idempotent(|| client.get_data_watched(path)).await {
             Ok((data, _, watcher)) => {
-                if let Some(revoker) = revoker.take_if(|_| data == REVOKE) {
+                if data == REVOKE
+                    && let Some(revoker) = revoker.take()
+                {
                     // The receiver may have been dropped.
                     let _ = revoker.send(());
                 }
+
                 match watcher.await {
                     Ok(event) if event.kind == EventType::NodeDeleted => return,
                     // The data has changed, or the watch was removed: read the node again.
                     Ok(_) => {}
+                    // The session has ended, which `SessionWatch` reports with its real reason.
                     Err(_) => pending::<()>().await,
                 }
             }

@@ -63,7 +63,7 @@ impl LockOptions {
     /// Makes the guard give up the lock before another client can get it. When the
     /// [`deadline`](crate::Guard::deadline) of the guard passes, the lock counts as lost, with the
     /// reason [`Overdue`](crate::LostReason::Overdue), even if the session still exists. The guard
-    /// then deletes its node, so that it blocks no other client if the program keeps it.
+    /// then deletes its node, so that it blocks no other client if the application keeps it.
     ///
     /// So two strict guards of one lock are never held at the same time, whatever fails in the
     /// network. This is guaranteed under these conditions:
@@ -79,7 +79,7 @@ impl LockOptions {
     ///
     /// The client extends the deadline in the background, for all strict guards of its session
     /// together: with two or three small requests, about once in each sixth of the session timeout.
-    /// They wait behind the session's earlier requests. If the servers answer at once, at least
+    /// They wait behind the session's earlier requests. If the servers reply at once, at least
     /// this much time is always left until the deadline:
     ///
     /// | session timeout | `tick_time` | soon after the lock was granted | later |
@@ -94,17 +94,18 @@ impl LockOptions {
     /// While a session has a strict guard, it leaves a silent server after a quarter of the time
     /// that is left, but not before 1.5 s. Pending writes then fail with an unknown outcome.
     ///
-    /// The client leaves only while a request has no answer and no bytes arrive. It waits longer if
-    /// the last answer was slow, and stays while the oldest request has more than 64 KiB. The first
+    /// The client leaves only while a request has no reply and no bytes arrive. It waits longer if
+    /// the last reply was slow, and stays while the oldest request has more than 64 KiB. The first
     /// attempt to connect then has 2 s, and each one that times out gives the next another second.
-    /// These times, and the rhythm of the renewals, are free to change in any version.
+    /// These times, and the interval of the renewals, are free to change in any version.
+    #[doc(alias("lease", "split_brain"))]
     pub fn strict(mut self) -> Self {
         self.strict = true;
         self
     }
 
     /// Makes an overdue strict guard keep its node until the guard is dropped. Only `znode lock`
-    /// uses this, because it cannot end every program in time.
+    /// uses this, because it cannot end every process in time.
     #[doc(hidden)]
     pub fn keep_overdue_node(mut self) -> Self {
         self.keeps_overdue_node = true;
@@ -125,6 +126,7 @@ impl LockOptions {
     ///
     /// # Panics
     /// If `parts_per_million` is more than a million.
+    #[doc(alias = "clock_skew")]
     pub fn clock_drift(mut self, parts_per_million: u32) -> Self {
         assert!(parts_per_million <= 1_000_000, "parts_per_million must be at most 1,000,000");
         self.drift_ppm = parts_per_million;
@@ -157,6 +159,7 @@ impl LockOptions {
     /// let options = LockOptions::new().name_prefix("n-");
     /// # let _ = options;
     /// ```
+    #[doc(alias = "extra_lock_patterns")]
     pub fn name_prefix(mut self, prefix: impl AsRef<str>) -> Self {
         self.names.prefix = Some(prefix.as_ref().into());
         self
@@ -164,8 +167,9 @@ impl LockOptions {
 
     /// Sets the data of this client's nodes in the queues of locks, for people and tools that
     /// inspect the nodes. Curator writes the client's address there, kazoo an identifier. No client
-    /// depends on this data. Without data, a client with the preset
-    /// [`for_service`](znode::ConnectOptions::for_service) writes its host and its process.
+    /// depends on this data. Without data, a client with the
+    /// [`for_service`](znode::ConnectOptions::for_service) preset writes its host and its process.
+    #[doc(alias("getLockNodeBytes", "identifier"))]
     pub fn data(mut self, data: impl AsRef<[u8]>) -> Self {
         self.data = data.as_ref().into();
         self

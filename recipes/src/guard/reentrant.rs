@@ -9,7 +9,7 @@ use crate::guard::Guard;
 /// A guard whose holder can acquire the lock again, any number of times. Each acquisition returns
 /// another guard. The lock is released when all of these guards are released or dropped.
 ///
-/// The locks of this crate are not re-entrant by themselves: a lock belongs neither to a thread nor
+/// The locks of this crate are not reentrant by themselves: a lock belongs neither to a thread nor
 /// to a task, and several tasks can use the same session. With this type, any code that has one of
 /// the guards can acquire the lock again.
 ///
@@ -30,6 +30,7 @@ use crate::guard::Guard;
 /// ```
 #[derive(Debug)]
 #[must_use = "dropping the last guard releases the lock"]
+#[doc(alias("ReentrantLock", "recursive"))]
 pub struct ReentrantGuard(Arc<Guard>);
 
 impl ReentrantGuard {
@@ -54,6 +55,7 @@ impl ReentrantGuard {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "getHoldCount")]
     pub fn depth(&self) -> usize {
         Arc::strong_count(&self.0)
     }
@@ -66,6 +68,7 @@ impl ReentrantGuard {
     ///
     /// # Cancel safety
     /// As [`Guard::release`].
+    #[doc(alias = "unlock")]
     pub async fn release(self) -> Result<bool, LockError> {
         match Arc::into_inner(self.0) {
             Some(guard) => guard.release().await.map(|()| true),

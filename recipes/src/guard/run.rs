@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use futures::future::FutureExt;
 
@@ -43,20 +43,24 @@ impl<F: Future> Future for Run<F> {
     /// # Panics
     /// If the future is polled again after it was ready.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        // The loss is checked first, so that no step of the work begins after it.
         if let Poll::Ready(reason) = self.lost.poll_unpin(cx) {
             self.work = None;
             return Poll::Ready(Err(LockError::lost(&self.lock, reason)));
         }
+
         let work = self.work.as_mut().expect("polled again after it was ready");
-        let output = std::task::ready!(work.as_mut().poll(cx));
+        let output = ready!(work.as_mut().poll(cx));
         self.work = None;
-        // The last step of the work may have blocked for a long time.
-        Poll::Ready(match self.lost.poll_unpin(cx) {
-            Poll::Ready(reason) if !self.lost.verdict.is_voluntary() => {
-                Err(LockError::lost(&self.lock, reason))
-            }
-            _ => Ok(output),
-        })
+
+        // The last step of the work may have blocked for a long time, so check again. That step may
+        // also have released the lock or closed the client itself, which is no failure.
+        if let Poll::Ready(reason) = self.lost.poll_unpin(cx)
+            && !self.lost.cell.is_voluntary()
+        {
+            return Poll::Ready(Err(LockError::lost(&self.lock, reason)));
+        }
+        Poll::Ready(Ok(output))
     }
 }
 

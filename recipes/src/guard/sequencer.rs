@@ -4,7 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use znode::{Client, ErrorKind, InvalidPath, Op, Path, SessionId, Stat, Version, Zxid};
+use znode::{Client, ErrorKind, InvalidPath, Op, Path, SessionId, Version, Zxid};
 
 use crate::error::LockError;
 use crate::node::Mode;
@@ -20,8 +20,8 @@ const FORMAT: &str = "1";
 ///
 /// - [`verify`](Self::verify) asks ZooKeeper whether the lock is still held.
 /// - [`check`](Self::check) makes a transaction of the process fail if the lock is no longer held.
-/// - The process can remember the highest [`token`](Self::token) that it has seen, and reject lower
-///   ones. This takes no request to ZooKeeper.
+/// - The process can remember the highest fencing [`token`](Self::token) that it has seen, and
+///   reject lower ones. This takes no request to ZooKeeper.
 ///
 /// Chubby's metadata of a file correspond to these fields of a ZooKeeper node:
 ///
@@ -88,6 +88,7 @@ impl Sequencer {
     }
 
     /// Returns the fencing token of the holder; see [`Guard::token`](crate::Guard::token).
+    #[doc(alias = "fencing_token")]
     pub fn token(&self) -> Zxid {
         self.token
     }
@@ -97,7 +98,7 @@ impl Sequencer {
         self.session
     }
 
-    /// Asks ZooKeeper whether this holder still holds the lock. The answer describes the time of
+    /// Asks ZooKeeper whether this holder still holds the lock. The result describes the time of
     /// the request: the lock can be lost directly afterwards. The method takes one round trip, with
     /// a transaction and a read.
     ///
@@ -119,11 +120,13 @@ impl Sequencer {
     ///
     /// # Cancel safety
     /// The future can be dropped, and the method called again.
+    #[doc(alias = "CheckSequencer")]
     pub async fn verify(&self, client: &Client) -> Result<bool, LockError> {
-        let path = self.below(client)?;
-        // Only a leader with a quorum can answer a transaction, even one that fails. A `sync` may
-        // be answered by a former leader that does not know of the next holder.
-        let look = || {
+        let path = self.relative_path(client)?;
+
+        // Only a leader with a quorum can reply to a transaction, even one that fails. A former
+        // leader, which does not know of the next holder, may still reply to a `sync`.
+        let attempt = || {
             let check = client.multi([Op::check(&path, Version::ANY)]);
             let exists = client.exists(&path);
             async move {
@@ -135,11 +138,12 @@ impl Sequencer {
                 }
             }
         };
-        let stat = client.retry_idempotent(look).await;
+        let stat = client.retry_idempotent(attempt).await;
         let stat = stat.map_err(|error| LockError::client(&path, error))?;
+
         // After a downgrade, the node is newer than the token, which is the write lock's.
-        let is_it = |stat: Stat| stat.czxid >= self.token && stat.ephemeral_owner == self.session;
-        Ok(stat.is_some_and(is_it))
+        Ok(stat
+            .is_some_and(|stat| stat.czxid >= self.token && stat.ephemeral_owner == self.session))
     }
 
     /// Returns an operation for transactions of `client`. A transaction that contains this
@@ -164,16 +168,19 @@ impl Sequencer {
     ///
     /// # Errors
     /// `InvalidPath` if the node is not below the chroot of `client`.
+    #[doc(alias = "IsOwner")]
     pub fn check(&self, client: &Client) -> Result<Op, LockError> {
-        Ok(Op::check(self.below(client)?, Version::ANY))
+        Ok(Op::check(self.relative_path(client)?, Version::ANY))
     }
 
     /// Returns the path of the lock's node relative to the chroot of `client`.
-    fn below(&self, client: &Client) -> Result<String, LockError> {
-        let (path, chroot) = (self.path.as_str(), client.chroot());
+    fn relative_path(&self, client: &Client) -> Result<String, LockError> {
+        let path = self.path.as_str();
+        let chroot = client.chroot();
         if chroot.is_root() {
             return Ok(path.to_owned());
         }
+
         match path.strip_prefix(chroot.as_str()) {
             Some(below) if below.starts_with('/') => Ok(below.to_owned()),
             _ => Err(LockError::outside_chroot(path)),
@@ -194,7 +201,8 @@ impl Sequencer {
 /// Formats the sequencer as the text that [`FromStr`] parses.
 impl fmt::Display for Sequencer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (fields, path) = (self.fields(), self.path.as_str());
+        let fields = self.fields();
+        let path = self.path.as_str();
         write!(f, "{fields}:{:08x}:{path}", checksum(&fields, path))
     }
 }
@@ -210,27 +218,29 @@ impl FromStr for Sequencer {
 }
 
 fn parse(text: &str) -> Result<Sequencer, &'static str> {
+    // The path is the last field, and may contain colons itself.
     let mut fields = text.splitn(6, ':');
-    let mut next = || fields.next().ok_or("it has too few fields");
-    if next()? != FORMAT {
+    let mut next_field = || fields.next().ok_or("it has too few fields");
+
+    if next_field()? != FORMAT {
         return Err("its first field is not a known format version");
     }
-    let mode = match next()? {
+    let mode = match next_field()? {
         "x" => Mode::Exclusive,
         "s" => Mode::Shared,
         _ => return Err("its second field, the mode, must be x or s"),
     };
-    let token = i64::from_str_radix(next()?, 16)
+    let token = i64::from_str_radix(next_field()?, 16)
         .map_err(|_| "its third field, the token, must be a hexadecimal number without 0x")?;
-    let session = i64::from_str_radix(next()?, 16)
+    let session = i64::from_str_radix(next_field()?, 16)
         .map_err(|_| "its fourth field, the session id, must be a hexadecimal number without 0x")?;
-    let expected = next()?;
-    let path =
-        Path::parse(next()?).map_err(|_: InvalidPath| "its last field is not a valid path")?;
-    let (token, session) = (Zxid(token), SessionId(session));
-    let sequencer = Sequencer { path, mode, token, session };
-    let found = checksum(&sequencer.fields(), sequencer.path.as_str());
-    if format!("{found:08x}") != expected {
+    let stated_checksum = next_field()?;
+    let path = Path::parse(next_field()?)
+        .map_err(|_: InvalidPath| "its last field is not a valid path")?;
+
+    let sequencer = Sequencer { path, mode, token: Zxid(token), session: SessionId(session) };
+    let actual_checksum = checksum(&sequencer.fields(), sequencer.path.as_str());
+    if format!("{actual_checksum:08x}") != stated_checksum {
         return Err("its checksum does not match");
     }
     Ok(sequencer)

@@ -29,13 +29,14 @@ pub enum GuardState {
     /// The client is connected, and no deletion of the lock's node was reported.
     ///
     /// This is no proof that the lock is still held. For example, a server that is cut off from its
-    /// leader still answers for some time, even if the session has expired in the meantime. But no
+    /// leader still replies for some time, even if the session has expired in the meantime. But no
     /// other client can get the lock before the [deadline](crate::Guard::deadline), and a
     /// [strict](crate::LockOptions::strict) guard is lost when the deadline has passed.
     Held,
     /// The connection is down or has been silent for too long, or its server is cut off from the
     /// quorum. It is unknown whether the lock is still held. If the session survives, the lock is
-    /// held again, with the same token.
+    /// held again, with the same fencing token.
+    #[doc(alias("SUSPENDED", "jeopardy"))]
     #[non_exhaustive]
     Suspect {
         /// Until this time no other client can get the lock. The time can already be in the past.
@@ -74,11 +75,11 @@ pub struct GuardStates {
 impl GuardState {
     /// Returns the state of a lock whose session is in the state `state`. Until `until`, no other
     /// client can get the lock.
-    pub(crate) fn of(state: State, until: Instant) -> Self {
-        match (LostReason::of(state), state) {
-            (Some(reason), _) => Self::Lost(reason),
-            (None, State::Connected) => Self::Held,
-            (None, _) => Self::Suspect { until },
+    pub(crate) fn from_session(state: State, until: Instant) -> Self {
+        match LostReason::from_session(state) {
+            Some(reason) => Self::Lost(reason),
+            None if state == State::Connected => Self::Held,
+            None => Self::Suspect { until },
         }
     }
 
@@ -110,7 +111,8 @@ impl GuardStates {
     }
 
     pub(crate) fn new(validity: &Validity) -> Self {
-        let (lost, states) = (validity.lost(), validity.client().states());
+        let lost = validity.lost();
+        let states = validity.client().states();
         Self { validity: validity.clone(), lost, states, last: None }
     }
 }
@@ -122,21 +124,28 @@ impl Stream for GuardStates {
         if self.last.is_some_and(GuardState::is_lost) {
             return Poll::Ready(None);
         }
+
         // Check for a lost lock first: the deletion of a node is older than the current session
         // state.
         if let Poll::Ready(reason) = self.lost.poll_unpin(cx) {
-            let lost = Some(GuardState::Lost(reason));
-            self.last = lost;
-            return Poll::Ready(lost.filter(|_| reason != LostReason::Released));
+            self.last = Some(GuardState::Lost(reason));
+            // A release only ends the stream.
+            if reason == LostReason::Released {
+                return Poll::Ready(None);
+            }
+            return Poll::Ready(self.last);
         }
+
         loop {
-            let change = ready!(self.states.poll_next_unpin(cx));
-            let state = change.map_or(GuardState::Lost(LostReason::Closed), |change| {
-                GuardState::of(change.state, self.validity.promise())
-            });
-            let is_news =
-                self.last.map(|last| mem::discriminant(&last)) != Some(mem::discriminant(&state));
-            if is_news {
+            let state = match ready!(self.states.poll_next_unpin(cx)) {
+                Some(change) => GuardState::from_session(change.state, self.validity.promise()),
+                None => GuardState::Lost(LostReason::Closed),
+            };
+
+            // Several states of the session mean `Suspect`. Another deadline alone is no change.
+            let is_unchanged =
+                self.last.is_some_and(|last| mem::discriminant(&last) == mem::discriminant(&state));
+            if !is_unchanged {
                 self.last = Some(state);
                 return Poll::Ready(Some(state));
             }
@@ -212,7 +221,7 @@ mod tests {
             (State::AuthFailed, GuardState::Lost(LostReason::AuthFailed)),
             (State::Closed, GuardState::Lost(LostReason::Closed)),
         ] {
-            assert_eq!(GuardState::of(state, until), held, "{state}");
+            assert_eq!(GuardState::from_session(state, until), held, "{state}");
         }
     }
 }

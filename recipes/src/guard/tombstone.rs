@@ -14,13 +14,13 @@ use crate::node::tombstone::{Tombstone, found_or_none};
 use crate::support::retry::races;
 
 /// What follows the path of a lock in the path of its tombstone, the record of the lock's holder.
-/// The tombstone is beside the lock's path and not below it, because Curator would take a child for
-/// a contender (CURATOR-43).
+/// The tombstone is beside the lock's path and not below it, because Curator would mistake a child
+/// for a contender (CURATOR-43).
 const SUFFIX: &str = "-tombstone";
 
 /// The previous holder of a lock, if it did not release the lock: its session has ended, it has
 /// panicked, or another client has deleted its node. The work of that holder may be half done, and
-/// its requests may still arrive at systems that do not check tokens.
+/// its requests may still arrive at systems that do not check fencing tokens.
 ///
 /// ```no_run
 /// # fn example(guard: znode_recipes::Guard) {
@@ -46,6 +46,7 @@ impl UncleanDeath {
 
     /// Returns the lock-delay: how long the new holder should wait before it uses what the lock
     /// protects.
+    #[doc(alias = "lock_delay")]
     pub fn delay(&self) -> Duration {
         self.delay
     }
@@ -73,11 +74,15 @@ pub(crate) async fn write(
     if lock == "/" {
         return Err(LockError::lock_delay_at_root(&lock));
     }
+
     let path = format!("{lock}{SUFFIX}");
     let client = queue_node.client().clone();
     let holder = Sequencer::new(&client, queue_node.path(), Mode::Exclusive, queue_node.token());
     let text = UncleanDeath { holder, delay }.text();
+    // The queue node gets the record before the write, so that it removes the record even if the
+    // caller is dropped.
     *queue_node.tombstone() = Some(Tombstone::new(path, text));
+
     let mut may_be_written = false;
     let written = write_with_retries(queue_node, &lock, &mut may_be_written).await;
     if !matches!(written, Ok(Ok(_))) && !may_be_written {
@@ -88,65 +93,79 @@ pub(crate) async fn write(
     written
 }
 
-/// Writes the tombstone. If the answer was lost, or if the write was refused because the read
+/// Writes the tombstone. If the reply was lost, or if the write was refused because the read
 /// before it has returned outdated data, reads the tombstone again and retries.
 async fn write_with_retries(
     queue_node: &mut QueueNode,
     lock: &str,
     may_be_written: &mut bool,
 ) -> Result<Result<Option<UncleanDeath>, ()>, LockError> {
-    let failed = |error| LockError::client(lock, error);
-    let (client, node) = (queue_node.client().clone(), queue_node.path().to_owned());
-    let mut last: Option<UncleanDeath> = None;
+    let lock_error = |error| LockError::client(lock, error);
+    let client = queue_node.client().clone();
+    let node_path = queue_node.path().to_owned();
+    let mut previous_holder: Option<UncleanDeath> = None;
     let mut races = races();
     let mut resends = Resends::new();
+
     loop {
         let Some(tombstone) = queue_node.tombstone() else { return Ok(Err(())) };
-        let (path, text) = (tombstone.path.as_str(), tombstone.text.as_str());
-        let write = match read(&client, path).await.map_err(failed)? {
+        let path = tombstone.path.as_str();
+        let text = tombstone.text.as_str();
+
+        let write = match read(&client, path).await.map_err(lock_error)? {
+            // An earlier attempt was executed, and only its reply was lost.
             Some((data, version)) if data == text.as_bytes() => {
                 tombstone.version = Some(version);
-                return Ok(Ok(last));
+                return Ok(Ok(previous_holder));
             }
+            // A release removes the record, so its holder did not release the lock.
             Some((data, version)) => {
                 let Some(death) = UncleanDeath::parse(&data) else {
                     return Err(LockError::not_a_tombstone(lock, path));
                 };
-                let write = Op::set_data(path, text, version);
-                (last, tombstone.previous) = (Some(death), Some(data));
-                write
+                previous_holder = Some(death);
+                tombstone.previous = Some(data);
+                Op::set_data(path, text, version)
             }
             None => Op::create(path, text, CreateMode::Persistent),
         };
-        match client.multi([Op::check(&node, Version::ANY), write]).await {
+
+        match client.multi([Op::check(&node_path, Version::ANY), write]).await {
             Ok(results) => {
-                tombstone.version = Some(written(&results));
-                return Ok(Ok(last));
+                tombstone.version = Some(version_after(&results));
+                return Ok(Ok(previous_holder));
             }
+            // The check has failed: the queue node was deleted.
             Err(error) if error.op_index() == Some(0) && error.kind() == ErrorKind::NoNode => {
                 return Ok(Err(()));
             }
             Err(error) => {
                 *may_be_written |= error.outcome() == Outcome::Unknown;
-                match needs_reread(&error) {
-                    true => races.pause(&client, error).await.map_err(failed)?,
-                    false => resends.pause(&client, error).await.map_err(failed)?,
+                // Each of these returns the error if there will be no other attempt.
+                if is_read_outdated(&error) {
+                    races.pause(&client, error).await.map_err(lock_error)?;
+                } else {
+                    resends.pause(&client, error).await.map_err(lock_error)?;
                 }
-                client.retry_idempotent(|| client.sync("/")).await.map_err(failed)?;
             }
         }
+
+        // The next read has to show the other client's write, or ours whose reply was lost.
+        client.retry_idempotent(|| client.sync("/")).await.map_err(lock_error)?;
     }
 }
 
 /// Returns the version that the tombstone has after the write with these results.
-fn written(results: &[OpResult]) -> Version {
+fn version_after(results: &[OpResult]) -> Version {
     match results.last() {
         Some(OpResult::DataSet(stat)) => stat.version,
+        // The write has created the node.
         _ => Version(0),
     }
 }
 
-fn needs_reread(error: &Error) -> bool {
+/// Returns whether a write has failed because the tombstone differs from what was read.
+fn is_read_outdated(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::NodeExists | ErrorKind::BadVersion | ErrorKind::NoNode)
 }
 

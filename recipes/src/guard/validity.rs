@@ -22,7 +22,7 @@ pub(crate) struct Validity {
     writer: Client,
     /// The path of the lock's node.
     node: Arc<str>,
-    verdict: Arc<LossCell>,
+    loss_cell: Arc<LossCell>,
     strict: bool,
     drift_ppm: u32,
 }
@@ -34,11 +34,14 @@ impl Validity {
         options: &LockOptions,
         holding: Holding,
     ) -> Self {
-        let verdict = Arc::new(LossCell::new(holding));
-        let (client, writer) = (queue_node.client().clone(), writer.clone());
-        let (node, strict, drift_ppm) =
-            (queue_node.path().into(), options.strict, options.drift_ppm);
-        Self { client, writer, node, verdict, strict, drift_ppm }
+        Self {
+            client: queue_node.client().clone(),
+            writer: writer.clone(),
+            node: queue_node.path().into(),
+            loss_cell: Arc::new(LossCell::new(holding)),
+            strict: options.strict,
+            drift_ppm: options.drift_ppm,
+        }
     }
 
     pub(crate) fn client(&self) -> &Client {
@@ -55,30 +58,31 @@ impl Validity {
         &self.node
     }
 
-    /// Returns the place where the reason is stored when the lock is lost or released.
+    /// Returns the cell that stores the reason when the lock is lost or released.
     pub(crate) fn verdict(&self) -> &Arc<LossCell> {
-        &self.verdict
+        &self.loss_cell
     }
 
     /// Returns a future that resolves with the reason when the lock is lost or released.
     pub(crate) fn lost(&self) -> Lost {
-        self.verdict.lost()
+        self.loss_cell.lost()
     }
 
     /// Returns whether the guard was released.
     pub(crate) fn is_released(&self) -> bool {
-        self.verdict.decided() == Some(LostReason::Released)
+        self.loss_cell.decided() == Some(LostReason::Released)
     }
 
     pub(crate) fn is_strict(&self) -> bool {
         self.strict
     }
 
-    pub(crate) fn decide(&self, reason: LostReason) {
+    /// Records why the lock is no longer held, unless a reason was recorded before.
+    pub(super) fn record_loss(&self, reason: LostReason) {
         if reason == LostReason::Closed && self.client.has_runtime_ended() {
-            self.verdict.note_runtime_end();
+            self.loss_cell.note_runtime_end();
         }
-        self.verdict.decide(reason);
+        self.loss_cell.set_reason(reason);
     }
 
     /// Returns the time until which no other client can get the lock, unless another client deletes
@@ -91,25 +95,32 @@ impl Validity {
 
     /// Returns the deadline for a report to the holder, and remembers it.
     pub(crate) fn promise(&self) -> Instant {
-        self.verdict.promise(self.deadline(), self.client.runtime())
+        self.loss_cell.promise(self.deadline(), self.client.runtime())
     }
 
+    /// Returns the deadline as [`promise`](Self::promise) does, or `None` if the lock is lost.
     pub(crate) fn promise_if_held(&self) -> Option<Instant> {
-        self.lost_by_now().is_none().then(|| self.promise())
+        if self.lost_by_now().is_some() {
+            return None;
+        }
+        Some(self.promise())
     }
 
     /// Returns the reason if the lock is lost by now. This method checks the session and the
     /// deadline itself, since after a pause of the process no task may have noticed the loss yet.
     pub(crate) fn lost_by_now(&self) -> Option<LostReason> {
-        if let Some(reason) = self.verdict.decided() {
+        if let Some(reason) = self.loss_cell.decided() {
             return Some(reason);
         }
-        self.decide(self.loss()?);
-        self.verdict.decided()
+
+        let reason = self.detect_loss()?;
+        self.record_loss(reason);
+        // Another thread may have recorded its reason first.
+        self.loss_cell.decided()
     }
 
     /// Returns the reason if the session's state or the clock says that the lock is lost.
-    pub(super) fn loss(&self) -> Option<LostReason> {
+    pub(super) fn detect_loss(&self) -> Option<LostReason> {
         // The clock is read first. If the session expires at the same time, that is the reason.
         let is_overdue = self.client.runtime().now() >= self.overdue_at();
         self.session_end().or(is_overdue.then_some(LostReason::Overdue))
@@ -117,38 +128,42 @@ impl Validity {
 
     /// Returns the reason if the session has ended, or is about to be closed.
     pub(super) fn session_end(&self) -> Option<LostReason> {
-        let closing = || self.client.is_closing().then_some(LostReason::Closed);
-        LostReason::of(self.client.state()).or_else(closing)
+        LostReason::from_session(self.client.state())
+            .or_else(|| self.client.is_closing().then_some(LostReason::Closed))
     }
 
     /// Returns when the lock counts as lost if nothing confirms it until then. A session can
     /// outlast this time, for example while old replies arrive over a slow link.
     fn overdue_at(&self) -> Instant {
-        match self.strict {
-            true => self.deadline(),
-            false => self.client.answered_at() + self.client.session_timeout(),
+        if self.strict {
+            self.deadline()
+        } else {
+            self.client.answered_at() + self.client.session_timeout()
         }
     }
 
-    /// Asks the server for an answer, and waits for it. If the lock is `Suspect` only because the
+    /// Sends a request, and waits for its reply. If the lock is `Suspect` only because the
     /// connection was silent, it is held again then, and no change of the session's state reports
     /// this. Waits forever if the client has no connection to a quorum.
     pub(crate) async fn next_answer(&self) {
-        if self.client.liveness().0.state != State::Connected {
+        let (connection, _) = self.client.liveness();
+        if connection.state != State::Connected {
             return std::future::pending().await;
         }
+
+        // Any reply will do, even an error.
         let _ = self.client.retry_idempotent(|| self.client.exists(&self.node)).await;
     }
 
     pub(crate) fn state(&self) -> GuardState {
         match self.lost_by_now() {
             Some(reason) => GuardState::Lost(reason),
-            None => GuardState::of(self.client.state(), self.promise()),
+            None => GuardState::from_session(self.client.state(), self.promise()),
         }
     }
 
     /// Waits until the time of [`overdue_at`](Self::overdue_at) has passed.
-    pub(super) async fn overdue(&self) {
+    pub(super) async fn until_overdue(&self) {
         let mut states = self.client.states();
         while self.client.runtime().now() < self.overdue_at() {
             tokio::select! {
