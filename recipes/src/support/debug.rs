@@ -1,4 +1,4 @@
-//! `Debug` for handles: one short line, which a program can log.
+//! `Debug` for handles: one short line, which an application can log.
 
 /// Implements `Debug` for a struct. It shows only the named fields.
 macro_rules! debug_fields {

@@ -1,8 +1,9 @@
-//! Runs work that other clients wait for in a task, because nothing may poll the future of the caller.
+//! Runs work that other clients wait for in a task, because the caller's future might not be
+//! polled.
 //!
-//! Unlike an aborted task, this work is dropped together with its owner. So the deletions of its nodes
-//! precede the owner's next request. If another thread is polling the work, the drop waits for the end
-//! of that poll.
+//! Unlike an aborted task, this work is dropped together with its owner. So the deletions of its
+//! nodes precede the owner's next request. If another thread is polling the work, the drop waits
+//! for the end of that poll.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -26,9 +27,9 @@ impl ScopedTask {
         work: impl Future<Output = ()> + Send + 'static,
     ) -> Self {
         let slot = Slot::new(work);
-        let polled = Owner(slot.share());
-        let _task = runtime.spawn_owned(polled.run());
-        Self { _owner: Owner(slot), _task }
+        // The task is an owner, too, so that the end of the runtime drops the work.
+        let task = runtime.spawn_owned(Owner(slot.share()).run());
+        Self { _owner: Owner(slot), _task: task }
     }
 }
 
@@ -38,10 +39,10 @@ impl fmt::Debug for ScopedTask {
     }
 }
 
-/// Awaits `work`, which goes on while the returned future is not polled.
+/// Awaits `work`, which continues while the returned future is not polled.
 ///
-/// For the caller, it differs in nothing else from `work`: the first poll sends its first requests,
-/// and a drop drops it at once. So the requests of both keep their place in the session's order.
+/// Otherwise it behaves like `work`: the first poll sends its first requests, and a drop drops it
+/// at once. So the requests of both keep their place in the session's order.
 pub(crate) fn in_task<F>(runtime: &Runtime, work: F) -> impl Future<Output = F::Output> + use<F>
 where
     F: Future<Output: Send> + Send + 'static,
@@ -50,11 +51,14 @@ where
 }
 
 async fn run<T: Send + 'static>(runtime: Runtime, owner: Owner<T>) -> T {
+    // The caller makes the first poll, so that the first requests are queued in its order.
     if let Poll::Ready(output) = poll_fn(|cx| Poll::Ready(owner.0.poll(cx))).await {
         return output;
     }
-    let polled = owner.0.share();
-    match task_result(runtime.spawn_owned(poll_fn(move |cx| polled.poll(cx))).await) {
+
+    let slot = owner.0.share();
+    let task = runtime.spawn_owned(poll_fn(move |cx| slot.poll(cx)));
+    match task_result(task.await) {
         Some(output) => output,
         // The runtime has ended, and with it the session. The work returns the error for that.
         None => owner.run().await,
@@ -64,7 +68,7 @@ async fn run<T: Send + 'static>(runtime: Runtime, owner: Owner<T>) -> T {
 /// The work, until an owner drops it.
 struct Slot<T>(Arc<Mutex<Option<BoxFuture<'static, T>>>>);
 
-/// Drops the work of a slot.
+/// Drops the work of a slot when it is dropped itself.
 struct Owner<T>(Slot<T>);
 
 impl<T> Slot<T> {
@@ -77,7 +81,11 @@ impl<T> Slot<T> {
     }
 
     fn poll(&self, cx: &mut Context<'_>) -> Poll<T> {
-        self.lock().as_mut().map_or(Poll::Pending, |work| work.as_mut().poll(cx))
+        match self.lock().as_mut() {
+            Some(work) => work.as_mut().poll(cx),
+            // The owner has dropped the work, and aborts the task.
+            None => Poll::Pending,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<BoxFuture<'static, T>>> {

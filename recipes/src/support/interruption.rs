@@ -39,7 +39,8 @@ impl<E: SessionError> Refusals<E> {
     /// # Cancel safety
     /// If the future is dropped, the failed attempt still counts.
     pub(crate) async fn pause(&mut self, client: &Client) {
-        client.runtime().sleep(self.policy.next_delay(client.random())).await;
+        let delay = self.policy.next_delay(client.random());
+        client.runtime().sleep(delay).await;
         if self.is_read_only {
             client.until_writable().await;
         }
@@ -69,7 +70,7 @@ impl<E: SessionError> Interruption<E> {
     }
 
     /// Waits until another attempt makes sense: in the next session if this one has ended,
-    /// otherwise after a pause. Before that, calls `report` if no error of this kind was reported
+    /// otherwise after a backoff. Before that, calls `report` if no error of this kind was reported
     /// since the last success.
     ///
     /// # Errors
@@ -78,9 +79,11 @@ impl<E: SessionError> Interruption<E> {
         if !self.sessions.is_supervised() || error.is_invalid() || self.sessions.is_final(&error) {
             return Err(error);
         }
+
         if self.refusals.is_news(&error) {
             report(&error);
         }
+
         if !error.is_session_over() {
             self.refusals.pause(self.sessions.client()).await;
             return Ok(());
@@ -94,10 +97,12 @@ impl<E: SessionError> Interruption<E> {
     /// # Errors
     /// Returns `error` if it has another cause, or if there will be no other session.
     pub(crate) async fn pass(&mut self, error: E) -> Result<(), E> {
-        let passes = error.client_error().is_some_and(is_transient);
-        if !passes || !self.sessions.is_supervised() {
+        let is_temporary = error.client_error().is_some_and(is_transient);
+        if !is_temporary || !self.sessions.is_supervised() {
             return self.next_session(error).await;
         }
+
+        // The error is not reported, but it decides the length of the backoff.
         self.refusals.is_news(&error);
         self.refusals.pause(self.sessions.client()).await;
         Ok(())
@@ -105,7 +110,12 @@ impl<E: SessionError> Interruption<E> {
 
     /// Waits for the next session that accepts writes, if `error` has ended this one.
     async fn next_session(&mut self, error: E) -> Result<(), E> {
-        if !(error.is_session_over() && self.sessions.advance_to_writable().await) {
+        if !error.is_session_over() {
+            return Err(error);
+        }
+
+        let has_next_session = self.sessions.advance_to_writable().await;
+        if !has_next_session {
             return Err(error);
         }
         self.forget();

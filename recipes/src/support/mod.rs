@@ -1,4 +1,4 @@
-//! What all recipes need beside nodes: retries, sessions, clocks, tasks, spans, figures, and
+//! What all recipes need besides nodes: retries, sessions, clocks, tasks, spans, metrics, and
 //! values that tasks can wait for.
 
 pub(crate) mod catch_up;

@@ -24,9 +24,9 @@ impl<T> Observed<T> {
 
     /// Changes the value, and wakes all waiting tasks.
     pub(crate) fn change<R>(&self, change: impl FnOnce(&mut T) -> R) -> R {
-        let changed = change(&mut self.lock());
+        let result = change(&mut self.lock());
         self.changed.notify_waiters();
-        changed
+        result
     }
 
     /// Changes the value, and wakes all waiting tasks if `change` returns `true`.
@@ -37,17 +37,19 @@ impl<T> Observed<T> {
         }
     }
 
-    /// Waits until `see` returns `Some` for the value. Calls `see` now and after each change.
+    /// Waits until `check` returns `Some` for the value. Calls `check` now and after each change.
     ///
     /// # Cancel safety
-    /// Cancel safe: when `see` returns `Some`, this returns in the same poll.
-    pub(crate) async fn until<R>(&self, mut see: impl FnMut(&mut T) -> Option<R>) -> R {
+    /// Cancel safe: when `check` returns `Some`, this returns in the same poll.
+    pub(crate) async fn until<R>(&self, mut check: impl FnMut(&mut T) -> Option<R>) -> R {
         loop {
+            // The wait begins before the check, so that no change between the two is missed.
             let mut changed = pin!(self.changed.notified());
             changed.as_mut().enable();
-            let seen = see(&mut self.lock());
-            if let Some(seen) = seen {
-                return seen;
+
+            let result = check(&mut self.lock());
+            if let Some(result) = result {
+                return result;
             }
             changed.await;
         }
@@ -55,19 +57,19 @@ impl<T> Observed<T> {
 }
 
 /// Returns the next item for a reader of a stream of states. `last` is the number of the state that
-/// the reader got before, and `now` is the current state with its number. Returns `None` if the
+/// the reader got before, and `current` is the current state with its number. Returns `None` if the
 /// reader has to wait for a change, and `Some(None)` if the stream has ended.
 pub(crate) fn next_state<S>(
     last: Option<u64>,
-    now: (u64, impl FnOnce() -> S),
+    current: (u64, impl FnOnce() -> S),
     is_over: bool,
 ) -> Option<Option<(S, u64)>> {
-    let (number, state) = now;
-    match (last == Some(number), is_over) {
-        (false, _) => Some(Some((state(), number))),
-        (true, true) => Some(None),
-        (true, false) => None,
+    let (number, make_state) = current;
+    // The reader gets the final state before the stream ends.
+    if last != Some(number) {
+        return Some(Some((make_state(), number)));
     }
+    if is_over { Some(None) } else { None }
 }
 
 #[cfg(test)]
@@ -79,10 +81,10 @@ mod tests {
     #[test]
     fn change_wakes_a_waiting_task() {
         let observed = Observed::new(0);
-        let mut looks = 0;
+        let mut checks = 0;
         let waiting = observed.until(|value| {
-            looks += 1;
-            (*value == 2).then_some(looks)
+            checks += 1;
+            (*value == 2).then_some(checks)
         });
         let mut waiting = Box::pin(waiting);
         assert_eq!(waiting.as_mut().now_or_never(), None);

@@ -1,4 +1,4 @@
-//! Keeps the state of a recipe's handle for the present session, and chooses the session of a call.
+//! Keeps the state of a recipe's handle for the current session, and chooses the session of a call.
 //!
 //! A call uses the session that is current when it begins, and no write that may have happened is
 //! repeated in another session. A handle without a supervisor has only one state.
@@ -24,10 +24,11 @@ pub(crate) trait SessionState: Send + Sync + 'static {
     fn in_session(&self, client: &Client) -> Self;
 }
 
-/// The inside of a recipe's handle. Clones share the state of each session.
+/// The contents of a recipe's handle. Clones share the state of each session.
 pub(crate) struct PerSession<T> {
-    /// With a supervisor, this is only the model for the states, and sends no request.
-    first: Arc<T>,
+    /// The state for the only session. With a supervisor, this is only the template for the states,
+    /// and sends no request.
+    base: Arc<T>,
     /// `None` without a supervisor.
     states: Option<Arc<States<T>>>,
 }
@@ -35,16 +36,16 @@ pub(crate) struct PerSession<T> {
 /// The sessions of a supervised handle, and the state for the newest one that a call has used.
 struct States<T> {
     sessions: Sessions,
-    newest: Mutex<Option<Current<T>>>,
+    newest: Mutex<Option<GenerationState<T>>>,
 }
 
 /// The generation of a session, and the state for it.
-type Current<T> = (u64, Arc<T>);
+type GenerationState<T> = (u64, Arc<T>);
 
 impl<T: SessionState> PerSession<T> {
     /// Creates a handle for the session of `state` alone.
     pub(crate) fn new(state: T) -> Self {
-        Self { first: Arc::new(state), states: None }
+        Self { base: Arc::new(state), states: None }
     }
 
     /// Returns a handle with the same settings for all sessions of `supervisor`, with its view.
@@ -57,7 +58,7 @@ impl<T: SessionState> PerSession<T> {
     where
         T: Clone,
     {
-        change(Arc::make_mut(&mut self.first));
+        change(Arc::make_mut(&mut self.base));
         match self.states.take() {
             Some(old) => self.in_sessions(old.sessions.clone()),
             None => self,
@@ -66,7 +67,7 @@ impl<T: SessionState> PerSession<T> {
 
     /// Returns a state for reading the settings. Its session may have ended.
     pub(crate) fn settings(&self) -> &T {
-        &self.first
+        &self.base
     }
 
     /// Returns the state for a call that does not wait for other clients. Between two sessions,
@@ -75,27 +76,31 @@ impl<T: SessionState> PerSession<T> {
     /// # Errors
     /// `Timeout` after one session timeout without a session.
     pub(crate) async fn current(&self) -> Result<Arc<T>, T::Error> {
-        let (_, state) = self.present();
+        let (_, state) = self.newest();
         if !self.lacks_session(&state) {
             return Ok(state);
         }
-        let limit = state.client().session_timeout();
-        let opened =
-            Box::pin(self.opened(None, state.client().runtime().now().checked_add(limit))).await;
-        opened.map(|(_, state)| state).ok_or_else(|| {
-            let error = Error::new(ErrorKind::Timeout, "wait for a session", Outcome::NotSent);
-            let cause = format!("the supervisor has opened no session within {limit:?}");
-            error.with_path(Some(state.path())).with_advice(cause).into()
-        })
+
+        let timeout = state.client().session_timeout();
+        let deadline = state.client().runtime().now().checked_add(timeout);
+        // Boxed, because few calls have to wait for a session.
+        if let Some((_, opened)) = Box::pin(self.await_session(None, deadline)).await {
+            return Ok(opened);
+        }
+
+        let error = Error::new(ErrorKind::Timeout, "wait for a session", Outcome::NotSent);
+        let advice = format!("the supervisor has opened no session within {timeout:?}");
+        Err(error.with_path(Some(state.path())).with_advice(advice).into())
     }
 
     /// Runs a call that waits for other clients, as [`wait_until`](Self::wait_until) does, but
-    /// without a limit.
+    /// without a deadline.
     pub(crate) async fn wait<R, F: Future<Output = Result<R, T::Error>>>(
         &self,
         call: impl FnMut(Arc<T>) -> F,
     ) -> Result<R, T::Error> {
-        Ok(self.wait_until(None, call).await?.expect("only a deadline ends the wait for a session"))
+        let output = self.wait_until(None, call).await?;
+        Ok(output.expect("only a deadline ends the wait for a session"))
     }
 
     /// Runs a call that waits for other clients. If its session ends, runs it again in the next
@@ -109,17 +114,23 @@ impl<T: SessionState> PerSession<T> {
         deadline: Option<Instant>,
         mut call: impl FnMut(Arc<T>) -> F,
     ) -> Result<Option<R>, T::Error> {
-        let mut current = Some(self.present()).filter(|(_, state)| !self.lacks_session(state));
-        if current.is_none() {
-            current = Box::pin(self.opened(None, deadline)).await;
+        let mut session = self.newest_if_usable();
+        if session.is_none() {
+            // Boxed, because few calls have to wait for a session.
+            session = Box::pin(self.await_session(None, deadline)).await;
         }
-        while let Some((generation, state)) = current {
+
+        while let Some((generation, state)) = session {
             let error = match call(state).await {
+                Ok(output) => return Ok(Some(output)),
+                // The call has written nothing that outlasts the session, so it can begin again.
                 Err(error) if error.is_session_over() && !error.may_have_written() => error,
-                ended => return ended.map(Some),
+                Err(error) => return Err(error),
             };
-            current = Box::pin(self.opened(Some(generation), deadline)).await;
-            if current.as_ref().is_some_and(|(next, _)| *next == generation) {
+
+            session = Box::pin(self.await_session(Some(generation), deadline)).await;
+            // There will be no other session: the handle has no supervisor, or that is closed.
+            if session.as_ref().is_some_and(|(next, _)| *next == generation) {
                 return Err(error);
             }
         }
@@ -135,18 +146,21 @@ impl<T: SessionState> PerSession<T> {
         S: Stream<Item = Result<R, T::Error>> + Send + Unpin + 'static,
     {
         let handle = self.clone();
-        in_each_session(self.sessions(), move |_| begin(handle.present().1))
+        in_each_session(self.sessions(), move |_| {
+            let (_, state) = handle.newest();
+            begin(state)
+        })
     }
 
     pub(crate) fn supervisor(&self) -> Option<&Supervisor> {
         self.states.as_ref()?.sessions.supervisor()
     }
 
-    /// Returns the sessions of this handle, beginning with the present one.
+    /// Returns the sessions of this handle, beginning with the current one.
     pub(crate) fn sessions(&self) -> Sessions {
         match &self.states {
             Some(states) => states.sessions.at_current_session(),
-            None => Sessions::of_client(self.first.client()),
+            None => Sessions::of_client(self.base.client()),
         }
     }
 
@@ -155,13 +169,25 @@ impl<T: SessionState> PerSession<T> {
     }
 
     /// Returns the state for the newest session, which may have ended, or may not be open yet.
-    fn present(&self) -> Current<T> {
-        let Some(states) = &self.states else { return (0, Arc::clone(&self.first)) };
+    fn newest(&self) -> GenerationState<T> {
+        let Some(states) = &self.states else { return (0, Arc::clone(&self.base)) };
         let mut newest = states.newest.lock().unwrap_or_else(PoisonError::into_inner);
         let session = states.sessions.at_current_session();
-        newest.take_if(|(generation, _)| *generation != session.generation());
-        let begin = || (session.generation(), Arc::new(self.first.in_session(session.client())));
-        newest.get_or_insert_with(begin).clone()
+
+        // What a state remembers is valid only in its own session.
+        if newest.as_ref().is_some_and(|(generation, _)| *generation != session.generation()) {
+            *newest = None;
+        }
+        let (generation, state) = newest.get_or_insert_with(|| {
+            (session.generation(), Arc::new(self.base.in_session(session.client())))
+        });
+        (*generation, Arc::clone(state))
+    }
+
+    /// Returns the state for the newest session, or `None` if a call has to wait for a session.
+    fn newest_if_usable(&self) -> Option<GenerationState<T>> {
+        let (generation, state) = self.newest();
+        if self.lacks_session(&state) { None } else { Some((generation, state)) }
     }
 
     /// Returns whether a call has to wait for a session. One with an invalid path fails at once.
@@ -174,29 +200,33 @@ impl<T: SessionState> PerSession<T> {
 
     /// Waits for an open session, other than that of the generation `ended`. Returns the last
     /// session if there will be none, and `None` at `deadline`.
-    async fn opened(&self, ended: Option<u64>, deadline: Option<Instant>) -> Option<Current<T>> {
+    async fn await_session(
+        &self,
+        ended: Option<u64>,
+        deadline: Option<Instant>,
+    ) -> Option<GenerationState<T>> {
         if self.states.is_some() {
             let sessions = self.sessions();
             let runtime = sessions.client().runtime().clone();
             let waiting = sessions.until_open(ended);
             match deadline {
-                Some(at) => runtime.timeout_at(at, waiting).await.ok()?,
+                Some(deadline) => runtime.timeout_at(deadline, waiting).await.ok()?,
                 None => waiting.await,
             }
         }
-        Some(self.present())
+        Some(self.newest())
     }
 }
 
-/// Shows the path and the sessions. What the state remembers is of no use in a program's log.
+/// Shows the path and the sessions. What the state remembers is of no use in an application's log.
 impl<T: SessionState> fmt::Debug for PerSession<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} in {:?}", self.first.path(), self.sessions())
+        write!(f, "{:?} in {:?}", self.base.path(), self.sessions())
     }
 }
 
 impl<T> Clone for PerSession<T> {
     fn clone(&self) -> Self {
-        Self { first: Arc::clone(&self.first), states: self.states.clone() }
+        Self { base: Arc::clone(&self.base), states: self.states.clone() }
     }
 }

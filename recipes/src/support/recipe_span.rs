@@ -42,7 +42,7 @@ impl RecipeSpan {
             path,
             error = Empty,
         );
-        Self((!span.is_disabled()).then(|| Box::new(span)))
+        if span.is_disabled() { Self(None) } else { Self(Some(Box::new(span))) }
     }
 
     /// Runs an operation in the span, and records its error there. The caller pins the operation,
@@ -58,6 +58,7 @@ impl<T, E: Display, F: Future<Output = Result<T, E>>> Future for InSpan<'_, F> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let Self { span, operation } = &mut *self;
         let Some(span) = &span.0 else { return operation.as_mut().poll(cx) };
+
         let result = ready!(span.in_scope(|| operation.as_mut().poll(cx)));
         if let Err(error) = &result {
             span.record("otel.status_code", "ERROR").record("error", display(error));

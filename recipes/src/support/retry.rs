@@ -1,4 +1,4 @@
-//! The retries of recipes: after which errors, how often, and with which pauses.
+//! The retries of recipes: after which errors, how often, and with which backoff.
 
 use std::time::Duration;
 
@@ -9,13 +9,13 @@ use znode::{Client, Error, ErrorKind, Parents, Retries, RetryPolicy};
 /// deleted the node again.
 const RACES_MAX: u32 = 10;
 
-/// The shortest pause between two attempts.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-/// The longest pause between two attempts.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The number of retries without a pause. A parent that was just created usually still exists, so
+/// The shortest delay between two attempts.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+/// The longest delay between two attempts.
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The number of retries without a delay. A parent that was just created usually still exists, so
 /// the first retries are likely to succeed.
-const AT_ONCE: u32 = 3;
+const IMMEDIATE_RETRIES: u32 = 3;
 
 /// How often a write is sent if the connection is lost each time and the write was not executed.
 /// After that, the caller gets an error. The write itself may be the reason: a server closes the
@@ -28,9 +28,9 @@ pub(crate) fn races() -> Retries {
     policy().attempts_max(RACES_MAX).retries()
 }
 
-/// The growing pauses of an operation that is repeated without a limit until it succeeds. No limit
-/// is needed, because each failure means that another client has succeeded, or that the connection
-/// was lost before the request was sent.
+/// The exponential backoff of an operation that is retried without a limit until it succeeds. No
+/// limit is needed, because each failure means that another client has succeeded, or that the
+/// connection was lost before the request was sent.
 #[derive(Debug)]
 pub(crate) struct Pauses(Retries);
 
@@ -61,9 +61,9 @@ impl Pauses {
     }
 }
 
-/// Returns the policy for the pauses between attempts, without a limit on their number.
+/// Returns the backoff policy, without a limit on the number of attempts.
 fn policy() -> RetryPolicy {
-    RetryPolicy::exponential(PAUSE_MIN, PAUSE_MAX).at_once(AT_ONCE)
+    RetryPolicy::exponential(BACKOFF_MIN, BACKOFF_MAX).at_once(IMMEDIATE_RETRIES)
 }
 
 /// Creates the missing parent of a node, and all missing nodes above the parent.

@@ -9,8 +9,8 @@ use tokio::task::JoinError;
 use tokio::time::Instant;
 pub(crate) use znode::task::{AbortOnDrop, Runtime, wall_clock};
 
-/// Returns the time of the caller's clock, for texts that have no client. It may differ from
-/// [`Runtime::now`], so no decision or timer may use it.
+/// Returns the time of the caller's clock, for messages that are formatted without a client. It may
+/// differ from [`Runtime::now`], so no decision or timer may use it.
 #[expect(clippy::disallowed_methods, reason = "only this module reads the clock")]
 pub(crate) fn now() -> Instant {
     Instant::now()
@@ -19,8 +19,8 @@ pub(crate) fn now() -> Instant {
 /// Returns the time of the wall clock in milliseconds since 1970. This clock can be changed at any
 /// time, so use it only for times that other clients read.
 pub(crate) fn wall_clock_ms() -> i64 {
-    let since = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    let since_epoch = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Returns the result of a task that has ended, or `None` if the task was aborted or its runtime
@@ -28,10 +28,10 @@ pub(crate) fn wall_clock_ms() -> i64 {
 ///
 /// # Panics
 /// Panics with the same payload if the task has panicked.
-pub(crate) fn task_result<T>(ended: Result<T, JoinError>) -> Option<T> {
-    match ended.map_err(JoinError::try_into_panic) {
-        Ok(returned) => Some(returned),
-        Err(Ok(panic)) => resume_unwind(panic),
-        Err(Err(_)) => None,
+pub(crate) fn task_result<T>(joined: Result<T, JoinError>) -> Option<T> {
+    match joined {
+        Ok(output) => Some(output),
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        Err(_) => None,
     }
 }

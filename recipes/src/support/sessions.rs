@@ -50,14 +50,15 @@ impl Sessions {
         Self { client: client.clone(), supervised: None }
     }
 
-    /// Creates a source of all sessions of a supervisor, beginning with the present one.
+    /// Creates a source of all sessions of a supervisor, beginning with the current one.
     pub(crate) fn of_supervisor(supervisor: &Supervisor) -> Self {
         let session = supervisor.session();
-        let (supervisor, generation) = (supervisor.clone(), session.generation);
-        Self { client: session.client, supervised: Some(Supervised { supervisor, generation }) }
+        let supervised =
+            Supervised { supervisor: supervisor.clone(), generation: session.generation };
+        Self { client: session.client, supervised: Some(supervised) }
     }
 
-    /// Returns the same source of sessions, beginning with the present session.
+    /// Returns the same source of sessions, beginning with the current session.
     pub(crate) fn at_current_session(&self) -> Self {
         match &self.supervised {
             Some(supervised) => Self::of_supervisor(&supervised.supervisor),
@@ -70,8 +71,9 @@ impl Sessions {
     pub(crate) async fn reader(&self) -> Client {
         let mut sessions = self.at_current_session();
         if sessions.client.state().is_terminal() {
-            let (runtime, limit) = (self.client.runtime(), sessions.client.session_timeout());
-            _ = runtime.timeout(limit, sessions.advance()).await;
+            let timeout = sessions.client.session_timeout();
+            // Without a next session, the caller's request reports the end of this one.
+            let _ = self.client.runtime().timeout(timeout, sessions.advance()).await;
         }
         sessions.client
     }
@@ -88,8 +90,10 @@ impl Sessions {
 
     /// Returns whether `error` has ended the last session, because the supervisor is closed.
     pub(crate) fn is_final(&self, error: &impl SessionError) -> bool {
-        let is_closed = |it: &Supervised| it.supervisor.state() == znode::State::Closed;
-        error.is_session_over() && self.supervised.as_ref().is_some_and(is_closed)
+        error.is_session_over()
+            && self
+                .supervisor()
+                .is_some_and(|supervisor| supervisor.state() == znode::State::Closed)
     }
 
     pub(crate) fn supervisor(&self) -> Option<&Supervisor> {
@@ -106,10 +110,15 @@ impl Sessions {
     /// # Cancel safety
     /// Cancel safe: it only waits.
     pub(crate) async fn until_opened(&self) {
-        let is_unopened = || self.client.session_id() == SessionId::NONE;
-        if is_unopened() {
-            let mut states = self.client.states();
-            while states.next().await.is_some() && is_unopened() {}
+        if self.client.session_id() != SessionId::NONE {
+            return;
+        }
+
+        let mut states = self.client.states();
+        while states.next().await.is_some() {
+            if self.client.session_id() != SessionId::NONE {
+                return;
+            }
         }
     }
 
@@ -121,7 +130,12 @@ impl Sessions {
     /// # Cancel safety
     /// Cancel safe: `self` keeps its session until the next one exists.
     pub(crate) async fn next_after<E: SessionError>(&mut self, error: E) -> Result<(), E> {
-        if error.is_session_over() && self.advance().await { Ok(()) } else { Err(error) }
+        if !error.is_session_over() {
+            return Err(error);
+        }
+
+        let has_next = self.advance().await;
+        if has_next { Ok(()) } else { Err(error) }
     }
 
     /// Waits for an open session, unless there will be none. If work begins again, `ended` is the
@@ -161,12 +175,14 @@ impl Sessions {
             return false;
         };
         let Some(next) = supervisor.next_session(*generation).await else { return false };
-        (self.client, *generation) = (next.client, next.generation);
+
+        self.client = next.client;
+        *generation = next.generation;
         true
     }
 
     /// Waits for the deletion `first` in this session. If the session ends before a server has
-    /// answered, the servers may still keep the session and its nodes. So with a supervisor, this
+    /// replied, the servers may still keep the session and its nodes. So with a supervisor, this
     /// method then calls `again` in each later session, for at most one session timeout in total.
     ///
     /// # Errors
@@ -183,14 +199,16 @@ impl Sessions {
         if !self.is_supervised() {
             return first.await;
         }
-        let (runtime, limit) = (self.client.runtime().clone(), self.client.session_timeout());
-        let mut ended = None;
+
+        let runtime = self.client.runtime().clone();
+        let timeout = self.client.session_timeout();
+        let mut session_error = None;
         let deleting = async {
             let mut deleted = first.await;
             while let Err(error) = &deleted
                 && error.is_session_over()
             {
-                ended = Some(error.clone());
+                session_error = Some(error.clone());
                 if !self.advance_to_writable().await {
                     break;
                 }
@@ -198,8 +216,13 @@ impl Sessions {
             }
             deleted
         };
-        let deleted = runtime.timeout(limit, deleting).await;
-        deleted.unwrap_or_else(|_| Err(ended.unwrap_or_else(|| Error::timeout("delete"))))
+
+        let timed = runtime.timeout(timeout, deleting).await;
+        match timed {
+            Ok(deleted) => deleted,
+            // The end of a session says more about the cause than a timeout.
+            Err(_) => Err(session_error.unwrap_or_else(|| Error::timeout("delete"))),
+        }
     }
 }
 
@@ -217,9 +240,9 @@ impl fmt::Debug for Sessions {
 ///
 /// Without a supervisor, the stream is that of the client's only session. With a supervisor, the
 /// stream continues in the next session, where `begin` starts a new one with the current state. It
-/// also continues after an error: it yields the error, and calls `begin` again after a pause, which
-/// grows with each error. It ends when the supervisor is closed, and after an error that says that
-/// the path or an argument is invalid.
+/// also continues after an error: it yields the error, and calls `begin` again with exponential
+/// backoff. It ends when the supervisor is closed, and after an error that says that the path or an
+/// argument is invalid.
 pub(crate) fn in_each_session<S, T, E>(
     sessions: Sessions,
     begin: impl Fn(&Client) -> S + Send + 'static,
@@ -233,6 +256,7 @@ where
     if !sessions.is_supervised() {
         return stream.boxed();
     }
+
     let state = StreamState { sessions, begin, stream, refusals: None, is_over: false };
     unfold(state, |mut state| async move {
         let item = state.next().await?;
@@ -263,21 +287,26 @@ where
         if self.is_over {
             return None;
         }
+
+        // The previous item was an error, so the stream begins again after a backoff.
         if let Some(refusals) = &mut self.refusals {
             refusals.pause(self.sessions.client()).await;
             self.stream = (self.begin)(self.sessions.client());
         }
+
         loop {
             match self.stream.next().await? {
                 Ok(item) => {
                     self.refusals = None;
                     return Some(Ok(item));
                 }
+                // The reader does not see this error. Without a next session, the stream ends.
                 Err(error) if error.is_session_over() => {
                     self.sessions.next_after(error).await.ok()?;
                     self.stream = (self.begin)(self.sessions.client());
                 }
                 Err(error) => {
+                    // Each error is yielded. It is recorded only for the length of the backoff.
                     self.refusals.get_or_insert_with(Refusals::new).is_news(&error);
                     self.is_over = error.is_invalid();
                     return Some(Err(error));

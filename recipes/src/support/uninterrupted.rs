@@ -9,7 +9,7 @@ use crate::support::runtime::Runtime;
 /// A future that is completed even if it is dropped: the rest of it then runs in the background.
 ///
 /// This costs less than a task, but makes no progress while the caller neither polls nor drops the
-/// future. So use a task if other clients wait until all requests of the future are answered.
+/// future. So use a task if other clients wait until all requests of the future have their replies.
 #[must_use = "futures do nothing unless awaited"]
 pub(crate) struct Uninterrupted<F>
 where
@@ -33,6 +33,7 @@ impl<F: Future<Output: Send> + Send + 'static> Future for Uninterrupted<F> {
     /// # Panics
     /// If the future is polled again after it has returned its result.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        // Taken out for the poll, so that a future that has panicked is not continued by the drop.
         let mut rest = self.rest.take().expect("polled again after it was ready");
         let polled = rest.as_mut().poll(cx);
         if polled.is_pending() {
@@ -45,7 +46,7 @@ impl<F: Future<Output: Send> + Send + 'static> Future for Uninterrupted<F> {
 impl<F: Future<Output: Send> + Send + 'static> Drop for Uninterrupted<F> {
     fn drop(&mut self) {
         if let Some(rest) = self.rest.take() {
-            drop(self.runtime.spawn(rest));
+            self.runtime.spawn(rest);
         }
     }
 }

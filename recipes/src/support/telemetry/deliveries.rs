@@ -15,7 +15,7 @@ const AGE: Metric = Metric::histogram(
     "Time since an item was put or became due, at each delivery.",
 );
 
-/// The attempt of an item that is logged.
+/// The number of attempts at which an item is logged.
 const MANY_ATTEMPTS: u32 = 10;
 
 /// How a delivery ends.
@@ -31,7 +31,8 @@ pub(crate) enum DeliveryOutcome {
     Taken,
 }
 
-/// Counts a delivery when it is dropped. So the ages outnumber the outcomes by the items in work.
+/// Counts a delivery when it is dropped. So the ages outnumber the outcomes by the number of items
+/// in progress.
 #[derive(Debug)]
 pub(crate) struct DeliveryReport(DeliveryOutcome);
 

@@ -70,14 +70,15 @@ impl Freshness {
 
     fn set_source(&self, client: Option<&Client>, only_in: Option<u64>) {
         let source = client.map(|client| {
-            let copy = Arc::downgrade(&self.0);
-            let source = Arc::new(Source { client: client.clone(), only_in, copy });
-            client.on_state_change(&source);
-            source
+            Arc::new(Source { client: client.clone(), only_in, copy: Arc::downgrade(&self.0) })
         });
+        if let (Some(client), Some(source)) = (client, &source) {
+            client.on_state_change(source);
+        }
+
         let mut status = self.0.lock();
-        let before = std::mem::replace(&mut status.source, source);
-        self.0.report(&mut status, before.as_deref());
+        let removed = std::mem::replace(&mut status.source, source);
+        self.0.report(&mut status, removed.as_deref());
     }
 }
 
@@ -86,21 +87,27 @@ impl Inner {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reports a change of the phase. `before` is the source that was just removed, if any.
-    fn report(&self, Status { source, phase }: &mut Status, before: Option<&Source>) {
-        let Some(Source { client, .. }) = source.as_deref().or(before) else { return };
-        let ([stale, current], path) = (self.messages, &*self.path);
-        match (&*phase, source.as_deref().is_some_and(Source::is_current)) {
-            (Phase::Filling, true) => *phase = Phase::Current,
-            (Phase::Stale { .. }, true) => {
-                *phase = Phase::Current;
-                log_limited!(info, client, current, path);
+    /// Reports a change of the phase. `removed` is the source that was just removed, if any. Its
+    /// client is used for the log.
+    fn report(&self, status: &mut Status, removed: Option<&Source>) {
+        let source = status.source.as_deref();
+        let Some(Source { client, .. }) = source.or(removed) else { return };
+        let is_current = source.is_some_and(Source::is_current);
+        let [stale_message, current_message] = self.messages;
+        let path = &*self.path;
+
+        match status.phase {
+            // The first fill is no recovery, so it is not logged.
+            Phase::Filling if is_current => status.phase = Phase::Current,
+            Phase::Stale { .. } if is_current => {
+                status.phase = Phase::Current;
+                log_limited!(info, client, current_message, path);
             }
-            (Phase::Current, false) => {
-                *phase = Phase::Stale { _counted: STALE.count_one(&[]) };
-                // A program that closes its client expects this.
+            Phase::Current if !is_current => {
+                status.phase = Phase::Stale { _counted: STALE.count_one(&[]) };
+                // An application that closes its client expects this.
                 if !client.is_closing() && client.state() != State::Closed {
-                    log_limited!(info, client, stale, path);
+                    log_limited!(info, client, stale_message, path);
                 }
             }
             _ => {}
@@ -111,7 +118,8 @@ impl Inner {
 impl Source {
     fn is_current(&self) -> bool {
         let (change, _) = self.client.liveness();
-        change.state == State::Connected && self.only_in.is_none_or(|it| it == change.generation)
+        change.state == State::Connected
+            && self.only_in.is_none_or(|generation| generation == change.generation)
     }
 }
 

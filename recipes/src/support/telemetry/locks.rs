@@ -34,7 +34,7 @@ const TERMS: Metric =
 /// The wait after which a request for a lock is logged.
 const LONG_WAIT: Duration = Duration::from_secs(60);
 
-/// The losses that count. The program itself has closed or released the other locks.
+/// The losses that count. The application itself has closed or released the other locks.
 const REASONS: [(LostReason, &str); 4] = [
     (LostReason::SessionExpired, "session_expired"),
     (LostReason::AuthFailed, "auth_failed"),
@@ -50,7 +50,7 @@ pub(crate) enum LockKind {
     Semaphore,
     Partition,
     Election,
-    /// Has no figures, because the call that it serves has them: the mutex of a semaphore, or the
+    /// Has no metrics, because the call that it serves has them: the mutex of a semaphore, or the
     /// nodes of a local queue.
     Inner,
 }
@@ -87,7 +87,7 @@ enum WaitOutcome {
 pub(crate) struct LongWait {
     kind: LockKind,
     /// When the wait becomes long, unless that has happened or never will.
-    at: Option<Instant>,
+    long_at: Option<Instant>,
     _waiter: Option<Counted>,
 }
 
@@ -127,9 +127,11 @@ pub(super) fn declare() {
 impl LockKind {
     /// Counts a lock that has ended for this reason, if that is a loss.
     pub(crate) fn count_loss(self, reason: LostReason) {
-        let label = REASONS.iter().find(|(lost, _)| *lost == reason && self != Self::Inner);
-        if let Some((_, reason)) = label {
-            LOST.add(&[("kind", self.label()), ("reason", reason)], 1);
+        if self == Self::Inner {
+            return;
+        }
+        if let Some((_, label)) = REASONS.iter().find(|(counted, _)| *counted == reason) {
+            LOST.add(&[("kind", self.label()), ("reason", label)], 1);
         }
     }
 
@@ -157,18 +159,23 @@ impl<'a> LockWait<'a> {
         if !Metric::IS_ENABLED {
             return None;
         }
+
         super::declare(client);
+        // A follower shows 0 for its election, and not a missing series.
         if kind == LockKind::Election
             && let Some(path) = election_label(client, path)
         {
-            [LEADER, TERMS].iter().for_each(|metric| metric.declare(&[("path", path)]));
+            LEADER.declare(&[("path", path)]);
+            TERMS.declare(&[("path", path)]);
         }
         if !kind.has_waiters() {
             return None;
         }
-        let _waiter = may_wait.then(|| WAITERS.count_one(&[("kind", kind.label())]));
+
+        let waiter =
+            if may_wait { Some(WAITERS.count_one(&[("kind", kind.label())])) } else { None };
         let began = client.runtime().now();
-        Some(Self { client, request, began, outcome: WaitOutcome::GaveUp, _waiter })
+        Some(Self { client, request, began, outcome: WaitOutcome::GaveUp, _waiter: waiter })
     }
 
     /// Records the result of the request. Without one, the caller has dropped it.
@@ -218,11 +225,11 @@ impl Drop for LockWait<'_> {
 
 impl LongWait {
     pub(crate) fn new(kind: LockKind, began: Instant) -> Self {
-        Self { kind, at: kind.has_waiters().then(|| began + LONG_WAIT), _waiter: None }
+        Self { kind, long_at: kind.has_waiters().then(|| began + LONG_WAIT), _waiter: None }
     }
 
-    /// Awaits a part of the wait for the lock at `path`, during which another node blocks it. `ahead`
-    /// returns the path of that node.
+    /// Awaits a part of the wait for the lock at `path`, during which another node blocks it.
+    /// `ahead` returns the path of that node.
     ///
     /// # Cancel safety
     /// As `wait`.
@@ -233,11 +240,12 @@ impl LongWait {
         ahead: impl FnOnce() -> String,
         mut wait: Pin<&mut F>,
     ) -> F::Output {
-        if let Some(at) = self.at {
-            if let Ok(output) = client.runtime().timeout_at(at, wait.as_mut()).await {
+        if let Some(long_at) = self.long_at {
+            if let Ok(output) = client.runtime().timeout_at(long_at, wait.as_mut()).await {
                 return output;
             }
-            self.at = None;
+
+            self.long_at = None;
             self._waiter = Some(LONG_WAITERS.count_one(&[("kind", self.kind.label())]));
             let ahead = ahead();
             log_limited!(warn, client, "still waiting for a lock after a minute", path, ahead);
@@ -247,7 +255,7 @@ impl LongWait {
 }
 
 impl Holding {
-    /// Reports that the client has got the lock at `path`, with this token.
+    /// Reports that the client has got the lock at `path`, with this fencing token.
     pub(crate) fn begin(client: &Client, kind: LockKind, path: &Arc<str>, token: Zxid) -> Self {
         let term = (kind == LockKind::Election).then(|| Box::new(Term::begin(client, path, token)));
         Self { kind, term }
@@ -267,12 +275,20 @@ impl Holding {
 impl Term {
     fn begin(client: &Client, path: &Arc<str>, epoch: Zxid) -> Self {
         log_limited!(info, client, "this client leads", path, %epoch);
-        let _leader = election_label(client, path).map(|path| {
-            TERMS.add(&[("path", path)], 1);
-            LEADER.count_one(&[("path", path)])
-        });
-        let (path, began) = (Arc::clone(path), client.runtime().now());
-        Self { client: client.for_background(), path, epoch, began, _leader }
+
+        let mut leader = None;
+        if let Some(label) = election_label(client, path) {
+            TERMS.add(&[("path", label)], 1);
+            leader = Some(LEADER.count_one(&[("path", label)]));
+        }
+
+        Self {
+            client: client.for_background(),
+            path: Arc::clone(path),
+            epoch,
+            began: client.runtime().now(),
+            _leader: leader,
+        }
     }
 }
 
@@ -283,10 +299,11 @@ fn election_label(client: &Client, path: &str) -> Option<&'static str> {
     if !Metric::IS_ENABLED || znode::path::validate(path).is_err() {
         return None;
     }
+
     let label = path_label(&znode::path::join(client.chroot().as_str(), path));
     if label.is_none() {
-        let what = "this process has too many elections; further ones have no metrics";
-        WARNING.call_once(|| tracing::warn!(path, elections_max = PATHS_MAX, "{what}"));
+        let message = "this process has too many elections; further ones have no metrics";
+        WARNING.call_once(|| tracing::warn!(path, elections_max = PATHS_MAX, "{message}"));
     }
     label
 }

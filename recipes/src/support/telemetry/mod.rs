@@ -1,4 +1,4 @@
-//! What an operator sees of the recipes: their metrics, and the log lines that belong to these.
+//! What an operator sees of the recipes: their metrics, and the related log lines.
 //!
 //! A recipe owns one value for each wait, held lock, delivery or cache. The value reports the end
 //! when it is dropped, so each gauge is right after a cancelled call, too. Nothing here sends a
@@ -21,17 +21,18 @@ pub(crate) use self::deliveries::{DeliveryOutcome, DeliveryReport};
 pub(crate) use self::freshness::Freshness;
 pub(crate) use self::locks::{Holding, LockKind, LockRequest, LockWait, LongWait};
 
-/// The most lines with one message that a session logs in a [`PERIOD`]. That is enough for the
-/// elections or caches of a service, and little for a leader that changes all the time.
+/// The maximum number of lines with one message that a session logs in a [`PERIOD`]. That is enough
+/// for the elections or caches of a service, and little for a leader that changes all the time.
 const LINES_MAX: u64 = 60;
-/// The most of these lines with one path, so that one election does not silence the others.
+/// The maximum number of these lines with one path, so that one election does not silence the
+/// others.
 const LINES_OF_PATH_MAX: u64 = 10;
 const PERIOD: Duration = Duration::from_secs(60);
 
 /// Exists once a session has declared the series.
 struct Declared;
 
-/// Limits the lines of a session, for each message.
+/// Limits the rate of a session's log lines, for each message.
 #[derive(Default)]
 pub(crate) struct LogLimit(Mutex<BTreeMap<&'static str, Period>>);
 
@@ -69,28 +70,39 @@ impl LogLimit {
         log: impl FnOnce(Option<u64>),
     ) {
         let mut periods = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let new = || Period { began: now, logged: BTreeMap::new(), omitted: 0 };
-        let Period { began, logged, omitted } = periods.entry(message).or_insert_with(new);
-        if now.saturating_duration_since(*began) >= PERIOD {
-            *began = now;
-            logged.clear();
+        let period = periods.entry(message).or_insert_with(|| Period {
+            began: now,
+            logged: BTreeMap::new(),
+            omitted: 0,
+        });
+        if now.saturating_duration_since(period.began) >= PERIOD {
+            period.began = now;
+            period.logged.clear();
         }
-        if logged.get(path) == Some(&LINES_OF_PATH_MAX) || logged.values().sum::<u64>() == LINES_MAX
-        {
-            *omitted += 1;
+
+        let is_over_limit = period.logged.get(path) == Some(&LINES_OF_PATH_MAX)
+            || period.logged.values().sum::<u64>() == LINES_MAX;
+        if is_over_limit {
+            period.omitted += 1;
             return;
         }
-        *logged.entry(path.into()).or_default() += 1;
-        let omitted = std::mem::take(omitted);
+
+        *period.logged.entry(path.into()).or_default() += 1;
+        let omitted = std::mem::take(&mut period.omitted);
+        // A subscriber may run any code, so the mutex is unlocked first.
         drop(periods);
         log((omitted > 0).then_some(omitted));
     }
 }
 
-/// Logs a line of a client at a limited rate: `log_limited!(info, client, "message", path, fields…)`.
+/// Logs a line of a client at a limited rate:
+/// `log_limited!(info, client, "message", path, fields…)`.
 macro_rules! log_limited {
     ($level:ident, $client:expr, $message:expr, $path:expr $(, $($fields:tt)+)?) => {{
-        let (client, message, path): (&znode::Client, _, &str) = ($client, $message, $path);
+        let client: &znode::Client = $client;
+        let message = $message;
+        let path: &str = $path;
+
         let limit = client.session_local::<$crate::support::telemetry::LogLimit>();
         limit.admit(message, path, client.runtime().now(), |similar_lines_omitted| {
             let session_id = client.session_id();

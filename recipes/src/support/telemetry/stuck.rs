@@ -1,5 +1,5 @@
-//! Tells a stuck lock from a busy one if its calls have timeouts: at a stuck lock, all of them give
-//! up. Pure.
+//! Distinguishes a stuck lock from a busy one if its calls have timeouts: at a stuck lock, all of
+//! them give up. Sans-IO.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +10,12 @@ use tokio::time::Instant;
 const STUCK_AFTER: Duration = Duration::from_secs(60);
 /// The longest time between two calls of one streak. Other clients may get the lock meanwhile.
 const GAP_MAX: Duration = Duration::from_secs(3 * 60);
-/// The most locks that a session remembers. With a lock for each key, many are never requested again.
+/// The maximum number of locks that a session remembers. With a lock for each key, many are never
+/// requested again.
 const LOCKS_MAX: usize = 1_000;
 
-/// A lock as its callers see it. A reader that hangs blocks only the writers, so the modes are apart.
+/// A lock as its callers see it. A reader that hangs blocks only the writers, so the modes are
+/// counted separately.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LockKey {
     /// The path on the server.
