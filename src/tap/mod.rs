@@ -1,7 +1,7 @@
 //! Wire taps: they show every frame between the client and its servers, decoded, for debugging.
 
 mod describe;
-mod following;
+mod frame_decoder;
 mod text;
 
 use std::fmt;
@@ -11,7 +11,7 @@ use std::time::Duration;
 use crate::hosts::connect_string::HostPort;
 use crate::proto::{ErrorCode, OpCode, Xid, Zxid};
 
-pub(crate) use following::FrameDecoder;
+pub(crate) use frame_decoder::FrameDecoder;
 pub use text::TextTap;
 
 /// Receives every frame of a session: each request, reply and event that the client and a server
