@@ -7,7 +7,7 @@
 //! | server | `createContainer` | the same inside a transaction |
 //! |---|---|---|
 //! | ZooKeeper before 3.5.1 | `Unimplemented`, then it closes the connection | `MarshallingError` |
-//! | older ClickHouse Keeper | ends the session without an answer | the same |
+//! | older ClickHouse Keeper | ends the session without a reply | the same |
 //!
 //! So the client sends a transaction that would create a container but always fails, and decides by
 //! the error. It recognises ClickHouse Keeper without such a request.
@@ -21,9 +21,9 @@ use crate::types::create_mode::CreateMode;
 
 use super::resends::Resends;
 
-/// How often in a row a server may close the connection instead of answering the request that tries
-/// a container. After that, the client assumes that the server does not support containers.
-const CLOSES_MAX: u32 = 3;
+/// How often in a row a server may close the connection instead of replying to the probe for
+/// containers. After that, the client assumes that the server does not support containers.
+const LOST_REPLIES_MAX: u32 = 3;
 
 impl Client {
     /// Returns the mode for a node that the server should delete once it has no children left:
@@ -31,7 +31,7 @@ impl Client {
     /// server does not support containers. Such a persistent node stays until a client deletes it.
     ///
     /// Servers support containers since ZooKeeper 3.5.1. The client sends one request to find out
-    /// whether its server does, and remembers the answer for the rest of the session. Methods with
+    /// whether its server does, and remembers the result for the rest of the session. Methods with
     /// the argument [`Parents::Container`](crate::Parents) choose the mode in the same way. For
     /// ClickHouse Keeper this method always returns `Persistent`, because older versions of it end
     /// the session when a client requests a container.
@@ -46,21 +46,24 @@ impl Client {
     ///
     /// # Errors
     /// `NotReadOnly` if the server is cut off from its quorum, or the reason why the session has
-    /// ended. A lost connection is not an error: the request is repeated.
+    /// ended. A lost connection is not an error: the request is retried.
     ///
     /// # Cancel safety
     /// Cancel safe: the request changes nothing.
     pub async fn container_mode(&self) -> Result<CreateMode, Error> {
         if self.shared().has_containers.get().is_none() {
-            let found = !self.ends_with_connection() && self.try_container().await?;
-            self.note_containers(found);
+            // ClickHouse Keeper gets no probe, because it may end the session.
+            let is_supported = !self.ends_with_connection() && self.probe_containers().await?;
+            self.record_container_support(is_supported);
         }
-        Ok(container_or_persistent(self.shared().has_containers.get() == Some(&true)))
+
+        let is_supported = self.shared().has_containers.get() == Some(&true);
+        Ok(container_or_persistent(is_supported))
     }
 
     /// Calls `write` with [`CreateMode::Container`]. If that fails because the server does not
     /// support containers, calls it again with [`CreateMode::Persistent`]. This method exists only
-    /// for the package `znode-recipes`.
+    /// for the `znode-recipes` package.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -82,30 +85,33 @@ impl Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let is_known = self.shared().has_containers.get().copied();
-        let mode = container_or_persistent(is_known.unwrap_or(!self.ends_with_connection()));
+        // Until a probe has decided, assume support, unless a wrong guess would end the session.
+        let known_support = self.shared().has_containers.get().copied();
+        let mode = container_or_persistent(known_support.unwrap_or(!self.ends_with_connection()));
+
         match write(mode).await {
             Err(error) if mode == CreateMode::Container && self.lacks_containers(&error).await => {
                 write(CreateMode::Persistent).await
             }
-            written => written,
+            result => result,
         }
     }
 
-    /// Returns whether a create with the error `refused` has failed because the server does not
-    /// support containers. Such a server also closes the connection, so its answer can be lost.
-    async fn lacks_containers(&self, refused: &Error) -> bool {
-        let is_possible = match refused.kind() {
+    /// Returns whether `error` means that a create has failed because the server does not support
+    /// containers. Such a server also closes the connection, so its reply can be lost.
+    async fn lacks_containers(&self, error: &Error) -> bool {
+        let may_be_unsupported = match error.kind() {
             ErrorKind::Unimplemented | ErrorKind::Marshalling => true,
-            _ => Resends::needs_check(refused),
+            _ => Resends::needs_check(error),
         };
-        is_possible && matches!(self.container_mode().await, Ok(CreateMode::Persistent))
+        may_be_unsupported && matches!(self.container_mode().await, Ok(CreateMode::Persistent))
     }
 
     /// Remembers whether the servers of this session support containers. Only the first call has an
     /// effect.
-    fn note_containers(&self, are_known: bool) {
-        if self.shared().has_containers.set(are_known).is_ok() && !are_known {
+    fn record_container_support(&self, is_supported: bool) {
+        let is_first_call = self.shared().has_containers.set(is_supported).is_ok();
+        if is_first_call && !is_supported {
             tracing::info!(
                 session_id = %self.session_id(),
                 "the server does not support container nodes; the client creates missing parents \
@@ -124,21 +130,29 @@ impl Client {
     /// Finds out whether the server supports containers, by a transaction that would create one but
     /// always fails: at its first operation if the server can decode the container, and as a whole
     /// if not.
-    async fn try_container(&self) -> Result<bool, Error> {
+    async fn probe_containers(&self) -> Result<bool, Error> {
         let client = self.without_chroot();
         let mut resends = Resends::new();
-        let mut closes = 0;
+        let mut lost_replies = 0;
+
         loop {
-            let impossible = Op::check("/", i32::MAX);
-            let container = Op::create("/container", "", CreateMode::Container);
-            let Err(error) = client.multi([impossible, container]).await else { return Ok(true) };
-            match error.kind() {
-                _ if error.op_index().is_some() => return Ok(true),
-                ErrorKind::Marshalling | ErrorKind::Unimplemented => return Ok(false),
-                _ => {}
+            let failing_check = Op::check("/", i32::MAX);
+            let create = Op::create("/container", "", CreateMode::Container);
+            let Err(error) = client.multi([failing_check, create]).await else { return Ok(true) };
+
+            // The server has refused a single operation, so it has decoded the whole request.
+            if error.op_index().is_some() {
+                return Ok(true);
             }
-            closes += u32::from(Resends::needs_check(&error));
-            if closes == CLOSES_MAX {
+            if matches!(error.kind(), ErrorKind::Marshalling | ErrorKind::Unimplemented) {
+                return Ok(false);
+            }
+
+            // A server without containers may close the connection before its refusal arrives.
+            if Resends::needs_check(&error) {
+                lost_replies += 1;
+            }
+            if lost_replies == LOST_REPLIES_MAX {
                 return Ok(false);
             }
             resends.pause(self, error).await?;

@@ -46,7 +46,7 @@ impl Stored {
 
 impl Client {
     /// Creates a node. If the node exists already, replaces its data, whatever version the node
-    /// has. For an existing node, the client only needs the permission WRITE. The mode of an
+    /// has. For an existing node, the client only needs the WRITE permission. The mode of an
     /// existing node does not change. The parent must exist;
     /// [`create_or_set_with_parents`](Self::create_or_set_with_parents) also creates missing
     /// parents.
@@ -68,6 +68,7 @@ impl Client {
     ///
     /// # Cancel safety
     /// If the future is dropped, a queued request is still executed.
+    #[doc(alias("orSetData", "upsert"))]
     pub async fn create_or_set(
         &self,
         path: &str,
@@ -107,29 +108,37 @@ impl Client {
         parents: Parents,
     ) -> Result<Stored, Error> {
         let data = data.as_ref();
-        let store = || self.store(path, data, mode);
-        let stored = self.with_parents(path, parents, store).await;
+        let stored = self.with_parents(path, parents, || self.store(path, data, mode)).await;
         stored.map_err(|error| error.within("create_or_set_with_parents"))
     }
 
+    /// Creates the node, or writes its data if it exists.
     async fn store(&self, path: &str, data: &[u8], mode: CreateMode) -> Result<Stored, Error> {
         let mut races = 0;
         loop {
-            let refused = match self.create(path, data, mode).await {
+            let create_error = match self.create(path, data, mode).await {
                 Err(error) if error.kind() == ErrorKind::NodeExists => error,
                 // Servers check the permission to create children before they look for the node. So
                 // the node may exist, unless the server adds a number to its path.
                 Err(error) if error.kind() == ErrorKind::NoAuth && !mode.is_sequential() => error,
-                created => return created.map(Stored::Created),
+                result => return result.map(Stored::Created),
             };
-            match self.set_data(path, data, Version::ANY).await {
-                Err(error) if error.kind() == ErrorKind::NoNode => match refused.kind() {
-                    ErrorKind::NoAuth => return Err(refused),
-                    _ if races == RACES_MAX => return Err(error),
-                    _ => races += 1,
-                },
-                set => return set.map(Stored::Set),
+
+            let set_error = match self.set_data(path, data, Version::ANY).await {
+                Err(error) if error.kind() == ErrorKind::NoNode => error,
+                result => return result.map(Stored::Set),
+            };
+
+            // The node is missing, and this client may not create it.
+            if create_error.kind() == ErrorKind::NoAuth {
+                return Err(create_error);
             }
+
+            // Another client has deleted the node between the two requests.
+            if races == RACES_MAX {
+                return Err(set_error);
+            }
+            races += 1;
         }
     }
 }

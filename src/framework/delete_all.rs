@@ -3,7 +3,7 @@
 use futures::future::join_all;
 
 use super::resends::ATTEMPTS_MAX;
-use super::retry_idempotent::{is_unanswered, unanswered};
+use super::retry_idempotent::{is_transient, transient_policy};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::ops::{Op, op_len};
@@ -18,21 +18,22 @@ const BATCH_NODES_MAX: usize = 500;
 const BATCH_BYTES_MAX: usize = 128 * 1024;
 
 /// The number of nodes whose children are requested at the same time.
-const LISTS_MAX: usize = 256;
+const LISTS_IN_FLIGHT_MAX: usize = 256;
 
 /// How often the client lists the tree again because other clients have created nodes during the
 /// deletion.
 const ROUNDS_MAX: usize = 16;
 
-/// How often in a row the connection may be lost. Halving takes up to nine of these attempts.
-const LOSSES_MAX: usize = 2 * ATTEMPTS_MAX;
+/// How often in a row the connection may be lost. Halving the batch size down to one node takes up
+/// to nine of these attempts.
+const CONNECTION_LOSSES_MAX: usize = 2 * ATTEMPTS_MAX;
 
-/// The size of the transactions of one call. A server closes the connection after a request that is
-/// longer than its `jute.maxbuffer`, so each lost transaction halves the later ones.
-struct Batches {
+/// Limits the size of one call's transactions. A server closes the connection after a request that
+/// is longer than its `jute.maxbuffer`, so each lost transaction halves the later ones.
+struct BatchLimit {
     nodes_max: usize,
     /// How often the connection was lost since a transaction has succeeded.
-    losses: usize,
+    connection_losses: usize,
 }
 
 impl Client {
@@ -43,8 +44,8 @@ impl Client {
     /// tree is not. If other clients delete some of the nodes in the meantime, this is not an
     /// error. If other clients create nodes in the meantime, the client lists and deletes the tree
     /// again, up to 16 times in all. After a lost connection the client lists the remaining nodes
-    /// and continues, so a node that another client recreates at that moment is deleted as well.
-    /// If a transaction was under way, the later ones have half its size.
+    /// and continues, so a node that another client recreates at that moment is deleted as well. If
+    /// a transaction was in flight, the later ones have half its size.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -63,35 +64,44 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, requests that are already queued are still executed; the other
     /// nodes remain.
+    #[doc(alias("deletingChildrenIfNeeded", "deleteRecursive", "deleteall"))]
     pub async fn delete_all(&self, path: &str) -> Result<(), Error> {
         const NAME: &str = "delete_all";
 
         path::validate(path).map_err(|invalid| Error::invalid_path(NAME, invalid))?;
         if path == "/" {
-            let what = "the root cannot be deleted".to_owned();
-            return Err(Error::bad_arguments(NAME, what).with_path(Some(path)));
+            let message = "the root cannot be deleted".to_owned();
+            return Err(Error::bad_arguments(NAME, message).with_path(Some(path)));
         }
+
         let mut round = 1;
-        let mut has_seen = false;
-        let mut batches = Batches { nodes_max: BATCH_NODES_MAX, losses: 0 };
-        let mut retries = unanswered().at_once(1).retries();
+        let mut has_existed = false;
+        let mut limit = BatchLimit { nodes_max: BATCH_NODES_MAX, connection_losses: 0 };
+        let mut retries = transient_policy().at_once(1).retries();
+
         loop {
             let result = match self.descendants(path).await {
-                Ok(listed) => {
-                    has_seen = true;
-                    self.delete_from_below(&listed, &mut batches).await
+                Ok(paths) => {
+                    has_existed = true;
+                    self.delete_bottom_up(&paths, &mut limit).await
                 }
                 Err(error) => Err(error),
             };
+
             match result {
-                Err(error) if is_unanswered(&error) => {
-                    batches.losses += usize::from(error.outcome() == Outcome::Unknown);
-                    if batches.losses == LOSSES_MAX {
+                Err(error) if is_transient(&error) => {
+                    // A request that was sent may itself have broken the connection.
+                    if error.outcome() == Outcome::Unknown {
+                        limit.connection_losses += 1;
+                    }
+                    if limit.connection_losses == CONNECTION_LOSSES_MAX {
                         return Err(error.unproven(NAME, path));
                     }
                     retries.pause(self, error).await?;
                 }
-                Err(error) if error.kind() == ErrorKind::NoNode && has_seen => return Ok(()),
+                // The node was deleted by another client, or by a request whose reply was lost.
+                Err(error) if error.kind() == ErrorKind::NoNode && has_existed => return Ok(()),
+                // Another client has created children since the listing.
                 Err(error) if error.kind() == ErrorKind::NotEmpty && round < ROUNDS_MAX => {
                     round += 1;
                     // A server that lags behind may not show the new children yet.
@@ -105,54 +115,63 @@ impl Client {
     /// Returns the paths of a node and of everything below it, each before the paths below it.
     /// Returns `NoNode` if the node does not exist.
     async fn descendants(&self, path: &str) -> Result<Vec<String>, Error> {
-        let mut listed = vec![path.to_owned()];
+        // Also the queue of a breadth-first search: the nodes from `next` on are not listed yet.
+        let mut paths = vec![path.to_owned()];
         let mut next = 0;
-        while next < listed.len() {
-            let end = listed.len().min(next + LISTS_MAX);
-            let lists: Vec<_> =
-                listed[next..end].iter().map(|path| self.get_children(path)).collect();
-            for (index, list) in (next..end).zip(join_all(lists).await) {
-                match list {
+
+        while next < paths.len() {
+            let end = paths.len().min(next + LISTS_IN_FLIGHT_MAX);
+            let requests: Vec<_> =
+                paths[next..end].iter().map(|path| self.get_children(path)).collect();
+
+            for (index, result) in (next..end).zip(join_all(requests).await) {
+                match result {
                     Ok(names) => {
-                        let parent = listed[index].clone();
-                        listed.extend(names.iter().map(|name| path::join(&parent, name)));
+                        let parent = paths[index].clone();
+                        paths.extend(names.iter().map(|name| path::join(&parent, name)));
                     }
-                    // Another client has deleted the node first.
+                    // Another client has deleted the descendant first.
                     Err(error) if error.kind() == ErrorKind::NoNode && index > 0 => {}
                     Err(error) => return Err(error),
                 }
             }
             next = end;
         }
-        Ok(listed)
+        Ok(paths)
     }
 
-    async fn delete_from_below(
+    /// Deletes `paths` in batches, from the last to the first, so children before their parents.
+    async fn delete_bottom_up(
         &self,
-        listed: &[String],
-        batches: &mut Batches,
+        paths: &[String],
+        limit: &mut BatchLimit,
     ) -> Result<(), Error> {
         let len_without_path = op_len(self, &Op::delete("", Version::ANY));
-        let mut rest = listed;
-        while !rest.is_empty() {
-            let bytes_max = self.bytes_at_once(BATCH_BYTES_MAX);
-            let len = batch_len(rest, len_without_path, bytes_max).min(batches.nodes_max);
-            let (above, batch) = rest.split_at(rest.len() - len);
+        let mut remaining = paths;
+
+        while !remaining.is_empty() {
+            let bytes_max = self.batch_bytes_max(BATCH_BYTES_MAX);
+            let len = batch_len(remaining, len_without_path, bytes_max).min(limit.nodes_max);
+            let (before_batch, batch) = remaining.split_at(remaining.len() - len);
+
             let ops = batch.iter().rev().map(|path| Op::delete(path, Version::ANY));
             match self.multi(ops).await {
                 Ok(_) => {}
+                // Another client has changed one of the nodes, which fails the whole batch.
                 Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NotEmpty) => {
                     self.delete_each(batch).await?;
                 }
                 Err(error) => {
+                    // The request may have been too long for the server.
                     if error.outcome() == Outcome::Unknown {
-                        batches.nodes_max = len.div_ceil(2);
+                        limit.nodes_max = len.div_ceil(2);
                     }
                     return Err(error);
                 }
             }
-            batches.losses = 0;
-            rest = above;
+
+            limit.connection_losses = 0;
+            remaining = before_batch;
         }
         Ok(())
     }
@@ -160,26 +179,32 @@ impl Client {
     /// Deletes the nodes of a batch one by one, after the transaction for the whole batch has
     /// failed because another client has changed a node.
     async fn delete_each(&self, batch: &[String]) -> Result<(), Error> {
-        let deletes: Vec<_> =
+        let requests: Vec<_> =
             batch.iter().rev().map(|path| self.delete(path, Version::ANY)).collect();
-        for deleted in join_all(deletes).await {
-            match deleted {
-                Err(error) if error.kind() != ErrorKind::NoNode => return Err(error),
-                _ => {}
+        for result in join_all(requests).await {
+            if let Err(error) = result
+                && error.kind() != ErrorKind::NoNode
+            {
+                return Err(error);
             }
         }
         Ok(())
     }
 }
 
-/// Returns how many paths, counted from the end of `paths`, fit into one transaction.
+/// Returns how many paths, counted from the end of `paths`, fit into one transaction. The result is
+/// at least 1, so that the deletion makes progress.
 fn batch_len(paths: &[String], len_without_path: usize, bytes_max: usize) -> usize {
+    let mut count = 0;
     let mut bytes = 0;
-    let fits = paths.iter().rev().take(BATCH_NODES_MAX).take_while(|path| {
+    for path in paths.iter().rev().take(BATCH_NODES_MAX) {
         bytes += len_without_path + path.len();
-        bytes <= bytes_max
-    });
-    fits.count().max(1)
+        if bytes > bytes_max {
+            break;
+        }
+        count += 1;
+    }
+    count.max(1)
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ impl Reservation {
     /// # Errors
     /// `QuotaExceeded` with the outcome `NotSent`, if the session has no room.
     pub fn node(client: &Client, path: &str) -> Result<Self, Error> {
-        Self::within(client, path, len(client, path), nodes_len_max(client))
+        Self::reserve(client, path, node_len(client, path), nodes_len_max(client))
     }
 
     /// Reserves room for `count` sequential nodes, whose paths begin with `prefix`.
@@ -50,8 +50,8 @@ impl Reservation {
     pub fn sequential(client: &Client, prefix: &str, count: u32) -> Result<Self, Error> {
         const DIGITS: usize = 10;
 
-        let len = (len(client, prefix) + DIGITS).saturating_mul(count as usize);
-        Self::within(client, prefix, len, nodes_len_max(client))
+        let len = (node_len(client, prefix) + DIGITS).saturating_mul(count as usize);
+        Self::reserve(client, prefix, len, nodes_len_max(client))
     }
 
     /// Reserves room for a witness, which can also use room that other nodes leave free.
@@ -59,12 +59,13 @@ impl Reservation {
     /// # Errors
     /// As [`node`](Self::node).
     pub fn witness(client: &Client, path: &str) -> Result<Self, Error> {
-        Self::within(client, path, len(client, path), total_len_max(client))
+        Self::reserve(client, path, node_len(client, path), total_len_max(client))
     }
 
     /// Counts a node that exists, and that takes over the room of another reservation.
     pub fn existing(client: &Client, path: &str) -> Self {
-        let (budget, len) = (client.session_local::<Budget>(), len(client, path));
+        let budget = client.session_local::<Budget>();
+        let len = node_len(client, path);
         budget.used.fetch_add(len, Relaxed);
         Self { budget: Some(budget), len }
     }
@@ -72,29 +73,30 @@ impl Reservation {
     /// Ends the reservation with the result of the node's deletion. If a server has refused the
     /// deletion, the node counts for the rest of the session.
     pub fn release<T>(mut self, deleted: &Result<T, Error>) {
-        if deleted.as_ref().is_err_and(|error| error.kind() != ErrorKind::NoNode) {
+        if let Err(error) = deleted
+            && error.kind() != ErrorKind::NoNode
+        {
+            // Without a budget, `drop` gives nothing back.
             self.budget = None;
         }
     }
 
-    fn within(client: &Client, path: &str, len: usize, max: usize) -> Result<Self, Error> {
+    /// Reserves `len` bytes, unless the session would then use more than `max`.
+    fn reserve(client: &Client, path: &str, len: usize, max: usize) -> Result<Self, Error> {
         // The request then fails with the end of the session, which the caller needs to know.
         if client.state().is_terminal() {
             return Ok(Self::default());
         }
+
         let budget = client.session_local::<Budget>();
-        let add = |used: usize| used.checked_add(len).filter(|sum| *sum <= max);
-        let before = budget.used.fetch_update(Relaxed, Relaxed, add).map_err(|used| {
-            let advice = format!(
-                "this session owns too many ephemeral nodes: their paths would have {} bytes, and \
-                 {max} are allowed, because the servers cannot end a larger session; hold fewer \
-                 locks, items or memberships at a time, or use several clients",
-                used.saturating_add(len)
-            );
-            let refused = Error::refused("create", ErrorKind::QuotaExceeded);
-            refused.with_path(Some(path)).with_advice(advice)
-        })?;
-        let bytes = before + len;
+        let update = budget
+            .used
+            .fetch_update(Relaxed, Relaxed, |used| used.checked_add(len).filter(|sum| *sum <= max));
+        let bytes = match update {
+            Ok(used_before) => used_before + len,
+            Err(used) => return Err(budget_exceeded(path, used.saturating_add(len), max)),
+        };
+
         if bytes > total_len_max(client) / 2 && !budget.has_warned.swap(true, Relaxed) {
             tracing::warn!(
                 session_id = %client.session_id(),
@@ -117,14 +119,26 @@ impl Drop for Reservation {
     }
 }
 
-fn len(client: &Client, path: &str) -> usize {
+fn budget_exceeded(path: &str, bytes: usize, max: usize) -> Error {
+    let advice = format!(
+        "this session owns too many ephemeral nodes: their paths would have {bytes} bytes, and \
+         {max} are allowed, because the servers cannot end a larger session; hold fewer locks, \
+         items or memberships at a time, or use several clients"
+    );
+    Error::refused("create", ErrorKind::QuotaExceeded).with_path(Some(path)).with_advice(advice)
+}
+
+/// Returns the bytes that a node adds to the transaction that ends its session.
+fn node_len(client: &Client, path: &str) -> usize {
     NODE_LEN + client.chroot().as_str().trim_end_matches('/').len() + path.len()
 }
 
+/// Returns the limit for all ephemeral nodes of a session, including witnesses.
 fn total_len_max(client: &Client) -> usize {
     client.shared().request_len_max.saturating_mul(2).saturating_sub(HEADER_LEN)
 }
 
+/// Returns the limit for nodes other than witnesses.
 fn nodes_len_max(client: &Client) -> usize {
     let total = total_len_max(client);
     total - WITNESS_ROOM.min(total / 3)

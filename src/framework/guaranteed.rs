@@ -4,7 +4,7 @@ use std::future::Future;
 
 use tokio::task::JoinHandle;
 
-use super::retry_idempotent::{Pauses, is_unwritten};
+use super::retry_idempotent::{RetryBackoff, is_transient_for_write};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::proto::Version;
@@ -13,9 +13,8 @@ use crate::session::Ending;
 const NAME: &str = "delete";
 
 impl Client {
-    /// Deletes a node, and repeats the request until a server has answered or the session has
-    /// ended. A background task does this, even if the future is dropped. (Curator:
-    /// `guaranteed()`.)
+    /// Deletes a node, and retries the request until a server has replied or the session has ended.
+    /// A background task does this, even if the future is dropped. (Curator: `guaranteed()`.)
     ///
     /// The first request is queued when this method is called. While the task runs, it keeps the
     /// session open, as a client handle does; [`close`](Self::close) also ends the task. If a reply
@@ -34,6 +33,7 @@ impl Client {
     ///
     /// # Cancel safety
     /// Dropping the future does not stop the deletion; only its result is lost.
+    #[doc(alias = "guaranteed")]
     pub fn delete_guaranteed(
         &self,
         path: &str,
@@ -41,38 +41,45 @@ impl Client {
         let task = self.spawn_delete(path);
         async move {
             // The task ends when the client's runtime shuts down, which also ends the session.
-            let gone = |_| Err(Error::ended(NAME, Ending::RuntimeEnded).but_unknown());
-            task.await.unwrap_or_else(gone)
+            match task.await {
+                Ok(result) => result,
+                Err(_) => Err(Error::ended(NAME, Ending::RuntimeEnded).but_unknown()),
+            }
         }
     }
 
+    /// Queues the first request, and starts the task that retries it.
     fn spawn_delete(&self, path: &str) -> JoinHandle<Result<(), Error>> {
         let client = self.for_background().without_deadline();
         let path = path.to_owned();
+        // Queued outside the task, so that it keeps its place among the caller's requests.
         let mut reply = client.delete(&path, Version::ANY);
+
         self.runtime().spawn(async move {
-            // Whether a request without an answer may have deleted the node.
-            let mut may_be_ours = false;
-            let mut pauses = Pauses::new(1);
+            // Whether a request without a reply may have deleted the node.
+            let mut may_have_deleted = false;
+            let mut backoff = RetryBackoff::new(1);
+
             loop {
                 match reply.await {
-                    Err(error) if is_unwritten(&error) => {
-                        may_be_ours |= error.outcome() == Outcome::Unknown;
-                        pauses.after(&client, &error).await;
+                    Err(error) if is_transient_for_write(&error) => {
+                        may_have_deleted |= error.outcome() == Outcome::Unknown;
+                        backoff.wait(&client, &error).await;
+
                         // Waits for a server that accepts writes.
-                        if let Err(error) = client.retry_idempotent_write(|| client.sync("/")).await
-                        {
-                            return Err(caller_error(error, &path, may_be_ours));
+                        let synced = client.retry_idempotent_write(|| client.sync("/")).await;
+                        if let Err(error) = synced {
+                            return Err(caller_error(error, &path, may_have_deleted));
                         }
                         reply = client.delete(&path, Version::ANY);
                     }
                     Err(error) if error.is_session_over() => {
-                        return Err(caller_error(error, &path, may_be_ours));
+                        return Err(caller_error(error, &path, may_have_deleted));
                     }
-                    Err(error) if error.kind() == ErrorKind::NoNode && may_be_ours => {
+                    Err(error) if error.kind() == ErrorKind::NoNode && may_have_deleted => {
                         return Ok(());
                     }
-                    answered => return answered,
+                    result => return result,
                 }
             }
         })
@@ -81,7 +88,7 @@ impl Client {
 
 /// Converts the error that has ended the session into the error of the deletion. Its outcome is
 /// unknown if the node may have been deleted.
-fn caller_error(error: Error, path: &str, may_be_done: bool) -> Error {
+fn caller_error(error: Error, path: &str, may_have_deleted: bool) -> Error {
     let error = error.renamed(NAME, path);
-    if may_be_done { error.but_unknown() } else { error }
+    if may_have_deleted { error.but_unknown() } else { error }
 }

@@ -1,11 +1,11 @@
-//! Unique names: UUIDs of version 4 that are generated from the client's own seed.
+//! Unique names: version 4 UUIDs that are generated from the client's own seed.
 
 use crate::client::Client;
 
 impl Client {
-    /// Returns a UUID of version 4, in lower case with dashes, for unique names like those of
-    /// Curator. Do not use this UUID as a secret, because it can be computed from the seed of the
-    /// client; see [`ConnectOptions::seed`](crate::ConnectOptions::seed).
+    /// Returns a version 4 UUID, in lower case with dashes, for unique names like those of Curator.
+    /// Do not use this UUID as a secret, because it can be computed from the client's seed; see
+    /// [`ConnectOptions::seed`](crate::ConnectOptions::seed).
     ///
     /// ```no_run
     /// # fn example(client: znode::Client) {
@@ -13,12 +13,13 @@ impl Client {
     /// assert_ne!(client.random(), client.random());
     /// # }
     /// ```
+    #[doc(alias = "uuid")]
     pub fn guid(&self) -> String {
         uuid(self.random(), self.random())
     }
 
     /// Returns a random number, for unique names. Do not use this number as a secret, because it
-    /// can be computed from the seed of the client; see
+    /// can be computed from the client's seed; see
     /// [`ConnectOptions::seed`](crate::ConnectOptions::seed).
     ///
     /// ```no_run
@@ -35,18 +36,20 @@ impl Client {
 
 /// Returns a new prefix for the name of a protected node: `_c_<uuid>-`. The name that the caller
 /// has chosen comes after it.
-pub(super) fn protected(client: &Client) -> String {
+pub(super) fn protected_prefix(client: &Client) -> String {
     format!("_c_{}-", client.guid())
 }
 
-/// Returns the UUID of version 4 that consists of 122 of these 128 random bits, in lower case with
+/// Returns the version 4 UUID that consists of 122 of these 128 random bits, in lower case with
 /// dashes.
 fn uuid(high: u64, low: u64) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
 
-    let high = high & !0xf000 | 0x4000;
-    let low = low & !(0b11 << 62) | 0b10 << 62;
+    // Six bits are fixed: four for the version, and two for the variant.
+    let high = (high & !0xf000) | 0x4000;
+    let low = (low & !(0b11 << 62)) | (0b10 << 62);
     let bytes = (u128::from(high) << 64 | u128::from(low)).to_be_bytes();
+
     let mut text = String::with_capacity(36);
     for (index, byte) in bytes.into_iter().enumerate() {
         if matches!(index, 4 | 6 | 8 | 10) {

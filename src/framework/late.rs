@@ -13,7 +13,7 @@ use std::time::Duration;
 use crate::client::Client;
 use crate::types::moment::Moment;
 
-/// For how long the library expects a late write. The leader drops a frozen follower after
+/// How long the library keeps expecting a late write. The leader drops a frozen follower after
 /// `syncLimit` ticks, which are 10 seconds in the sample configuration. Such a follower closes its
 /// clients' connections.
 pub const LATE_MAX: Duration = Duration::from_secs(5 * 60);
@@ -26,22 +26,21 @@ pub struct SendMark {
 }
 
 impl SendMark {
-    /// Marks the present moment. Call this before the write is queued.
+    /// Marks the current moment. Call this before the write is queued.
     pub fn new(client: &Client) -> Self {
         Self { silent_at: client.shared().silent_at.load(Acquire) }
     }
 
     /// Returns a mark for all writes that can still be late.
-    pub(super) fn of_recent_writes(client: &Client) -> Self {
-        Self {
-            silent_at: (Moment::START + client.shared().age().saturating_sub(LATE_MAX)).as_nanos(),
-        }
+    pub(super) fn for_recent_writes(client: &Client) -> Self {
+        let oldest_send = Moment::START + client.shared().age().saturating_sub(LATE_MAX);
+        Self { silent_at: oldest_send.as_nanos() }
     }
 
     /// Returns whether a write that was sent after this mark, and has lost its reply, may be
     /// executed late. That is so if the client has given up a silent connection since, or if a
-    /// handshake has had no reply for some time, whichever side has closed it.
-    /// Call this after a server has answered again.
+    /// handshake has had no reply for some time, whichever side has closed it. Call this after a
+    /// server has replied again.
     pub fn may_be_late(self, client: &Client) -> bool {
         Self::new(client).silent_at > self.silent_at
     }

@@ -17,9 +17,10 @@
 //! | `guaranteed` | deletions that a background task completes |
 //! | `sweeper` | the task that deletes nodes after a refused deletion or a late write |
 //! | `update`, `watch_data`, `typed` | updates, streams of values, and values of your own types |
-//! | `transact` | transactions that are repeated if other clients change what they have read |
+//! | `transact` | transactions that are retried if other clients change what they have read |
 //! | `quota` | quotas, stored where ZooKeeper's own tools store them |
-//! | `retry_idempotent` | requests that are repeated until a server has answered |
+//! | `retry_idempotent` | idempotent requests that are retried until a server has replied |
+//! | `retry`, `resends` | retry policies with backoff, and which failed writes are sent again |
 //! | `ephemeral_budget` | the limit on the ephemeral nodes that this library creates in a session |
 //! | `guid` | unique names |
 

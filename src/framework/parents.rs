@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use futures::future::{OptionFuture, join_all};
 
-use super::retry_idempotent::{self, Pauses, is_unanswered};
+use super::retry_idempotent::{RetryBackoff, is_transient, race_policy};
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind};
@@ -20,8 +20,8 @@ use crate::types::path;
 /// that, the call fails.
 const RACES_MAX: u32 = 16;
 
-/// The most unreadable ancestors that a session remembers. An application usually has one or two,
-/// above its own subtree.
+/// The maximum number of unreadable ancestors that a session remembers. An application usually has
+/// one or two, above its own subtree.
 const UNREADABLE_MAX: usize = 64;
 
 /// The kind of nodes to create for missing ancestors.
@@ -48,7 +48,7 @@ pub enum Parents {
 /// # Whole paths and trees
 impl Client {
     /// Creates a node, as [`create`](Self::create) does, and also its missing ancestors. The new
-    /// ancestors have no data, and have the default access control list of this client.
+    /// ancestors have no data, and have the default ACL of this client.
     ///
     /// The client first tries to create the node itself. If its parent exists, no other request is
     /// needed. Otherwise one round trip finds the deepest ancestor that exists, and a second one
@@ -75,6 +75,7 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, queued requests are still executed. So some of the ancestors, or
     /// all of them and the node, may exist afterwards.
+    #[doc(alias("creatingParentsIfNeeded", "creatingParentContainersIfNeeded", "makepath"))]
     pub async fn create_with_parents(
         &self,
         path: &str,
@@ -83,8 +84,7 @@ impl Client {
         parents: Parents,
     ) -> Result<Created, Error> {
         let data = data.as_ref();
-        let create = || self.create(path, data, mode);
-        let created = self.with_parents(path, parents, create).await;
+        let created = self.with_parents(path, parents, || self.create(path, data, mode)).await;
         created.map_err(|error| error.within("create_with_parents"))
     }
 
@@ -99,18 +99,19 @@ impl Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let mut races = retry_idempotent::races(RACES_MAX).retries();
+        let mut races = race_policy(RACES_MAX).retries();
         loop {
             match write().await {
                 Err(error) if error.kind() == ErrorKind::NoNode => {
-                    // The root itself, and below it, only a chroot can be missing.
+                    // For the root and its children, only the chroot can be missing, and this
+                    // method does not create that.
                     let Some(parent) = path::parent(path).filter(|parent| *parent != "/") else {
                         return Err(error);
                     };
                     races.pause(self, error).await?;
                     self.ensure_path(parent, parents).await?;
                 }
-                written => return written,
+                result => return result,
             }
         }
     }
@@ -133,17 +134,18 @@ impl Client {
     ///
     /// # Errors
     /// As [`create_with_parents`](Self::create_with_parents), but lost connections cause no error:
-    /// requests without an answer are repeated, and so are throttled ones.
+    /// requests without a reply are retried, and so are throttled ones.
     ///
     /// # Cancel safety
     /// If the future is dropped, queued requests are still executed.
+    #[doc(alias("mkdirs", "createContainers"))]
     pub async fn ensure_path(&self, path: &str, parents: Parents) -> Result<(), Error> {
-        let made = self.ensure_path_with(path, parents, |_| Ok(self.default_acl.to_vec()));
-        made.await.map_err(|error| error.within("ensure_path"))
+        let result = self.ensure_path_with(path, parents, |_| Ok(self.default_acl.to_vec())).await;
+        result.map_err(|error| error.within("ensure_path"))
     }
 
-    /// Does what [`ensure_path`](Self::ensure_path) does, but each missing node gets the access
-    /// control list that `acl` returns for its path.
+    /// Does what [`ensure_path`](Self::ensure_path) does, but each missing node gets the ACL that
+    /// `acl` returns for its path.
     ///
     /// # Errors
     /// Those of `ensure_path`, and the first one of `acl`.
@@ -154,88 +156,98 @@ impl Client {
         acl: impl Fn(&str) -> Result<Vec<Acl>, Error> + Send + Sync,
     ) -> Result<(), Error> {
         path::validate(path).map_err(|invalid| Error::invalid_path("ensure_path", invalid))?;
-        let mut pauses = Pauses::new(0);
-        let mut races = retry_idempotent::races(RACES_MAX).retries();
-        let make = |mode| self.make_missing(path, mode, &acl);
+
+        let mut backoff = RetryBackoff::new(0);
+        let mut races = race_policy(RACES_MAX).retries();
+
         loop {
-            let made = match parents {
-                Parents::Persistent => make(CreateMode::Persistent).await,
-                Parents::Container => self.with_container_mode(make).await,
+            let result = match parents {
+                Parents::Persistent => {
+                    self.create_missing(path, CreateMode::Persistent, &acl).await
+                }
+                Parents::Container => {
+                    self.with_container_mode(|mode| self.create_missing(path, mode, &acl)).await
+                }
             };
-            match made {
-                Err(error) if is_unanswered(&error) => pauses.after(self, &error).await,
-                // Right below the root only the chroot can be missing, which is up to the user.
-                Err(error)
-                    if error.kind() == ErrorKind::NoNode
-                        && error
-                            .path()
-                            .and_then(path::parent)
-                            .is_some_and(|above| above != "/") =>
-                {
+
+            match result {
+                Err(error) if is_transient(&error) => backoff.wait(self, &error).await,
+                Err(error) if is_ancestor_missing(&error) => {
                     races.pause(self, error).await?;
-                    // The missing ancestor may be one that was not looked for.
-                    self.session_local::<Unreadable>().paths().clear();
+                    // The missing ancestor may be one that was not looked up.
+                    self.session_local::<UnreadableNodes>().paths().clear();
                     // A server that lags behind may have shown an ancestor that was deleted.
                     self.retry_idempotent(|| self.sync(path)).await?;
                 }
-                made => return made,
+                result => return result,
             }
         }
     }
 
     /// Tries once to create all missing nodes at `path` and above it, below the deepest ancestor
     /// that exists.
-    async fn make_missing(
+    async fn create_missing(
         &self,
         path: &str,
         mode: CreateMode,
         acl: &(impl Fn(&str) -> Result<Vec<Acl>, Error> + Send + Sync),
     ) -> Result<(), Error> {
+        // This method never creates the chroot, so it can only check that the chroot exists.
         if path == "/" && !self.chroot().is_root() {
-            let missing = || Error::rejected("ensure_path", ErrorCode::NoNode).with_path(Some("/"));
             return match self.exists("/").await {
-                Ok(None) => Err(missing().locate_missing(&self.chroot, false)),
+                Ok(None) => {
+                    let error =
+                        Error::rejected("ensure_path", ErrorCode::NoNode).with_path(Some("/"));
+                    Err(error.locate_missing(&self.chroot, false))
+                }
                 Err(error) if error.kind() != ErrorKind::NoAuth => Err(error),
                 _ => Ok(()),
             };
         }
-        let path_and_ancestors = path_and_ancestors(path);
-        let unreadable = self.session_local::<Unreadable>();
-        let look = |node: &&str| {
+
+        // Look up all nodes in one round trip.
+        let nodes = path_and_ancestors(path);
+        let unreadable = self.session_local::<UnreadableNodes>();
+        let mut lookups = Vec::with_capacity(nodes.len());
+        for &node in &nodes {
             // If an ancestor is missing after all, the creation of its child shows that. Nothing
             // would show it for `path` itself.
-            let is_skipped = *node != path && unreadable.paths().contains(&*self.chroot.full(node));
-            OptionFuture::from((!is_skipped).then(|| self.exists(node)))
-        };
-        let looks: Vec<_> = path_and_ancestors.iter().map(look).collect();
-        let mut deepest = None;
-        for (index, look) in join_all(looks).await.into_iter().enumerate() {
-            match look {
-                None | Some(Ok(Some(_))) => deepest = Some(index),
+            let is_skipped = node != path && unreadable.paths().contains(&*self.chroot.full(node));
+            let lookup = if is_skipped { None } else { Some(self.exists(node)) };
+            lookups.push(OptionFuture::from(lookup));
+        }
+
+        let mut first_missing = 0;
+        for (index, result) in join_all(lookups).await.into_iter().enumerate() {
+            match result {
+                // A skipped ancestor is assumed to exist.
+                None | Some(Ok(Some(_))) => first_missing = index + 1,
                 Some(Ok(None)) => {}
                 // `NoAuth` proves that the node exists.
                 Some(Err(error)) if error.kind() == ErrorKind::NoAuth => {
-                    unreadable.remember(&self.chroot.full(path_and_ancestors[index]));
-                    deepest = Some(index);
+                    unreadable.remember(&self.chroot.full(nodes[index]));
+                    first_missing = index + 1;
                 }
                 Some(Err(error)) => return Err(error),
             }
         }
-        let missing = &path_and_ancestors[deepest.map_or(0, |index| index + 1)..];
+
         // The new nodes have no data, so they need no compression.
         let plain = self.plain();
-        let made: Vec<_> = missing
-            .iter()
-            .map(|path| match acl(path) {
-                Ok(acl) => plain.create_with_acl(path, "", mode, &acl),
+        let mut creates = Vec::with_capacity(nodes.len() - first_missing);
+        for node in &nodes[first_missing..] {
+            creates.push(match acl(node) {
+                Ok(acl) => plain.create_with_acl(node, "", mode, &acl),
                 Err(error) => Reply::refused(error),
-            })
-            .collect();
-        for made in join_all(made).await {
-            match made {
-                Ok(_) => {}
-                Err(error) if error.kind() == ErrorKind::NodeExists => {}
-                Err(error) => return Err(error),
+            });
+        }
+
+        for result in join_all(creates).await {
+            // Another client may have created the node since the lookup.
+            if let Err(error) = result
+                && error.kind() != ErrorKind::NodeExists
+            {
+                return Err(error);
             }
         }
         Ok(())
@@ -243,11 +255,11 @@ impl Client {
 }
 
 /// The nodes for which a server has denied `exists` in this session, by their paths on the server.
-/// They are not looked for again, because each denial counts towards an alert.
+/// They are not looked up again, because each denial counts towards an alert.
 #[derive(Default)]
-struct Unreadable(Mutex<BTreeSet<String>>);
+struct UnreadableNodes(Mutex<BTreeSet<String>>);
 
-impl Unreadable {
+impl UnreadableNodes {
     fn paths(&self) -> MutexGuard<'_, BTreeSet<String>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -260,9 +272,18 @@ impl Unreadable {
     }
 }
 
+/// Returns whether a create has failed because an ancestor is missing that the client can create.
+/// Directly below the root, only the chroot can be missing, and creating it is up to the user.
+fn is_ancestor_missing(error: &Error) -> bool {
+    if error.kind() != ErrorKind::NoNode {
+        return false;
+    }
+    error.path().and_then(path::parent).is_some_and(|parent| parent != "/")
+}
+
 /// Returns a path and its ancestors without the root, from top to bottom.
 fn path_and_ancestors(path: &str) -> Vec<&str> {
-    let ends = path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]);
+    let ends = path.match_indices('/').map(|(index, _)| index).skip(1).chain([path.len()]);
     ends.map(|end| &path[..end]).filter(|path| *path != "/").collect()
 }
 

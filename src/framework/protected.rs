@@ -52,6 +52,7 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, or returns an error while the session still exists, a background
     /// task finds out whether the node was created, and deletes it.
+    #[doc(alias = "withProtection")]
     pub async fn create_protected(
         &self,
         path: &str,
@@ -61,13 +62,17 @@ impl Client {
         // A slash at the end is valid in every mode, because the GUID comes after it.
         path::validate_sequential(path)
             .map_err(|invalid| Error::invalid_path("create", invalid))?;
+
         let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
         let mut resends = Resends::new();
+
         loop {
             let prefix = format!("{parent}/{}", self.protected_name(name));
-            let node = Node::new(self, prefix, mode, self.last_zxid());
+            let node = ProtectedNode::new(self, prefix, mode, self.last_zxid());
             let state = State::Creating(self.create(&node.prefix, data.as_ref(), mode));
-            match (Protected { node, state }).created().await? {
+            let pending = PendingCreate { node, state };
+
+            match pending.finish().await? {
                 Ok(created) => return Ok(created),
                 Err(error) => resends.pause(self, error).await?,
             }
@@ -80,14 +85,14 @@ impl Client {
     /// knows it. `seen` is the value that [`last_zxid`](Self::last_zxid) returned before the
     /// `create` was sent.
     ///
-    /// This method is for recipes that queue other requests together with the `create`. Programs
-    /// that call [`create_protected`](Self::create_protected) do not need it, because that method
-    /// searches by itself.
+    /// This method is for recipes that queue other requests together with the `create`.
+    /// Applications that call [`create_protected`](Self::create_protected) do not need it, because
+    /// that method searches by itself.
     ///
     /// This method returns an ephemeral node only if the node belongs to this session, and a
     /// persistent node only if the node is newer than `seen`. If there is no such node, it returns
-    /// `None`. In this case, the `create` cannot take effect later. If it can, because the client has
-    /// left a silent server in the last five minutes, the method returns an error instead.
+    /// `None`. In this case, the `create` cannot take effect later. If it can, because the client
+    /// has left a silent server in the last five minutes, the method returns an error instead.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -107,8 +112,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// A server's refusal, or the end of the session. `ConnectionLoss` with the outcome `Unknown` if
-    /// the node is missing, but a [late request](crate::manual::sessions#late-requests) may create it.
+    /// A server's refusal, or the end of the session. `ConnectionLoss` with the outcome `Unknown`
+    /// if the node is missing, but a [late request](crate::manual::sessions#late-requests) may
+    /// create it.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
@@ -118,8 +124,8 @@ impl Client {
         mode: CreateMode,
         seen: Zxid,
     ) -> Result<Option<Created>, Error> {
-        let found = Node::new(self, path.to_owned(), mode, seen).find().await?;
-        if found.is_none() && SendMark::of_recent_writes(self).may_be_late(self) {
+        let found = ProtectedNode::new(self, path.to_owned(), mode, seen).find().await?;
+        if found.is_none() && SendMark::for_recent_writes(self).may_be_late(self) {
             let lost = Error::new(ErrorKind::ConnectionLoss, "create", Outcome::Unknown);
             return Err(lost.with_path(Some(path)));
         }
@@ -127,8 +133,7 @@ impl Client {
     }
 
     /// Returns a unique name in Curator's form: `_c_<uuid>-<name>`. Do not use this name as a
-    /// secret, because it can be computed from the seed of the client; see
-    /// [`random`](Self::random).
+    /// secret, because it can be computed from the client's seed; see [`random`](Self::random).
     ///
     /// ```no_run
     /// # fn example(client: znode::Client) {
@@ -137,20 +142,21 @@ impl Client {
     /// # }
     /// ```
     pub fn protected_name(&self, name: &str) -> String {
-        format!("{}{name}", guid::protected(self))
+        format!("{}{name}", guid::protected_prefix(self))
     }
 }
 
 /// A node with a GUID in its name that is being created. If this value is dropped before the caller
 /// has got the node, a background task finds the node and deletes it.
 #[derive(Debug)]
-struct Protected {
-    node: Node,
+struct PendingCreate {
+    node: ProtectedNode,
     state: State,
 }
 
+/// What the client needs to find the node of a create whose reply was lost.
 #[derive(Debug, Clone)]
-struct Node {
+struct ProtectedNode {
     client: Client,
     /// The newest transaction that the session had seen when the call began. An older node was not
     /// created by this call.
@@ -165,50 +171,59 @@ struct Node {
 enum State {
     /// No node exists, or the caller has got it.
     Absent,
-    /// The create was sent, and its answer is awaited.
+    /// The create is in flight.
     Creating(Reply<Created>),
-    /// The create got no answer, so the node may exist or not.
+    /// The create got no reply, so the node may exist or not.
     Unknown,
 }
 
-impl Protected {
-    /// Waits for the result of the create. The inner error means that the node was not created.
-    async fn created(mut self) -> Result<Result<Created, Error>, Error> {
+impl PendingCreate {
+    /// Waits for the result of the create, and looks for the node if the reply was lost. The inner
+    /// error is that of the create, which the caller may retry. The outer error means that the
+    /// search has failed.
+    async fn finish(mut self) -> Result<Result<Created, Error>, Error> {
         let State::Creating(reply) = &mut self.state else {
             unreachable!("it is asked right after the create");
         };
-        let created = reply.await;
-        let is_unknown = created.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown);
+        let result = reply.await;
+
+        // If the outcome stays unknown, `drop` has to look for the node and delete it.
+        let is_unknown = result.as_ref().is_err_and(|error| error.outcome() == Outcome::Unknown);
         self.state = if is_unknown { State::Unknown } else { State::Absent };
-        if !created.as_ref().is_err_and(Resends::needs_check) {
-            return Ok(created);
+        if !result.as_ref().is_err_and(Resends::needs_check) {
+            return Ok(result);
         }
+
         let found = self.node.find_or_sweep().await;
         let found = found.map_err(|error| error.unproven("create", &self.node.prefix))?;
         self.state = State::Absent;
-        Ok(found.map_or(created, Ok))
+        match found {
+            Some(created) => Ok(Ok(created)),
+            None => Ok(result),
+        }
     }
 }
 
-impl Drop for Protected {
+impl Drop for PendingCreate {
     fn drop(&mut self) {
         let state = mem::replace(&mut self.state, State::Absent);
         if matches!(state, State::Absent) || self.node.client.state().is_terminal() {
             return;
         }
+
         let client = self.node.client.for_background().without_deadline();
-        let node = Node { client, ..self.node.clone() };
-        drop(self.node.client.runtime().spawn(node.remove(state)));
+        let node = ProtectedNode { client, ..self.node.clone() };
+        self.node.client.runtime().spawn(node.remove(state));
     }
 }
 
-impl Node {
+impl ProtectedNode {
     fn new(client: &Client, prefix: String, mode: CreateMode, seen: Zxid) -> Self {
         Self { client: client.clone(), seen, prefix, mode, mark: SendMark::new(client) }
     }
 
-    /// Finds the node as [`find`](Self::find) does. If it is missing but may be created late, leaves
-    /// it to the sweeper.
+    /// Finds the node as [`find`](Self::find) does. If it is missing but may be created late,
+    /// leaves it to the sweeper.
     async fn find_or_sweep(&self) -> Result<Option<Created>, Error> {
         let found = self.find().await?;
         if found.is_none() && self.mark.may_be_late(&self.client) {
@@ -217,14 +232,21 @@ impl Node {
         Ok(found)
     }
 
-    fn sweep(&self, leftover: fn(&Client, &str, Reservation) -> OrphanNode) {
-        let node = leftover(&self.client, &self.prefix, Reservation::default());
-        let node = if self.mode.is_sequential() { node.sequential() } else { node };
-        if self.mode.is_ephemeral() { node } else { node.persistent(self.seen) }.sweep();
+    /// Hands the node to the sweeper. `new_orphan` says why: its create may be late, or its
+    /// deletion was refused.
+    fn sweep(&self, new_orphan: fn(&Client, &str, Reservation) -> OrphanNode) {
+        let mut orphan = new_orphan(&self.client, &self.prefix, Reservation::default());
+        if self.mode.is_sequential() {
+            orphan = orphan.sequential();
+        }
+        if !self.mode.is_ephemeral() {
+            orphan = orphan.persistent(self.seen);
+        }
+        orphan.sweep();
     }
 
-    /// Finds the node if a create without an answer was executed. The `sync` lets the requests come
-    /// first that the lost connection has carried to the leader.
+    /// Finds the node if a create without a reply was executed. The `sync` orders the search after
+    /// the requests that the lost connection has carried to the leader.
     ///
     /// Two clients with the same seed generate equal GUIDs, and the node of an ending session may
     /// have the same GUID (CURATOR-498, CURATOR-604). So an ephemeral node counts only if this
@@ -232,27 +254,37 @@ impl Node {
     async fn find(&self) -> Result<Option<Created>, Error> {
         let client = &self.client;
         if !self.mode.is_sequential() {
-            let stat = client.synced(&self.prefix).await?;
-            let path = self.prefix.clone();
-            return Ok(stat.filter(|s| self.is_ours(s)).map(|stat| Created { path, stat }));
+            return match client.sync_and_exists(&self.prefix).await? {
+                Some(stat) if self.is_ours(&stat) => {
+                    Ok(Some(Created { path: self.prefix.clone(), stat }))
+                }
+                _ => Ok(None),
+            };
         }
+
+        // The server has chosen the node's number, so only a listing can show its path.
         let parent = path::parent(&self.prefix).unwrap_or("/");
-        let listed = client.retry_idempotent(|| {
-            let (sync, children) = (client.sync(parent), client.get_children(parent));
+        let listing = client.retry_idempotent(|| {
+            let sync = client.sync(parent);
+            let children = client.get_children(parent);
             async move {
                 sync.await?;
                 children.await
             }
         });
-        let names = match listed.await {
+        let names = match listing.await {
+            Ok(names) => names,
             Err(error) if error.kind() == ErrorKind::NoNode => return Ok(None),
-            listed => listed?,
+            Err(error) => return Err(error),
         };
-        let ours = path::name(&self.prefix);
-        for name in names.iter().filter(|name| name.starts_with(ours)) {
+
+        let name_prefix = path::name(&self.prefix);
+        for name in names.iter().filter(|name| name.starts_with(name_prefix)) {
             let path = path::join(parent, name);
             let stat = client.retry_idempotent(|| client.exists(&path)).await?;
-            if let Some(stat) = stat.filter(|stat| self.is_ours(stat)) {
+            if let Some(stat) = stat
+                && self.is_ours(&stat)
+            {
                 return Ok(Some(Created { path, stat }));
             }
         }
@@ -278,10 +310,14 @@ impl Node {
             },
             State::Unknown => self.find_or_sweep().await,
         };
+
         let deleted = match found {
             Ok(Some(Created { path, .. })) => self.client.delete_guaranteed(&path).await,
-            found => found.map(drop),
+            Ok(None) => Ok(()),
+            Err(error) => Err(error),
         };
+
+        // The search or the deletion was refused, so the node may remain. The sweeper retries.
         if deleted.is_err_and(|error| error.kind() != ErrorKind::NoNode) {
             self.sweep(OrphanNode::refused);
         }

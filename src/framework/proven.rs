@@ -1,6 +1,8 @@
 //! Writes whose outcome the client finds out after a lost reply. It reports success or failure only
 //! if that is certain.
 
+use bytes::Bytes;
+
 use super::late::SendMark;
 use super::resends::Resends;
 use crate::client::Client;
@@ -18,19 +20,20 @@ impl Client {
     ///
     /// | the node | meaning | result |
     /// |---|---|---|
-    /// | does not exist | it was not created, or was deleted again | repeats, up to 10 attempts |
+    /// | does not exist | it was not created, or was deleted again | retries, up to 10 attempts |
     /// | is older than the call | it existed before | `NodeExists` |
     /// | is ephemeral, and belongs to this session | this call has created it | success |
     /// | is in any other state | | `ConnectionLoss` with the outcome `Unknown` |
     ///
-    /// The last line also applies to a missing node if the client has left a silent server, which may
-    /// still execute the [late request](crate::manual::sessions#late-requests).
+    /// The last row also applies to a missing node if the client has left a silent server, which
+    /// may still execute the [late request](crate::manual::sessions#late-requests).
     ///
-    /// So use this method for ephemeral nodes: for them, the last line of the table otherwise applies
-    /// only if another client creates or deletes a node at the same path at the same moment. If one session
-    /// makes several calls for one path at the same time, each of them may conclude that it has
-    /// created the node. For persistent nodes, [`create_protected`](Self::create_protected) is more
-    /// often certain of the outcome, and [`multi_proven`](Self::multi_proven) is always certain.
+    /// So use this method for ephemeral nodes: for them, the last row of the table otherwise
+    /// applies only if another client creates or deletes a node at the same path at the same
+    /// moment. If one session makes several calls for one path at the same time, each of them may
+    /// conclude that it has created the node. For persistent nodes,
+    /// [`create_protected`](Self::create_protected) is more often certain of the outcome, and
+    /// [`multi_proven`](Self::multi_proven) is always certain.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -63,36 +66,47 @@ impl Client {
         const NAME: &str = "create_proven";
 
         if mode.is_sequential() {
-            let what = "sequential nodes are not supported; use create_protected".to_owned();
-            return Err(Error::bad_arguments(NAME, what).with_path(Some(path)));
+            let message = "sequential nodes are not supported; use create_protected".to_owned();
+            return Err(Error::bad_arguments(NAME, message).with_path(Some(path)));
         }
+
         let data = data.as_ref();
-        let seen = self.last_zxid();
+        let zxid_before = self.last_zxid();
         let mut resends = Resends::new();
+
         loop {
             let mark = SendMark::new(self);
-            let lost = match self.create(path, data, mode).await {
+            let connection_loss = match self.create(path, data, mode).await {
+                Ok(created) => return Ok(created),
                 Err(error) if Resends::needs_check(&error) => error,
                 Err(error) => {
                     resends.pause(self, error).await?;
                     continue;
                 }
-                done => return done,
             };
-            match self.synced(path).await.map_err(|error| error.unproven(NAME, path))? {
-                None if !mark.may_be_late(self) => resends.pause(self, lost).await?,
-                Some(stat) if stat.czxid <= seen && !mark.may_be_late(self) => {
-                    return Err(Error::rejected(NAME, ErrorCode::NodeExists).with_path(Some(path)));
+
+            // The reply was lost, so the state of the node has to decide.
+            let stat =
+                self.sync_and_exists(path).await.map_err(|error| error.unproven(NAME, path))?;
+            let Some(stat) = stat else {
+                // A missing node proves nothing while a silent server may still create it.
+                if mark.may_be_late(self) {
+                    return Err(connection_loss);
                 }
-                Some(stat)
-                    if stat.czxid > seen
-                        && stat.ephemeral_owner == self.session_id()
-                        && mode.is_ephemeral() =>
-                {
-                    return Ok(Created { path: path.to_owned(), stat });
-                }
-                _ => return Err(lost),
+                resends.pause(self, connection_loss).await?;
+                continue;
+            };
+
+            let existed_before = stat.czxid <= zxid_before;
+            if existed_before && !mark.may_be_late(self) {
+                return Err(Error::rejected(NAME, ErrorCode::NodeExists).with_path(Some(path)));
             }
+
+            // Only an ephemeral node shows which session has created it.
+            if !existed_before && stat.ephemeral_owner == self.session_id() && mode.is_ephemeral() {
+                return Ok(Created { path: path.to_owned(), stat });
+            }
+            return Err(connection_loss);
         }
     }
 
@@ -105,12 +119,12 @@ impl Client {
     ///
     /// | the node | meaning | result |
     /// |---|---|---|
-    /// | has the same version | no write took effect | repeats, up to 10 attempts |
+    /// | has the same version | no write took effect | retries, up to 10 attempts |
     /// | was written once, before the call | another client has written it | `BadVersion` |
     /// | was written once, but not with this data | another client has written it | `BadVersion` |
     /// | is in any other state | | `ConnectionLoss` with the outcome `Unknown` |
     ///
-    /// The last line also applies if the node was written once during the call and now has the data
+    /// The last row also applies if the node was written once during the call and now has the data
     /// of this call, because another client may have written the same data. For example, if two
     /// clients increment a 5 and only one succeeds, both find a 6.
     /// [`multi_proven`](Self::multi_proven) is always certain.
@@ -131,6 +145,7 @@ impl Client {
     ///
     /// # Cancel safety
     /// If the future is dropped, a queued write is still executed.
+    #[doc(alias = "compare_and_set")]
     pub async fn set_data_proven(
         &self,
         path: &str,
@@ -140,54 +155,75 @@ impl Client {
         const NAME: &str = "set_data_proven";
 
         let data = data.as_ref();
-        let seen = self.last_zxid();
-        let (mut resends, mut late) = (Resends::new(), None);
+        let zxid_before = self.last_zxid();
+        let mut resends = Resends::new();
+        // The error of an earlier attempt that a silent server may still execute.
+        let mut late_error = None;
+
         loop {
             let mark = SendMark::new(self);
-            let lost = match self.set_data(path, data, read.version).await {
+            let connection_loss = match self.set_data(path, data, read.version).await {
+                Ok(stat) => return Ok(stat),
                 Err(error) if Resends::needs_check(&error) => error,
                 Err(error) => {
                     // An attempt that succeeds makes a late one fail. A refusal proves nothing.
-                    let paused = resends.pause(self, error).await;
-                    paused.map_err(|refusal| late.take().unwrap_or(refusal))?;
+                    if let Err(refusal) = resends.pause(self, error).await {
+                        return Err(late_error.unwrap_or(refusal));
+                    }
                     continue;
                 }
-                done => return done,
             };
-            let look = self.retry_idempotent(|| {
-                let (sync, look) = (self.sync(path), self.get_data(path));
-                async {
-                    sync.await?;
-                    look.await
-                }
-            });
-            let (found, stat) = match look.await {
-                Err(error) if error.kind() == ErrorKind::NoNode => return Err(lost),
-                looked => looked.map_err(|error| error.unproven(NAME, path))?,
+
+            // The reply was lost, so the state of the node has to decide. A node that was deleted,
+            // or deleted and recreated, no longer shows whether the write was executed.
+            let (current_data, stat) = match self.sync_and_get_data(path).await {
+                Ok(node) => node,
+                Err(error) if error.kind() == ErrorKind::NoNode => return Err(connection_loss),
+                Err(error) => return Err(error.unproven(NAME, path)),
             };
             if stat.czxid != read.czxid {
-                return Err(lost);
+                return Err(connection_loss);
             }
+
+            // The only write is older than this call or has other data, so it is not ours.
             let was_written_once = stat.version == Version(read.version.0.wrapping_add(1));
-            if was_written_once && (stat.mzxid <= seen || found != data) {
-                let refused = Error::rejected(NAME, ErrorCode::BadVersion);
-                return Err(refused.with_path(Some(path)));
+            if was_written_once && (stat.mzxid <= zxid_before || current_data != data) {
+                return Err(Error::rejected(NAME, ErrorCode::BadVersion).with_path(Some(path)));
             }
+
+            // Any other write may be ours or another client's.
             if stat.version != read.version {
-                return Err(lost);
+                return Err(connection_loss);
             }
-            late = mark.may_be_late(self).then(|| lost.clone()).or(late);
-            resends.pause(self, lost).await?;
+
+            if mark.may_be_late(self) {
+                late_error = Some(connection_loss.clone());
+            }
+            resends.pause(self, connection_loss).await?;
         }
     }
 
     /// Returns the metadata of a node after a `sync`, so that all earlier requests are included.
-    pub(crate) async fn synced(&self, path: &str) -> Result<Option<Stat>, Error> {
+    pub(crate) async fn sync_and_exists(&self, path: &str) -> Result<Option<Stat>, Error> {
         self.retry_idempotent(|| {
-            let (sync, exists) = (self.sync(path), self.exists(path));
+            let sync = self.sync(path);
+            let exists = self.exists(path);
             async {
                 sync.await?;
                 exists.await
+            }
+        })
+        .await
+    }
+
+    /// Returns the data and the metadata of a node after a `sync`.
+    pub(super) async fn sync_and_get_data(&self, path: &str) -> Result<(Bytes, Stat), Error> {
+        self.retry_idempotent(|| {
+            let sync = self.sync(path);
+            let read = self.get_data(path);
+            async {
+                sync.await?;
+                read.await
             }
         })
         .await

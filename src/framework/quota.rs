@@ -3,19 +3,22 @@
 use std::fmt;
 
 use super::parents::Parents;
-use super::retry_idempotent::{is_lost, races};
+use super::retry_idempotent::{is_connection_loss, race_policy};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::ops::Op;
-use crate::proto::Version;
+use crate::proto::{ErrorCode, Version};
 use crate::types::create_mode::CreateMode;
 use crate::types::path;
 
 /// The node below which the servers store quotas: the quota of `/a/b` is stored below
 /// `/zookeeper/quota/a/b`.
-const QUOTAS: &str = "/zookeeper/quota";
+const QUOTA_ROOT: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
 const STATS: &str = "zookeeper_stats";
+
+/// The usage that is written with a new quota, until a server has counted.
+const INITIAL_USAGE: &str = "count=0,bytes=0";
 
 /// How often other clients may create or delete the same quota between two requests of one call.
 /// After that, the call fails.
@@ -23,7 +26,7 @@ const RACES_MAX: u32 = 16;
 
 /// A quota: limits for a node and everything below it together. `None` means no limit.
 ///
-/// The server logs writes that exceed a soft limit. A server with the setting `enforceQuota` also
+/// The server logs writes that exceed a soft limit. A server with the `enforceQuota` setting also
 /// refuses writes that exceed a hard limit, with `QuotaExceeded`. If the number of nodes has both a
 /// soft and a hard limit, such a server ignores the soft limit. The same applies to the number of
 /// bytes.
@@ -77,7 +80,7 @@ impl Client {
     /// ```
     ///
     /// The quota is stored below `/zookeeper/quota`, in ZooKeeper's own format, so ZooKeeper's
-    /// command `listquota` shows it.
+    /// `listquota` command shows it.
     ///
     /// Quotas cannot be nested: if a node above or below this one has a quota, this method fails.
     /// But the method checks this in separate requests before the write. So if two clients set
@@ -96,50 +99,56 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, queued requests are still executed: the quota is set completely or
     /// not at all.
+    #[doc(alias = "setquota")]
     pub async fn set_quota(&self, path: &str, quota: &Quota) -> Result<(), Error> {
         const NAME: &str = "set_quota";
 
         path::validate(path).map_err(|invalid| Error::invalid_path(NAME, invalid))?;
-        if limits_quotas(&self.chroot.full(path)) {
-            let what = "/zookeeper and the nodes in /zookeeper/quota cannot have a quota, because \
-                        servers store all quotas there";
-            return Err(Error::bad_arguments(NAME, what.to_owned()).with_path(Some(path)));
+        if overlaps_quota_root(&self.chroot.full(path)) {
+            let message = "/zookeeper and the nodes in /zookeeper/quota cannot have a quota, \
+                           because servers store all quotas there";
+            return Err(Error::bad_arguments(NAME, message.to_owned()).with_path(Some(path)));
         }
         if self.retry_idempotent(|| self.exists(path)).await?.is_none() {
-            let missing = Error::rejected(NAME, crate::proto::ErrorCode::NoNode);
-            return Err(missing.with_path(Some(path)));
+            return Err(Error::rejected(NAME, ErrorCode::NoNode).with_path(Some(path)));
         }
-        let (client, place) = self.quota_place(NAME, path)?;
-        if let Some(other) = client.nested_quota(&place).await? {
-            let what = format!("{other:?} has a quota already, and quotas cannot be nested");
-            return Err(Error::bad_arguments(NAME, what).with_path(Some(path)));
+
+        let (client, quota_path) = self.quota_node(NAME, path)?;
+        if let Some(other) = client.find_nested_quota(&quota_path).await? {
+            let message = format!("{other:?} has a quota already, and quotas cannot be nested");
+            return Err(Error::bad_arguments(NAME, message).with_path(Some(path)));
         }
-        let limits = path::join(&place, LIMITS);
-        let mut races = races(RACES_MAX).retries();
+
+        let limits_path = path::join(&quota_path, LIMITS);
+        let mut races = race_policy(RACES_MAX).retries();
         loop {
-            client.ensure_path(&place, Parents::Persistent).await?;
-            let text = quota.to_string();
-            match client.set_data(&limits, &text, Version::ANY).await {
+            client.ensure_path(&quota_path, Parents::Persistent).await?;
+
+            // An existing quota only needs its new limits.
+            let limits = quota.to_string();
+            match client.set_data(&limits_path, &limits, Version::ANY).await {
+                Ok(_) => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::NoNode => {}
-                set => return set.map(drop).map_err(|error| error.renamed(NAME, path)),
+                Err(error) => return Err(error.renamed(NAME, path)),
             }
+
             // The server starts to count when the second node is created.
-            let created = client.multi([
-                Op::create(&limits, &text, CreateMode::Persistent),
-                Op::create(path::join(&place, STATS), NOTHING, CreateMode::Persistent),
+            let create = client.multi([
+                Op::create(&limits_path, &limits, CreateMode::Persistent),
+                Op::create(path::join(&quota_path, STATS), INITIAL_USAGE, CreateMode::Persistent),
             ]);
-            match created.await {
+            match create.await {
+                Ok(_) => return Ok(()),
                 // Another client has set or deleted the same quota meanwhile.
                 Err(error) if matches!(error.kind(), ErrorKind::NodeExists | ErrorKind::NoNode) => {
-                    let error = error.renamed(NAME, path);
-                    races.pause(&client, error).await?;
+                    races.pause(&client, error.renamed(NAME, path)).await?;
                 }
-                created => return created.map(drop).map_err(|error| error.renamed(NAME, path)),
+                Err(error) => return Err(error.renamed(NAME, path)),
             }
         }
     }
 
-    /// Returns the quota of a node and its usage, or `None` if the node has no quota of its own.
+    /// Returns the quota of a node and its usage, or `None` if the node has no quota itself.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -154,31 +163,38 @@ impl Client {
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
+    #[doc(alias = "listquota")]
     pub async fn quota(&self, path: &str) -> Result<Option<(Quota, Usage)>, Error> {
         const NAME: &str = "quota";
 
         path::validate(path).map_err(|invalid| Error::invalid_path(NAME, invalid))?;
-        let (client, place) = self.quota_place(NAME, path)?;
-        let (limits, stats) = (path::join(&place, LIMITS), path::join(&place, STATS));
+        let (client, quota_path) = self.quota_node(NAME, path)?;
+        let limits_path = path::join(&quota_path, LIMITS);
+        let stats_path = path::join(&quota_path, STATS);
+
         let read = client.retry_idempotent(|| {
-            let (limits, stats) = (client.get_data(&limits), client.get_data(&stats));
-            async { Ok((limits.await?.0, stats.await?.0)) }
-        });
-        match read.await {
-            Ok((limits, stats)) => {
-                let parsed = Fields::parse(&limits).zip(Fields::parse(&stats));
-                let (limits, stats) = parsed.ok_or_else(|| {
-                    let what = std::io::Error::other(
-                        "the data below /zookeeper/quota has an unknown format; delete the quota, \
-                         and set it again",
-                    );
-                    Error::invalid_data(NAME, what).with_path(Some(path))
-                })?;
-                Ok(Some((limits.quota(), stats.usage())))
+            let read_limits = client.get_data(&limits_path);
+            let read_stats = client.get_data(&stats_path);
+            async {
+                let (limits, _) = read_limits.await?;
+                let (stats, _) = read_stats.await?;
+                Ok((limits, stats))
             }
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-            Err(error) => Err(error.renamed(NAME, path)),
-        }
+        });
+        let (limits, stats) = match read.await {
+            Ok(data) => data,
+            Err(error) if error.kind() == ErrorKind::NoNode => return Ok(None),
+            Err(error) => return Err(error.renamed(NAME, path)),
+        };
+
+        let Some((limits, stats)) = Fields::parse(&limits).zip(Fields::parse(&stats)) else {
+            let cause = std::io::Error::other(
+                "the data below /zookeeper/quota has an unknown format; delete the quota, and set \
+                 it again",
+            );
+            return Err(Error::invalid_data(NAME, cause).with_path(Some(path)));
+        };
+        Ok(Some((limits.quota(), stats.usage())))
     }
 
     /// Removes the quota of a node. Also deletes the nodes below `/zookeeper/quota` that were
@@ -198,19 +214,26 @@ impl Client {
     /// # Cancel safety
     /// If the future is dropped, the quota is removed completely or not at all; empty nodes may
     /// remain below `/zookeeper/quota`.
+    #[doc(alias = "delquota")]
     pub async fn delete_quota(&self, path: &str) -> Result<(), Error> {
         const NAME: &str = "delete_quota";
 
         path::validate(path).map_err(|invalid| Error::invalid_path(NAME, invalid))?;
-        let (client, place) = self.quota_place(NAME, path)?;
-        let ops = [STATS, LIMITS].map(|name| Op::delete(path::join(&place, name), Version::ANY));
+        let (client, quota_path) = self.quota_node(NAME, path)?;
+
+        let ops =
+            [STATS, LIMITS].map(|name| Op::delete(path::join(&quota_path, name), Version::ANY));
         client.multi(ops).await.map_err(|error| error.renamed(NAME, path))?;
-        let mut above = Some(&place[..]).filter(|place| *place != QUOTAS);
-        while let Some(place) = above {
-            match client.delete(place, Version::ANY).await {
+
+        // Delete the nodes that have held the quota, from the bottom up.
+        let mut next = Some(quota_path.as_str());
+        while let Some(node) = next
+            && node != QUOTA_ROOT
+        {
+            match client.delete(node, Version::ANY).await {
                 // Another quota needs the node, or the remaining node does no harm.
-                Err(error) if !is_lost(&error) => break,
-                _ => above = path::parent(place).filter(|place| *place != QUOTAS),
+                Err(error) if !is_connection_loss(&error) => break,
+                _ => next = path::parent(node),
             }
         }
         Ok(())
@@ -218,34 +241,41 @@ impl Client {
 
     /// Returns a client without a chroot, and the path below `/zookeeper/quota` at which the quota
     /// of the node `path` is stored.
-    fn quota_place(&self, op: &'static str, path: &str) -> Result<(Self, String), Error> {
+    fn quota_node(&self, op: &'static str, path: &str) -> Result<(Self, String), Error> {
         let full = self.chroot.full(path);
         if full == "/" {
-            let what = "the root cannot have a quota, because servers ignore it there".to_owned();
-            return Err(Error::bad_arguments(op, what).with_path(Some(path)));
+            let message =
+                "the root cannot have a quota, because servers ignore it there".to_owned();
+            return Err(Error::bad_arguments(op, message).with_path(Some(path)));
         }
-        Ok((self.without_view(), format!("{QUOTAS}{full}")))
+        Ok((self.without_view(), format!("{QUOTA_ROOT}{full}")))
     }
 
-    /// Finds another quota that would be nested with the one stored at `place`. Returns the path of
-    /// the node that has this other quota.
-    async fn nested_quota(&self, place: &str) -> Result<Option<String>, Error> {
-        let mut above = path::parent(place).filter(|place| *place != QUOTAS);
-        while let Some(place) = above {
-            let limits = path::join(place, LIMITS);
-            if self.retry_idempotent(|| self.exists(&limits)).await?.is_some() {
-                return Ok(Some(place[QUOTAS.len()..].to_owned()));
+    /// Finds another quota that would be nested with the one stored at `quota_path`. Returns the
+    /// path of the node that has this other quota.
+    async fn find_nested_quota(&self, quota_path: &str) -> Result<Option<String>, Error> {
+        // Look above the node.
+        let mut next = path::parent(quota_path);
+        while let Some(ancestor) = next
+            && ancestor != QUOTA_ROOT
+        {
+            let limits_path = path::join(ancestor, LIMITS);
+            if self.retry_idempotent(|| self.exists(&limits_path)).await?.is_some() {
+                return Ok(Some(ancestor[QUOTA_ROOT.len()..].to_owned()));
             }
-            above = path::parent(place).filter(|place| *place != QUOTAS);
+            next = path::parent(ancestor);
         }
-        let mut walk = self.walk(place);
-        while let Some(node) = walk.next_node().await {
-            match node {
-                Ok(node) if node.path != place && node.children.iter().any(|c| c == LIMITS) => {
-                    return Ok(Some(node.path[QUOTAS.len()..].to_owned()));
-                }
-                Err(error) if error.kind() != ErrorKind::NoNode => return Err(error),
-                _ => {}
+
+        // Look below the node. Its own quota is no obstacle, because the new one replaces it.
+        let mut walk = self.walk(quota_path);
+        while let Some(result) = walk.next_node().await {
+            let node = match result {
+                Ok(node) => node,
+                Err(error) if error.kind() == ErrorKind::NoNode => continue,
+                Err(error) => return Err(error),
+            };
+            if node.path != quota_path && node.children.iter().any(|name| name == LIMITS) {
+                return Ok(Some(node.path[QUOTA_ROOT.len()..].to_owned()));
             }
         }
         Ok(None)
@@ -254,27 +284,33 @@ impl Client {
 
 /// Returns whether a quota of the node `path` would also limit the nodes in which servers store
 /// quotas.
-fn limits_quotas(path: &str) -> bool {
-    let contains = |above: &str, below: &str| {
-        below.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    };
-    contains(QUOTAS, path) || contains(path, QUOTAS)
+fn overlaps_quota_root(path: &str) -> bool {
+    is_in_subtree(path, QUOTA_ROOT) || is_in_subtree(QUOTA_ROOT, path)
 }
 
-/// The usage that is written with a new quota, until a server has counted.
-const NOTHING: &str = "count=0,bytes=0";
+/// Returns whether `path` is `root` or one of its descendants.
+fn is_in_subtree(path: &str, root: &str) -> bool {
+    path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
 
 /// Formats a quota as ZooKeeper stores it. The `=` before the semicolon lets old servers parse the
 /// text, although they do not know the fields after it.
 impl fmt::Display for Quota {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = |limit: Option<u64>| limit.map_or("-1".to_owned(), |limit| limit.to_string());
-        write!(f, "count={},bytes={}", text(self.count), text(self.bytes))?;
+        write!(f, "count={},bytes={}", format_limit(self.count), format_limit(self.bytes))?;
         if self.bytes_hard.is_some() || self.count_hard.is_some() {
-            let (bytes, count) = (text(self.bytes_hard), text(self.count_hard));
+            let bytes = format_limit(self.bytes_hard);
+            let count = format_limit(self.count_hard);
             write!(f, "=;byteHardLimit={bytes};countHardLimit={count}")?;
         }
         Ok(())
+    }
+}
+
+fn format_limit(limit: Option<u64>) -> String {
+    match limit {
+        Some(limit) => limit.to_string(),
+        None => "-1".to_owned(),
     }
 }
 
@@ -292,10 +328,13 @@ impl Fields {
     fn parse(text: &[u8]) -> Option<Self> {
         let mut fields = Self { count: -1, bytes: -1, count_hard: -1, bytes_hard: -1 };
         let text = std::str::from_utf8(text).ok()?;
+
         for pair in text.split([',', ';']).filter(|pair| !pair.is_empty()) {
-            let mut pair = pair.split('=');
-            let (name, number) = (pair.next()?.trim(), pair.next()?.trim());
+            let mut parts = pair.split('=');
+            let name = parts.next()?.trim();
+            let number = parts.next()?.trim();
             let number = if number.is_empty() { -1 } else { number.parse().ok()? };
+
             match name {
                 "count" => fields.count = number,
                 "bytes" => fields.bytes = number,
@@ -308,18 +347,19 @@ impl Fields {
     }
 
     fn quota(self) -> Quota {
-        let limit = |number| u64::try_from(number).ok();
         Quota {
-            count: limit(self.count),
-            bytes: limit(self.bytes),
-            count_hard: limit(self.count_hard),
-            bytes_hard: limit(self.bytes_hard),
+            count: u64::try_from(self.count).ok(),
+            bytes: u64::try_from(self.bytes).ok(),
+            count_hard: u64::try_from(self.count_hard).ok(),
+            bytes_hard: u64::try_from(self.bytes_hard).ok(),
         }
     }
 
     fn usage(self) -> Usage {
-        let used = |number| u64::try_from(number).unwrap_or(0);
-        Usage { count: used(self.count), bytes: used(self.bytes) }
+        Usage {
+            count: u64::try_from(self.count).unwrap_or(0),
+            bytes: u64::try_from(self.bytes).unwrap_or(0),
+        }
     }
 }
 

@@ -1,39 +1,40 @@
-//! The rule by which the recipes and the methods of this folder send a write again.
+//! The rule by which the recipes and the methods of this directory send a write again.
 
-use super::retry_idempotent::{Pauses, is_lost, is_unanswered};
+use super::retry_idempotent::{RetryBackoff, is_connection_loss, is_transient};
 use crate::client::Client;
 use crate::error::{Error, Outcome};
 
-/// The most attempts for a write that has not taken effect, and whose reply was lost each time. A
-/// server closes the connection after a request that is too long for it, and would do so each time.
+/// The maximum number of attempts for a write that has not taken effect, and whose reply was lost
+/// each time. A server closes the connection after a request that is too long for it, and would do
+/// so each time.
 pub(super) const ATTEMPTS_MAX: usize = 10;
 
-/// Decides whether a failed write is sent again, and waits before that. Only the recipes use this
-/// type.
+/// Decides whether a failed write is sent again, and backs off before that. Only the recipes use
+/// this type.
 ///
 /// | failure | the write is sent again |
 /// |---|---|
-/// | it was not sent, or the server has throttled it | without a limit, after growing pauses |
+/// | it was not sent, or the server has throttled it | without a limit, with exponential backoff |
 /// | its reply was lost | up to ten attempts, because the write itself may break the connection |
 /// | any other | never: the caller gets the error |
 ///
 /// Reads need no limit and no check, and use [`Client::retry_idempotent`] for the same failures.
 #[derive(Debug)]
 pub struct Resends {
-    pauses: Pauses,
+    backoff: RetryBackoff,
     lost_replies: usize,
 }
 
 impl Resends {
     /// Creates the state for a write that has not failed yet.
     pub fn new() -> Self {
-        Self { pauses: Pauses::new(1), lost_replies: 0 }
+        Self { backoff: RetryBackoff::new(1), lost_replies: 0 }
     }
 
     /// Returns whether the reply to a write was lost. Then the caller must find out that the write
     /// was not executed, before it sends the write again.
     pub fn needs_check(error: &Error) -> bool {
-        is_lost(error) && error.outcome() == Outcome::Unknown
+        is_connection_loss(error) && error.outcome() == Outcome::Unknown
     }
 
     /// Waits until the next attempt is due, after one has failed with `error`.
@@ -44,11 +45,14 @@ impl Resends {
     /// # Cancel safety
     /// If the future is dropped, the failed attempt still counts.
     pub async fn pause(&mut self, client: &Client, error: Error) -> Result<(), Error> {
-        self.lost_replies += usize::from(Self::needs_check(&error));
-        if !is_unanswered(&error) || self.lost_replies >= ATTEMPTS_MAX {
+        if Self::needs_check(&error) {
+            self.lost_replies += 1;
+        }
+        if !is_transient(&error) || self.lost_replies >= ATTEMPTS_MAX {
             return Err(error);
         }
-        self.pauses.after(client, &error).await;
+
+        self.backoff.wait(client, &error).await;
         Ok(())
     }
 }

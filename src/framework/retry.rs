@@ -1,5 +1,5 @@
-//! Retries: the number of attempts, and the pauses between them. Only this file uses the `backoff`
-//! crate.
+//! Retry policies: the number of attempts, and the exponential backoff between them. Only this file
+//! uses the `backoff` crate.
 
 use std::future::Future;
 use std::time::{Duration, Instant};
@@ -12,11 +12,12 @@ use crate::client::Client;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::types::backoff::jittered;
 
-/// A policy for retries: the number of attempts of an operation, and the pauses between them.
+/// A retry policy: the number of attempts of an operation, and the exponential backoff between
+/// them.
 ///
-/// Each pause is one and a half times as long as the previous one, up to a maximum. The client then
-/// shortens the pause by a random part of up to one half, to prevent many clients from retrying at
-/// the same time. The random numbers depend on the seed of the client; see
+/// Each delay is one and a half times as long as the previous one, up to a maximum. The client then
+/// adds jitter: it shortens the delay by a random part of up to one half, to prevent many clients
+/// from retrying at the same time. The random numbers depend on the client's seed; see
 /// [`ConnectOptions::seed`](crate::ConnectOptions::seed).
 ///
 /// ```
@@ -31,6 +32,7 @@ use crate::types::backoff::jittered;
 /// ```
 #[derive(Debug, Clone)]
 #[must_use = "a policy does nothing until it is run"]
+#[doc(alias("backoff", "ExponentialBackoffRetry", "BoundedExponentialBackoffRetry"))]
 pub struct RetryPolicy {
     pause_min: Duration,
     pause_max: Duration,
@@ -40,25 +42,27 @@ pub struct RetryPolicy {
 }
 
 impl RetryPolicy {
-    /// Creates a policy with pauses that grow from `pause_min` to `pause_max`, and without a limit
-    /// on attempts.
+    /// Creates a policy with a backoff whose delay grows from `pause_min` to `pause_max`, and
+    /// without a limit on attempts.
     pub fn exponential(pause_min: Duration, pause_max: Duration) -> Self {
         Self { pause_min, pause_max, attempts_max: None, elapsed_max: None, at_once: 0 }
     }
 
     /// Limits the number of attempts, including the first one.
+    #[doc(alias("maxRetries", "RetryNTimes"))]
     pub fn attempts_max(mut self, attempts: u32) -> Self {
         self.attempts_max = Some(attempts);
         self
     }
 
     /// Limits the total time: no attempt begins later than `elapsed` after the first one.
+    #[doc(alias = "RetryUntilElapsed")]
     pub fn elapsed_max(mut self, elapsed: Duration) -> Self {
         self.elapsed_max = Some(elapsed);
         self
     }
 
-    /// Sets how many retries begin immediately. Only later retries begin after a pause. Use this
+    /// Sets how many retries begin immediately. Only later retries begin after a delay. Use this
     /// for an operation that is likely to succeed the second time, for example after a missing
     /// parent was created.
     pub fn at_once(mut self, retries: u32) -> Self {
@@ -68,8 +72,8 @@ impl RetryPolicy {
 
     /// Calls `op` until it succeeds, until it fails permanently, or until a limit is reached, and
     /// returns the result of the final attempt. Only an operation that certainly did not take
-    /// effect is repeated: see [`Error::is_safe_to_retry`]. So a read whose answer was lost is not
-    /// repeated; use [`Client::retry_idempotent`] for reads.
+    /// effect is retried: see [`Error::is_safe_to_retry`]. So a read whose reply was lost is not
+    /// retried; use [`Client::retry_idempotent`] for reads.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -88,6 +92,7 @@ impl RetryPolicy {
     ///
     /// # Cancel safety
     /// The same as that of `op`. At most one call of `op` is running at a time.
+    #[doc(alias = "callWithRetry")]
     pub async fn run<T, F>(&self, client: &Client, op: impl FnMut() -> F) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
@@ -95,8 +100,8 @@ impl RetryPolicy {
         self.run_if(client, Error::is_safe_to_retry, op).await
     }
 
-    /// Calls `op` as [`run`](Self::run) does, but repeats it after each error for which `again`
-    /// returns `true`. For example, if it is harmless to execute `op` twice, `again` can return
+    /// Calls `op` as [`run`](Self::run) does, but retries it after each error for which
+    /// `should_retry` returns `true`. For example, if `op` is idempotent, `should_retry` can return
     /// `true` after a lost connection.
     ///
     /// ```no_run
@@ -121,7 +126,7 @@ impl RetryPolicy {
     pub async fn run_if<T, F>(
         &self,
         client: &Client,
-        mut again: impl FnMut(&Error) -> bool,
+        mut should_retry: impl FnMut(&Error) -> bool,
         mut op: impl FnMut() -> F,
     ) -> Result<T, Error>
     where
@@ -130,18 +135,18 @@ impl RetryPolicy {
         let mut retries = self.retries();
         loop {
             match op().await {
-                Err(error) if again(&error) => retries.pause(client, error).await?,
+                Err(error) if should_retry(&error) => retries.pause(client, error).await?,
                 result => return result,
             }
         }
     }
 
-    /// Returns a counter of retries, for a loop of your own that does more than repeat one
-    /// operation. For example, the loop can create a missing parent between two attempts, or read
-    /// the present version of a node.
+    /// Returns a counter of retries, for your own loop that does more than repeat one operation.
+    /// For example, the loop can create a missing parent between two attempts, or read the current
+    /// version of a node.
     pub fn retries(&self) -> Retries {
-        // A time limit counts from here. Without one the clock is not read before the first pause.
-        let backoff = self.elapsed_max.map(|_| Box::new(self.backoff(callers_time())));
+        // The timeout counts from here. Without one, the clock is not read before the first retry.
+        let backoff = self.elapsed_max.map(|_| Box::new(self.backoff(caller_now())));
         Retries { failed: 0, policy: self.clone(), backoff }
     }
 
@@ -162,7 +167,7 @@ impl RetryPolicy {
     }
 }
 
-/// Counts the failed attempts of a loop, and pauses before each retry. The limits are those of a
+/// Counts the failed attempts of a loop, and backs off before each retry. The limits are those of a
 /// [`RetryPolicy`]; see [`RetryPolicy::retries`].
 ///
 /// ```no_run
@@ -185,10 +190,11 @@ impl RetryPolicy {
 /// ```
 #[derive(Debug)]
 #[must_use = "a loop without a limit or a pause floods the server"]
+#[doc(alias = "RetryLoop")]
 pub struct Retries {
     failed: u32,
     policy: RetryPolicy,
-    /// Boxed, because most loops succeed before they need a pause.
+    /// Boxed, because most loops succeed before they need to back off.
     backoff: Option<Box<ExponentialBackoff<ClockReading>>>,
 }
 
@@ -200,41 +206,49 @@ impl Retries {
     ///
     /// # Cancel safety
     /// If the future is dropped, the failed attempt still counts.
+    #[doc(alias = "backoff")]
     pub async fn pause<E>(&mut self, client: &Client, error: E) -> Result<(), E> {
         self.failed = self.failed.saturating_add(1);
         let policy = &self.policy;
         if policy.attempts_max.is_some_and(|max| self.failed >= max) {
             return Err(error);
         }
+
         let now = client.runtime().now().into_std();
         if let Some(backoff) = &mut self.backoff {
-            // Before the first pause, only the caller's clock was known.
+            // `RetryPolicy::retries` has no client, so it has read the caller's clock. Convert that
+            // start time to the client's clock.
             if self.failed == 1 {
-                let passed = callers_time().saturating_duration_since(backoff.start_time);
-                backoff.start_time = now.checked_sub(passed).unwrap_or(now);
+                let elapsed = caller_now().saturating_duration_since(backoff.start_time);
+                backoff.start_time = now.checked_sub(elapsed).unwrap_or(now);
             }
             backoff.clock = ClockReading(now);
         }
-        if self.failed <= policy.at_once && !self.is_late() {
+
+        if self.failed <= policy.at_once && !self.is_past_deadline() {
             return Ok(());
         }
+
         let backoff = self.backoff.get_or_insert_with(|| Box::new(policy.backoff(now)));
-        let Some(pause) = backoff.next_backoff() else {
+        // There is no next delay if the next attempt would begin after the deadline.
+        let Some(delay) = backoff.next_backoff() else {
             return Err(error);
         };
-        client.runtime().sleep(jittered(pause, client.random())).await;
+        client.runtime().sleep(jittered(delay, client.random())).await;
         Ok(())
     }
 
-    /// Returns whether the time limit of the policy has passed.
-    fn is_late(&self) -> bool {
-        let limit = self.backoff.as_deref().zip(self.policy.elapsed_max);
-        limit.is_some_and(|(backoff, max)| backoff.get_elapsed_time() > max)
+    /// Returns whether the policy's timeout has passed.
+    fn is_past_deadline(&self) -> bool {
+        match (&self.backoff, self.policy.elapsed_max) {
+            (Some(backoff), Some(timeout)) => backoff.get_elapsed_time() > timeout,
+            _ => false,
+        }
     }
 }
 
 impl Error {
-    /// Returns whether it is safe and useful to repeat the request: the request certainly did not
+    /// Returns whether it is safe and useful to retry the request: the request certainly did not
     /// take effect, and another attempt can succeed. Such a request was never sent, or the server
     /// has dropped it without executing it. If the session has ended, this method returns `false`.
     ///
@@ -249,7 +263,8 @@ impl Error {
     /// # }
     /// ```
     ///
-    /// [`RetryPolicy::run`] uses this method, and also pauses between the attempts.
+    /// [`RetryPolicy::run`] uses this method, and also backs off between the attempts.
+    #[doc(alias = "retryable")]
     pub fn is_safe_to_retry(&self) -> bool {
         match self.kind() {
             ErrorKind::ConnectionLoss => self.outcome() == Outcome::NotSent,
@@ -260,11 +275,11 @@ impl Error {
 }
 
 #[expect(clippy::disallowed_methods, reason = "this is a part of the shell")]
-fn callers_time() -> Instant {
+fn caller_now() -> Instant {
     tokio::time::Instant::now().into_std()
 }
 
-/// The time of the client's clock at the latest pause, for the `backoff` crate.
+/// The time of the client's clock at the latest failure, for the `backoff` crate.
 #[derive(Debug, Clone, Copy)]
 struct ClockReading(Instant);
 

@@ -12,9 +12,9 @@ use crate::types::create_mode::CreateMode;
 use crate::types::path;
 
 /// The maximum number of children that one transaction creates and deletes.
-const STEPS_MAX: usize = 500;
+const BATCH_STEPS_MAX: usize = 500;
 /// The maximum number of bytes of one such transaction, far below the limits of a server.
-const BYTES_MAX: usize = 256 * 1024;
+const BATCH_BYTES_MAX: usize = 256 * 1024;
 
 impl Stat {
     /// Returns the number that the next sequential child of the node gets.
@@ -30,7 +30,7 @@ impl Client {
     /// clients never see the children that this creates, but their watches fire.
     ///
     /// # Errors
-    /// `NoNode`; `NoAuth` without the permissions READ, CREATE and DELETE; `ConnectionLoss`.
+    /// `NoNode`; `NoAuth` without the READ, CREATE and DELETE permissions; `ConnectionLoss`.
     ///
     /// # Cancel safety
     /// If the future is dropped, the counter may have advanced by a part of the distance.
@@ -38,15 +38,21 @@ impl Client {
     pub async fn advance_sequence(&self, parent: &str, highest: u32) -> Result<(), Error> {
         let stat = self.retry_idempotent(|| self.exists(parent)).await?;
         let counter = stat.map_or(0, |stat| stat.sequence_counter());
+
+        // One step uses up one number, and leaves no child behind.
         let filler = path::join(parent, &format!("znode-filler-{:x}", self.random()));
         let step =
             [Op::create(&filler, "", CreateMode::Persistent), Op::delete(&filler, Version::ANY)];
         let step_len: usize = step.iter().map(|op| op_len(self, op)).sum();
-        let at_once = (self.bytes_at_once(BYTES_MAX) / step_len).clamp(1, STEPS_MAX);
+        let steps_per_batch =
+            (self.batch_bytes_max(BATCH_BYTES_MAX) / step_len).clamp(1, BATCH_STEPS_MAX);
+
         let client = self.without_compression();
         let mut numbers = counter..=highest;
         while !numbers.is_empty() {
-            client.multi(numbers.by_ref().take(at_once).flat_map(|_| step.clone())).await?;
+            let steps = numbers.by_ref().take(steps_per_batch).count();
+            let ops = (0..steps).flat_map(|_| step.clone());
+            client.multi(ops).await?;
         }
         Ok(())
     }

@@ -1,5 +1,6 @@
-//! The task of a session that deletes the nodes which the program has given up: those whose deletion
-//! a server has refused, and those that a [late write](super::late) creates.
+//! The sweeper: a session's task that deletes orphan nodes, which the application has given up.
+//! These are the nodes whose deletion a server has refused, and those that a
+//! [late write](super::late) creates.
 //!
 //! The task runs only while there are such nodes, and does not keep the session open.
 
@@ -22,8 +23,9 @@ use crate::types::backoff::Backoff;
 
 /// The delay before each round. A node without an owner blocks other clients for this long.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));
-/// The number of parents, and of nodes below each of them, for which requests are under way at once.
-const AT_ONCE: usize = 16;
+/// The number of parents, and of nodes below each of them, for which requests are in flight at
+/// once.
+const CONCURRENCY_MAX: usize = 16;
 
 /// The nodes that the task has not taken yet. `None` while no task runs.
 #[derive(Default)]
@@ -44,15 +46,17 @@ impl OrphanNode {
         if client.state().is_terminal() {
             return;
         }
+
         let inbox = client.session_local::<Inbox>();
-        let mut waiting = inbox.lock();
-        let has_task = waiting.is_some();
-        waiting.get_or_insert_default().push(self);
-        drop(waiting);
+        let mut new_nodes = inbox.lock();
+        let has_task = new_nodes.is_some();
+        new_nodes.get_or_insert_default().push(self);
+        drop(new_nodes);
+
         if !has_task {
             let runtime = client.runtime().clone();
             let sweeper = Sweeper { client, inbox, parents: BTreeMap::new(), is_finished: false };
-            drop(runtime.spawn(sweeper.run()));
+            runtime.spawn(sweeper.run());
         }
     }
 }
@@ -65,28 +69,33 @@ impl Inbox {
 
 impl Sweeper {
     async fn run(mut self) {
+        // The stream of states ends with the session.
         let end_of_session = self.client.states().count();
         tokio::select! {
             biased;
             _ = end_of_session => {}
-            () = self.make_rounds() => {}
+            () = self.run_rounds() => {}
         }
     }
 
-    async fn make_rounds(&mut self) {
+    async fn run_rounds(&mut self) {
         let mut rounds: u32 = 0;
         while self.take_inbox() {
             self.client.runtime().sleep(BACKOFF.jittered(rounds, self.client.random())).await;
             rounds = rounds.saturating_add(1);
+            // Include the nodes that have arrived during the delay.
             self.take_inbox();
-            let client = &self.client;
-            // A server that lags behind would not show a node that was created.
-            if self.parents.values().flatten().any(OrphanNode::is_due)
-                && client.retry_idempotent_write(|| client.sync("/")).await.is_ok()
-            {
-                let parents = stream::iter(self.parents.values_mut());
-                parents.for_each_concurrent(AT_ONCE, sweep_siblings).await;
+
+            if self.parents.values().flatten().any(OrphanNode::is_due) {
+                // A server that lags behind would not show a node that was created.
+                let client = &self.client;
+                let is_synced = client.retry_idempotent_write(|| client.sync("/")).await.is_ok();
+                if is_synced {
+                    let parents = stream::iter(self.parents.values_mut());
+                    parents.for_each_concurrent(CONCURRENCY_MAX, sweep_siblings).await;
+                }
             }
+
             self.parents.retain(|_, siblings| !siblings.is_empty());
         }
     }
@@ -94,20 +103,28 @@ impl Sweeper {
     /// Takes the new nodes. Returns `false`, and leaves later nodes to a new task, if there is
     /// nothing to do.
     fn take_inbox(&mut self) -> bool {
-        let mut waiting = self.inbox.lock();
-        for node in waiting.as_mut().map(mem::take).unwrap_or_default() {
-            self.parents.entry(node.parent_on_server()).or_default().push_back(node);
+        let mut inbox = self.inbox.lock();
+        if let Some(new_nodes) = inbox.as_mut() {
+            for node in mem::take(new_nodes) {
+                self.parents.entry(node.parent_on_server()).or_default().push_back(node);
+            }
         }
+
+        // Decided under the lock, so that no node is handed to a task that is about to end.
         self.is_finished = self.parents.is_empty();
-        waiting.take_if(|_| self.is_finished);
+        if self.is_finished {
+            *inbox = None;
+        }
         !self.is_finished
     }
 }
 
-/// The session has the inbox, and each node has a client of the session. So the nodes must not stay.
+/// Breaks a reference cycle: the session owns the inbox, and each node in it owns a client of that
+/// session.
 impl Drop for Sweeper {
     fn drop(&mut self) {
         if !self.is_finished {
+            // Bound to a name, so that the nodes are dropped after the lock is released.
             let _nodes = self.inbox.lock().take();
         }
     }
@@ -115,33 +132,42 @@ impl Drop for Sweeper {
 
 /// Makes one attempt for the nodes below one parent, and keeps those that need another one.
 ///
-/// The parent's access control list decides about all of them. So the first node is tried alone,
-/// and a refusal ends the round.
+/// The parent's ACL decides about all of them. So the first node is tried alone, and a refusal ends
+/// the round.
 async fn sweep_siblings(siblings: &mut VecDeque<OrphanNode>) {
-    let Ok(names) = list(siblings).await else { return };
-    let (mut left, mut at_once) = (siblings.len(), 1);
-    while left > 0 {
-        let nodes: Vec<_> = siblings.drain(..at_once.min(left)).collect();
-        (left, at_once) = (left - nodes.len(), AT_ONCE);
-        let results = join_all(nodes.iter().map(|node| node.delete(&names))).await;
-        for (node, result) in nodes.into_iter().zip(results) {
-            if result.is_err() {
-                left = 0;
-            }
-            if !result.unwrap_or(false) {
-                siblings.push_back(node);
+    let Ok(names) = list_children(siblings).await else { return };
+
+    // Nodes that need another attempt go to the back, behind the `remaining` ones of this round.
+    let mut remaining = siblings.len();
+    let mut batch_len = 1;
+    while remaining > 0 {
+        let batch: Vec<_> = siblings.drain(..batch_len.min(remaining)).collect();
+        remaining -= batch.len();
+        batch_len = CONCURRENCY_MAX;
+
+        let results = join_all(batch.iter().map(|node| node.delete(&names))).await;
+        for (node, result) in batch.into_iter().zip(results) {
+            match result {
+                Ok(true) => {}
+                Ok(false) => siblings.push_back(node),
+                Err(_) => {
+                    remaining = 0;
+                    siblings.push_back(node);
+                }
             }
         }
     }
 }
 
 /// Returns the sorted children of the parent, if the name of one of the nodes is not known.
-async fn list(siblings: &VecDeque<OrphanNode>) -> Result<Vec<String>, Error> {
+async fn list_children(siblings: &VecDeque<OrphanNode>) -> Result<Vec<String>, Error> {
     let Some(node) = siblings.iter().find(|node| node.is_sequential) else { return Ok(vec![]) };
-    let listed = node.client.retry_idempotent(|| node.client.get_children(node.parent())).await;
-    let mut names = match listed {
+
+    let result = node.client.retry_idempotent(|| node.client.get_children(node.parent())).await;
+    let mut names = match result {
+        Ok(names) => names,
         Err(error) if error.kind() == ErrorKind::NoNode => Vec::new(),
-        listed => listed?,
+        Err(error) => return Err(error),
     };
     names.sort_unstable();
     Ok(names)

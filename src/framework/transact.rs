@@ -1,4 +1,4 @@
-//! Transactions that read nodes, decide, and write, and that are repeated if other clients have
+//! Transactions that read nodes, decide, and write, and that are retried if other clients have
 //! changed what was read.
 
 mod attempt;
@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 
-use self::attempt::{Attempt, Found, Refusal, Write};
+use self::attempt::{Attempt, NodeState, Refusal, Write};
 use super::late::SendMark;
 use super::resends::Resends;
 use crate::client::Client;
@@ -28,10 +28,10 @@ const NAME: &str = "transact";
 /// The maximum number of attempts of one transaction. Each conflict means that another client has
 /// written, so the clients together always make progress.
 const CONFLICTS_MAX: u32 = 50;
-/// The shortest pause between two attempts.
-const PAUSE_MIN: Duration = Duration::from_millis(5);
-/// The longest pause between two attempts.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The shortest delay between two attempts.
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
+/// The longest delay between two attempts.
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The handle with which the closure that is passed to [`Client::transact`] reads and writes nodes.
 /// A write that is requested after this closure has returned has no effect.
@@ -67,7 +67,7 @@ impl TransactionContext {
     /// A witness is a persistent node, such as the common parent of the other nodes. Its version
     /// shows whether one of these nodes was deleted and recreated. If the transaction creates or
     /// deletes any node, it also writes the witness, with unchanged data. All other transactions
-    /// with this witness that are under way then start again.
+    /// with this witness that are in progress then start again.
     ///
     /// This protects a node only if every client deletes it in a transaction with the same witness.
     /// The write needs the permission for it, and notifies the watches of the witness's data.
@@ -83,8 +83,10 @@ impl TransactionContext {
         if self.attempt().record_witness(path, read) {
             return Ok(());
         }
-        let what = "the witness must be read before all other nodes; await `witness` before `get`";
-        Err(Error::bad_arguments(NAME, what.to_owned()).with_path(Some(path)))
+
+        let message =
+            "the witness must be read before all other nodes; await `witness` before `get`";
+        Err(Error::bad_arguments(NAME, message.to_owned()).with_path(Some(path)))
     }
 
     /// Returns the data of a node, or `None` if the node does not exist. If this transaction has
@@ -95,7 +97,7 @@ impl TransactionContext {
     ///
     /// # Errors
     /// As [`Client::get_data`], except that a missing node is no error. A lost connection is no
-    /// error either: the request is repeated.
+    /// error either: the request is retried.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
@@ -104,10 +106,12 @@ impl TransactionContext {
         if let Some(data) = self.attempt().data(path) {
             return Ok(data);
         }
-        let read = self.client.retry_idempotent(|| self.client.get_data(path)).await;
-        let read = match read {
+
+        let result = self.client.retry_idempotent(|| self.client.get_data(path)).await;
+        let read = match result {
+            Ok(read) => Some(read),
             Err(error) if error.kind() == ErrorKind::NoNode => None,
-            read => Some(read?),
+            Err(error) => return Err(error),
         };
         Ok(self.attempt().record_read(path, read))
     }
@@ -197,25 +201,26 @@ impl Client {
     /// children of the parent.
     ///
     /// If `body` writes nothing, the client checks missing nodes by reading them again, which
-    /// notifies no watch. It uses the way above only if the children of the parent change during
-    /// these reads, or if it cannot read the parent.
+    /// notifies no watch. It creates and deletes the node only if the children of the parent change
+    /// during these reads, or if it cannot read the parent.
     ///
     /// # Errors
     /// - an error that `body` has returned. For errors of another type, use
     ///   [`try_transact`](Self::try_transact);
-    /// - `Conflict` if in each of 50 attempts other clients have changed what was read. Between the
-    ///   attempts there are growing pauses of up to a second. [`path`](Error::path) is the node of
-    ///   the final conflict;
+    /// - `Conflict` if in each of 50 attempts other clients have changed what was read. The
+    ///   attempts back off exponentially, with delays of up to a second. [`path`](Error::path) is
+    ///   the node of the final conflict;
     /// - a refusal that is no conflict, such as `NodeExists` for a node that `body` creates without
     ///   having read it, or `NoAuth`;
     /// - `ConnectionLoss` with the outcome `Unknown` if the reply to the commit was lost and the
-    ///   transaction may have been executed. The transaction is repeated only if it certainly was
+    ///   transaction may have been executed. The transaction is retried only if it certainly was
     ///   not executed. [`transact_proven`](Self::transact_proven) always finds out whether it was
     ///   executed.
     ///
     /// # Cancel safety
     /// If the future is dropped, a commit that is already queued is executed completely or not at
     /// all.
+    #[doc(alias("STM", "optimistic_concurrency"))]
     pub async fn transact<T, F>(
         &self,
         body: impl FnMut(TransactionContext) -> F,
@@ -223,7 +228,7 @@ impl Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        self.repeat_transaction(None, false, body).await
+        self.run_transaction(None, false, body).await
     }
 
     /// Does what [`transact`](Self::transact) does, exactly once, even if replies are lost.
@@ -262,7 +267,7 @@ impl Client {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        self.repeat_transaction(Some(witnesses), false, body).await
+        self.run_transaction(Some(witnesses), false, body).await
     }
 
     /// Does what [`transact`](Self::transact) does, with a `body` that can fail with your own type
@@ -300,7 +305,7 @@ impl Client {
         E: From<Error>,
         F: Future<Output = Result<T, E>>,
     {
-        self.repeat_transaction(None, true, body).await
+        self.run_transaction(None, true, body).await
     }
 
     /// Does what [`transact_proven`](Self::transact_proven) does, with a `body` that can fail with
@@ -320,40 +325,46 @@ impl Client {
         E: From<Error>,
         F: Future<Output = Result<T, E>>,
     {
-        self.repeat_transaction(Some(witnesses), true, body).await
+        self.run_transaction(Some(witnesses), true, body).await
     }
 
-    /// `checks_errors` says whether an error of `body` counts only if its reads are still valid.
-    async fn repeat_transaction<T, E, F>(
+    /// Calls `body` and commits its writes, until the commit has no conflict. `validates_errors`
+    /// says whether an error of `body` counts only if its reads are still valid.
+    async fn run_transaction<T, E, F>(
         &self,
         witnesses: Option<&str>,
-        checks_errors: bool,
+        validates_errors: bool,
         mut body: impl FnMut(TransactionContext) -> F,
     ) -> Result<T, E>
     where
         E: From<Error>,
         F: Future<Output = Result<T, E>>,
     {
-        let policy = RetryPolicy::exponential(PAUSE_MIN, PAUSE_MAX);
+        let policy = RetryPolicy::exponential(BACKOFF_MIN, BACKOFF_MAX);
         let mut conflicts = policy.attempts_max(CONFLICTS_MAX).at_once(1).retries();
+
         loop {
-            let attempt = Arc::default();
+            let shared_attempt = Arc::default();
             let context =
-                TransactionContext { client: self.clone(), attempt: Arc::clone(&attempt) };
+                TransactionContext { client: self.clone(), attempt: Arc::clone(&shared_attempt) };
             let result = match body(context).await {
-                Err(error) if !checks_errors => return Err(error),
+                Err(error) if !validates_errors => return Err(error),
                 result => result,
             };
-            let mut attempt = mem::take(&mut *lock(&attempt));
+
+            // `body` may have kept its context, but can no longer change this attempt.
+            let mut attempt = mem::take(&mut *lock(&shared_attempt));
             if result.is_err() {
                 attempt.discard_writes();
             }
-            // A check can be repeated after a lost reply, so it needs no proof.
-            let witnesses = witnesses.filter(|_| result.is_ok());
+
+            // After an error the commit only checks. That is idempotent, so it needs no proof.
+            let witnesses = if result.is_ok() { witnesses } else { None };
             match self.commit(attempt, witnesses).await? {
                 None => return result,
                 Some(conflict) => conflicts.pause(self, conflict).await?,
             }
+
             // Without the sync, a server that lags behind would show the same data again.
             self.retry_idempotent(|| self.sync("/")).await?;
         }
@@ -366,52 +377,68 @@ impl Client {
         mut attempt: Attempt,
         witnesses: Option<&str>,
     ) -> Result<Option<Error>, Error> {
+        // `set` becomes a create or a write, depending on whether the node exists.
         let unread = attempt.unread();
-        let look = unread.iter().map(|path| self.retry_idempotent(move || self.exists(path)));
-        let found = join_all(look).await;
-        for (path, stat) in unread.iter().zip(found) {
+        let lookups = unread.iter().map(|path| self.retry_idempotent(move || self.exists(path)));
+        let stats = join_all(lookups).await;
+        for (path, stat) in unread.iter().zip(stats) {
             attempt.record_stat(path, stat?.as_ref());
         }
-        if attempt.is_settled() {
+        if attempt.needs_no_commit() {
             return Ok(None);
         }
+
         self.warn_of_missing_witness(&attempt);
-        attempt.close();
-        if attempt.only_reads() && self.are_missing(&attempt).await {
+        attempt.prepare_commit();
+        // Unlike proofs, reads notify no watches and need no permission to write.
+        if attempt.is_read_only() && self.confirm_absent(&attempt).await {
             attempt.omit_proofs();
         }
-        // The error of an attempt that may be executed late. A commit that succeeds makes that
-        // attempt fail, but a refusal proves nothing.
-        let (mut resends, mut late) = (Resends::new(), None);
+
+        let mut resends = Resends::new();
+        // The error of a commit that may be executed late. A commit that succeeds makes the late
+        // one fail, but a refusal proves nothing.
+        let mut late_error = None;
+
         loop {
-            let (ops, mark) = (attempt.ops(), SendMark::new(self));
+            let ops = attempt.ops();
+            let mark = SendMark::new(self);
             if ops.is_empty() {
                 return Ok(None);
             }
-            let committed = match witnesses {
-                Some(witnesses) => self.multi_proven(ops, witnesses).await.map(drop),
-                None => self.multi(ops).await.map(drop),
+
+            let error = match witnesses {
+                Some(witnesses) => self.multi_proven(ops, witnesses).await.err(),
+                None => self.multi(ops).await.err(),
             };
-            let Err(error) = committed else { return Ok(None) };
-            // With witnesses, `multi_proven` has made all attempts already.
-            if Resends::needs_check(&error)
-                && (witnesses.is_some() || !self.is_unexecuted(&attempt).await?)
-            {
-                return Err(error.within(NAME));
+            let Some(error) = error else { return Ok(None) };
+
+            if Resends::needs_check(&error) {
+                // With witnesses, `multi_proven` has made all attempts already.
+                if witnesses.is_some() || !self.is_unexecuted(&attempt).await? {
+                    return Err(error.within(NAME));
+                }
+                if mark.may_be_late(self) && !attempt.is_read_only() {
+                    late_error = Some(error.clone().within(NAME));
+                }
             }
-            if Resends::needs_check(&error) && mark.may_be_late(self) && !attempt.only_reads() {
-                late = Some(error.clone().within(NAME));
-            }
-            let (Some(index), Some(path)) = (error.op_index(), error.path()) else {
-                let paused = resends.pause(self, error.within(NAME)).await;
-                paused.map_err(|refusal| late.take().unwrap_or(refusal))?;
+
+            let Some((index, path)) = error.op_index().zip(error.path()) else {
+                // The request has failed as a whole, and not because of one of its operations.
+                if let Err(refusal) = resends.pause(self, error.within(NAME)).await {
+                    return Err(late_error.unwrap_or(refusal));
+                }
                 continue;
             };
-            if let Some(lost) = late {
-                return Err(lost);
+
+            // The late commit itself may have caused this refusal, so the outcome is unknown.
+            if let Some(late_error) = late_error {
+                return Err(late_error);
             }
-            match attempt.refused(error.kind(), index, path) {
+
+            match attempt.handle_refusal(error.kind(), index, path) {
                 Refusal::Conflict => return Ok(Some(error.into_conflict(NAME))),
+                // Commit again, with a proof for the parent.
                 Refusal::ParentMissing => {}
                 Refusal::Invalid => {
                     let path = path.to_owned();
@@ -437,17 +464,22 @@ impl Client {
     /// Returns whether reads show that all absent nodes of an attempt are missing at one moment.
     /// That is so if the children of their nearest ancestors are unchanged between two passes. If a
     /// read fails, the result is `false`, and the commit decides.
-    async fn are_missing(&self, attempt: &Attempt) -> bool {
+    async fn confirm_absent(&self, attempt: &Attempt) -> bool {
         if attempt.absent().next().is_none() {
             return true;
         }
         if self.retry_idempotent(|| self.sync("/")).await.is_err() {
             return false;
         }
+
         let paths: Vec<&str> = attempt.absent().collect();
-        let pass = || join_all(paths.iter().map(|path| self.nearest_ancestor(path)));
-        let first = pass().await;
-        first.iter().all(Option::is_some) && first == pass().await
+        let first_pass = join_all(paths.iter().map(|path| self.nearest_ancestor(path))).await;
+        if first_pass.contains(&None) {
+            return false;
+        }
+
+        let second_pass = join_all(paths.iter().map(|path| self.nearest_ancestor(path))).await;
+        first_pass == second_pass
     }
 
     /// Returns the length of the path of a missing node's nearest ancestor, and the transaction
@@ -456,7 +488,8 @@ impl Client {
         let mut path = missing;
         loop {
             match self.retry_idempotent(|| self.exists(path)).await.ok()? {
-                Some(stat) => return (path != missing).then_some((path.len(), stat.pzxid)),
+                Some(_) if path == missing => return None,
+                Some(stat) => return Some((path.len(), stat.pzxid)),
                 None => path = path::parent(path)?,
             }
         }
@@ -465,8 +498,12 @@ impl Client {
     /// Returns whether a commit whose reply was lost was not executed so far.
     /// That is certain if, after a `sync`, a node that the commit changes is still as it was read.
     async fn is_unexecuted(&self, attempt: &Attempt) -> Result<bool, Error> {
-        let Some((path, found)) = attempt.changed() else { return Ok(attempt.only_reads()) };
-        let stat = self.synced(path).await.map_err(|error| error.unproven(NAME, path))?;
-        Ok(stat.as_ref().map(Found::from) == Some(found))
+        let Some((path, state_when_read)) = attempt.changed_node() else {
+            // No node shows the outcome, so only a commit without writes can be sent again.
+            return Ok(attempt.is_read_only());
+        };
+
+        let stat = self.sync_and_exists(path).await.map_err(|error| error.unproven(NAME, path))?;
+        Ok(stat.as_ref().map(NodeState::from) == Some(state_when_read))
     }
 }

@@ -19,11 +19,12 @@ const BATCH_NODES_MAX: usize = 500;
 /// The maximum number of bytes of one transaction, unless a single node has more.
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 
-/// The highest sequence number behind which an import continues. Each number costs two writes.
+/// The highest sequence number to which an import advances a parent's counter. Each number costs
+/// two writes.
 const SEQUENCE_MAX: u32 = 1_000_000;
 
-/// The first line of the text of a tree.
-const TITLE: &str = "znode-tree 1";
+/// The first line of a tree's text.
+const HEADER: &str = "znode-tree 1";
 
 /// A subtree as a value: the paths and the data of a node and of everything below it.
 ///
@@ -72,8 +73,7 @@ impl Client {
     ///
     /// Ephemeral nodes below the node are left out, and so are ZooKeeper's own nodes
     /// (`/zookeeper`). The result is not a snapshot of a single point in time. It does not show
-    /// whether a node is a container or has a time to live, and it contains no access control
-    /// lists.
+    /// whether a node is a container or has a time to live, and it contains no ACLs.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -92,24 +92,30 @@ impl Client {
     pub async fn export(&self, path: &str) -> Result<Tree, Error> {
         let mut nodes = Vec::new();
         let mut walk = self.walk_with_data(path);
+
         while let Some(node) = walk.next_node().await {
-            let TreeNode { path: at, stat, data, .. } = node?;
-            let below = if path == "/" { &at[..] } else { &at[path.len()..] };
-            let below = if below.is_empty() { "/" } else { below };
+            let TreeNode { path: node_path, stat, data, .. } = node?;
+
             // The server creates ZooKeeper's own nodes itself.
             let is_reserved = path == "/"
                 && self.chroot().is_root()
-                && (at == "/zookeeper" || at.starts_with("/zookeeper/"));
-            if !is_reserved && (!stat.is_ephemeral() || nodes.is_empty()) {
-                nodes.push((below.to_owned(), data.unwrap_or_default()));
+                && (node_path == "/zookeeper" || node_path.starts_with("/zookeeper/"));
+            // A tree needs its first node, even if that is ephemeral.
+            let is_ephemeral_descendant = stat.is_ephemeral() && !nodes.is_empty();
+            if is_reserved || is_ephemeral_descendant {
+                continue;
             }
+
+            let suffix = if path == "/" { &node_path[..] } else { &node_path[path.len()..] };
+            let relative_path = if suffix.is_empty() { "/" } else { suffix };
+            nodes.push((relative_path.to_owned(), data.unwrap_or_default()));
         }
         Ok(Tree { nodes })
     }
 
     /// Creates the nodes of a tree at `path` and below it. No node may exist at `path`, but its
-    /// parent must exist. The new nodes are persistent and have the default access control list of
-    /// this client. The client creates them from top to bottom, in transactions of up to 500 nodes.
+    /// parent must exist. The new nodes are persistent and have the default ACL of this client. The
+    /// client creates them from top to bottom, in transactions of up to 500 nodes.
     ///
     /// New sequential nodes get higher numbers than their imported siblings, so a copy of a queue
     /// keeps its order. For this, the client creates and deletes a child for each missing number.
@@ -130,43 +136,54 @@ impl Client {
     /// # Errors
     /// As [`multi`](Self::multi): `NodeExists`, `NoNode`, `NoAuth`, `TooLarge`. After an error, the
     /// earlier transactions remain, so a part of the tree can exist. After `ConnectionLoss`, the
-    /// nodes of the transaction whose answer was lost can exist, too.
+    /// nodes of the transaction whose reply was lost can exist, too.
     ///
     /// # Cancel safety
     /// If the future is dropped, the transaction that is queued is still executed; the other nodes
     /// are not created.
     pub async fn import(&self, path: &str, tree: &Tree) -> Result<(), Error> {
         path::validate(path).map_err(|invalid| Error::invalid_path("import", invalid))?;
-        let bytes_max = self.bytes_at_once(BATCH_BYTES_MAX);
+
+        let bytes_max = self.batch_bytes_max(BATCH_BYTES_MAX);
         let mut batch = Vec::new();
-        let mut bytes = 0;
-        let mut highest = BTreeMap::<&str, u32>::new();
-        let mut too_high = None;
-        for (below, data) in tree.nodes() {
-            let path = path::join(path, below);
-            let number = path::sequence(below).map(i32::cast_unsigned);
-            match path::parent(below).zip(number) {
-                Some((parent, number)) if number <= SEQUENCE_MAX => {
-                    let highest = highest.entry(parent).or_default();
+        let mut batch_bytes = 0;
+        // The highest sequence number below each parent, by the parent's relative path.
+        let mut highest_numbers = BTreeMap::<&str, u32>::new();
+        // The last node whose number is above `SEQUENCE_MAX`.
+        let mut too_high_path = None;
+
+        for (relative_path, data) in tree.nodes() {
+            let node_path = path::join(path, relative_path);
+
+            if let Some(number) = path::sequence(relative_path).map(i32::cast_unsigned)
+                && let Some(parent) = path::parent(relative_path)
+            {
+                if number <= SEQUENCE_MAX {
+                    let highest = highest_numbers.entry(parent).or_default();
                     *highest = number.max(*highest);
+                } else {
+                    too_high_path = Some(node_path.clone());
                 }
-                Some(_) => too_high = Some(path.clone()),
-                None => {}
             }
-            let create = Op::create(path, data, CreateMode::Persistent);
+
+            let create = Op::create(node_path, data, CreateMode::Persistent);
             let len = op_len(self, &create);
-            if !batch.is_empty() && (batch.len() >= BATCH_NODES_MAX || bytes + len > bytes_max) {
+            let is_full = batch.len() >= BATCH_NODES_MAX || batch_bytes + len > bytes_max;
+            // A node that exceeds the limit by itself gets its own transaction.
+            if is_full && !batch.is_empty() {
                 self.multi(batch.drain(..)).await?;
-                bytes = 0;
+                batch_bytes = 0;
             }
-            bytes += len;
+            batch_bytes += len;
             batch.push(create);
         }
         self.multi(batch).await?;
-        for (parent, highest) in highest {
+
+        // Otherwise new sequential nodes would overtake the imported ones, or collide with them.
+        for (parent, highest) in highest_numbers {
             self.advance_sequence(&path::join(path, parent), highest).await?;
         }
-        if let Some(path) = too_high {
+        if let Some(path) = too_high_path {
             tracing::warn!(path, "new sequential nodes get lower numbers than this imported node");
         }
         Ok(())
@@ -195,7 +212,7 @@ impl Client {
 
 impl fmt::Display for Tree {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{TITLE}")?;
+        writeln!(f, "{HEADER}")?;
         for (path, data) in self.nodes() {
             write!(f, "{path}\t")?;
             for byte in data {
@@ -214,47 +231,58 @@ impl FromStr for Tree {
     type Err = InvalidTree;
 
     fn from_str(text: &str) -> Result<Self, InvalidTree> {
-        let mut lines = text.lines().zip(1..);
-        let invalid = |line, reason| InvalidTree { line, reason };
-        if lines.next().map(|(title, _)| title) != Some(TITLE) {
-            return Err(invalid(1, "must be \"znode-tree 1\""));
+        let mut lines = text.lines();
+        if lines.next() != Some(HEADER) {
+            return Err(InvalidTree { line: 1, reason: "must be \"znode-tree 1\"" });
         }
+
         let mut seen = BTreeSet::new();
         let mut nodes = Vec::new();
-        for (text, line) in lines {
-            let (path, data) =
-                text.split_once('\t').ok_or(invalid(line, "has no tab between path and data"))?;
-            path::validate(path).map_err(|_| invalid(line, "has an invalid path"))?;
-            let is_below = match path::parent(path) {
+        for (content, line) in lines.zip(2..) {
+            let Some((path, escaped_data)) = content.split_once('\t') else {
+                return Err(InvalidTree { line, reason: "has no tab between path and data" });
+            };
+            if path::validate(path).is_err() {
+                return Err(InvalidTree { line, reason: "has an invalid path" });
+            }
+
+            // An import creates the nodes in this order, so each parent has to come first.
+            let is_in_order = match path::parent(path) {
                 None => nodes.is_empty(),
                 Some(parent) => seen.contains(parent),
             };
-            if !is_below || !seen.insert(path) {
-                return Err(invalid(
-                    line,
-                    "repeats an earlier path, or the parent of its path is not on an earlier line",
-                ));
+            if !is_in_order || !seen.insert(path) {
+                let reason = "repeats an earlier path, or the parent of its path is not on an \
+                              earlier line";
+                return Err(InvalidTree { line, reason });
             }
-            let data = unescape(data).ok_or(invalid(
-                line,
-                "has invalid data; expected printable ASCII, and %xx for '%' and all other bytes",
-            ))?;
+
+            let Some(data) = unescape(escaped_data) else {
+                let reason = "has invalid data; expected printable ASCII, and %xx for '%' and all \
+                              other bytes";
+                return Err(InvalidTree { line, reason });
+            };
             nodes.push((path.to_owned(), data));
         }
+
         if nodes.is_empty() {
-            Err(invalid(2, "is missing; expected the node \"/\""))
-        } else {
-            Ok(Self { nodes })
+            return Err(InvalidTree { line: 2, reason: "is missing; expected the node \"/\"" });
         }
+        Ok(Self { nodes })
     }
 }
 
+/// Decodes the data on a line of a tree's text. Returns `None` if it is malformed.
 fn unescape(text: &str) -> Option<Bytes> {
     let mut data = Vec::with_capacity(text.len());
     let mut bytes = text.bytes();
     while let Some(byte) = bytes.next() {
         let byte = match byte {
-            b'%' => hex(bytes.next()?)? << 4 | hex(bytes.next()?)?,
+            b'%' => {
+                let high = hex_digit(bytes.next()?)?;
+                let low = hex_digit(bytes.next()?)?;
+                (high << 4) | low
+            }
             b' '..=b'~' => byte,
             _ => return None,
         };
@@ -263,7 +291,7 @@ fn unescape(text: &str) -> Option<Bytes> {
     Some(data.into())
 }
 
-fn hex(digit: u8) -> Option<u8> {
+fn hex_digit(digit: u8) -> Option<u8> {
     char::from(digit).to_digit(16).and_then(|digit| digit.try_into().ok())
 }
 

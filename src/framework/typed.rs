@@ -1,4 +1,4 @@
-//! Values of your own types, stored as JSON. (Feature `serde`.)
+//! Values of your own types, stored as JSON. Requires the `serde` feature.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -18,7 +18,8 @@ use crate::ops::Created;
 use crate::proto::{Stat, Version};
 use crate::types::create_mode::CreateMode;
 
-/// A client for nodes whose data is a `T` in JSON; see [`Client::typed`]. (Feature `serde`.)
+/// A client for nodes whose data is a `T` in JSON; see [`Client::typed`]. Requires the `serde`
+/// feature.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -33,15 +34,16 @@ use crate::types::create_mode::CreateMode;
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "ModeledFramework")]
 pub struct Typed<T> {
     client: Client,
-    of: PhantomData<fn(T) -> T>,
+    value_type: PhantomData<fn(T) -> T>,
 }
 
 /// # Typed values
 impl Client {
     /// Returns a client that uses the same session, and reads and writes the data of nodes as a `T`
-    /// in JSON. (Feature `serde`.)
+    /// in JSON. Requires the `serde` feature.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -55,7 +57,7 @@ impl Client {
     /// # }
     /// ```
     pub fn typed<T: Serialize + DeserializeOwned>(&self) -> Typed<T> {
-        Typed { client: self.clone(), of: PhantomData }
+        Typed { client: self.clone(), value_type: PhantomData }
     }
 }
 
@@ -84,7 +86,8 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
         &self,
         path: &str,
     ) -> impl Future<Output = Result<(T, Stat), Error>> + Send + use<T> {
-        let (reply, path) = (self.client.get_data(path), path.to_owned());
+        let reply = self.client.get_data(path);
+        let path = path.to_owned();
         async move {
             let (data, stat) = reply.await?;
             Ok((decode("get_data", &path, &data)?, stat))
@@ -113,24 +116,25 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// # Cancel safety
     /// As [`Client::update`].
     pub async fn update(&self, path: &str, mut change: impl FnMut(&mut T)) -> Result<Stat, Error> {
-        let change = |data: &Bytes| {
+        let change_json = |data: &Bytes| {
             let mut value = decode("update", path, data)?;
             change(&mut value);
             encode("update", path, &value)
         };
-        self.client.try_update(path, change).await
+        self.client.try_update(path, change_json).await
     }
 
-    /// Returns a stream of the values of a node, as [`Client::watch_data`] does: the present value,
+    /// Returns a stream of the values of a node, as [`Client::watch_data`] does: the current value,
     /// and then the new value after each change. For data that is not a `T` in JSON, the stream
     /// yields `InvalidData` and continues.
     pub fn watch_data(&self, path: &str) -> TypedWatched<T> {
         let values = self.client.watch_data(path);
-        TypedWatched { values, path: path.into(), of: PhantomData }
+        TypedWatched { values, path: path.into(), value_type: PhantomData }
     }
 }
 
-/// A stream of the values at a path, as they change; see [`Typed::watch_data`]. (Feature `serde`.)
+/// A stream of the values at a path, as they change; see [`Typed::watch_data`]. Requires the
+/// `serde` feature.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -155,7 +159,7 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
 pub struct TypedWatched<T> {
     values: Watched<(Bytes, Stat)>,
     path: Box<str>,
-    of: PhantomData<fn() -> T>,
+    value_type: PhantomData<fn() -> T>,
 }
 
 impl<T: DeserializeOwned> TypedWatched<T> {
@@ -188,11 +192,15 @@ impl<T: DeserializeOwned> Stream for TypedWatched<T> {
     type Item = Result<Option<(T, Stat)>, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let value = ready!(self.values.poll_next_unpin(cx));
-        Poll::Ready(value.map(|value| match value? {
-            Some((data, stat)) => Ok(Some((decode("watch_data", &self.path, &data)?, stat))),
-            None => Ok(None),
-        }))
+        let Some(item) = ready!(self.values.poll_next_unpin(cx)) else { return Poll::Ready(None) };
+        let decoded = match item {
+            Ok(Some((data, stat))) => {
+                decode("watch_data", &self.path, &data).map(|value| Some((value, stat)))
+            }
+            Ok(None) => Ok(None),
+            Err(error) => Err(error),
+        };
+        Poll::Ready(Some(decoded))
     }
 }
 
@@ -208,7 +216,7 @@ fn decode<T: DeserializeOwned>(op: &'static str, path: &str, data: &[u8]) -> Res
 
 impl<T> Clone for Typed<T> {
     fn clone(&self) -> Self {
-        Self { client: self.client.clone(), of: PhantomData }
+        Self { client: self.client.clone(), value_type: PhantomData }
     }
 }
 

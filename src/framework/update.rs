@@ -34,10 +34,11 @@ impl Client {
     /// # Errors
     /// `NoNode`, `NoAuth`, `QuotaExceeded`; `BadVersion` if other clients have written first in
     /// each of 100 attempts. After `ConnectionLoss` the data may have been written. The write is
-    /// not repeated, because it could be executed twice.
+    /// not retried, because it could be executed twice.
     ///
     /// # Cancel safety
     /// If the future is dropped, a queued write is still executed.
+    #[doc(alias("read_modify_write", "compare_and_swap"))]
     pub async fn update<D: AsRef<[u8]>>(
         &self,
         path: &str,
@@ -54,24 +55,19 @@ impl Client {
     ) -> Result<Stat, Error> {
         let (mut data, mut stat) = self.retry_idempotent(|| self.get_data(path)).await?;
         let mut attempt = 1;
+
         loop {
-            let changed = change(&data)?;
-            match self.set_data_at(path, changed, stat.version).await {
+            let new_data = change(&data)?;
+            match self.set_data_at(path, new_data, stat.version).await {
+                // Another client has written first.
                 Err(error) if error.kind() == ErrorKind::BadVersion && attempt < ATTEMPTS_MAX => {
                     attempt += 1;
                 }
-                written => return written,
+                result => return result,
             }
+
             // Without the sync, a server that lags behind would show the same version again.
-            (data, stat) = self
-                .retry_idempotent(|| {
-                    let (sync, read) = (self.sync(path), self.get_data(path));
-                    async {
-                        sync.await?;
-                        read.await
-                    }
-                })
-                .await?;
+            (data, stat) = self.sync_and_get_data(path).await?;
         }
     }
 
@@ -81,17 +77,18 @@ impl Client {
         &self,
         path: &str,
         data: impl AsRef<[u8]>,
-        read: Version,
+        version: Version,
     ) -> Result<Stat, Error> {
-        if read != Version::ANY {
-            return self.set_data(path, data, read).await;
+        if version != Version::ANY {
+            return self.set_data(path, data, version).await;
         }
+
         let ops = [Op::set_data(path, data, Version::ANY), Op::check(path, Version(0))];
         match self.multi(ops).await?.first() {
             Some(OpResult::DataSet(stat)) => Ok(*stat),
             _ => {
-                let what = "a result in the answer has the wrong type";
-                Err(Error::unexpected("update", what.into()))
+                let message = "a result in the answer has the wrong type";
+                Err(Error::unexpected("update", message.into()))
             }
         }
     }

@@ -8,7 +8,7 @@ use async_stream::stream;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 
-use super::retry_idempotent::is_unanswered;
+use super::retry_idempotent::is_transient;
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind};
@@ -16,7 +16,7 @@ use crate::proto::Stat;
 use crate::types::path;
 
 /// The maximum number of nodes that a walk requests in advance.
-const AHEAD_MAX: usize = 64;
+const PREFETCH_MAX: usize = 64;
 
 /// A node of a subtree, as a [`Walk`] yields it.
 ///
@@ -91,6 +91,7 @@ impl Client {
     /// in place of the node, and continues with the next node. If a node is deleted before the walk
     /// reaches it, the stream does not contain this node. The stream ends after an error of the
     /// session, and after `NoNode` for the first node.
+    #[doc(alias("visitSubTreeDFS", "listSubTreeBFS"))]
     pub fn walk(&self, path: &str) -> Walk {
         Walk::new(self, path, false)
     }
@@ -124,17 +125,20 @@ impl Visit {
 
 impl NodeRequests {
     fn new(client: &Client, path: &str, with_data: bool) -> Self {
-        let data = with_data.then(|| client.get_data(path));
-        Self { data, children: client.get_children_with_stat(path) }
+        let data = if with_data { Some(client.get_data(path)) } else { None };
+        let children = client.get_children_with_stat(path);
+        Self { data, children }
     }
 
-    async fn node(self, path: &str) -> Result<TreeNode, Error> {
+    async fn into_node(self, path: &str) -> Result<TreeNode, Error> {
         let data = match self.data {
             Some(data) => Some(data.await?),
             None => None,
         };
         let (mut children, stat) = self.children.await?;
         children.sort_unstable();
+
+        // The metadata has to fit the data, so prefer the one that was read with it.
         let path = path.to_owned();
         Ok(match data {
             Some((data, stat)) => TreeNode { path, stat, children, data: Some(data) },
@@ -148,52 +152,61 @@ impl Walk {
         let client = client.clone();
         let mut stack = vec![Visit::new(path.to_owned())];
         let mut in_flight = 0;
-        let mut is_first = true;
+        let mut is_root = true;
+
         Self(Box::pin(stream! {
             loop {
-                in_flight += prefetch(&client, &mut stack, AHEAD_MAX - in_flight, with_data);
+                in_flight += prefetch(&client, &mut stack, PREFETCH_MAX - in_flight, with_data);
                 let Some(Visit { path, requests }) = stack.pop() else { break };
                 let requests = requests.expect("the next node was requested");
                 in_flight -= 1;
-                let mut found = requests.node(&path).await;
-                if found.as_ref().is_err_and(is_unanswered) {
-                    let again = || NodeRequests::new(&client, &path, with_data).node(&path);
-                    found = client.retry_idempotent(again).await;
+
+                let mut result = requests.into_node(&path).await;
+                if result.as_ref().is_err_and(is_transient) {
+                    let retry = client.retry_idempotent(|| {
+                        NodeRequests::new(&client, &path, with_data).into_node(&path)
+                    });
+                    result = retry.await;
                 }
-                match found {
+
+                match result {
                     Ok(node) => {
-                        let below = node.children.iter().rev();
-                        stack.extend(below.map(|name| Visit::new(path::join(&path, name))));
+                        // In reverse, so that the first child is on top of the stack.
+                        for name in node.children.iter().rev() {
+                            stack.push(Visit::new(path::join(&path, name)));
+                        }
                         yield Ok(node);
                     }
-                    Err(error) if error.kind() == ErrorKind::NoNode && !is_first => {}
+                    // The node was deleted after its parent had been listed.
+                    Err(error) if error.kind() == ErrorKind::NoNode && !is_root => {}
                     Err(error) => {
-                        let is_over = error.is_session_over() || is_first;
+                        let ends_walk = error.is_session_over() || is_root;
                         yield Err(error);
-                        if is_over {
+                        if ends_walk {
                             break;
                         }
                     }
                 }
-                is_first = false;
+                is_root = false;
             }
         }))
     }
 }
 
 /// Queues the requests for the next nodes of the walk, as long as there is `room` for more. One
-/// place is always reserved for the node that is yielded next. Returns the number of nodes that
-/// were requested.
+/// slot is always reserved for the node that is yielded next. Returns the number of nodes that were
+/// requested.
 fn prefetch(client: &Client, stack: &mut [Visit], room: usize, with_data: bool) -> usize {
-    let mut requests = 0;
-    for (place, visit) in stack.iter_mut().rev().take(AHEAD_MAX).enumerate() {
-        let has_room = requests + 1 < room || (place == 0 && room > 0);
+    let mut requested = 0;
+    for (position, visit) in stack.iter_mut().rev().take(PREFETCH_MAX).enumerate() {
+        // Only the node on top of the stack may take the last slot.
+        let has_room = requested + 1 < room || (position == 0 && room > 0);
         if visit.requests.is_none() && has_room {
             visit.requests = Some(NodeRequests::new(client, &visit.path, with_data));
-            requests += 1;
+            requested += 1;
         }
     }
-    requests
+    requested
 }
 
 impl Walk {

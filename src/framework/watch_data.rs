@@ -1,4 +1,4 @@
-//! Streams of the value at a path: its present value, and each later one.
+//! Streams of the value at a path: its current value, and each later one.
 //!
 //! The streams use one-shot watches, which need the fewest requests. The read that fetches a change
 //! also sets the watch for the next one, and the server sends one notification, however often a
@@ -16,7 +16,7 @@ use async_stream::try_stream;
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 
-use super::retry_idempotent::unanswered;
+use super::retry_idempotent::transient_policy;
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::client::watcher::OneshotWatcher;
@@ -99,7 +99,7 @@ pub struct Watched<T>(Pin<Box<dyn Stream<Item = Result<Option<T>, Error>> + Send
 
 /// # Following nodes
 impl Client {
-    /// Returns a stream of the data of a node. It yields the present data, and then the new data
+    /// Returns a stream of the data of a node. It yields the current data, and then the new data
     /// after each change. If the node does not exist or is deleted,
     /// [`next_value`](Watched::next_value) returns [`NodeValue::Missing`].
     ///
@@ -133,11 +133,19 @@ impl Client {
     /// The stream yields the error that has ended it, and then `None`: the end of the session, or a
     /// refusal such as `NoAuth` or `InvalidPath`. If this client uses compression, but the data of
     /// the node is not compressed, the stream yields `InvalidData` and continues.
+    #[doc(alias = "DataWatch")]
     pub fn watch_data(&self, path: &str) -> Watched<(Bytes, Stat)> {
-        let read = |client: &Client, path: &str| client.get_data_watched(path);
-        let part = |(data, stat, watcher)| ((data, stat), watcher);
-        let stored = Watched::read(&self.plain(), path, read, part, |(_, stat)| stat.mzxid);
-        let (compression, path) = (self.compression, path.to_owned());
+        // Decompress outside the inner stream, because an error there would end it.
+        let stored = Watched::read(
+            &self.plain(),
+            path,
+            Client::get_data_watched,
+            |(data, stat, watcher)| ((data, stat), watcher),
+            |(_, stat)| stat.mzxid,
+        );
+
+        let compression = self.compression;
+        let path = path.to_owned();
         Watched(Box::pin(stored.map(move |value| {
             let Some((data, stat)) = value? else { return Ok(None) };
             let data = compression
@@ -147,7 +155,7 @@ impl Client {
         })))
     }
 
-    /// Returns a stream of the sorted names of a node's children. It yields the present names, and
+    /// Returns a stream of the sorted names of a node's children. It yields the current names, and
     /// then all names after each change. If the node does not exist or is deleted,
     /// [`next_value`](Watched::next_value) returns [`NodeValue::Missing`].
     ///
@@ -166,14 +174,19 @@ impl Client {
     ///
     /// # Errors
     /// As [`watch_data`](Self::watch_data).
+    #[doc(alias = "ChildrenWatch")]
     pub fn watch_children(&self, path: &str) -> Watched<(Vec<String>, Stat)> {
-        let read = |client: &Client, path: &str| client.get_children_watched(path);
-        let part = |(mut names, stat, watcher): (Vec<String>, Stat, _)| {
-            names.sort_unstable();
-            ((names, stat), watcher)
-        };
-        // ClickHouse Keeper does not advance `pzxid` when a child is deleted.
-        Watched::read(self, path, read, part, |(names, stat)| (stat.pzxid, names.len()))
+        Watched::read(
+            self,
+            path,
+            Client::get_children_watched,
+            |(mut names, stat, watcher)| {
+                names.sort_unstable();
+                ((names, stat), watcher)
+            },
+            // ClickHouse Keeper does not advance `pzxid` when a child is deleted.
+            |(names, stat)| (stat.pzxid, names.len()),
+        )
     }
 }
 
@@ -185,54 +198,64 @@ impl<T: Send + 'static> Watched<T> {
     }
 
     /// Returns a stream that reads a value and sets a watch, and reads the value again after each
-    /// change. `part` separates the value from its watcher. `changed` returns what tells the value
-    /// from the previous one.
+    /// change. `split` separates the value from its watcher. The stream yields a value only if its
+    /// `revision` differs from that of the previous one.
     fn read<A: Send + 'static, C: PartialEq + Send + 'static>(
         client: &Client,
         path: &str,
         read: fn(&Client, &str) -> Reply<A>,
-        part: fn(A) -> (T, OneshotWatcher),
-        changed: fn(&T) -> C,
+        split: fn(A) -> (T, OneshotWatcher),
+        revision: fn(&T) -> C,
     ) -> Self {
-        // The stream has no time limit, because the limit of the handle is for single requests.
-        let (client, path) = (client.without_deadline(), path.to_owned());
+        // The stream has no timeout, because the handle's timeout is for single requests.
+        let client = client.without_deadline();
+        let path = path.to_owned();
+
         Self(Box::pin(try_stream! {
             // `None` before the first value, and `Some(None)` while the node is missing.
-            let mut last = None;
+            let mut last_revision = None;
             // Kept until the next read is queued, so that its watch is not removed in between.
-            let mut missing: Option<OneshotWatcher> = None;
+            let mut exists_watcher: Option<OneshotWatcher> = None;
             let mut races = None;
+
             loop {
-                let answer = client.retry_idempotent(|| read(&client, &path)).await;
-                drop(missing.take());
-                let watcher = match answer.map(part) {
+                let result = client.retry_idempotent(|| read(&client, &path)).await;
+                drop(exists_watcher.take());
+
+                let watcher = match result.map(split) {
                     Ok((value, watcher)) => {
                         races = None;
-                        let now = Some(Some(changed(&value)));
-                        if last != now {
-                            last = now;
+                        let new_revision = Some(Some(revision(&value)));
+                        if last_revision != new_revision {
+                            last_revision = new_revision;
                             yield Some(value);
                         }
                         watcher
                     }
                     Err(error) if error.kind() == ErrorKind::NoNode => {
                         // A read of a missing node sets no watch, so `exists` is used there.
-                        let look = client.retry_idempotent(|| client.exists_watched(&path));
-                        let (stat, watcher) = look.await?;
+                        let exists = client.retry_idempotent(|| client.exists_watched(&path));
+                        let (stat, watcher) = exists.await?;
+
+                        // The node was created between the two requests, so read it again.
                         if stat.is_some() {
-                            missing = Some(watcher);
-                            let new = || unanswered().at_once(1).retries();
-                            races.get_or_insert_with(new).pause(&client, error).await?;
+                            exists_watcher = Some(watcher);
+                            let retries = races.get_or_insert_with(|| {
+                                transient_policy().at_once(1).retries()
+                            });
+                            retries.pause(&client, error).await?;
                             continue;
                         }
-                        if last != Some(None) {
-                            last = Some(None);
+
+                        if last_revision != Some(None) {
+                            last_revision = Some(None);
                             yield None;
                         }
                         watcher
                     }
                     Err(error) => Err(error)?,
                 };
+
                 watcher.await?;
             }
         }))
@@ -240,7 +263,7 @@ impl<T: Send + 'static> Watched<T> {
 }
 
 impl<T> Watched<(T, Stat)> {
-    /// Waits for the next value. The first call returns the present value. Each later call waits
+    /// Waits for the next value. The first call returns the current value. Each later call waits
     /// for a change, and returns the new value. After an error that has ended the stream, this
     /// method returns `Ok(None)`.
     ///

@@ -19,16 +19,17 @@ use crate::session::Ending;
 
 const NAME: &str = "multi_proven";
 
-/// The number of each kind of [`Slots`]. Their witnesses are a small part of what a session may own.
+/// The number of [`Slots`] of each kind. Their witnesses are a small part of what a session may
+/// own.
 const SLOTS: usize = 128;
 
 /// Limits the number of a session's witnesses.
 struct Slots {
     /// For transactions that run in the future of their caller. No call waits for these slots,
     /// because such a future may not be polled.
-    of_callers: Arc<Semaphore>,
+    for_callers: Arc<Semaphore>,
     /// For all further transactions, each of which runs in a task.
-    of_tasks: Arc<Semaphore>,
+    for_tasks: Arc<Semaphore>,
 }
 
 impl Client {
@@ -38,15 +39,15 @@ impl Client {
     /// `witnesses` is the path of a node that must exist. After `ops`, the transaction also creates
     /// a witness below that node: an ephemeral node of this session with a GUID in its name. If the
     /// reply is lost, the client calls `sync` and looks for the witness, which exists if and only
-    /// if the transaction was executed. If the witness does not exist, the client repeats the
+    /// if the transaction was executed. If the witness does not exist, the client retries the
     /// transaction, with up to ten attempts in all. Finally, the client deletes the witness. So
     /// each transaction costs a second write, and other clients should not watch the children of
     /// `witnesses`.
     ///
-    /// If the client has left a silent server, that server may still execute the transaction. Before
-    /// it repeats the transaction, the client then creates a node with the name of the witness, so
-    /// that the [late request](crate::manual::sessions#late-requests) fails. That node stays for five
-    /// minutes.
+    /// If the client has left a silent server, that server may still execute the transaction.
+    /// Before it retries the transaction, the client then creates a node with the name of the
+    /// witness, so that the [late request](crate::manual::sessions#late-requests) fails. That node
+    /// stays for five minutes.
     ///
     /// A session has at most 256 of these witnesses, and further calls wait. Beyond 128 concurrent
     /// calls, the transactions are sent in any order.
@@ -65,20 +66,21 @@ impl Client {
     /// ```
     ///
     /// The returned id is also the `czxid` of the nodes that the transaction has created, and the
-    /// `mzxid` of the nodes that it has written. A program can find its new sequential node by its
-    /// `czxid`.
+    /// `mzxid` of the nodes that it has written. An application can find its new sequential node by
+    /// its `czxid`.
     ///
     /// # Errors
     /// As [`multi`](Self::multi). The witness is created by an additional operation after `ops`. If
     /// this operation has failed, [`op_index`](Error::op_index) is equal to the number of `ops`.
-    /// The outcome is `Unknown` in three cases only: the session ends before the outcome is certain;
-    /// the node against a late request cannot be created; or ten replies were lost and the
-    /// transaction was not executed. In the last case the request may be too large for the server,
-    /// which then closes the connection.
+    /// The outcome is `Unknown` in three cases only: the session ends before the outcome is
+    /// certain; the node that makes a late request fail cannot be created; or ten replies were lost
+    /// and the transaction was not executed. In the last case the request may be too large for the
+    /// server, which then closes the connection.
     ///
     /// # Cancel safety
     /// If the future is dropped, a queued transaction is executed completely or not at all; a
     /// background task deletes the witness.
+    #[doc(alias = "exactly_once")]
     pub async fn multi_proven(
         &self,
         ops: impl IntoIterator<Item = Op>,
@@ -86,98 +88,128 @@ impl Client {
     ) -> Result<Zxid, Error> {
         let ops: Vec<Op> = ops.into_iter().collect();
         let slots = self.session_local::<Slots>();
-        if let Ok(slot) = Arc::clone(&slots.of_callers).try_acquire_owned() {
+        if let Ok(slot) = Arc::clone(&slots.for_callers).try_acquire_owned() {
             return self.commit_with_witness(&ops, witnesses, slot).await;
         }
-        let (client, witnesses) = (self.for_background(), witnesses.to_owned());
+
+        // Wait for a slot in a task. A caller's future that is not polled would keep its slot from
+        // all calls that wait behind it.
+        let client = self.for_background();
+        let witnesses = witnesses.to_owned();
         let commit = async move {
-            let slot = Arc::clone(&slots.of_tasks).acquire_owned();
-            let slot = match client.deadline {
-                Some(limit) => client.runtime().timeout(limit, slot).await,
-                None => Ok(slot.await),
+            let acquire = Arc::clone(&slots.for_tasks).acquire_owned();
+            let acquired = match client.deadline {
+                Some(timeout) => client.runtime().timeout(timeout, acquire).await,
+                None => Ok(acquire.await),
             };
-            let slot = slot.map_err(|_| Error::refused(NAME, ErrorKind::Timeout))?;
-            let slot = slot.expect("the semaphore is never closed");
+            let acquired = acquired.map_err(|_| Error::refused(NAME, ErrorKind::Timeout))?;
+            let slot = acquired.expect("the semaphore is never closed");
             client.commit_with_witness(&ops, &witnesses, slot).await
         };
-        let committed = self.runtime().spawn_owned(commit.in_current_span()).await;
+
+        let joined = self.runtime().spawn_owned(commit.in_current_span()).await;
         // The task ends when the client's runtime shuts down, which also ends the session.
-        committed.unwrap_or_else(|_| Err(Error::ended(NAME, Ending::RuntimeEnded).but_unknown()))
+        joined.unwrap_or_else(|_| Err(Error::ended(NAME, Ending::RuntimeEnded).but_unknown()))
     }
 
+    /// Sends the transaction, each time with a new witness below `parent`, until its outcome is
+    /// known.
     async fn commit_with_witness(
         &self,
         ops: &[Op],
         parent: &str,
         slot: OwnedSemaphorePermit,
     ) -> Result<Zxid, Error> {
-        let mut call =
-            Call { client: self.clone(), witness: None, is_unknown: true, slot: Some(slot) };
+        let mut guard = WitnessGuard {
+            client: self.clone(),
+            witness: None,
+            is_unknown: true,
+            slot: Some(slot),
+        };
         let mut resends = Resends::new();
+
         loop {
-            let witness = call.witness.insert(Witness::new(self, parent)?);
-            let error = match self.multi(ops.iter().cloned().chain([witness.write(0)])).await {
+            let witness = guard.witness.insert(Witness::new(self, parent)?);
+            let reply = self.multi(ops.iter().cloned().chain([witness.write(0)]));
+            let error = match reply.await {
                 Ok(results) => {
-                    call.is_unknown = false;
-                    return zxid(&results);
+                    guard.is_unknown = false;
+                    return witness_czxid(&results);
                 }
                 Err(error) => error,
             };
+
             if Resends::needs_check(&error) {
+                // This is a chain of one transaction, which is not known to be executed.
                 let proved = witness.prove(self, 0, 1, None).await;
                 let proved = proved.map_err(|error| error.unproven(NAME, witness.path()))?;
                 let Some(proved) = proved else { return Err(error) };
                 let czxid = witness.czxid();
-                if let Some(fence) = call.witness.take_if(|_| proved.is_fenced) {
+
+                // A fence has to outlive this call, so the guard must not delete it.
+                if proved.is_fenced
+                    && let Some(fence) = guard.witness.take()
+                {
                     fence.keep_as_fence(self);
                 }
                 if proved.executed > 0 {
-                    call.is_unknown = false;
+                    guard.is_unknown = false;
                     return Ok(czxid);
                 }
             } else if error.outcome() == Outcome::Unknown {
+                // The witness may exist, for example after a timeout, so the guard deletes it.
                 return Err(error);
             }
-            call.witness = None;
+
+            // The transaction was not executed, so there is no witness to delete.
+            guard.witness = None;
             resends.pause(self, error).await?;
         }
     }
 }
 
-fn zxid(results: &[OpResult]) -> Result<Zxid, Error> {
+/// Returns the id of the transaction whose last operation has created the witness.
+fn witness_czxid(results: &[OpResult]) -> Result<Zxid, Error> {
     let Some(OpResult::Created(witness)) = results.last() else {
-        let what = "a result in the answer has the wrong type";
-        return Err(Error::unexpected(NAME, what.into()));
+        let message = "a result in the answer has the wrong type";
+        return Err(Error::unexpected(NAME, message.into()));
     };
     Ok(witness.stat.czxid)
 }
 
-/// What a call has to clean up. Dropping this value deletes the witness.
-struct Call {
+/// Deletes a call's witness when it is dropped, and releases the slot afterwards.
+struct WitnessGuard {
     client: Client,
     /// `None` while no witness can exist.
     witness: Option<Witness>,
-    /// Whether the creation of the witness has no result.
+    /// Whether it is unknown if the witness was created.
     is_unknown: bool,
     slot: Option<OwnedSemaphorePermit>,
 }
 
-impl Drop for Call {
+impl Drop for WitnessGuard {
     fn drop(&mut self) {
-        if let Some(witness) = self.witness.take().filter(|_| !self.client.state().is_terminal()) {
-            let (deletion, slot) =
-                (witness.delete(&self.client, self.is_unknown), self.slot.take());
-            drop(self.client.runtime().spawn(async move {
-                deletion.await;
-                drop(slot);
-            }));
+        let Some(witness) = self.witness.take() else { return };
+        // The witness is ephemeral, so it ends with its session.
+        if self.client.state().is_terminal() {
+            return;
         }
+
+        let deletion = witness.delete(&self.client, self.is_unknown);
+        let slot = self.slot.take();
+        self.client.runtime().spawn(async move {
+            deletion.await;
+            // The slots limit the number of witnesses, so this one is free only now.
+            drop(slot);
+        });
     }
 }
 
 impl Default for Slots {
     fn default() -> Self {
-        let [of_callers, of_tasks] = [SLOTS; 2].map(Semaphore::new).map(Arc::new);
-        Self { of_callers, of_tasks }
+        Self {
+            for_callers: Arc::new(Semaphore::new(SLOTS)),
+            for_tasks: Arc::new(Semaphore::new(SLOTS)),
+        }
     }
 }

@@ -1,5 +1,5 @@
-//! A node that the program has given up: how it is recognized, when it is deleted, and for how long
-//! it is expected.
+//! An orphan node, which the application has given up: how it is recognized, when it is deleted,
+//! and for how long it is expected.
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,13 +17,13 @@ use crate::ops::Op;
 use crate::proto::{Stat, Version, Zxid};
 use crate::types::path;
 
-/// An operation for the transaction that deletes a node. If the server refuses this operation, the
-/// node is deleted alone.
+/// An additional operation for the transaction that deletes an orphan node. If the server refuses
+/// this operation, the node is deleted alone.
 #[derive(Clone)]
 pub struct CleanupOp(Arc<dyn Fn(Client) -> BoxFuture<'static, Option<Op>> + Send + Sync>);
 
-/// An ephemeral node of this session that the program has given up. A node is never deleted while
-/// a handle has the [`Ownership`](super::Ownership) of its path.
+/// An ephemeral node of this session that the application has given up. A node is never deleted
+/// while a handle has the [`Ownership`](super::Ownership) of its path.
 #[must_use = "the node is deleted only after `sweep`"]
 pub struct OrphanNode {
     pub(super) client: Client,
@@ -35,7 +35,7 @@ pub struct OrphanNode {
     kept_until: Instant,
     /// The node can be created until this time.
     expected_until: Instant,
-    companion: Option<CleanupOp>,
+    cleanup_op: Option<CleanupOp>,
     _reservation: Reservation,
 }
 
@@ -51,7 +51,8 @@ enum Identity {
 }
 
 impl CleanupOp {
-    /// Calls `op` for the operation before each attempt to delete the node.
+    /// Creates a cleanup that calls `op` before each attempt to delete the node, to get the
+    /// operation.
     ///
     /// # Cancel safety
     /// The future of `op` is dropped when the session ends.
@@ -89,8 +90,8 @@ impl OrphanNode {
         client: &Client,
         path: &str,
         reservation: Reservation,
-        kept: Duration,
-        expected: Duration,
+        kept_for: Duration,
+        expected_for: Duration,
     ) -> Self {
         let now = client.runtime().now();
         Self {
@@ -98,36 +99,36 @@ impl OrphanNode {
             path: path.to_owned(),
             is_sequential: false,
             identity: Identity::Session,
-            kept_until: now + kept,
-            expected_until: now + expected,
-            companion: None,
+            kept_until: now + kept_for,
+            expected_until: now + expected_for,
+            cleanup_op: None,
             _reservation: reservation,
         }
     }
 
-    /// Means all nodes whose paths begin with the path. It must contain a GUID.
+    /// Matches all nodes whose paths begin with the path, which must contain a GUID.
     pub fn sequential(self) -> Self {
         Self { is_sequential: true, ..self }
     }
 
-    /// Means only the node that this transaction has created.
+    /// Matches only the node that this transaction has created.
     pub fn with_czxid(self, czxid: Zxid) -> Self {
         Self { identity: Identity::Czxid(czxid), ..self }
     }
 
-    /// Means only a node with this data.
+    /// Matches only a node with this data.
     pub fn with_data(self, data: &[u8]) -> Self {
         Self { identity: Identity::Data(data.to_vec()), ..self }
     }
 
-    /// Means a persistent node that is newer than the transaction `seen`.
+    /// Matches a persistent node that is newer than the transaction `seen`.
     pub(crate) fn persistent(self, seen: Zxid) -> Self {
         Self { identity: Identity::NewerThan(seen), ..self }
     }
 
-    /// Adds an operation to the deletion.
-    pub fn with_cleanup_op(self, companion: Option<CleanupOp>) -> Self {
-        Self { companion, ..self }
+    /// Adds a cleanup operation to the transaction that deletes the node.
+    pub fn with_cleanup_op(self, cleanup_op: Option<CleanupOp>) -> Self {
+        Self { cleanup_op, ..self }
     }
 
     /// Returns the path of the node, without a sequence number that is not known.
@@ -143,6 +144,7 @@ impl OrphanNode {
         self.client.chroot.full(self.parent()).into_owned()
     }
 
+    /// Returns whether the node may be deleted now.
     pub(super) fn is_due(&self) -> bool {
         self.client.runtime().now() >= self.kept_until && !is_owned(&self.client, &self.path)
     }
@@ -153,62 +155,82 @@ impl OrphanNode {
         if !self.is_due() {
             return Ok(false);
         }
-        let is_last = self.client.runtime().now() >= self.expected_until;
+
+        // Until `expected_until`, a late write can create the node even after this attempt.
+        let is_last_attempt = self.client.runtime().now() >= self.expected_until;
         if !self.is_sequential {
-            return Ok(self.delete_at(&self.path).await? && is_last);
+            let is_gone = self.delete_at(&self.path).await?;
+            return Ok(is_gone && is_last_attempt);
         }
+
         let prefix = path::name(&self.path);
-        let first = siblings.partition_point(|name| name.as_str() < prefix);
-        for name in siblings[first..].iter().take_while(|name| name.starts_with(prefix)) {
+        let start = siblings.partition_point(|name| name.as_str() < prefix);
+        for name in siblings[start..].iter().take_while(|name| name.starts_with(prefix)) {
             self.delete_at(&path::join(self.parent(), name)).await?;
         }
-        Ok(is_last)
+        Ok(is_last_attempt)
     }
 
-    /// Deletes the node at `path` if it is the one that is meant. Returns `false` if a handle has
-    /// taken the path meanwhile. Repeats nothing: the next round begins with a new look.
+    /// Deletes the node at `path` if it matches this orphan. Returns `false` if a handle has taken
+    /// the path meanwhile. Retries nothing: the next round reads the node again.
     async fn delete_at(&self, path: &str) -> Result<bool, Error> {
         let client = &self.client;
-        let companion = match (self.is_meant(path).await, &self.companion) {
-            (Ok(true), Some(companion)) => companion.0(client.clone()).await,
-            (Ok(true), None) => None,
-            (Err(error), _) if error.kind() != ErrorKind::NoNode => return Err(error),
+        match self.matches(path).await {
+            Ok(true) => {}
+            Err(error) if error.kind() != ErrorKind::NoNode => return Err(error),
+            // The node is gone, or another node has its name.
             _ => return Ok(true),
+        }
+
+        let cleanup_op = match &self.cleanup_op {
+            Some(CleanupOp(make_op)) => make_op(client.clone()).await,
+            None => None,
         };
+
+        // A handle may have taken the path while this task was waiting.
         if is_owned(client, path) {
             return Ok(false);
         }
-        let deleted = match companion {
+
+        let deleted = match cleanup_op {
             Some(op) => match client.multi([Op::delete(path, Version::ANY), op]).await {
+                Ok(_) => Ok(()),
+                // The server has refused only the cleanup, which must not keep the node alive.
                 Err(error) if error.op_index() == Some(1) => {
                     client.delete(path, Version::ANY).await
                 }
-                deleted => deleted.map(drop),
+                Err(error) => Err(error),
             },
             None => client.delete(path, Version::ANY).await,
         };
-        match deleted {
-            Err(error) if error.kind() != ErrorKind::NoNode => return Err(error),
-            _ => {}
+        if let Err(error) = deleted
+            && error.kind() != ErrorKind::NoNode
+        {
+            return Err(error);
         }
-        let what = "deleted a node that this client had given up";
-        tracing::debug!(session_id = %client.session_id(), path, "{what}");
+
+        let message = "deleted a node that this client had given up";
+        tracing::debug!(session_id = %client.session_id(), path, "{message}");
         Ok(true)
     }
 
-    async fn is_meant(&self, path: &str) -> Result<bool, Error> {
-        let client = &self.client;
-        let is_ours = |stat: &Stat| stat.ephemeral_owner == client.session_id();
-        let Some(stat) = client.exists(path).await? else { return Ok(false) };
-        Ok(match &self.identity {
-            Identity::Session => is_ours(&stat),
-            Identity::Czxid(czxid) => stat.czxid == *czxid,
-            Identity::NewerThan(seen) => stat.czxid > *seen,
-            Identity::Data(_) if !is_ours(&stat) => false,
-            Identity::Data(data) => {
-                let (found, stat) = client.get_data(path).await?;
-                is_ours(&stat) && found == data
+    /// Returns whether the node at `path` exists and has the identity of this orphan.
+    async fn matches(&self, path: &str) -> Result<bool, Error> {
+        let Some(stat) = self.client.exists(path).await? else { return Ok(false) };
+        match &self.identity {
+            Identity::Session => Ok(self.belongs_to_session(&stat)),
+            Identity::Czxid(czxid) => Ok(stat.czxid == *czxid),
+            Identity::NewerThan(seen) => Ok(stat.czxid > *seen),
+            Identity::Data(_) if !self.belongs_to_session(&stat) => Ok(false),
+            Identity::Data(expected) => {
+                // The node may have been replaced since `exists`, so check its owner again.
+                let (data, stat) = self.client.get_data(path).await?;
+                Ok(self.belongs_to_session(&stat) && data == expected)
             }
-        })
+        }
+    }
+
+    fn belongs_to_session(&self, stat: &Stat) -> bool {
+        stat.ephemeral_owner == self.client.session_id()
     }
 }

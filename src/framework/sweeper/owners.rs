@@ -21,7 +21,8 @@ struct Owners(Mutex<BTreeMap<String, usize>>);
 impl Ownership {
     /// Takes the path. Call this before the node is created.
     pub fn new(client: &Client, path: &str) -> Self {
-        let (owners, path) = (client.session_local::<Owners>(), client.chroot.full(path));
+        let owners = client.session_local::<Owners>();
+        let path = client.chroot.full(path);
         *owners.lock().entry(path.to_string()).or_default() += 1;
         Self { owners, path: path.into_owned() }
     }
@@ -30,7 +31,9 @@ impl Ownership {
 impl Drop for Ownership {
     fn drop(&mut self) {
         let mut owners = self.owners.lock();
-        if let Some(count @ 2..) = owners.get_mut(&self.path) {
+        if let Some(count) = owners.get_mut(&self.path)
+            && *count > 1
+        {
             *count -= 1;
         } else {
             owners.remove(&self.path);
@@ -44,6 +47,7 @@ impl Owners {
     }
 }
 
+/// Returns whether a handle of the session has the [`Ownership`] of `path`.
 pub(super) fn is_owned(client: &Client, path: &str) -> bool {
     client.session_local::<Owners>().lock().contains_key(&*client.chroot.full(path))
 }

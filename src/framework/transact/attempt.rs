@@ -1,4 +1,4 @@
-//! One attempt of a transaction: what it has read, and what it writes. This file does no I/O.
+//! One attempt of a transaction: what it has read, and what it writes. This file is sans-IO.
 //!
 //! The commit consists of a check of each node that was read, a proof for each path at which no
 //! node existed, and the writes, in this order. So the index of a refused operation shows whether
@@ -26,7 +26,7 @@ use crate::types::path;
 #[derive(Debug, Default)]
 pub(super) struct Attempt {
     /// The nodes that were read; `None` if there was no node.
-    read: BTreeMap<String, Option<Found>>,
+    read: BTreeMap<String, Option<NodeState>>,
     /// The data of each node as the transaction sees it, after its own writes; `None` if the node
     /// does not exist.
     data: BTreeMap<String, Option<Bytes>>,
@@ -39,13 +39,13 @@ pub(super) struct Attempt {
     /// The paths of the witnesses, which are among the nodes that were read.
     witnesses: BTreeSet<String>,
     /// The paths whose data the body of the transaction has requested.
-    used: BTreeSet<String>,
+    requested: BTreeSet<String>,
 }
 
 /// The state of a node when the transaction read it: the transaction that had created it, and the
 /// version of its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct NodeState {
     czxid: Zxid,
     version: Version,
 }
@@ -70,7 +70,7 @@ pub(super) enum Refusal {
     Invalid,
 }
 
-impl From<&Stat> for Found {
+impl From<&Stat> for NodeState {
     fn from(stat: &Stat) -> Self {
         Self { czxid: stat.czxid, version: stat.version }
     }
@@ -80,7 +80,7 @@ impl Write {
     /// Returns what exists at the path of this write afterwards: the data of a node, or
     /// `Some(None)` if there is no node. Returns `None` if the write changes another path, because
     /// the server adds a number to it.
-    fn leaves(&self) -> Option<Option<&Bytes>> {
+    fn resulting_data(&self) -> Option<Option<&Bytes>> {
         match self {
             Self::Create(_, mode) if mode.is_sequential() => None,
             Self::Set(data) | Self::Create(data, _) => Some(Some(data)),
@@ -98,14 +98,14 @@ impl Attempt {
 
     /// Records that the body of the transaction requests the data of a node.
     pub(super) fn begin_read(&mut self, path: &str) {
-        self.used.insert(path.to_owned());
+        self.requested.insert(path.to_owned());
     }
 
     /// Records the result of reading a witness. Returns `false` if another read has begun before,
     /// because the witness would not show the changes between the two reads. If the node is a
     /// witness already, its first read stays.
     pub(super) fn record_witness(&mut self, path: &str, read: (Bytes, Stat)) -> bool {
-        if self.used.is_empty() {
+        if self.requested.is_empty() {
             self.record_read(path, Some(read));
             self.witnesses.insert(path.to_owned());
         }
@@ -119,6 +119,7 @@ impl Attempt {
         if let Some((data, Stat { version: Version::ANY, .. })) = &read {
             self.overflowed.entry(path.to_owned()).or_insert_with(|| Some(data.clone()));
         }
+
         let data = read.map(|(data, _)| data);
         self.data.entry(path.to_owned()).or_insert(data).clone()
     }
@@ -126,12 +127,12 @@ impl Attempt {
     /// Records the metadata of a node, unless the transaction has read the node before. `None`
     /// means that the node does not exist.
     pub(super) fn record_stat(&mut self, path: &str, stat: Option<&Stat>) {
-        self.read.entry(path.to_owned()).or_insert(stat.map(Found::from));
+        self.read.entry(path.to_owned()).or_insert(stat.map(NodeState::from));
     }
 
     /// Adds a write to the commit.
     pub(super) fn write(&mut self, path: &str, write: Write) {
-        if let Some(data) = write.leaves() {
+        if let Some(data) = write.resulting_data() {
             self.data.insert(path.to_owned(), data.cloned());
         }
         self.writes.push((path.to_owned(), write));
@@ -147,41 +148,63 @@ impl Attempt {
     /// commit has to know whether a node exists there.
     pub(super) fn unread(&self) -> Vec<String> {
         let mut known: BTreeSet<&str> = self.read.keys().map(String::as_str).collect();
-        let first = self.writes_in_place().filter(|(path, _)| known.insert(path));
-        let set = first.filter(|(_, write)| matches!(write, Write::Set(_)));
-        set.map(|(path, _)| path.clone()).collect()
+        let mut unread = Vec::new();
+        for (path, write) in self.writes_in_place() {
+            // After its first write, the transaction knows whether the node exists.
+            let is_first_use = known.insert(path);
+            if is_first_use && matches!(write, Write::Set(_)) {
+                unread.push(path.clone());
+            }
+        }
+        unread
     }
 
     /// Returns whether the transaction is complete without a commit: it writes nothing, and has
     /// read at most one node, which needs no check. A witness counts only if the body has requested
     /// its data.
-    pub(super) fn is_settled(&self) -> bool {
-        let unused = self.witnesses.difference(&self.used).count();
-        self.writes.is_empty() && self.read.len() - unused <= 1
+    pub(super) fn needs_no_commit(&self) -> bool {
+        let unrequested_witnesses = self.witnesses.difference(&self.requested).count();
+        self.writes.is_empty() && self.read.len() - unrequested_witnesses <= 1
     }
 
     /// Returns a node that the transaction reads and deletes, if the transaction has no witness.
     pub(super) fn deleted_without_witness(&self) -> Option<&str> {
-        let was_read = |path: &String| self.read.get(path).is_some_and(Option::is_some);
-        let deleted = self.writes.iter().find(|(path, it)| *it == Write::Delete && was_read(path));
-        deleted.filter(|_| self.witnesses.is_empty()).map(|(path, _)| &path[..])
+        if !self.witnesses.is_empty() {
+            return None;
+        }
+
+        for (path, write) in &self.writes {
+            if *write == Write::Delete && self.state_when_read(path).is_some() {
+                return Some(path);
+            }
+        }
+        None
     }
 
     /// Determines the paths at which no node may exist, and adds the writes of the witnesses. Call
     /// this after the body of the transaction has returned, and after all [unread](Self::unread)
     /// paths have been looked up.
-    pub(super) fn close(&mut self) {
-        let missing = self.read.iter().filter(|(_, found)| found.is_none());
-        let absent = missing.map(|(path, _)| path).filter(|path| !self.creates(path));
-        self.absent = absent.cloned().collect();
-        let is_update = |(path, write): &(String, Write)| {
-            matches!(write, Write::Set(_)) && self.read.get(path) != Some(&None)
-        };
-        if !self.writes.iter().all(is_update) {
-            for path in &self.witnesses {
-                if let Some(Some(data)) = self.data.get(path) {
-                    self.writes.push((path.clone(), Write::Set(data.clone())));
-                }
+    pub(super) fn prepare_commit(&mut self) {
+        // A node that the transaction creates needs no proof: the create fails if it exists.
+        let mut absent = BTreeSet::new();
+        for (path, state) in &self.read {
+            if state.is_none() && !self.creates(path) {
+                absent.insert(path.clone());
+            }
+        }
+        self.absent = absent;
+
+        // A witness only has to show creations and deletions.
+        let only_updates = self
+            .writes
+            .iter()
+            .all(|(path, write)| matches!(write, Write::Set(_)) && !self.was_missing(path));
+        if only_updates {
+            return;
+        }
+        for path in &self.witnesses {
+            if let Some(Some(data)) = self.data.get(path) {
+                self.writes.push((path.clone(), Write::Set(data.clone())));
             }
         }
     }
@@ -201,20 +224,25 @@ impl Attempt {
     /// nodes do not exist, and the writes.
     pub(super) fn ops(&self) -> Vec<Op> {
         let mut ops = self.checks();
+
+        // The server refuses this pair if a node exists at the path.
         for path in &self.absent {
             ops.push(Op::create(path, "", CreateMode::Persistent));
             ops.push(Op::delete(path, Version::ANY));
         }
+
+        // A `Set` depends on whether the node exists after the writes before it.
         let mut exists: BTreeMap<&str, bool> =
-            self.read.iter().map(|(path, found)| (&path[..], found.is_some())).collect();
+            self.read.iter().map(|(path, state)| (path.as_str(), state.is_some())).collect();
         for (path, write) in &self.writes {
-            let was_there = exists.get(&path[..]).copied().unwrap_or_default();
-            if let Some(data) = write.leaves() {
+            let exists_before = exists.get(path.as_str()).copied().unwrap_or_default();
+            if let Some(data) = write.resulting_data() {
                 exists.insert(path, data.is_some());
             }
+
             // The checks above hold for the whole transaction, so the writes need no version.
             ops.push(match write {
-                Write::Set(data) if was_there => Op::set_data(path, data, Version::ANY),
+                Write::Set(data) if exists_before => Op::set_data(path, data, Version::ANY),
                 Write::Set(data) => Op::create(path, data, CreateMode::Persistent),
                 Write::Create(data, mode) => Op::create(path, data, *mode),
                 Write::Delete => Op::delete(path, Version::ANY),
@@ -223,42 +251,60 @@ impl Attempt {
         ops
     }
 
-    /// Returns what it means that the server has refused the commit with an error of this kind, for
-    /// the operation with this index and path.
-    pub(super) fn refused(&mut self, kind: ErrorKind, index: usize, path: &str) -> Refusal {
-        let checks = self.checks().len();
-        let proofs = checks + 2 * self.absent.len();
+    /// Classifies the refusal of a commit. `kind` is the error of the operation with this index and
+    /// path. After [`Refusal::ParentMissing`], the attempt has other operations.
+    pub(super) fn handle_refusal(&mut self, kind: ErrorKind, index: usize, path: &str) -> Refusal {
+        let checks_end = self.checks().len();
+        let proofs_end = checks_end + 2 * self.absent.len();
+
         match kind {
-            ErrorKind::BadVersion | ErrorKind::NoNode if index < checks => Refusal::Conflict,
-            ErrorKind::NodeExists if index < proofs => Refusal::Conflict,
-            ErrorKind::NoNode if index < proofs => self.prove_parent(path),
-            ErrorKind::NodeExists if self.read.get(path) == Some(&None) => Refusal::Conflict,
+            // A node that was read has been written or deleted.
+            ErrorKind::BadVersion | ErrorKind::NoNode if index < checks_end => Refusal::Conflict,
+            // A node that was missing has been created.
+            ErrorKind::NodeExists if index < proofs_end => Refusal::Conflict,
+            ErrorKind::NoNode if index < proofs_end => self.prove_parent(path),
+            // Another client was first to create a node that this transaction found missing.
+            ErrorKind::NodeExists if self.was_missing(path) => Refusal::Conflict,
             _ => Refusal::Invalid,
         }
     }
 
     /// Returns a node that the commit changes, and the state in which it was read.
-    pub(super) fn changed(&self) -> Option<(&str, Found)> {
-        let read = |path: &String| self.read.get(path).copied().flatten();
-        self.writes_in_place().find_map(|(path, _)| Some((&path[..], read(path)?)))
+    pub(super) fn changed_node(&self) -> Option<(&str, NodeState)> {
+        for (path, _) in self.writes_in_place() {
+            if let Some(state) = self.state_when_read(path) {
+                return Some((path, state));
+            }
+        }
+        None
     }
 
     /// Returns whether the transaction writes nothing.
-    pub(super) fn only_reads(&self) -> bool {
+    pub(super) fn is_read_only(&self) -> bool {
         self.writes.is_empty()
+    }
+
+    /// Returns the state of a node that was read and existed.
+    fn state_when_read(&self, path: &str) -> Option<NodeState> {
+        self.read.get(path).copied().flatten()
+    }
+
+    /// Returns whether a read has shown that the node does not exist.
+    fn was_missing(&self, path: &str) -> bool {
+        self.read.get(path) == Some(&None)
     }
 
     /// Returns the writes that change what exists at their own path. A write that creates a
     /// sequential node does not.
     fn writes_in_place(&self) -> impl Iterator<Item = &(String, Write)> {
-        self.writes.iter().filter(|(_, write)| write.leaves().is_some())
+        self.writes.iter().filter(|(_, write)| write.resulting_data().is_some())
     }
 
     /// Returns the operations that check the versions of the nodes that were read.
     fn checks(&self) -> Vec<Op> {
         let mut ops = Vec::new();
-        for (path, found) in &self.read {
-            let Some(Found { version, .. }) = *found else { continue };
+        for (path, state) in &self.read {
+            let Some(NodeState { version, .. }) = *state else { continue };
             if version == Version::ANY {
                 // A node has the version -1 after an overflow, and a check of it accepts every
                 // version. So the node is written, and the next version is checked. The data is
@@ -272,16 +318,19 @@ impl Attempt {
         ops
     }
 
+    /// Returns whether the first write to `path` leaves a node there.
     fn creates(&self, path: &str) -> bool {
-        let first = self.writes_in_place().find(|(written, _)| written == path);
-        first.is_some_and(|(_, write)| write.leaves().flatten().is_some())
+        let first_write = self.writes_in_place().find(|(written, _)| written == path);
+        first_write.is_some_and(|(_, write)| write.resulting_data().flatten().is_some())
     }
 
     /// Records that the parent of a node that must not exist is missing, too. The next commit then
     /// proves that the parent does not exist, instead of the node.
     fn prove_parent(&mut self, path: &str) -> Refusal {
+        // For a child of the root, only the chroot can be missing.
         let parent = path::parent(path).filter(|parent| *parent != "/");
         let Some(parent) = parent else { return Refusal::Invalid };
+
         self.absent.remove(path);
         if !self.creates(parent) {
             self.absent.insert(parent.to_owned());
@@ -312,7 +361,7 @@ mod tests {
         for (path, write) in writes {
             attempt.write(path, write.clone());
         }
-        attempt.close();
+        attempt.prepare_commit();
         attempt
     }
 
@@ -327,7 +376,7 @@ mod tests {
         attempt.record_read("/a", Some(("old".into(), stat(-1))));
         attempt.write("/a", Write::Set("new".into()));
         attempt.discard_writes();
-        attempt.close();
+        attempt.prepare_commit();
         assert_eq!(attempt.ops(), [Op::set_data("/a", "old", -1), Op::check("/a", 0)]);
     }
 
@@ -342,7 +391,7 @@ mod tests {
         assert_eq!(attempt.data("/a"), Some(Some("z".into())));
         attempt.write("/a", Write::Delete);
         assert_eq!(attempt.data("/a"), Some(None));
-        // A read that was under way does not hide the write.
+        // A read that was in flight does not hide the write.
         attempt.write("/b", set("z"));
         assert_eq!(attempt.record_read("/b", None), Some("z".into()));
     }
@@ -386,7 +435,7 @@ mod tests {
     fn sequential_node_does_not_change_the_node_without_a_number() {
         let job = Write::Create(Bytes::new(), CreateMode::PersistentSequential);
         let attempt = attempt(&[("/job", Some(1))], &[("/job", job.clone())]);
-        assert_eq!(attempt.changed(), None);
+        assert_eq!(attempt.changed_node(), None);
         let mut unread = Attempt::default();
         unread.write("/job", job);
         unread.write("/job", set("x"));
@@ -402,12 +451,12 @@ mod tests {
         };
         assert_eq!(attempt.ops(), proof("/a/b/c"));
         for (path, parent) in [("/a/b/c", "/a/b"), ("/a/b", "/a")] {
-            assert_eq!(attempt.refused(ErrorKind::NoNode, 1, path), Refusal::ParentMissing);
+            assert_eq!(attempt.handle_refusal(ErrorKind::NoNode, 1, path), Refusal::ParentMissing);
             assert_eq!(attempt.ops(), proof(parent));
         }
         // Only the chroot can be missing above that.
-        assert_eq!(attempt.refused(ErrorKind::NoNode, 1, "/a"), Refusal::Invalid);
-        assert_eq!(attempt.refused(ErrorKind::NodeExists, 1, "/a"), Refusal::Conflict);
+        assert_eq!(attempt.handle_refusal(ErrorKind::NoNode, 1, "/a"), Refusal::Invalid);
+        assert_eq!(attempt.handle_refusal(ErrorKind::NodeExists, 1, "/a"), Refusal::Conflict);
     }
 
     #[test]
@@ -424,7 +473,7 @@ mod tests {
             attempt.record_stat("/a", Some(&stat(0)));
             attempt.record_stat("/none", None);
             attempt.write(path, write);
-            attempt.close();
+            attempt.prepare_commit();
             let ops = attempt.ops();
             assert!(ops.contains(&Op::check("/w", 7)));
             assert_eq!(ops.contains(&Op::set_data("/w", "kept", Version::ANY)), is_written);
@@ -451,7 +500,11 @@ mod tests {
             (ErrorKind::NoNode, 5, Refusal::Invalid),
             (ErrorKind::NotEmpty, 5, Refusal::Invalid),
         ] {
-            assert_eq!(attempt.refused(kind, index, &paths[index]), expected, "{kind:?} {index}");
+            assert_eq!(
+                attempt.handle_refusal(kind, index, &paths[index]),
+                expected,
+                "{kind:?} {index}"
+            );
         }
     }
 }

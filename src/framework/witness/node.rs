@@ -76,44 +76,60 @@ impl Witness {
         mut make_parent: Option<MakeParent<'_>>,
     ) -> Result<Option<Proved>, Error> {
         let client = &client.plain();
-        let (mut proof, mut resends) = (Proof::new(known, sent), Resends::new());
+        let mut proof = Proof::new(known, sent);
+        let mut resends = Resends::new();
+        // The number of executed transactions after which a fence has failed permanently.
         let mut refused_at = None;
+
         loop {
             let finding = self.read(client, proof.needs_data()).await?;
             let executed = match proof.found(finding, self.mark.may_be_late(client)) {
                 ProofStep::Done(proved) => return Ok(Some(proved)),
-                ProofStep::Fence(executed) if refused_at != Some(executed) => executed,
-                ProofStep::Fence(_) | ProofStep::Deleted => return Ok(None),
+                // The same fence would fail again.
+                ProofStep::Fence(executed) if refused_at == Some(executed) => return Ok(None),
+                ProofStep::Fence(executed) => executed,
+                ProofStep::Deleted => return Ok(None),
             };
+
             let Err(error) = client.multi(proof.fence(&self.path)).await else {
                 return Ok(Some(Proved { executed, is_fenced: true }));
             };
             if error.is_session_over() {
                 return Err(error);
             }
-            let has_parent_now = match make_parent.take_if(|_| error.is_parent_missing()) {
-                Some(make) => make().await,
-                None => false,
-            };
+
+            // `take`, so that the parent is created once at most.
+            if error.is_parent_missing()
+                && let Some(make_parent) = make_parent.take()
+            {
+                let has_parent = make_parent().await;
+                if has_parent {
+                    continue;
+                }
+            }
+
             // After a refusal, only a late transaction or fence changes what the next read finds.
-            if !has_parent_now && resends.pause(client, error).await.is_err() {
+            if resends.pause(client, error).await.is_err() {
                 refused_at = Some(executed);
             }
         }
     }
 
+    /// Reads the witness after a `sync`. A node of another session counts as missing.
     async fn read(&mut self, client: &Client, needs_data: bool) -> Result<Finding, Error> {
-        let found = client.synced(&self.path).await?;
-        let Some(stat) = found.filter(|stat| stat.ephemeral_owner == client.session_id()) else {
-            return Ok(Finding::Missing);
+        let stat = match client.sync_and_exists(&self.path).await? {
+            Some(stat) if stat.ephemeral_owner == client.session_id() => stat,
+            _ => return Ok(Finding::Missing),
         };
         self.czxid = stat.czxid;
         if !needs_data {
             return Ok(Finding::Witness(stat.version));
         }
+
         match client.retry_idempotent(|| client.get_data(&self.path)).await {
+            Ok((data, stat)) => Ok(Finding::of(&data, stat.version)),
             Err(error) if error.kind() == ErrorKind::NoNode => Ok(Finding::Missing),
-            read => read.map(|(data, stat)| Finding::of(&data, stat.version)),
+            Err(error) => Err(error),
         }
     }
 
@@ -132,11 +148,14 @@ impl Witness {
         client: &Client,
         is_unknown: bool,
     ) -> impl Future<Output = ()> + Send + use<> {
-        let (client, deletion) = (client.for_background(), client.delete_guaranteed(&self.path));
+        let background_client = client.for_background();
+        let deletion = client.delete_guaranteed(&self.path);
+
         async move {
-            let (deleted, reservation) = (deletion.await, mem::take(&mut self.reservation));
-            if is_unknown && self.mark.may_be_late(&client) {
-                OrphanNode::late(&client, &self.path, reservation).sweep();
+            let deleted = deletion.await;
+            let reservation = mem::take(&mut self.reservation);
+            if is_unknown && self.mark.may_be_late(&background_client) {
+                OrphanNode::late(&background_client, &self.path, reservation).sweep();
             } else {
                 reservation.release(&deleted);
             }

@@ -1,4 +1,5 @@
-//! Decides how many transactions of a chain were executed, after their replies were lost. No IO.
+//! Decides how many transactions of a chain were executed, after their replies were lost. This file
+//! is sans-IO.
 //!
 //! A read shows that, unless the transactions may be [late](crate::framework::late). Then only a
 //! write proves it: a *fence* takes the place of the first transaction that is missing, and raises
@@ -10,7 +11,7 @@ use crate::proto::Version;
 use crate::types::create_mode::CreateMode;
 
 /// The text before the number in the data of a fence.
-const FENCE: &str = "fence after ";
+const FENCE_PREFIX: &str = "fence after ";
 
 /// What a read of a witness has found.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,9 +58,10 @@ pub struct Proof {
 impl Finding {
     /// Interprets the data and the version of the session's own node.
     pub fn of(data: &[u8], version: Version) -> Self {
-        let executed =
-            str::from_utf8(data).ok().and_then(|it| it.strip_prefix(FENCE)?.parse().ok());
-        executed.map_or(Self::Witness(version), Self::Fence)
+        match parse_fence(data) {
+            Some(executed) => Self::Fence(executed),
+            None => Self::Witness(version),
+        }
     }
 }
 
@@ -80,22 +82,36 @@ impl Proof {
             Finding::Fence(executed) => {
                 return ProofStep::Done(Proved { executed, is_fenced: true });
             }
+            // An executed transaction has created the witness, so it was deleted since.
             Finding::Missing if self.known > 0 => return ProofStep::Deleted,
             Finding::Missing => 0,
+            // The first transaction creates version 0, and each later one adds 1.
             Finding::Witness(version) => version.0.saturating_add(1),
         };
-        self.needs_fence |= may_be_late && self.known < self.sent;
-        match self.needs_fence {
-            true => ProofStep::Fence(self.known),
-            false => ProofStep::Done(Proved { executed: self.known, is_fenced: false }),
+
+        // A read cannot prove that the missing transactions will never be executed.
+        if may_be_late && self.known < self.sent {
+            self.needs_fence = true;
+        }
+
+        if self.needs_fence {
+            ProofStep::Fence(self.known)
+        } else {
+            ProofStep::Done(Proved { executed: self.known, is_fenced: false })
         }
     }
 
     /// Returns the transaction of the fence that the newest step has asked for.
     pub fn fence(&self, path: &str) -> Vec<Op> {
-        let data = format!("{FENCE}{}", self.known);
-        let raises = (self.known + 1..self.sent).map(|_| Op::set_data(path, &data, Version::ANY));
-        [write(path, self.known, &data)].into_iter().chain(raises).collect()
+        let data = format!("{FENCE_PREFIX}{}", self.known);
+
+        // Take the place of the first missing transaction.
+        let mut ops = vec![write(path, self.known, &data)];
+        // Use up the version that each later transaction expects.
+        for _ in self.known + 1..self.sent {
+            ops.push(Op::set_data(path, &data, Version::ANY));
+        }
+        ops
     }
 }
 
@@ -105,4 +121,10 @@ pub fn write(path: &str, position: i32, data: &str) -> Op {
         0 => Op::create(path, data, CreateMode::Ephemeral),
         _ => Op::set_data(path, data, Version(position - 1)),
     }
+}
+
+/// Returns the number of executed transactions, if `data` is that of a fence.
+fn parse_fence(data: &[u8]) -> Option<i32> {
+    let text = str::from_utf8(data).ok()?;
+    text.strip_prefix(FENCE_PREFIX)?.parse().ok()
 }
