@@ -1,4 +1,4 @@
-//! Reads and writes access control lists.
+//! Reads and writes ACLs.
 
 use crate::client::Client;
 use crate::client::reply::Reply;
@@ -8,12 +8,12 @@ use crate::proto::requests::{PathRequest, SetAclRequest};
 use crate::proto::{JutePut, OpCode, Stat, Version};
 use crate::types::acl::{Acl, InvalidAcl};
 
-use super::create::records;
+use super::create::acl_records;
 
 /// # Access control
 impl Client {
-    /// Returns the access control list and the metadata of a node. If the client does not have the
-    /// permission ADMIN on the node, each hash in a `digest` id is replaced by `x`.
+    /// Returns the ACL and the metadata of a node. If the client does not have the ADMIN permission
+    /// on the node, each hash in a `digest` id is replaced by `x`.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -25,22 +25,23 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `NoNode`; `NoAuth` without the permission READ or ADMIN.
+    /// `NoNode`; `NoAuth` without the READ or ADMIN permission.
+    #[doc(alias = "getACL")]
     pub fn get_acl(&self, path: &str) -> Reply<(Vec<Acl>, Stat)> {
-        self.on_path(
+        self.submit_at_path(
             OpCode::GetAcl,
             "get_acl",
             path,
             |path, out| out.put(&PathRequest { path: Some(path) }),
-            |call, answer| {
-                let AclReply { acl, stat } = call.read(answer)?;
+            |call, reply| {
+                let AclReply { acl, stat } = call.read(reply)?;
                 Ok((acl.into_iter().map(Acl::from_record).collect(), stat))
             },
         )
     }
 
-    /// Replaces the access control list of a node if the present list has the version `version`.
-    /// This version is in [`Stat::aversion`]. With [`Version::ANY`], replaces the list in any case.
+    /// Replaces the ACL of a node if the current ACL has the version `version`. This version is in
+    /// [`Stat::aversion`]. With [`Version::ANY`], replaces the ACL in any case.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -53,8 +54,9 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `NoNode`, `BadVersion`, `InvalidAcl`; `NoAuth` without the permission ADMIN. An empty list
-    /// is refused before anything is sent. After `ConnectionLoss` the list may have been written.
+    /// `NoNode`, `BadVersion`, `InvalidAcl`; `NoAuth` without the ADMIN permission. An empty ACL is
+    /// refused before anything is sent. After `ConnectionLoss` the ACL may have been written.
+    #[doc(alias = "setACL")]
     pub fn set_acl(&self, path: &str, acl: &[Acl], version: impl Into<Version>) -> Reply<Stat> {
         const NAME: &str = "set_acl";
 
@@ -62,13 +64,15 @@ impl Client {
             let error = Error::invalid_acl(NAME, InvalidAcl::EmptyList).with_path(Some(path));
             return Reply::refused(error);
         }
-        let (acl, version) = (Some(records(acl)), version.into());
-        self.on_path(
+
+        let acl = Some(acl_records(acl));
+        let version = version.into();
+        self.submit_at_path(
             OpCode::SetAcl,
             NAME,
             path,
             |path, out| out.put(&SetAclRequest { path, acl, version }),
-            |call, answer| call.read::<StatReply>(answer).map(|reply| reply.stat),
+            |call, reply| call.read::<StatReply>(reply).map(|body| body.stat),
         )
     }
 }

@@ -43,15 +43,22 @@ impl Client {
     /// # Errors
     /// `AuthFailed` if the server does not know the scheme or refuses the identity. The session
     /// then ends for this client, and every later operation fails, too.
+    #[doc(alias = "addAuthInfo")]
     pub fn add_auth(&self, scheme: &str, auth: impl AsRef<[u8]>) -> Reply<()> {
         self.shared().handover.add(scheme, auth.as_ref().into());
         self.session_local::<Identities>().add(scheme, auth.as_ref());
+
         let encode = |out: &mut Vec<u8>| {
             out.put(&AuthRequest { kind: 0, scheme: scheme.into(), auth: Some(auth.as_ref()) });
         };
-        self.call(OpCode::Auth, "add_auth", None, WatchEffect::None, encode, |call, answer| {
-            call.accept(answer).map(drop)
-        })
+        self.submit_simple(
+            OpCode::Auth,
+            "add_auth",
+            None,
+            WatchEffect::None,
+            encode,
+            |call, reply| call.accept(reply).map(drop),
+        )
     }
 
     /// Adds an identity as [`add_auth`](Self::add_auth) does, and forgets all other identities of
@@ -59,8 +66,8 @@ impl Client {
     /// Use it to renew a token: a server that refuses the old token would end the session at the
     /// next reconnect.
     ///
-    /// The protocol cannot withdraw an identity, so the present connection keeps the permissions of
-    /// the old ones. Calls that still wait for the answer to an old identity get the result of this
+    /// The protocol cannot withdraw an identity, so the current connection keeps the permissions of
+    /// the old ones. Calls that still wait for the reply to an old identity get the result of this
     /// call.
     ///
     /// A new `digest` password is a new identity, which has no permission on existing nodes. So
@@ -78,6 +85,7 @@ impl Client {
     pub fn replace_auth(&self, scheme: &str, auth: impl AsRef<[u8]>) -> Reply<()> {
         self.shared().handover.replace(scheme, auth.as_ref().into());
         self.session_local::<Identities>().replace(scheme);
+
         // In this order, so that no connection begins without an identity of the scheme.
         let added = self.add_auth(scheme, auth);
         self.shared().submissions.keep_newest_identity(scheme);
@@ -98,16 +106,16 @@ impl Client {
     ///
     /// # Errors
     /// `Unimplemented` from servers before ZooKeeper 3.7.
+    #[doc(alias = "whoAmI")]
     pub fn who_am_i(&self) -> Reply<Vec<ClientInfo>> {
-        let none = WatchEffect::None;
-        self.call(
+        self.submit_simple(
             OpCode::WhoAmI,
             "who_am_i",
             None,
-            none,
+            WatchEffect::None,
             |_| {},
-            |call, answer| {
-                let WhoAmIReply { client_info } = call.read(answer)?;
+            |call, reply| {
+                let WhoAmIReply { client_info } = call.read(reply)?;
                 let infos = client_info.into_iter().map(|info| ClientInfo {
                     scheme: info.scheme.into_owned(),
                     user: info.user.into_owned(),

@@ -1,7 +1,6 @@
-//! A list of names in one piece of memory.
+//! A list of names that share one allocation.
 
 use std::borrow::Cow;
-use std::mem;
 use std::ops::Range;
 
 use crate::proto::{Decode, DecodeError, Decoder, Stat};
@@ -49,14 +48,17 @@ impl Decode<'_> for ChildNames {
     fn decode(from: &mut Decoder<'_>) -> Result<Self, DecodeError> {
         let count = from.count(<Cow<'_, str>>::MIN_LEN)?;
         let count = count.ok_or(DecodeError::UnexpectedNull("vector"))?;
+
         // Each name has a length before it, which takes more bytes than the slash after it.
         let mut bytes = Vec::with_capacity(from.remaining());
         let mut ends = Vec::with_capacity(count);
         for _ in 0..count {
-            bytes.extend_from_slice(from.buffer()?.ok_or(DecodeError::UnexpectedNull("string"))?);
+            let name = from.buffer()?.ok_or(DecodeError::UnexpectedNull("string"))?;
+            bytes.extend_from_slice(name);
             ends.push(bytes.len());
             bytes.push(b'/');
         }
+
         // One check of the whole text takes much less time than one check for each name.
         Ok(match String::from_utf8(bytes) {
             Ok(text) => Self { text, ends },
@@ -79,7 +81,11 @@ impl Decode<'_> for NamesWithStat {
 /// Returns where each name is in a text, given the position of the slash after each name.
 fn ranges(ends: &[usize]) -> impl ExactSizeIterator<Item = Range<usize>> {
     let mut start = 0;
-    ends.iter().map(move |&end| mem::replace(&mut start, end + 1)..end)
+    ends.iter().map(move |&end| {
+        let range = start..end;
+        start = end + 1;
+        range
+    })
 }
 
 #[cfg(test)]

@@ -26,9 +26,10 @@ impl Client {
     ///
     /// # Errors
     /// `NoNode`, `NoAuth`.
+    #[doc(alias("getChildren", "ls"))]
     pub fn get_children(&self, path: &str) -> Reply<Vec<String>> {
-        self.list(OpCode::GetChildren, path, |call, answer| {
-            call.read::<NamesReply<'_>>(answer).map(|reply| owned(reply.names))
+        self.list(OpCode::GetChildren, path, |call, reply| {
+            call.read::<NamesReply<'_>>(reply).map(|body| into_strings(body.names))
         })
     }
 
@@ -46,7 +47,7 @@ impl Client {
     /// As [`get_children`](Self::get_children).
     #[doc(hidden)]
     pub fn child_names(&self, path: &str) -> Reply<ChildNames> {
-        self.list(OpCode::GetChildren, path, |call, answer| call.read(answer))
+        self.list(OpCode::GetChildren, path, |call, reply| call.read(reply))
     }
 
     /// Returns the names of a node's children, in no particular order, and the node's metadata.
@@ -62,7 +63,7 @@ impl Client {
     /// # Errors
     /// `NoNode`, `NoAuth`.
     pub fn get_children_with_stat(&self, path: &str) -> Reply<(Vec<String>, Stat)> {
-        self.list(OpCode::GetChildren2, path, |call, answer| decode(call, answer))
+        self.list(OpCode::GetChildren2, path, |call, reply| decode(call, reply))
     }
 
     /// Returns the same as [`get_children_with_stat`](Self::get_children_with_stat), and sets a
@@ -80,8 +81,8 @@ impl Client {
     /// # Errors
     /// `NoNode`, `NoAuth`. After an error, no watch is set.
     pub fn get_children_watched(&self, path: &str) -> Reply<(Vec<String>, Stat, OneshotWatcher)> {
-        self.list_watched(path, |call, answer| {
-            let (children, stat) = decode(call, answer)?;
+        self.list_watched(path, |call, reply| {
+            let (children, stat) = decode(call, reply)?;
             Ok((children, stat, call.watcher().oneshot()))
         })
     }
@@ -101,8 +102,8 @@ impl Client {
     /// As [`get_children_watched`](Self::get_children_watched).
     #[doc(hidden)]
     pub fn child_names_watched(&self, path: &str) -> Reply<(ChildNames, Stat, OneshotWatcher)> {
-        self.list_watched(path, |call, answer| {
-            let NamesWithStat(children, stat) = call.read(answer)?;
+        self.list_watched(path, |call, reply| {
+            let NamesWithStat(children, stat) = call.read(reply)?;
             Ok((children, stat, call.watcher().oneshot()))
         })
     }
@@ -119,17 +120,18 @@ impl Client {
     ///
     /// # Errors
     /// `NoNode`, `NoAuth`; `Unimplemented` from servers before ZooKeeper 3.6.
+    #[doc(alias = "getAllChildrenNumber")]
     pub fn get_all_children_number(&self, path: &str) -> Reply<usize> {
-        self.on_path(
+        self.submit_at_path(
             OpCode::GetAllChildrenNumber,
             "get_all_children_number",
             path,
             |path, out| out.put(&PathRequest { path: Some(path) }),
-            |call, answer| {
-                let CountReply { count } = call.read(answer)?;
+            |call, reply| {
+                let CountReply { count } = call.read(reply)?;
                 usize::try_from(count).map_err(|_| {
-                    let what = format!("the number of nodes is {count}");
-                    call.name(Error::unexpected(call.op, what.into()))
+                    let message = format!("the number of nodes is {count}");
+                    call.name(Error::unexpected(call.op, message.into()))
                 })
             },
         )
@@ -137,7 +139,7 @@ impl Client {
 
     /// Requests the children of a node without a watch.
     fn list<T>(&self, op: OpCode, path: &str, decode: DecodeFn<T>) -> Reply<T> {
-        self.on_path(
+        self.submit_at_path(
             op,
             NAME,
             path,
@@ -148,7 +150,7 @@ impl Client {
 
     /// Requests the children and the metadata of a node, and sets a watch.
     fn list_watched<T>(&self, path: &str, decode: DecodeFn<T>) -> Reply<T> {
-        self.watching(
+        self.submit_with_watcher(
             OpCode::GetChildren2,
             NAME,
             path,
@@ -161,11 +163,11 @@ impl Client {
 
 pub(super) const NAME: &str = "get_children";
 
-pub(super) fn decode(call: &Call, answer: &Answer) -> Result<(Vec<String>, Stat), Error> {
-    let Children2Reply { children, stat } = call.read(answer)?;
-    Ok((owned(children), stat))
+pub(super) fn decode(call: &Call, reply: &Answer) -> Result<(Vec<String>, Stat), Error> {
+    let Children2Reply { children, stat } = call.read(reply)?;
+    Ok((into_strings(children), stat))
 }
 
-fn owned(names: Vec<Cow<'_, str>>) -> Vec<String> {
+fn into_strings(names: Vec<Cow<'_, str>>) -> Vec<String> {
     names.into_iter().map(Cow::into_owned).collect()
 }

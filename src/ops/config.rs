@@ -49,10 +49,12 @@ impl Reconfig {
         joining: impl IntoIterator<Item = J>,
         leaving: impl IntoIterator<Item = u64>,
     ) -> Self {
-        let listed = |items: Vec<String>| (!items.is_empty()).then(|| items.join(","));
+        let joining: Vec<_> =
+            joining.into_iter().map(|server| server.as_ref().to_owned()).collect();
+        let leaving: Vec<_> = leaving.into_iter().map(|id| id.to_string()).collect();
         Self {
-            joining: listed(joining.into_iter().map(|item| item.as_ref().to_owned()).collect()),
-            leaving: listed(leaving.into_iter().map(|id| id.to_string()).collect()),
+            joining: comma_separated(&joining),
+            leaving: comma_separated(&leaving),
             new_members: None,
             from_config: -1,
         }
@@ -67,7 +69,7 @@ impl Reconfig {
         Self { joining: None, leaving: None, new_members, from_config: -1 }
     }
 
-    /// Makes the change conditional: it takes effect only if `config` is the version of the present
+    /// Makes the change conditional: it takes effect only if `config` is the version of the current
     /// configuration. The last line of the configuration contains this version as a hexadecimal
     /// number.
     #[must_use]
@@ -93,6 +95,7 @@ impl Client {
     ///
     /// # Errors
     /// `NoNode` from servers before ZooKeeper 3.5.
+    #[doc(alias = "getConfig")]
     pub fn get_config(&self) -> Reply<(Bytes, Stat)> {
         self.without_view().get_data(CONFIG_PATH)
     }
@@ -130,8 +133,8 @@ impl Client {
     ///
     /// # Errors
     /// - `Unimplemented` if the servers do not allow reconfiguration. This is their default.
-    /// - `NoAuth` without the permission WRITE on `/zookeeper/config`.
-    /// - `BadVersion` if the present configuration does not have the version that
+    /// - `NoAuth` without the WRITE permission on `/zookeeper/config`.
+    /// - `BadVersion` if the current configuration does not have the version that
     ///   [`Reconfig::from_config`] requires.
     /// - `BadArguments` if the new configuration is invalid, for example because two servers have
     ///   the same address.
@@ -140,23 +143,21 @@ impl Client {
     /// - `Other` with `ReconfigInProgress` if another change of the members is not complete yet.
     ///
     /// After `ConnectionLoss` the change may have taken effect.
+    #[doc(alias = "reconfigure")]
     pub fn reconfig(&self, change: &Reconfig) -> Reply<(Bytes, Stat)> {
-        fn borrowed(text: &Option<String>) -> Option<Cow<'_, str>> {
-            text.as_deref().map(Cow::Borrowed)
-        }
-
         let encode = |_: &Call, out: &mut Vec<u8>| {
             out.put(&ReconfigRequest {
-                joining: borrowed(&change.joining),
-                leaving: borrowed(&change.leaving),
-                new_members: borrowed(&change.new_members),
+                joining: change.joining.as_deref().map(Cow::Borrowed),
+                leaving: change.leaving.as_deref().map(Cow::Borrowed),
+                new_members: change.new_members.as_deref().map(Cow::Borrowed),
                 current_config_id: change.from_config,
             });
         };
+
         let call = Call::new(self, "reconfig", None);
-        self.submit(OpCode::Reconfig, call, WatchEffect::None, None, encode, |call, answer| {
-            let DataReply { data, stat } = call.read(answer)?;
-            Ok((data::owned(data, answer), stat))
+        self.submit(OpCode::Reconfig, call, WatchEffect::None, None, encode, |call, reply| {
+            let DataReply { data, stat } = call.read(reply)?;
+            Ok((data::to_bytes(data, reply), stat))
         })
     }
 
@@ -164,4 +165,9 @@ impl Client {
     pub(crate) fn without_view(&self) -> Self {
         Self { chroot: Chroot::new(Path::root()), ..self.plain() }
     }
+}
+
+/// Joins the items with commas. Returns `None`, which is sent as null, if there are none.
+fn comma_separated(items: &[String]) -> Option<String> {
+    if items.is_empty() { None } else { Some(items.join(",")) }
 }

@@ -29,13 +29,13 @@ pub struct Created {
     /// The metadata of the node. The `czxid` distinguishes this node from all earlier and later
     /// ones at its path. Servers before ZooKeeper 3.5 do not return metadata, and in a transaction
     /// servers up to 3.8.0 do not either. The client then derives it from the request and the
-    /// answer. In this case `ctime` and `mtime` are 0.
+    /// reply. In this case `ctime` and `mtime` are 0.
     pub stat: Stat,
 }
 
 /// # Creating, reading, writing and deleting nodes
 impl Client {
-    /// Creates a node with the default access control list of this client.
+    /// Creates a node with the default ACL of this client.
     ///
     /// The parent must exist, and the node must not.
     /// [`create_with_parents`](Self::create_with_parents) also creates missing parents, and
@@ -61,7 +61,7 @@ impl Client {
     /// metadata. When such a server gets the newer request, it closes the connection. The client
     /// then connects again and sends the older request, before all other requests. It uses the
     /// older request for the rest of the session. Other requests that were sent after the newer
-    /// request fail with `ConnectionLoss`. If earlier requests have no answer yet, they fail in the
+    /// request fail with `ConnectionLoss`. If earlier requests have no reply yet, they fail in the
     /// same way, and so does this call, with the outcome `NotSent`.
     ///
     /// # Errors
@@ -73,7 +73,7 @@ impl Client {
         self.create_with_acl(path, data, mode, &self.default_acl)
     }
 
-    /// Creates a node with the given access control list.
+    /// Creates a node with the given ACL.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -86,7 +86,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// As [`create`](Self::create). An empty list is refused before anything is sent.
+    /// As [`create`](Self::create). An empty ACL is refused before anything is sent.
     pub fn create_with_acl(
         &self,
         path: &str,
@@ -96,19 +96,26 @@ impl Client {
     ) -> Reply<Created> {
         const NAME: &str = "create";
 
-        let ttl_ms = match check(NAME, path, mode, acl) {
+        let ttl_ms = match validate_create(NAME, path, mode, acl) {
             Ok(ttl_ms) => ttl_ms,
             Err(error) => return Reply::refused(error),
         };
-        let (op, full) = (op_code(mode), self.chroot.full_to_create(path, mode));
-        let data = self.compression.encode(data.as_ref());
-        let (data, acl, flags) = (Some(&data[..]), Some(records(acl)), mode.flags());
+
+        let op = op_code(mode);
+        let full_path = self.chroot.full_to_create(path, mode);
+        let encoded_data = self.compression.encode(data.as_ref());
+        let data = Some(&encoded_data[..]);
+        let acl = Some(acl_records(acl));
+        let flags = mode.flags();
         let encode = |out: &mut Vec<u8>| match ttl_ms {
-            Some(ttl_ms) => out.put(&CreateTtlRequest { path: full, data, acl, flags, ttl_ms }),
-            None => out.put(&CreateRequest { path: full, data, acl, flags }),
+            Some(ttl_ms) => {
+                out.put(&CreateTtlRequest { path: full_path, data, acl, flags, ttl_ms });
+            }
+            None => out.put(&CreateRequest { path: full_path, data, acl, flags }),
         };
-        self.call(op, NAME, Some(path), WatchEffect::None, encode, |call, answer| {
-            let Create2Reply { path, stat } = call.read(answer)?;
+
+        self.submit_simple(op, NAME, Some(path), WatchEffect::None, encode, |call, reply| {
+            let Create2Reply { path, stat } = call.read(reply)?;
             Ok(Created { path: call.strip(&path)?, stat })
         })
     }
@@ -116,7 +123,7 @@ impl Client {
 
 /// Checks the arguments of a `create` before anything is sent. Returns the time to live in
 /// milliseconds, if the mode has one.
-pub(super) fn check(
+pub(super) fn validate_create(
     op: &'static str,
     path: &str,
     mode: CreateMode,
@@ -125,13 +132,14 @@ pub(super) fn check(
     let valid =
         if mode.is_sequential() { path::validate_sequential(path) } else { path::validate(path) };
     valid.map_err(|invalid| Error::invalid_path(op, invalid))?;
+
     if acl.is_empty() {
         return Err(Error::invalid_acl(op, InvalidAcl::EmptyList).with_path(Some(path)));
     }
     mode.ttl_ms().map_err(|invalid| Error::invalid_ttl(op, invalid).with_path(Some(path)))
 }
 
-pub(super) fn records(acl: &[Acl]) -> Vec<AclRecord<'_>> {
+pub(super) fn acl_records(acl: &[Acl]) -> Vec<AclRecord<'_>> {
     acl.iter().map(Acl::record).collect()
 }
 

@@ -29,13 +29,14 @@ impl Client {
     ///
     /// # Errors
     /// `NoNode`, `NoAuth`.
+    #[doc(alias = "getData")]
     pub fn get_data(&self, path: &str) -> Reply<(Bytes, Stat)> {
-        self.on_path(
+        self.submit_at_path(
             OpCode::GetData,
-            GET,
+            NAME,
             path,
             |path, out| out.put(&ReadRequest { path, watch: false }),
-            |call, answer| decode(call, answer),
+            |call, reply| decode(call, reply),
         )
     }
 
@@ -45,14 +46,18 @@ impl Client {
     /// As [`get_data`](Self::get_data).
     #[doc(hidden)]
     pub fn get_nullable_data(&self, path: &str) -> Reply<(Option<Bytes>, Stat)> {
-        self.on_path(
+        self.submit_at_path(
             OpCode::GetData,
-            GET,
+            NAME,
             path,
             |path, out| out.put(&ReadRequest { path, watch: false }),
-            |call, answer| {
-                let DataReply { data, stat } = call.read(answer)?;
-                Ok((data.map(|_| call.decoded(owned(data, answer))).transpose()?, stat))
+            |call, reply| {
+                let DataReply { data, stat } = call.read(reply)?;
+                if data.is_none() {
+                    return Ok((None, stat));
+                }
+                let data = call.decoded(to_bytes(data, reply))?;
+                Ok((Some(data), stat))
             },
         )
     }
@@ -73,20 +78,20 @@ impl Client {
     /// # Errors
     /// As [`get_data`](Self::get_data). After an error, no watch is set.
     pub fn get_data_watched(&self, path: &str) -> Reply<(Bytes, Stat, OneshotWatcher)> {
-        self.watching(
+        self.submit_with_watcher(
             OpCode::GetData,
-            GET,
+            NAME,
             path,
             Want::Data,
             |path, out| out.put(&ReadRequest { path, watch: true }),
-            |call, answer| {
-                let (data, stat) = decode(call, answer)?;
+            |call, reply| {
+                let (data, stat) = decode(call, reply)?;
                 Ok((data, stat, call.watcher().oneshot()))
             },
         )
     }
 
-    /// Writes the data of a node if the present data has the version `version`. With
+    /// Writes the data of a node if the current data has the version `version`. With
     /// [`Version::ANY`], writes it in any case.
     ///
     /// ```no_run
@@ -100,34 +105,36 @@ impl Client {
     /// # Errors
     /// `NoNode`, `BadVersion`, `NoAuth`, `QuotaExceeded`; `TooLarge` before anything is sent. After
     /// `ConnectionLoss` the data may have been written.
+    #[doc(alias = "setData")]
     pub fn set_data(
         &self,
         path: &str,
         data: impl AsRef<[u8]>,
         version: impl Into<Version>,
     ) -> Reply<Stat> {
-        let (version, data) = (version.into(), self.compression.encode(data.as_ref()));
-        self.on_path(
+        let version = version.into();
+        let data = self.compression.encode(data.as_ref());
+        self.submit_at_path(
             OpCode::SetData,
             "set_data",
             path,
             |path, out| out.put(&SetDataRequest { path, data: Some(&data), version }),
-            |call, answer| call.read::<StatReply>(answer).map(|reply| reply.stat),
+            |call, reply| call.read::<StatReply>(reply).map(|body| body.stat),
         )
     }
 }
 
-pub(super) const GET: &str = "get_data";
+pub(super) const NAME: &str = "get_data";
 
-pub(super) fn decode(call: &Call, answer: &Answer) -> Result<(Bytes, Stat), Error> {
-    let DataReply { data, stat } = call.read(answer)?;
-    Ok((call.decoded(owned(data, answer))?, stat))
+pub(super) fn decode(call: &Call, reply: &Answer) -> Result<(Bytes, Stat), Error> {
+    let DataReply { data, stat } = call.read(reply)?;
+    Ok((call.decoded(to_bytes(data, reply))?, stat))
 }
 
-/// Returns the data in an answer as bytes that the caller can keep.
-pub(super) fn owned(data: Option<&[u8]>, answer: &Answer) -> Bytes {
+/// Returns the data in a reply as bytes that the caller can keep.
+pub(super) fn to_bytes(data: Option<&[u8]>, reply: &Answer) -> Bytes {
     match data {
-        Some(data) if data.len() >= SHARED_LEN_MIN => answer.body.slice_ref(data),
+        Some(data) if data.len() >= SHARED_LEN_MIN => reply.body.slice_ref(data),
         Some(data) => Bytes::copy_from_slice(data),
         None => Bytes::new(),
     }

@@ -59,8 +59,9 @@ impl DefaultWatch {
     /// # Errors
     /// As [`Client::exists`]. After an error, no watch is set.
     pub fn exists(&self, path: &str) -> Reply<Option<Stat>> {
-        let decode = |call: &mut _, answer: &_| exists::decode(call, answer);
-        self.read(OpCode::Exists, exists::NAME, path, Want::Existence, decode)
+        self.read(OpCode::Exists, exists::NAME, path, Want::Existence, |call, reply| {
+            exists::decode(call, reply)
+        })
     }
 
     /// Returns the data and the metadata of a node, as [`Client::get_data`] does. Also sets a watch
@@ -69,8 +70,9 @@ impl DefaultWatch {
     /// # Errors
     /// As [`Client::get_data`]. After an error, no watch is set.
     pub fn get_data(&self, path: &str) -> Reply<(Bytes, Stat)> {
-        let decode = |call: &mut _, answer: &_| data::decode(call, answer);
-        self.read(OpCode::GetData, data::GET, path, Want::Data, decode)
+        self.read(OpCode::GetData, data::NAME, path, Want::Data, |call, reply| {
+            data::decode(call, reply)
+        })
     }
 
     /// Returns the names of a node's children and the metadata of the node, as
@@ -80,10 +82,12 @@ impl DefaultWatch {
     /// # Errors
     /// As [`Client::get_children`]. After an error, no watch is set.
     pub fn get_children(&self, path: &str) -> Reply<(Vec<String>, Stat)> {
-        let decode = |call: &mut _, answer: &_| children::decode(call, answer);
-        self.read(OpCode::GetChildren2, children::NAME, path, Want::Children, decode)
+        self.read(OpCode::GetChildren2, children::NAME, path, Want::Children, |call, reply| {
+            children::decode(call, reply)
+        })
     }
 
+    /// Queues a read that registers its watch for the default watcher.
     fn read<T>(
         &self,
         op: OpCode,
@@ -95,13 +99,14 @@ impl DefaultWatch {
         if let Err(invalid) = path::validate(path) {
             return Reply::refused(Error::invalid_path(name, invalid));
         }
-        let full = self.client.chroot.full(path);
+
+        let full_path = self.client.chroot.full(path);
         let watch = WatchEffect::Register(Registration {
-            path: (*full).into(),
+            path: (*full_path).into(),
             want,
             watcher: WatcherId::DEFAULT,
         });
-        let encode = |out: &mut Vec<u8>| out.put(&ReadRequest { path: full, watch: true });
-        self.client.call(op, name, Some(path), watch, encode, decode)
+        let encode = |out: &mut Vec<u8>| out.put(&ReadRequest { path: full_path, watch: true });
+        self.client.submit_simple(op, name, Some(path), watch, encode, decode)
     }
 }

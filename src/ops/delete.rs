@@ -18,17 +18,18 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// `NoNode`, `BadVersion`, `NotEmpty`; `NoAuth` without the permission DELETE on the parent;
+    /// `NoNode`, `BadVersion`, `NotEmpty`; `NoAuth` without the DELETE permission on the parent;
     /// `BadArguments` for ZooKeeper's own nodes and for the root of the client. After
     /// `ConnectionLoss` the node may have been deleted.
     pub fn delete(&self, path: &str, version: impl Into<Version>) -> Reply<()> {
-        let (version, full) = (version.into(), self.chroot.full_to_delete(path));
-        self.on_path(
+        let version = version.into();
+        let full_path = self.chroot.full_to_delete(path);
+        self.submit_at_path(
             OpCode::Delete,
             "delete",
             path,
-            |_, out| out.put(&DeleteRequest { path: full, version }),
-            |call, answer| call.accept(answer).map(drop),
+            |_, out| out.put(&DeleteRequest { path: full_path, version }),
+            |call, reply| call.accept(reply).map(drop),
         )
     }
 }

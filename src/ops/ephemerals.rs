@@ -22,17 +22,18 @@ impl Client {
     ///
     /// # Errors
     /// `InvalidPath`; `Unimplemented` from servers before ZooKeeper 3.6.
+    #[doc(alias = "getEphemerals")]
     pub fn get_ephemerals(&self, prefix: &str) -> Reply<Vec<String>> {
-        self.on_path(
+        self.submit_at_path(
             OpCode::GetEphemerals,
             "get_ephemerals",
             prefix,
             |prefix, out| out.put(&PathRequest { path: Some(prefix) }),
-            |call, answer| {
-                let NamesReply { names } = call.read(answer)?;
+            |call, reply| {
+                let NamesReply { names } = call.read(reply)?;
                 // A sibling of the chroot may have a name with the same beginning.
-                let below = names.iter().filter_map(|path| call.chroot.strip(path));
-                Ok(below.map(str::to_owned).collect())
+                let paths = names.iter().filter_map(|path| call.chroot.strip(path));
+                Ok(paths.map(str::to_owned).collect())
             },
         )
     }

@@ -24,13 +24,14 @@ impl Client {
     /// # Errors
     /// `NoAuth` if the node exists, but this client has no permission to read it. Apache's servers
     /// check this since 3.8.4 and 3.9.2; older ones return the metadata to every client.
+    #[doc(alias = "checkExists")]
     pub fn exists(&self, path: &str) -> Reply<Option<Stat>> {
-        self.on_path(
+        self.submit_at_path(
             OpCode::Exists,
             NAME,
             path,
             |path, out| out.put(&ReadRequest { path, watch: false }),
-            |call, answer| decode(call, answer),
+            |call, reply| decode(call, reply),
         )
     }
 
@@ -51,22 +52,22 @@ impl Client {
     /// # Errors
     /// As [`exists`](Self::exists). After an error, no watch is set.
     pub fn exists_watched(&self, path: &str) -> Reply<(Option<Stat>, OneshotWatcher)> {
-        self.watching(
+        self.submit_with_watcher(
             OpCode::Exists,
             NAME,
             path,
             Want::Existence,
             |path, out| out.put(&ReadRequest { path, watch: true }),
-            |call, answer| Ok((decode(call, answer)?, call.watcher().oneshot())),
+            |call, reply| Ok((decode(call, reply)?, call.watcher().oneshot())),
         )
     }
 }
 
 pub(super) const NAME: &str = "exists";
 
-pub(super) fn decode(call: &Call, answer: &Answer) -> Result<Option<Stat>, Error> {
-    if answer.code == ErrorCode::NoNode {
+pub(super) fn decode(call: &Call, reply: &Answer) -> Result<Option<Stat>, Error> {
+    if reply.code == ErrorCode::NoNode {
         return Ok(None);
     }
-    call.read::<StatReply>(answer).map(|reply| Some(reply.stat))
+    call.read::<StatReply>(reply).map(|body| Some(body.stat))
 }

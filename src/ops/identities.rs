@@ -1,17 +1,16 @@
 //! What the client knows about the size of its identities. A server writes all of them in place of
-//! each entry with the scheme `auth`, such as `Acl::creator_all`.
+//! each entry with the `auth` scheme, such as `Acl::creator_all`.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::auth::ClientInfo;
 use crate::types::secret::Secret;
 
-/// The bytes of an entry of an access control list, besides its scheme and its id: the permissions
-/// and two lengths.
+/// The bytes of an ACL entry, besides its scheme and its id: the permissions and two lengths.
 pub(super) const ENTRY_LEN: usize = 12;
 
 const DIGEST: &str = "digest";
-/// The bytes behind the user in the id of a `digest`: a colon, and a SHA-1 hash in Base64.
+/// The bytes after the user in the id of a `digest`: a colon, and a SHA-1 hash in Base64.
 const HASH_LEN: usize = 1 + 28;
 /// The bytes that are assumed for all identities that only the server can name. This is several
 /// times as much as the subject of a certificate and a Kerberos principal usually have.
@@ -23,7 +22,7 @@ pub(crate) struct Identities(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// The different credentials of the scheme `digest`, whose ids the client can derive.
+    /// The different credentials of the `digest` scheme, whose ids the client can derive.
     digests: Vec<Secret>,
     /// Whether the connection may have other identities.
     has_unnamed: bool,
@@ -42,7 +41,8 @@ impl Identities {
         }
     }
 
-    /// Records that the identities of a scheme are replaced. Only the present connection keeps them.
+    /// Records that the identities of a scheme are replaced. Only the current connection keeps
+    /// them.
     pub(super) fn replace(&self, scheme: &str) {
         let mut known = self.known();
         if scheme == DIGEST && !known.digests.is_empty() {
@@ -58,14 +58,19 @@ impl Identities {
 
     /// Returns the bytes of the entries for the identities that each connection has.
     pub(super) fn len_min(&self) -> usize {
-        let user_len = |auth: &Secret| auth.expose().iter().take_while(|it| **it != b':').count();
-        self.known().digests.iter().map(|auth| entry_len(DIGEST, user_len(auth))).sum()
+        let mut len = 0;
+        for digest in &self.known().digests {
+            // The credentials have the form `user:password`.
+            let user_len = digest.expose().iter().take_while(|byte| **byte != b':').count();
+            len += entry_len(DIGEST, user_len);
+        }
+        len
     }
 
     /// Returns the bytes of the entries for all identities that a connection may have.
     pub(super) fn len_max(&self) -> usize {
-        let has_unnamed = self.known().has_unnamed;
-        self.len_min() + if has_unnamed { UNNAMED_LEN } else { 0 }
+        let unnamed_len = if self.known().has_unnamed { UNNAMED_LEN } else { 0 };
+        self.len_min() + unnamed_len
     }
 
     /// Returns whether `who_am_i` can tell more than the client knows.
@@ -74,7 +79,8 @@ impl Identities {
         known.has_unnamed && !known.has_old_server
     }
 
-    pub(super) fn note_old_server(&self) {
+    /// Records that a server does not support `who_am_i`.
+    pub(super) fn record_old_server(&self) {
         self.known().has_old_server = true;
     }
 
@@ -85,11 +91,12 @@ impl Identities {
 
 /// Returns the bytes of the entries for the identities that a server has named. An address is no
 /// proof, so it gets no entry.
-pub(super) fn len_of(named: &[ClientInfo]) -> usize {
-    let proven = named.iter().filter(|info| info.scheme != "ip");
+pub(super) fn entries_len(identities: &[ClientInfo]) -> usize {
+    let proven = identities.iter().filter(|info| info.scheme != "ip");
     proven.map(|info| entry_len(&info.scheme, info.user.len())).sum()
 }
 
 fn entry_len(scheme: &str, user_len: usize) -> usize {
-    ENTRY_LEN + scheme.len() + user_len + if scheme == DIGEST { HASH_LEN } else { 0 }
+    let hash_len = if scheme == DIGEST { HASH_LEN } else { 0 };
+    ENTRY_LEN + scheme.len() + user_len + hash_len
 }

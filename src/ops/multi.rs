@@ -4,7 +4,7 @@ pub(crate) mod size;
 
 use bytes::Bytes;
 
-use super::create::{Created, check, op_code, records};
+use super::create::{Created, acl_records, op_code, validate_create};
 use super::identities::Identities;
 use crate::client::Client;
 use crate::client::reply::{Call, Reply};
@@ -37,6 +37,7 @@ const NAME: &str = "multi";
 /// assert_eq!(ops.map(|op| op.path().len()), [6, 7, 13, 5, 9]);
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "CuratorOp")]
 pub struct Op {
     path: String,
     verb: Verb,
@@ -80,14 +81,14 @@ pub enum OpResult {
 }
 
 impl Op {
-    /// Returns an operation that creates a node with the default access control list of the client;
-    /// see [`Client::create`].
+    /// Returns an operation that creates a node with the default ACL of the client; see
+    /// [`Client::create`].
     pub fn create(path: impl Into<String>, data: impl AsRef<[u8]>, mode: CreateMode) -> Self {
         let data = Some(Bytes::copy_from_slice(data.as_ref()));
         Self { path: path.into(), verb: Verb::Create { data, mode, acl: None } }
     }
 
-    /// Returns an operation that creates a node with the given access control list.
+    /// Returns an operation that creates a node with the given ACL.
     pub fn create_with_acl(
         path: impl Into<String>,
         data: impl AsRef<[u8]>,
@@ -116,12 +117,12 @@ impl Op {
 
     /// Returns an operation that checks that a node exists and that its data has the version
     /// `version`. If not, the whole transaction fails. With [`Version::ANY`], the node only needs
-    /// to exist. The client needs the permission READ on the node.
+    /// to exist. The client needs the READ permission on the node.
     pub fn check(path: impl Into<String>, version: impl Into<Version>) -> Self {
         Self { path: path.into(), verb: Verb::Check { version: version.into() } }
     }
 
-    /// Replaces the data that the operation writes by null, which Java programs can tell from empty
+    /// Replaces the data that the operation writes by null, which Java clients can tell from empty
     /// data.
     #[doc(hidden)]
     #[must_use]
@@ -167,7 +168,9 @@ impl Verb {
     fn validate(&self, path: &str, default_acl: &[Acl]) -> Result<(), Error> {
         match self {
             Self::Create { mode, acl, .. } => {
-                check(NAME, path, *mode, acl.as_deref().unwrap_or(default_acl)).map(drop)
+                let acl = acl.as_deref().unwrap_or(default_acl);
+                validate_create(NAME, path, *mode, acl)?;
+                Ok(())
             }
             _ => path::validate(path).map_err(|invalid| Error::invalid_path(NAME, invalid)),
         }
@@ -207,10 +210,13 @@ impl Client {
     /// `TooLarge` if the request is too long, or if the servers could not read the transaction.
     /// They write all identities of the client in place of each [`Acl::creator_all`]; see
     /// [the manual](crate::manual::security#large-transactions).
+    #[doc(alias("transaction", "inTransaction", "txn"))]
     pub fn multi(&self, ops: impl IntoIterator<Item = Op>) -> Reply<Vec<OpResult>> {
+        // The call keeps the paths, to name a failed operation. The rest is needed only to encode.
         let ops = ops.into_iter();
-        let count = ops.size_hint().0;
-        let (mut verbs, mut op_paths) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let (count, _) = ops.size_hint();
+        let mut verbs = Vec::with_capacity(count);
+        let mut op_paths = Vec::with_capacity(count);
         for (index, Op { path, verb }) in ops.enumerate() {
             let action = verb.action();
             if let Err(error) = verb.validate(&path, &self.default_acl) {
@@ -219,22 +225,27 @@ impl Client {
             verbs.push(verb);
             op_paths.push((path, action));
         }
+
+        // This method cannot wait for `who_am_i`, so it counts only the identities that it knows.
         let paths = op_paths.iter().map(|(path, _)| path.as_str());
         if let Err(error) = self.check_size(paths.zip(&verbs), Identities::len_min) {
             return Reply::refused(error);
         }
+
         let encode = |call: &Call, out: &mut Vec<u8>| {
             for ((path, _), verb) in call.op_paths.iter().zip(&verbs) {
-                self.put_op(path, verb, out);
+                self.encode_op(path, verb, out);
             }
             out.put(&MultiHeader::DONE);
         };
         let call = Call { op_paths: op_paths.into(), ..Call::new(self, NAME, None) };
-        let decode = |call: &mut Call, answer: &Answer| results(call, answer);
-        self.submit(OpCode::Multi, call, WatchEffect::None, None, encode, decode)
+        self.submit(OpCode::Multi, call, WatchEffect::None, None, encode, |call, reply| {
+            decode_results(call, reply)
+        })
     }
 
-    fn put_op(&self, path: &str, verb: &Verb, out: &mut Vec<u8>) {
+    /// Appends one operation to a request, with this client's chroot, compression and default ACL.
+    fn encode_op(&self, path: &str, verb: &Verb, out: &mut Vec<u8>) {
         let path = match verb {
             Verb::Create { mode, .. } => self.chroot.full_to_create(path, *mode),
             Verb::Delete { .. } => self.chroot.full_to_delete(path),
@@ -242,9 +253,10 @@ impl Client {
         };
         let data = verb.data().map(|data| self.compression.encode(data));
         let data = data.as_deref();
+
         let multi_op = match verb {
             Verb::Create { mode, acl, .. } => {
-                let acl = Some(records(acl.as_deref().unwrap_or(&self.default_acl)));
+                let acl = Some(acl_records(acl.as_deref().unwrap_or(&self.default_acl)));
                 let flags = mode.flags();
                 match mode.ttl_ms() {
                     Ok(Some(ttl_ms)) => {
@@ -265,38 +277,49 @@ impl Client {
     }
 }
 
-fn results(call: &Call, answer: &Answer) -> Result<Vec<OpResult>, Error> {
-    let MultiResponse { results } = call.read(answer)?;
-    // A transaction that failed names the operation that did; those around it only say so.
-    let failed = results.iter().enumerate().find_map(|(index, result)| match result {
-        MultiResult::Error(ErrorCode::Ok | ErrorCode::RuntimeInconsistency) => None,
-        MultiResult::Error(code) => Some((index, *code)),
-        _ => None,
-    });
-    if let Some((index, code)) = failed {
-        let error = match (code, call.op_paths.get(index)) {
-            // Apache's leader knows no local session of a follower, and calls it expired. If a
-            // session has really expired, its server closes the connection, and the client learns it.
-            (ErrorCode::SessionExpired, Some((_, Action::CreateEphemeral))) => {
-                Error::rejected(call.op, ErrorCode::EphemeralOnLocalSession)
-                    .with_advice("without local sessions, this session has just expired")
-            }
-            _ => Error::rejected(call.op, code),
-        };
-        let Some((path, action)) = call.op_paths.get(index) else { return Err(error) };
-        let error = error.with_path(Some(path)).with_op_index(index, *action);
-        let creates = matches!(action, Action::Create | Action::CreateEphemeral);
-        return Err(error.locate_missing(&call.chroot, creates));
+fn decode_results(call: &Call, reply: &Answer) -> Result<Vec<OpResult>, Error> {
+    let MultiResponse { results } = call.read(reply)?;
+
+    // In a failed transaction all results are errors. Those before the operation that has failed
+    // are `Ok`, and those after it are `RuntimeInconsistency`.
+    for (index, result) in results.iter().enumerate() {
+        if let MultiResult::Error(code) = *result
+            && !matches!(code, ErrorCode::Ok | ErrorCode::RuntimeInconsistency)
+        {
+            return Err(op_error(call, index, code));
+        }
     }
+
     if results.len() != call.op_paths.len() {
-        let (answers, ops) = (results.len(), call.op_paths.len());
-        let what = format!("the answer has {answers} results instead of {ops}");
-        return Err(call.name(Error::unexpected(call.op, what.into())));
+        let message =
+            format!("the answer has {} results instead of {}", results.len(), call.op_paths.len());
+        return Err(call.name(Error::unexpected(call.op, message.into())));
     }
-    results.into_iter().map(|result| done(call, result)).collect()
+    results.into_iter().map(|result| op_result(call, result)).collect()
 }
 
-fn done(call: &Call, result: MultiResult<'_>) -> Result<OpResult, Error> {
+/// Returns the error of a transaction whose operation at `index` has failed with `code`.
+fn op_error(call: &Call, index: usize, code: ErrorCode) -> Error {
+    let Some((path, action)) = call.op_paths.get(index) else {
+        return Error::rejected(call.op, code);
+    };
+
+    // Apache's leader knows no local session of a follower, and calls it expired. If a session has
+    // really expired, its server closes the connection, and the client learns it.
+    let error = if code == ErrorCode::SessionExpired && matches!(action, Action::CreateEphemeral) {
+        Error::rejected(call.op, ErrorCode::EphemeralOnLocalSession)
+            .with_advice("without local sessions, this session has just expired")
+    } else {
+        Error::rejected(call.op, code)
+    };
+
+    let is_create = matches!(action, Action::Create | Action::CreateEphemeral);
+    let error = error.with_path(Some(path)).with_op_index(index, *action);
+    error.locate_missing(&call.chroot, is_create)
+}
+
+/// Converts the result of one operation of a successful transaction.
+fn op_result(call: &Call, result: MultiResult<'_>) -> Result<OpResult, Error> {
     Ok(match result {
         MultiResult::Create2(created) => {
             OpResult::Created(Created { path: call.strip(&created.path)?, stat: created.stat })
@@ -305,8 +328,8 @@ fn done(call: &Call, result: MultiResult<'_>) -> Result<OpResult, Error> {
         MultiResult::SetData(stat) => OpResult::DataSet(stat),
         MultiResult::Check => OpResult::Checked,
         _ => {
-            let what = "a result in the answer has the wrong type";
-            return Err(call.name(Error::unexpected(call.op, what.into())));
+            let message = "a result in the answer has the wrong type";
+            return Err(call.name(Error::unexpected(call.op, message.into())));
         }
     })
 }

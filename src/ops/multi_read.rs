@@ -1,5 +1,7 @@
 //! Executes several independent reads in one request.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use super::data;
@@ -84,8 +86,8 @@ impl ReadOp {
 }
 
 impl Client {
-    /// Executes several reads in one request. Each read succeeds or fails on its own. All results
-    /// show the state of the tree at the same point in time.
+    /// Executes several reads in one request. Each read succeeds or fails independently. All
+    /// results show the state of the tree at the same point in time.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -103,13 +105,16 @@ impl Client {
     /// The request as a whole fails with the errors of the connection, with `InvalidPath` before
     /// anything is sent, or with `Unimplemented` from servers before ZooKeeper 3.6. A single read
     /// fails with `NoNode` or `NoAuth`.
+    #[doc(alias = "multiRead")]
     pub fn multi_read(
         &self,
         ops: impl IntoIterator<Item = ReadOp>,
     ) -> Reply<Vec<Result<ReadResult, Error>>> {
+        // The call keeps the paths, to name the reads that fail.
         let ops = ops.into_iter();
-        let count = ops.size_hint().0;
-        let (mut verbs, mut op_paths) = (Vec::with_capacity(count), Vec::with_capacity(count));
+        let (count, _) = ops.size_hint();
+        let mut verbs = Vec::with_capacity(count);
+        let mut op_paths = Vec::with_capacity(count);
         for (index, ReadOp { path, verb }) in ops.enumerate() {
             if let Err(invalid) = path::validate(&path) {
                 let error = Error::invalid_path(NAME, invalid);
@@ -118,50 +123,56 @@ impl Client {
             verbs.push(verb);
             op_paths.push((path, Action::Read));
         }
+
         let encode = |call: &Call, out: &mut Vec<u8>| {
-            let ops = call.op_paths.iter().zip(&verbs).map(|((path, _), verb)| {
+            let mut ops = Vec::with_capacity(verbs.len());
+            for ((path, _), verb) in call.op_paths.iter().zip(&verbs) {
                 let read = ReadRequest { path: self.chroot.full(path), watch: false };
-                match verb {
+                ops.push(match verb {
                     Verb::GetData => MultiOp::GetData(read),
                     Verb::GetChildren => MultiOp::GetChildren(read),
-                }
-            });
-            out.put(&MultiRequest { ops: ops.collect() });
+                });
+            }
+            out.put(&MultiRequest { ops });
         };
         let call = Call { op_paths: op_paths.into(), ..Call::new(self, NAME, None) };
-        let decode = |call: &mut Call, answer: &Answer| results(call, answer);
-        self.submit(OpCode::MultiRead, call, WatchEffect::None, None, encode, decode)
+        self.submit(OpCode::MultiRead, call, WatchEffect::None, None, encode, |call, reply| {
+            decode_results(call, reply)
+        })
     }
 }
 
-fn results(call: &Call, answer: &Answer) -> Result<Vec<Result<ReadResult, Error>>, Error> {
-    let MultiResponse { results } = call.read(answer)?;
+/// Decodes the result of each read. The outer error is that of the whole request.
+fn decode_results(call: &Call, reply: &Answer) -> Result<Vec<Result<ReadResult, Error>>, Error> {
+    let MultiResponse { results } = call.read(reply)?;
     if results.len() != call.op_paths.len() {
-        let (answers, ops) = (results.len(), call.op_paths.len());
-        let what = format!("the answer has {answers} results instead of {ops}");
-        return Err(call.name(Error::unexpected(NAME, what.into())));
+        let message =
+            format!("the answer has {} results instead of {}", results.len(), call.op_paths.len());
+        return Err(call.name(Error::unexpected(NAME, message.into())));
     }
-    let read = results.into_iter().enumerate().map(|(index, result)| match result {
-        MultiResult::GetData(reply) => {
-            let data = data::owned(reply.data, answer);
-            let data = call.decoded(data).map_err(|error| {
-                let path = call.op_paths.get(index).map(|(path, _)| &**path);
-                error.with_path(path).with_op_index(index, Action::Read)
-            });
-            Ok(data.map(|data| ReadResult::Data(data, reply.stat)))
-        }
-        MultiResult::GetChildren(reply) => {
-            let names = reply.names.into_iter().map(std::borrow::Cow::into_owned);
-            Ok(Ok(ReadResult::Children(names.collect())))
-        }
-        MultiResult::Error(code) => {
-            let path = call.op_paths.get(index).map(|(path, _)| &**path);
-            Ok(Err(Error::rejected(NAME, code).with_path(path).with_op_index(index, Action::Read)))
-        }
-        _ => {
-            let what = "a result in the answer has the wrong type";
-            Err(call.name(Error::unexpected(NAME, what.into())))
-        }
-    });
-    read.collect()
+
+    let mut reads = Vec::with_capacity(results.len());
+    for (index, result) in results.into_iter().enumerate() {
+        let read = match result {
+            MultiResult::GetData(body) => {
+                let data = call.decoded(data::to_bytes(body.data, reply));
+                data.map(|data| ReadResult::Data(data, body.stat))
+            }
+            MultiResult::GetChildren(body) => {
+                let names = body.names.into_iter().map(Cow::into_owned).collect();
+                Ok(ReadResult::Children(names))
+            }
+            MultiResult::Error(code) => Err(Error::rejected(NAME, code)),
+            _ => {
+                let message = "a result in the answer has the wrong type";
+                return Err(call.name(Error::unexpected(NAME, message.into())));
+            }
+        };
+
+        let (path, _) = &call.op_paths[index];
+        let read =
+            read.map_err(|error| error.with_path(Some(path)).with_op_index(index, Action::Read));
+        reads.push(read);
+    }
+    Ok(reads)
 }

@@ -26,8 +26,8 @@ impl Client {
     ///
     /// # Errors
     /// - `InvalidConnectString`, before anything is sent;
-    /// - `Tls(NotConfigured)` if a server has the scheme `tls://`, which needs
-    ///   `ConnectOptions::tls` (feature `tls`);
+    /// - `Tls(NotConfigured)` if a server has the `tls://` scheme, which needs
+    ///   `ConnectOptions::tls` (the `tls` feature);
     /// - `ConnectTimeout` if no server has confirmed the session within 10 seconds. The message
     ///   says for each server why it could not be used.
     ///
@@ -46,7 +46,7 @@ impl Client {
     ///
     /// If the session has already ended for this client, there is nothing to close, and this method
     /// returns `Ok`; [`ConnectOptions::replace`] closes such a session if the servers still keep
-    /// it. If the connected server does not answer, this method returns an error after up to two
+    /// it. If the connected server does not reply, this method returns an error after up to two
     /// thirds of the session timeout.
     ///
     /// ```no_run
@@ -68,6 +68,7 @@ impl Client {
         self.shared().announce_close();
         let was_open = !self.state().is_terminal();
         self.handle.close();
+
         let shared = Arc::clone(&self.handle.shared);
         async move {
             shared.ended().await;
@@ -76,6 +77,8 @@ impl Client {
                 _ if shared.established().session_id == SessionId::NONE => Ok(()),
                 Some(Ending::LeftToExpire) => Err(Error::close_failed(shared.last_error())),
                 Some(Ending::RuntimeEnded) => Err(Error::close_unconfirmed()),
+                // The session has ended during the call, but only for this client. The servers may
+                // still keep it, with its nodes.
                 Some(Ending::Expired | Ending::AuthFailed)
                     if was_open && !shared.handover.is_end_confirmed() =>
                 {

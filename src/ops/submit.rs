@@ -25,7 +25,7 @@ const HEADER_LEN: usize = <RequestHeader as Decode<'_>>::MIN_LEN;
 impl Client {
     /// Queues the request of an operation on a node, without a watch. `encode` gets the path as the
     /// server knows it, with the chroot.
-    pub(super) fn on_path<T>(
+    pub(super) fn submit_at_path<T>(
         &self,
         op: OpCode,
         name: &'static str,
@@ -33,17 +33,23 @@ impl Client {
         encode: impl FnOnce(Cow<'_, str>, &mut Vec<u8>),
         decode: DecodeFn<T>,
     ) -> Reply<T> {
-        match path::validate(path) {
-            Ok(()) => {
-                let full = self.chroot.full(path);
-                self.call(op, name, Some(path), WatchEffect::None, |out| encode(full, out), decode)
-            }
-            Err(invalid) => Reply::refused(Error::invalid_path(name, invalid)),
+        if let Err(invalid) = path::validate(path) {
+            return Reply::refused(Error::invalid_path(name, invalid));
         }
+
+        let full_path = self.chroot.full(path);
+        self.submit_simple(
+            op,
+            name,
+            Some(path),
+            WatchEffect::None,
+            |out| encode(full_path, out),
+            decode,
+        )
     }
 
     /// Queues the request of any operation that creates no watcher.
-    pub(super) fn call<T>(
+    pub(super) fn submit_simple<T>(
         &self,
         op: OpCode,
         name: &'static str,
@@ -57,7 +63,7 @@ impl Client {
     }
 
     /// Queues the request of an operation that sets a watch, together with its watcher.
-    pub(super) fn watching<T>(
+    pub(super) fn submit_with_watcher<T>(
         &self,
         op: OpCode,
         name: &'static str,
@@ -69,14 +75,15 @@ impl Client {
         if let Err(invalid) = path::validate(path) {
             return Reply::refused(Error::invalid_path(name, invalid));
         }
+
+        // The session's task gets the sender of the events. The call keeps the watcher, and hands
+        // it to the caller with the reply.
         let (claim, registration) = self.claim(path, want);
-        let (kind, armed) = match want {
+        let (kind, watcher) = match want {
             Want::Data | Want::Existence | Want::Children => {
                 let (sender, receiver) = oneshot::channel();
-                (
-                    SlotKind::Oneshot(sender),
-                    PendingWatcher::Oneshot(OneshotWatcher::new(claim, receiver)),
-                )
+                let watcher = OneshotWatcher::new(claim, receiver);
+                (SlotKind::Oneshot(sender), PendingWatcher::Oneshot(watcher))
             }
             Want::Persistent | Want::PersistentRecursive => {
                 let (sender, updates) = event_queue(Keep::Oldest, WatchUpdate::Lagged);
@@ -84,19 +91,23 @@ impl Client {
                 (SlotKind::Persistent(sender), PendingWatcher::Persistent(watcher))
             }
         };
-        let full = self.chroot.full(path);
+
+        let full_path = self.chroot.full(path);
         let slot = (registration.watcher, WatcherSlot { chroot: self.chroot.clone(), kind });
-        let call = Call { armed: Some(armed), ..Call::new(self, name, Some(path)) };
+        let call = Call { armed: Some(watcher), ..Call::new(self, name, Some(path)) };
         let watch = WatchEffect::Register(registration);
-        self.submit(op, call, watch, Some(slot), |_, out| encode(full, out), decode)
+        self.submit(op, call, watch, Some(slot), |_, out| encode(full_path, out), decode)
     }
 
+    /// Allocates the id of a new watcher. Returns the value that owns this id, and the registration
+    /// for the session.
     fn claim(&self, path: &str, want: Want) -> (Claim, Registration) {
         let watcher = self.shared().next_watcher();
         let claim = Claim { handle: Arc::clone(&self.handle), id: watcher, is_spent: false };
         (claim, Registration { path: self.chroot.full(path).into(), want, watcher })
     }
 
+    /// Encodes a request into the session's queue, which fixes its position among all requests.
     pub(super) fn submit<T>(
         &self,
         op: OpCode,
@@ -107,18 +118,22 @@ impl Client {
         decode: DecodeFn<T>,
     ) -> Reply<T> {
         let shared = self.shared();
-        let note = RequestSummary::of(shared, call.op, call.path.as_deref());
+        let summary = RequestSummary::of(shared, call.op, call.path.as_deref());
         let len_max = shared.request_len_max.saturating_sub(HEADER_LEN);
-        let encode = |out: &mut Vec<u8>| encode(&call, out);
-        match shared.submissions.request(op, watch, slot, len_max, note, encode) {
-            Ok(answer) => {
-                Reply::waiting(answer, call, decode, Timer::after(self.runtime(), self.deadline))
+
+        let queued =
+            shared.submissions.request(op, watch, slot, len_max, summary, |out| encode(&call, out));
+        match queued {
+            Ok(receiver) => {
+                let deadline = Timer::after(self.runtime(), self.deadline);
+                Reply::waiting(receiver, call, decode, deadline)
             }
-            Err(not_taken) => {
-                let error = call.name(match not_taken {
+            Err(not_queued) => {
+                let error = match not_queued {
                     NotQueued::Ended(ending) => Error::ended(call.op, ending),
                     NotQueued::TooLarge(len) => Error::too_large(call.op, len, len_max),
-                });
+                };
+                let error = call.name(error);
                 call.fail(&error);
                 Reply::refused(error)
             }

@@ -10,8 +10,8 @@ impl Client {
     /// committed when the leader got this request. Reads made after this call see at least these
     /// transactions.
     ///
-    /// Apache's leader answers without asking its quorum. So a leader that was replaced, but does
-    /// not know that yet, can answer although newer writes exist. The leader of a `znode-testing`
+    /// Apache's leader replies without asking its quorum. So a leader that was replaced, but does
+    /// not know that yet, can reply although newer writes exist. The leader of a `znode-testing`
     /// ensemble asks its quorum first.
     ///
     /// ```no_run
@@ -28,12 +28,12 @@ impl Client {
     /// Only errors of the connection or the session, and `InvalidPath`. The node at `path` need not
     /// exist.
     pub fn sync(&self, path: &str) -> Reply<()> {
-        self.on_path(
+        self.submit_at_path(
             OpCode::Sync,
             "sync",
             path,
             |path, out| out.put(&PathRequest { path: Some(path) }),
-            |call, answer| call.accept(answer).map(drop),
+            |call, reply| call.accept(reply).map(drop),
         )
     }
 }

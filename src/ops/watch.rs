@@ -26,13 +26,13 @@ pub enum AddWatchMode {
     /// children.
     Persistent,
     /// Changes of the node and of everything below it: creations, deletions and data. Lists of
-    /// children have no events of their own, because the creation and the deletion of each child
-    /// are reported anyway.
+    /// children have no separate events, because the creation and the deletion of each child are
+    /// reported anyway.
     PersistentRecursive,
 }
 
 impl AddWatchMode {
-    fn number(self) -> i32 {
+    fn code(self) -> i32 {
         match self {
             Self::Persistent => 0,
             Self::PersistentRecursive => 1,
@@ -71,16 +71,16 @@ impl Client {
     ///
     /// # Errors
     /// `Unimplemented` from servers before ZooKeeper 3.6.
+    #[doc(alias = "addWatch")]
     pub fn add_watch(&self, path: &str, mode: AddWatchMode) -> Reply<PersistentWatcher> {
-        let number = mode.number();
-        self.watching(
+        self.submit_with_watcher(
             OpCode::AddWatch,
             "add_watch",
             path,
             mode.want(),
-            |path, out| out.put(&AddWatchRequest { path, mode: number }),
-            |call, answer| {
-                call.accept(answer)?;
+            |path, out| out.put(&AddWatchRequest { path, mode: mode.code() }),
+            |call, reply| {
+                call.accept(reply)?;
                 Ok(call.watcher().persistent())
             },
         )
@@ -103,17 +103,20 @@ impl Client {
     /// # Errors
     /// `NoWatcher` if the session has no such watch; `Unimplemented` from servers before ZooKeeper
     /// 3.5; `Marshalling` from servers before 3.9 for the two types of persistent watches.
+    #[doc(alias("removeWatches", "removeAllWatches"))]
     pub fn remove_watches(&self, path: &str, kind: WatcherType) -> Reply<()> {
         const NAME: &str = "remove_watches";
 
         if let Err(invalid) = path::validate(path) {
             return Reply::refused(Error::invalid_path(NAME, invalid));
         }
-        let full = self.chroot.full(path);
-        let watch = WatchEffect::Remove { path: (*full).into(), kind };
-        let encode = |out: &mut Vec<u8>| out.put(&WatchesRequest { path: full, kind: kind.code() });
-        self.call(OpCode::RemoveWatches, NAME, Some(path), watch, encode, |call, answer| {
-            call.accept(answer).map(drop)
+
+        let full_path = self.chroot.full(path);
+        let watch = WatchEffect::Remove { path: (*full_path).into(), kind };
+        let encode =
+            |out: &mut Vec<u8>| out.put(&WatchesRequest { path: full_path, kind: kind.code() });
+        self.submit_simple(OpCode::RemoveWatches, NAME, Some(path), watch, encode, |call, reply| {
+            call.accept(reply).map(drop)
         })
     }
 }

@@ -1,8 +1,9 @@
 //! The size of the transaction that a server makes of a `multi`.
 //!
 //! Apache's servers limit only the request. In the transaction, they replace each entry with the
-//! scheme `auth` by all identities of the client. They commit the result even if it has more than
-//! twice `jute.maxbuffer`, and then cannot read it, neither from the leader nor from their own logs.
+//! `auth` scheme by all identities of the client. They commit the result even if it has more than
+//! twice `jute.maxbuffer`, and then cannot read it, neither from the leader nor from their own
+//! logs.
 
 use super::{NAME, Op, Verb};
 use crate::client::Client;
@@ -15,7 +16,7 @@ use crate::types::acl::Acl;
 const HEADER_LEN: usize = 64;
 /// The bytes of each operation in a transaction: its type, its length, and the length of its path.
 const OP_LEN: usize = 12;
-/// The bytes of a creation, besides the contents of its data and its list: their two lengths, its
+/// The bytes of a creation, besides the contents of its data and its ACL: their two lengths, its
 /// kind, and the version of its parent.
 const CREATE_LEN: usize = 13;
 /// The bytes that a time to live adds to a creation, which then has no kind.
@@ -27,8 +28,8 @@ const NUMBER_LEN: usize = 4;
 /// An upper limit for the bytes that an operation has in a request, but not in the transaction.
 const REQUEST_ONLY_LEN: usize = 8;
 
-/// Checks that the servers could read the transaction of these operations. [`Client::multi`] does so
-/// for the identities that the client can name. This function asks the server for the others, if
+/// Checks that the servers could read the transaction of these operations. [`Client::multi`] does
+/// so for the identities that the client can name. This function asks the server for the others, if
 /// they could make the transaction too large.
 ///
 /// # Errors
@@ -39,16 +40,18 @@ const REQUEST_ONLY_LEN: usize = 8;
 pub async fn check_transaction(client: &Client, ops: &[&Op]) -> Result<(), Error> {
     let ops = ops.iter().map(|op| (op.path(), &op.verb));
     let known = client.session_local::<Identities>();
-    let assumed = client.check_size(ops.clone(), Identities::len_max);
+    let estimate = client.check_size(ops.clone(), Identities::len_max);
+
+    // The estimate is generous for identities that only the server can name, so ask for them.
     let mut resends = Resends::new();
-    while assumed.is_err() && known.can_ask_server() {
+    while estimate.is_err() && known.can_ask_server() {
         match client.who_am_i().await {
-            Ok(named) => return client.check_size(ops, |_| identities::len_of(&named)),
-            Err(error) if error.kind() == ErrorKind::Unimplemented => known.note_old_server(),
+            Ok(actual) => return client.check_size(ops, |_| identities::entries_len(&actual)),
+            Err(error) if error.kind() == ErrorKind::Unimplemented => known.record_old_server(),
             Err(error) => resends.pause(client, error).await?,
         }
     }
-    assumed
+    estimate
 }
 
 /// Returns an upper limit for the bytes of an operation, both in a request and in its transaction.
@@ -64,55 +67,56 @@ impl Client {
     pub(super) fn check_size<'a>(
         &self,
         ops: impl Iterator<Item = (&'a str, &'a Verb)> + Clone,
-        identities_len: impl FnOnce(&Identities) -> usize,
+        measure_identities: impl FnOnce(&Identities) -> usize,
     ) -> Result<(), Error> {
         let entries = ops.clone().flat_map(|(_, verb)| self.acl_of(verb));
-        let replaced = entries.filter(|entry| is_replaced(entry)).count();
-        if replaced == 0 {
+        let auth_entries = entries.filter(|entry| is_auth_entry(entry)).count();
+        if auth_entries == 0 {
             return Ok(());
         }
-        let identities_len = identities_len(&self.session_local());
-        let request_len_max = self.shared().request_len_max;
+
         // Nothing else makes a transaction half as long again as its request. So the data of most
         // transactions need not be compressed twice.
-        if replaced.saturating_mul(identities_len) <= request_len_max / 2 {
+        let identities_len = measure_identities(&self.session_local());
+        let request_len_max = self.shared().request_len_max;
+        if auth_entries.saturating_mul(identities_len) <= request_len_max / 2 {
             return Ok(());
         }
-        let lens = ops.map(|(path, verb)| {
+
+        let mut len = HEADER_LEN;
+        for (path, verb) in ops {
             let data_len = verb.data().map_or(0, |data| self.compression.encode(data).len());
-            data_len + self.len_without_data(path, verb, identities_len)
-        });
-        let len = lens.fold(HEADER_LEN, usize::saturating_add);
+            len = len.saturating_add(data_len + self.len_without_data(path, verb, identities_len));
+        }
         let len_max = request_len_max.saturating_mul(2);
         if len <= len_max {
             return Ok(());
         }
-        let what = format!(
+
+        let advice = format!(
             "the transaction would have {len} bytes, because the server writes the client's \
-             identities ({identities_len} bytes) in place of {replaced} entries with the scheme \
-             auth, such as creator_all; servers can read {len_max}, which is twice \
+             identities ({identities_len} bytes) in place of {auth_entries} entries with the \
+             scheme auth, such as creator_all; servers can read {len_max}, which is twice \
              ConnectOptions::request_len_max; create fewer nodes at a time"
         );
-        Err(Error::refused(NAME, ErrorKind::TooLarge).with_advice(what))
+        Err(Error::refused(NAME, ErrorKind::TooLarge).with_advice(advice))
     }
 
     /// Returns the bytes of an operation in a transaction, besides the contents of its data.
     fn len_without_data(&self, path: &str, verb: &Verb, identities_len: usize) -> usize {
-        let entry_len = |entry: &Acl| match is_replaced(entry) {
-            true => identities_len,
-            false => ENTRY_LEN + entry.scheme().len() + entry.id().len(),
-        };
-        let rest = match verb {
+        let fields_len = match verb {
             Verb::Create { mode, .. } => {
                 let digits = if mode.is_sequential() { DIGITS } else { 0 };
-                let ttl = if matches!(mode.ttl_ms(), Ok(None)) { 0 } else { TTL_LEN };
-                CREATE_LEN + digits + ttl + self.acl_of(verb).iter().map(entry_len).sum::<usize>()
+                let ttl_len = if matches!(mode.ttl_ms(), Ok(None)) { 0 } else { TTL_LEN };
+                CREATE_LEN + digits + ttl_len + acl_len(self.acl_of(verb), identities_len)
             }
             Verb::SetData { .. } => 2 * NUMBER_LEN,
             Verb::Check { .. } => NUMBER_LEN,
             Verb::Delete { .. } => 0,
         };
-        OP_LEN + self.chroot().as_str().trim_end_matches('/').len() + path.len() + rest
+
+        let chroot_len = self.chroot().as_str().trim_end_matches('/').len();
+        OP_LEN + chroot_len + path.len() + fields_len
     }
 
     fn acl_of<'a>(&'a self, verb: &'a Verb) -> &'a [Acl] {
@@ -123,6 +127,20 @@ impl Client {
     }
 }
 
-fn is_replaced(entry: &Acl) -> bool {
+/// Returns the bytes of an ACL's entries in a transaction.
+fn acl_len(acl: &[Acl], identities_len: usize) -> usize {
+    let mut len = 0;
+    for entry in acl {
+        if is_auth_entry(entry) {
+            len += identities_len;
+        } else {
+            len += ENTRY_LEN + entry.scheme().len() + entry.id().len();
+        }
+    }
+    len
+}
+
+/// Returns whether a server replaces the entry by all identities of the client.
+fn is_auth_entry(entry: &Acl) -> bool {
     entry.scheme() == "auth"
 }
