@@ -23,22 +23,22 @@ use crate::io::tcp::TcpConnector;
 use crate::io::transport::Connector;
 use crate::supervisor::Supervisor;
 
-/// The shortest pause after a failed attempt to read the ensemble's configuration.
-const RETRY_PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The longest pause after a failed attempt to read the ensemble's configuration. The configuration
+/// The shortest delay after a failed attempt to read the ensemble's configuration.
+const READ_BACKOFF_MIN: Duration = Duration::from_secs(1);
+/// The longest delay after a failed attempt to read the ensemble's configuration. The configuration
 /// stays unreadable until an operator grants a permission or replaces servers before ZooKeeper 3.5.
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(60);
+const READ_BACKOFF_MAX: Duration = Duration::from_secs(60);
 
-/// The shortest pause between two probes of the servers of a new configuration. If a
+/// The shortest delay between two probes of the servers of a new configuration. If a
 /// reconfiguration removes the leader, they serve clients as soon as the next leader is ready.
-const PROBE_PAUSE_MIN: Duration = Duration::from_millis(100);
-/// The longest pause between two such probes. The addresses may never work from the client's host.
-const PROBE_PAUSE_MAX: Duration = Duration::from_secs(60);
+const PROBE_BACKOFF_MIN: Duration = Duration::from_millis(100);
+/// The longest delay between two such probes. The addresses may never work from the client's host.
+const PROBE_BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// The time between the first changed address and the new list of servers, in which the lookups of
 /// other names can finish. Each new list may move clients to other servers, so addresses that
 /// change together should lead to one new list only.
-const BATCH_TIME: Duration = Duration::from_millis(100);
+const DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
 
 /// Keeps a client's list of servers up to date, until this value is dropped or the session has
 /// ended. As long as this value exists, it keeps the session open, as a [`Client`] does.
@@ -53,6 +53,7 @@ const BATCH_TIME: Duration = Duration::from_millis(100);
 /// ```
 #[derive(Debug)]
 #[must_use = "dropping it stops the updates"]
+#[doc(alias("EnsembleTracker", "EnsembleProvider"))]
 pub struct HostListUpdater {
     _task: AbortOnDrop<()>,
 }
@@ -63,11 +64,11 @@ pub type Follower = HostListUpdater;
 
 /// # The list of servers
 impl Client {
-    /// Replaces the client's list of servers. If the client's present server is not in the new
+    /// Replaces the client's list of servers. If the client's current server is not in the new
     /// list, the client moves to another server. Otherwise, the client decides at random whether it
     /// moves. The probability is chosen so that all servers have the same load when all clients
     /// have the new list, and no more clients move than necessary. Before the client moves, it
-    /// waits for the answers to its requests. Its state is [`Suspect`](crate::State::Suspect) until
+    /// waits for the replies to its requests. Its state is [`Suspect`](crate::State::Suspect) until
     /// it is connected again.
     ///
     /// ```no_run
@@ -80,6 +81,7 @@ impl Client {
     /// # Errors
     /// `InvalidConnectString` if `hosts` is not a valid list; the old list is kept in this case. A
     /// chroot in `hosts` is ignored, and is not an error.
+    #[doc(alias = "updateServerList")]
     pub fn update_hosts(&self, hosts: &str) -> Result<(), Error> {
         let list: ConnectString = hosts.parse().map_err(Error::invalid_connect_string)?;
         self.replace_hosts(list.hosts().to_vec());
@@ -120,13 +122,13 @@ impl Client {
     pub fn follow_dns(&self, names: &str, period: Duration) -> Result<HostListUpdater, Error> {
         let names: ConnectString = names.parse().map_err(Error::invalid_connect_string)?;
         let client = self.clone();
-        Ok(follow(self, async move {
-            let resolve = |name| resolve(client.clone(), name);
+        Ok(spawn_updater(self, async move {
+            let look_up = |name| resolve(client.clone(), name);
             // The next session of a supervisor gets the names: nothing would update its addresses.
             let replace = |list| client.shared().update_hosts(list, names.hosts().to_vec());
             tokio::select! {
                 () = client.shared().ended() => {}
-                () = follow_names(client.runtime(), names.hosts(), period, resolve, replace) => {}
+                () = follow_names(client.runtime(), names.hosts(), period, look_up, replace) => {}
             }
         }))
     }
@@ -146,29 +148,34 @@ impl Client {
     /// # }
     /// ```
     pub fn follow_file(&self, path: impl Into<PathBuf>, period: Duration) -> HostListUpdater {
-        let (client, path) = (self.clone(), path.into());
-        follow(self, async move {
-            let mut known = Vec::new();
-            let mut was_read = true;
+        let client = self.clone();
+        let path = path.into();
+        spawn_updater(self, async move {
+            let mut current_hosts = Vec::new();
+            let mut is_failing = false;
+
             while !client.state().is_terminal() {
-                let read = read(client.runtime(), path.clone()).await;
-                let is_read = read.is_ok();
-                match read {
-                    Ok(hosts) if hosts != known => {
-                        client.replace_hosts(hosts.clone());
-                        known = hosts;
+                match read_hosts_file(client.runtime(), path.clone()).await {
+                    Ok(hosts) => {
+                        is_failing = false;
+                        if hosts != current_hosts {
+                            client.replace_hosts(hosts.clone());
+                            current_hosts = hosts;
+                        }
                     }
-                    Ok(_) => {}
-                    // Log this once, until the file can be read again.
-                    Err(error) if was_read => tracing::warn!(
-                        session_id = %client.session_id(),
-                        path = %path.display(),
-                        %error,
-                        "cannot read the file with the list of servers; keeping the previous list"
-                    ),
-                    Err(_) => {}
+                    // The failure is logged once, until the file can be read again.
+                    Err(_) if is_failing => {}
+                    Err(error) => {
+                        is_failing = true;
+                        tracing::warn!(
+                            session_id = %client.session_id(),
+                            path = %path.display(),
+                            %error,
+                            "cannot read the file with the list of servers; keeping the previous \
+                             list"
+                        );
+                    }
                 }
-                was_read = is_read;
                 client.runtime().sleep(period).await;
             }
         })
@@ -180,16 +187,16 @@ impl Client {
     ///
     /// The client uses a new list only if it can reach at least one server of that list, because
     /// the configuration can contain addresses that only the servers themselves can reach. Until
-    /// then, it tries again after growing pauses of up to a minute.
+    /// then, it retries with an exponential backoff of up to a minute.
     ///
     /// If the connect string contains a `tls://` server, the client uses only the addresses for
-    /// TLS. **ZooKeeper 3.9 and earlier publish none**, so give such a client the new servers by its
-    /// connect string or by [`update_hosts`](Self::update_hosts). The client logs a warning if
+    /// TLS. **ZooKeeper 3.9 and earlier publish none**, so give such a client the new servers by
+    /// its connect string or by [`update_hosts`](Self::update_hosts). The client logs a warning if
     /// members have no address for it, and keeps its list if none has one.
     ///
     /// If the client cannot read the configuration, its list does not change. This is always the
-    /// case with servers before ZooKeeper 3.5. The client logs one warning, and tries again after
-    /// growing pauses of up to a minute.
+    /// case with servers before ZooKeeper 3.5. The client logs one warning, and retries with an
+    /// exponential backoff of up to a minute.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -199,7 +206,7 @@ impl Client {
     /// ```
     pub fn follow_config(&self) -> HostListUpdater {
         let client = self.without_deadline();
-        follow(self, async move {
+        spawn_updater(self, async move {
             tokio::select! {
                 biased;
                 () = client.shared().ended() => {}
@@ -213,7 +220,7 @@ impl Supervisor {
     /// Keeps the list of servers equal to the ensemble's configuration, as
     /// [`Client::follow_config`] does, but in all sessions of the supervisor. Each new session
     /// begins with the newest list of the previous session, so all members of the ensemble can be
-    /// replaced while the program runs. The supervisor keeps running as long as the returned
+    /// replaced while the application runs. The supervisor keeps running as long as the returned
     /// updater exists.
     ///
     /// ```no_run
@@ -223,12 +230,14 @@ impl Supervisor {
     /// ```
     pub fn follow_config(&self) -> HostListUpdater {
         let supervisor = self.clone();
-        follow(&self.client(), async move {
+        spawn_updater(&self.client(), async move {
             let mut session = supervisor.session();
             loop {
-                // It may find the servers for the next session only after this one has ended.
-                let _updater =
-                    follow(&session.client, follow_config(session.client.without_deadline()));
+                // The updater outlives its session, because it may find the servers for the next
+                // session only after this one has ended.
+                let client = session.client.without_deadline();
+                let _updater = spawn_updater(&session.client, follow_config(client));
+
                 let Some(next) = supervisor.next_session(session.generation).await else { return };
                 session = next;
             }
@@ -236,7 +245,10 @@ impl Supervisor {
     }
 }
 
-fn follow(client: &Client, work: impl Future<Output = ()> + Send + 'static) -> HostListUpdater {
+fn spawn_updater(
+    client: &Client,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> HostListUpdater {
     HostListUpdater { _task: client.runtime().spawn_owned(work) }
 }
 
@@ -260,43 +272,49 @@ async fn follow_names<F>(
 ) where
     F: Future<Output = io::Result<Vec<SocketAddr>>>,
 {
-    let look_up = |nth: usize, pause: Duration| {
-        let (name, resolve) = (names[nth].clone(), &resolve);
+    // Each name has one lookup in `lookups`, so that a slow name does not delay the others.
+    let look_up_after = |index: usize, delay: Duration| {
+        let name = names[index].clone();
+        let resolve = &resolve;
         async move {
-            runtime.sleep(pause).await;
-            (nth, resolve(name).await)
+            runtime.sleep(delay).await;
+            (index, resolve(name).await)
         }
     };
     let mut lookups: FuturesUnordered<_> =
-        (0..names.len()).map(|nth| look_up(nth, Duration::ZERO)).collect();
-    let mut known = vec![Vec::new(); names.len()];
-    let mut are_failing = vec![false; names.len()];
-    let mut list = Vec::new();
-    let mut batch_end = pin!(runtime.sleep(Duration::ZERO));
-    let mut is_changed = false;
+        (0..names.len()).map(|index| look_up_after(index, Duration::ZERO)).collect();
+
+    let mut addresses = vec![Vec::new(); names.len()];
+    let mut is_failing = vec![false; names.len()];
+    let mut current_list = Vec::new();
+    let mut debounce = pin!(runtime.sleep(Duration::ZERO));
+    let mut is_update_pending = false;
+
     loop {
         tokio::select! {
             biased;
-            Some((nth, found)) = lookups.next() => {
-                log_lookup(&names[nth], &found, &mut are_failing[nth]);
-                adopt_addresses(&names[nth], found.map(Vec::into_iter), &mut known[nth]);
-                lookups.push(look_up(nth, period));
-                if !is_changed && servers(names, &known) != list {
-                    is_changed = true;
-                    batch_end.set(runtime.sleep(BATCH_TIME));
+            Some((index, result)) = lookups.next() => {
+                log_lookup(&names[index], &result, &mut is_failing[index]);
+                update_addresses(&names[index], result.map(Vec::into_iter), &mut addresses[index]);
+                lookups.push(look_up_after(index, period));
+
+                // Only the first change starts the timer. Later ones join the same update.
+                if !is_update_pending && server_list(names, &addresses) != current_list {
+                    is_update_pending = true;
+                    debounce.set(runtime.sleep(DEBOUNCE_DELAY));
                 }
             }
-            () = &mut batch_end, if is_changed => {
-                is_changed = false;
-                list = servers(names, &known);
-                replace(list.clone());
+            () = &mut debounce, if is_update_pending => {
+                is_update_pending = false;
+                current_list = server_list(names, &addresses);
+                replace(current_list.clone());
             }
         }
     }
 }
 
 /// Keeps the client's list of servers equal to the ensemble's configuration. Returns when the
-/// session has ended and the last configuration that it has read is adopted.
+/// session has ended and the last configuration that it has read is in use.
 async fn follow_config(client: Client) {
     // The retries since the configuration was last read.
     let mut retries: Option<Retries> = None;
@@ -307,15 +325,23 @@ async fn follow_config(client: Client) {
                 let config = String::from_utf8_lossy(&config);
                 let hosts = client_addresses(&config, client.shared().scheme());
                 warn_of_members_without_address(&client, &config, &hosts);
-                let mut adopting = pin!(adopt(&client, hosts));
+
+                // A newer configuration cancels the switch to this one.
+                let mut switch = pin!(switch_when_reachable(&client, hosts));
                 tokio::select! {
                     biased;
-                    () = &mut adopting => if changed.await.is_err() {
-                        return;
-                    },
-                    event = &mut changed => if event.is_err() {
-                        return adopting.await;
-                    },
+                    () = &mut switch => {
+                        if changed.await.is_err() {
+                            return;
+                        }
+                    }
+                    event = &mut changed => {
+                        if event.is_err() {
+                            // The session has ended, but a supervisor needs the list for the next.
+                            switch.await;
+                            return;
+                        }
+                    }
                 }
             }
             Err(error) if error.is_session_over() => return,
@@ -329,7 +355,8 @@ async fn follow_config(client: Client) {
                          servers, and retrying"
                     );
                 }
-                let policy = RetryPolicy::exponential(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+
+                let policy = RetryPolicy::exponential(READ_BACKOFF_MIN, READ_BACKOFF_MAX);
                 let retries = retries.get_or_insert_with(|| policy.retries());
                 // These retries have no limit, so this call does not return an error.
                 let _ = retries.pause(&client, ()).await;
@@ -379,31 +406,42 @@ fn warn_of_members_without_address(client: &Client, config: &str, hosts: &[HostP
 /// Replaces the client's list of servers by `hosts` as soon as one of them can be reached. The
 /// members of an ensemble often know each other by addresses that do not work elsewhere
 /// (CURATOR-384, CURATOR-392, CURATOR-638).
-async fn adopt(client: &Client, hosts: Vec<HostPort>) {
+async fn switch_when_reachable(client: &Client, hosts: Vec<HostPort>) {
     if hosts.is_empty() {
         return;
     }
+
     if !is_any_reachable(client, &hosts).await {
-        let servers: Vec<_> = hosts.iter().map(HostPort::to_string).collect();
-        let (session_id, servers) = (client.session_id(), servers.join(","));
+        let session_id = client.session_id();
+        let servers = hosts.iter().map(HostPort::to_string).collect::<Vec<_>>().join(",");
         tracing::warn!(
             %session_id,
             unreachable_servers = servers,
             "cannot reach any server of the ensemble's new configuration; keeping the old list of \
              servers, and retrying"
         );
-        let mut retries = RetryPolicy::exponential(PROBE_PAUSE_MIN, PROBE_PAUSE_MAX).retries();
-        while retries.pause(client, ()).await.is_ok() && !is_any_reachable(client, &hosts).await {}
-        let what = "using the servers of the ensemble's new configuration";
-        tracing::info!(%session_id, servers, "{what}");
+
+        // These retries have no limit, so only a reachable server ends the loop.
+        let mut retries = RetryPolicy::exponential(PROBE_BACKOFF_MIN, PROBE_BACKOFF_MAX).retries();
+        while retries.pause(client, ()).await.is_ok() {
+            if is_any_reachable(client, &hosts).await {
+                break;
+            }
+        }
+        let message = "using the servers of the ensemble's new configuration";
+        tracing::info!(%session_id, servers, "{message}");
     }
+
     client.replace_hosts(hosts);
 }
 
 async fn is_any_reachable(client: &Client, hosts: &[HostPort]) -> bool {
     let probes = Vec::from(hosts).into_iter().map(|host| {
         let probing = probe::probe(Arc::clone(&client.handle.shared), host);
-        async move { if probing.await.found.is_reachable() { Ok(()) } else { Err(()) } }
+        async move {
+            let is_reachable = probing.await.found.is_reachable();
+            if is_reachable { Ok(()) } else { Err(()) }
+        }
     });
     first_success(probes).await == Some(Ok(()))
 }
@@ -425,7 +463,7 @@ fn log_lookup(name: &HostPort, found: &io::Result<Vec<SocketAddr>>, is_failing: 
 
 /// Replaces the known addresses of a host name by those that a lookup has found. Keeps the known
 /// ones if the lookup failed or found none.
-fn adopt_addresses(
+fn update_addresses(
     name: &HostPort,
     found: io::Result<impl Iterator<Item = SocketAddr>>,
     known: &mut Vec<HostPort>,
@@ -440,10 +478,11 @@ fn adopt_addresses(
 /// Returns the list of servers for all host names: the known addresses of each, or the name itself
 /// if it has none yet, so that its server is not lost. The list is sorted, so that it can be
 /// compared with another. It is empty if no name has an address.
-fn servers(names: &[HostPort], known: &[Vec<HostPort>]) -> Vec<HostPort> {
+fn server_list(names: &[HostPort], known: &[Vec<HostPort>]) -> Vec<HostPort> {
     if known.iter().all(Vec::is_empty) {
         return Vec::new();
     }
+
     let mut servers = Vec::new();
     for (name, addresses) in names.iter().zip(known) {
         match addresses.as_slice() {
@@ -456,7 +495,7 @@ fn servers(names: &[HostPort], known: &[Vec<HostPort>]) -> Vec<HostPort> {
     servers
 }
 
-async fn read(runtime: &Runtime, path: PathBuf) -> io::Result<Vec<HostPort>> {
+async fn read_hosts_file(runtime: &Runtime, path: PathBuf) -> io::Result<Vec<HostPort>> {
     let text = runtime.spawn_blocking(move || crate::limited_file::read_text(&path)).await??;
     let list: ConnectString = text.trim().parse().map_err(io::Error::other)?;
     Ok(list.hosts().to_vec())
@@ -474,14 +513,14 @@ mod tests {
         let mut known = [vec![], vec![]];
         for (name, known) in names.iter().zip(&mut known) {
             let address = SocketAddr::from(([127, 0, 0, name.host().as_bytes()[0]], 1));
-            adopt_addresses(name, Ok([address].into_iter()), known);
+            update_addresses(name, Ok([address].into_iter()), known);
         }
-        let both = servers(&names, &known);
+        let both = server_list(&names, &known);
         assert_eq!(both.len(), 2);
-        let failed = Err::<std::iter::Empty<_>, _>(io::Error::other("no server answers"));
-        adopt_addresses(&names[0], failed, &mut known[0]);
-        adopt_addresses(&names[1], Ok(std::iter::empty()), &mut known[1]);
-        assert_eq!(servers(&names, &known), both);
+        let failed = Err::<std::iter::Empty<_>, _>(io::Error::other("no server replies"));
+        update_addresses(&names[0], failed, &mut known[0]);
+        update_addresses(&names[1], Ok(std::iter::empty()), &mut known[1]);
+        assert_eq!(server_list(&names, &known), both);
     }
 
     #[tokio::test(start_paused = true)]

@@ -22,7 +22,8 @@ enum Raw {
 
 impl<'de> Deserialize<'de> for ConnectConfig {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Self::from_values(ConfigValues::deserialize(deserializer)?).map_err(D::Error::custom)
+        let values = ConfigValues::deserialize(deserializer)?;
+        Self::from_values(values).map_err(D::Error::custom)
     }
 }
 
@@ -38,18 +39,17 @@ impl<'de> Deserialize<'de> for ConfigValues {
 fn read_table(table: &[(String, Raw)]) -> Result<ConfigValues, String> {
     let mut values = ConfigValues::default();
     let mut seen = BTreeSet::new();
+
     for (key, raw) in table {
         let Some(&(setting, kind)) = SETTINGS.iter().find(|(setting, _)| setting == key) else {
             let known: Vec<&str> = SETTINGS.iter().map(|(setting, _)| *setting).collect();
-            return Err(format!(
-                "{}: unknown setting; known: {}",
-                shown_key(key),
-                known.join(", ")
-            ));
+            let known = known.join(", ");
+            return Err(format!("{}: unknown setting; known: {known}", shown_key(key)));
         };
         if !seen.insert(setting) {
             return Err(format!("{key} is set twice"));
         }
+
         // A number is no text: a format may have changed it, for example from 007 to 7.
         let texts = match (kind, raw) {
             (_, Raw::Null) => continue,
@@ -61,8 +61,12 @@ fn read_table(table: &[(String, Raw)]) -> Result<ConfigValues, String> {
             (Kind::Identities, Raw::List(list)) => list.iter().map(Raw::as_text).collect(),
             _ => None,
         };
-        let expected = if kind == Kind::Identities { Kind::Text } else { kind }.expected();
-        let texts = texts.ok_or_else(|| format!("{key}: expected {expected}"))?;
+        let Some(texts) = texts else {
+            // Here the type of an identity is wrong. `set` reports a wrong form.
+            let expected_kind = if kind == Kind::Identities { Kind::Text } else { kind };
+            return Err(format!("{key}: expected {}", expected_kind.expected()));
+        };
+
         values.set((setting, kind), &texts)?;
     }
     Ok(values)
@@ -131,12 +135,18 @@ impl<'de> Visitor<'de> for RawVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Raw, A::Error> {
-        let items = std::iter::from_fn(|| items.next_element().transpose());
-        items.collect::<Result<_, _>>().map(Raw::List)
+        let mut list = Vec::new();
+        while let Some(item) = items.next_element()? {
+            list.push(item);
+        }
+        Ok(Raw::List(list))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Raw, A::Error> {
-        let entries = std::iter::from_fn(|| entries.next_entry().transpose());
-        entries.collect::<Result<_, _>>().map(Raw::Table)
+        let mut table = Vec::new();
+        while let Some(entry) = entries.next_entry()? {
+            table.push(entry);
+        }
+        Ok(Raw::Table(table))
     }
 }

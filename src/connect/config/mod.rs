@@ -1,10 +1,11 @@
-//! The servers and options of a client, from a program's configuration or from its environment.
+//! The servers and options of a client, from an application's configuration or from its
+//! environment.
 //!
 //! | file | content |
 //! |---|---|
 //! | `values` | the table of all settings, and their values as texts |
 //! | `variables`, `deserialize` | the two sources of values: the environment, and serde |
-//! | `secret_files` | passwords and identities in files of their own |
+//! | `secret_files` | passwords and identities in separate files |
 //! | `security` | the settings for identities and TLS, which work or are refused |
 
 #[cfg(feature = "serde")]
@@ -28,8 +29,8 @@ use crate::error::{Error, ErrorKind};
 use crate::hosts::connect_string::ConnectString;
 
 /// The servers, options and credentials of a client, read from environment variables or, with the
-/// feature `serde`, from any format that describes itself, such as TOML, YAML or JSON. The command
-/// `znode` reads the same settings.
+/// `serde` feature, from any self-describing format, such as TOML, YAML or JSON. The `znode`
+/// command reads the same settings.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), znode::Error> {
@@ -68,7 +69,7 @@ pub struct ConnectConfig {
     connect_string: String,
     ensemble: ConnectString,
     values: ConfigValues,
-    /// The folder to which relative paths refer.
+    /// The directory to which relative paths refer.
     folder: PathBuf,
 }
 
@@ -112,29 +113,28 @@ impl ConnectConfig {
             .map_err(Error::invalid_config)
     }
 
-    /// Checks the values of all settings together. Only the command `znode` uses this function.
+    /// Checks the values of all settings together. Only the `znode` command uses this function.
     ///
     /// # Errors
     /// What is wrong.
     #[doc(hidden)]
     pub fn from_values(values: ConfigValues) -> Result<Self, String> {
-        let connect = values.text(CONNECT).ok_or_else(|| {
-            format!(
-                "{} is not set; name the servers, as in zk1:2181,zk2:2181",
-                values.name(CONNECT)
-            )
-        })?;
+        let Some(connect) = values.text(CONNECT) else {
+            let name = values.name(CONNECT);
+            return Err(format!("{name} is not set; name the servers, as in zk1:2181,zk2:2181"));
+        };
         let ensemble: ConnectString =
             connect.parse().map_err(|error| format!("{CONNECT}: {error}"))?;
+
         security::check(&values, &ensemble, Features::ENABLED)?;
         Ok(Self { connect_string: ensemble.to_string(), ensemble, values, folder: PathBuf::new() })
     }
 
-    /// Sets the folder to which relative paths of the settings refer, such as the folder of the
-    /// configuration file. The default is the working directory.
+    /// Sets the directory to which relative paths of the settings refer, such as the directory of
+    /// the configuration file. The default is the working directory.
     #[must_use]
-    pub fn relative_to(self, folder: impl Into<PathBuf>) -> Self {
-        Self { folder: folder.into(), ..self }
+    pub fn relative_to(self, directory: impl Into<PathBuf>) -> Self {
+        Self { folder: directory.into(), ..self }
     }
 
     /// Returns the connect string, with the port of each server.
@@ -159,17 +159,22 @@ impl ConnectConfig {
         if let Some(tick) = values.duration(TICK_TIME) {
             options = options.tick_time(tick);
         }
+        // If the setting is absent, `for_service` may still choose.
         if values.contains(LEAVE_SILENT_SERVER) {
             options = options.leave_silent_server(values.is_on(LEAVE_SILENT_SERVER));
         }
         if let Some(bytes) = values.bytes(REQUEST_LEN_MAX) {
             options = options.request_len_max(bytes);
         }
-        options.origin.auth_setting = values.contains(AUTH).then(|| values.name(AUTH));
+        if values.contains(AUTH) {
+            options.origin.auth_setting = Some(values.name(AUTH));
+        }
+
         match secret_files::read_all(values, &self.folder) {
             Ok(values) => security::apply(options, &values, &self.ensemble, &self.folder),
-            Err(why) => {
-                options.origin.unreadable = Some(why);
+            // This method cannot fail, so the options keep the error for `connect`.
+            Err(reason) => {
+                options.origin.unreadable = Some(reason);
                 options
             }
         }
@@ -186,13 +191,13 @@ impl ConnectConfig {
         self.options().connect(&self.connect_string).await
     }
 
-    /// Returns the parsed connect string. Only the command `znode` uses this method.
+    /// Returns the parsed connect string. Only the `znode` command uses this method.
     #[doc(hidden)]
     pub fn ensemble(&self) -> &ConnectString {
         &self.ensemble
     }
 
-    /// Returns the values of the settings. Only the command `znode` uses this method.
+    /// Returns the values of the settings. Only the `znode` command uses this method.
     #[doc(hidden)]
     pub fn values(&self) -> &ConfigValues {
         &self.values
@@ -202,16 +207,19 @@ impl ConnectConfig {
 impl Origin {
     /// Returns `InvalidConfig` if the options lack a secret.
     pub(super) fn check(&self) -> Result<(), Error> {
-        self.unreadable.clone().map_or(Ok(()), |why| Err(Error::invalid_config(why)))
+        match &self.unreadable {
+            Some(reason) => Err(Error::invalid_config(reason.clone())),
+            None => Ok(()),
+        }
     }
 
     /// Names the setting in the error of a client whose identity was refused. The client cannot
     /// tell a missing scheme from a scheme that only the servers know.
     pub(super) fn explain(&self, error: Error, client: &Client) -> Error {
-        let is_of_identity =
+        let is_identity_error =
             error.op() == "add_auth" || client.shared().handover.refused().is_some();
         match &self.auth_setting {
-            Some(name) if is_of_identity && error.kind() == ErrorKind::AuthFailed => {
+            Some(name) if is_identity_error && error.kind() == ErrorKind::AuthFailed => {
                 error.with_advice(format!("check {name}; expected {}", Kind::Identities.expected()))
             }
             _ => error,

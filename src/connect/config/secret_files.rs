@@ -1,42 +1,54 @@
 //! Reads passwords and identities from the files that settings name, such as mounted secrets.
 
 use std::fs::File;
+use std::io;
 use std::path::Path;
 
 use super::values::{ConfigValues, Kind, SETTINGS};
 use crate::io::limited_file::read_at_most;
 
-/// The maximum number of bytes of a file with a secret. Large tokens have some thousand.
+/// The maximum number of bytes of a file with a secret. Large tokens have a few thousand.
 const LEN_MAX: usize = 64 << 10;
 
-/// Returns `values` with the secrets of all files that they name. Relative paths refer to `folder`.
+/// Returns `values` with the secrets of all files that they name. Relative paths refer to
+/// `directory`.
 ///
 /// # Errors
 /// What is wrong with a file. The error does not contain the path, because a user may have written
 /// the secret in its place.
-pub(super) fn read_all(values: &ConfigValues, folder: &Path) -> Result<ConfigValues, String> {
+pub(super) fn read_all(values: &ConfigValues, directory: &Path) -> Result<ConfigValues, String> {
     let mut all = values.clone();
     for &(setting, kind) in SETTINGS {
         let Some(path) = values.file_of(setting) else { continue };
-        let wrong = |why: &str| format!("{}: {why}", values.name(setting));
-        let read = File::open(folder.join(path)).and_then(|file| read_at_most(file, LEN_MAX));
-        let bytes = read.map_err(|error| match std::path::absolute(folder.join(".")) {
-            Ok(folder) if path.is_relative() => {
-                wrong(&format!("cannot read the file, relative to {}: {error}", folder.display()))
-            }
-            _ => wrong(&format!("cannot read the file: {error}")),
-        })?;
-        all.set((setting, kind), &lines(&bytes, kind).map_err(wrong)?)?;
+        let name = values.name(setting);
+
+        let bytes = File::open(directory.join(path))
+            .and_then(|file| read_at_most(file, LEN_MAX))
+            .map_err(|error| read_error(&name, path, directory, &error))?;
+        let lines = secret_lines(&bytes, kind).map_err(|reason| format!("{name}: {reason}"))?;
+        all.set((setting, kind), &lines)?;
     }
     Ok(all)
 }
 
+/// Describes why the file of the setting `name` cannot be read, without showing its path.
+fn read_error(name: &str, path: &Path, directory: &Path, error: &io::Error) -> String {
+    match std::path::absolute(directory.join(".")) {
+        Ok(directory) if path.is_relative() => {
+            format!("{name}: cannot read the file, relative to {}: {error}", directory.display())
+        }
+        _ => format!("{name}: cannot read the file: {error}"),
+    }
+}
+
 /// Returns the lines that are not blank. Their spaces stay, because they may belong to a password.
-fn lines(bytes: &[u8], kind: Kind) -> Result<Vec<&str>, &'static str> {
+fn secret_lines(bytes: &[u8], kind: Kind) -> Result<Vec<&str>, &'static str> {
     let text = str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
     let text = text.ok_or("the file is in UTF-16 or another encoding; save it as UTF-8")?;
+
     let lines = text.trim_start_matches('\u{feff}').split(['\r', '\n']);
     let lines: Vec<_> = lines.filter(|line| !line.trim().is_empty()).collect();
+
     match (lines.len(), kind) {
         (0, _) => Err("the file is empty; write the secret into it, or remove the setting"),
         (1, _) | (_, Kind::Identities) => Ok(lines),

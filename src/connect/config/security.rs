@@ -10,7 +10,7 @@ use crate::connect::options::ConnectOptions;
 use crate::hosts::connect_string::{ConnectString, Scheme};
 
 /// Settings that have no effect without another one.
-const NEEDS: [(&str, &str); 3] =
+const DEPENDENCIES: [(&str, &str); 3] =
     [(TLS_KEY, TLS_CERTIFICATE), (TLS_PASSWORD, TLS_CERTIFICATE), (TLS_ROOTS_PASSWORD, TLS_ROOTS)];
 
 /// What a build of this crate can do.
@@ -35,45 +35,47 @@ pub(super) fn check(
     ensemble: &ConnectString,
     features: Features,
 ) -> Result<(), String> {
-    let name = |setting| values.name(setting);
-    if let Some(twice) = values.settings().find(|setting| values.file_of(setting).is_some()) {
+    if let Some(setting) = values.settings().find(|setting| values.file_of(setting).is_some()) {
+        let name = values.name(setting);
+        return Err(format!("{name} is set, and so is the secret itself; remove one of them"));
+    }
+
+    // A user who sets a TLS option expects that no connection is in plain text.
+    let tls_setting =
+        values.settings().find(|setting| setting.starts_with("tls_") && values.is_on(setting));
+    let plain_host = ensemble.hosts().iter().find(|host| host.scheme() != Scheme::Tls);
+    if let Some((setting, host)) = tls_setting.zip(plain_host) {
+        let name = values.name(setting);
         return Err(format!(
-            "{} is set, and so is the secret itself; remove one of them",
-            name(twice)
+            "{name} is set, but the connection to {host} would not use TLS; write tls:// before \
+             the servers, or remove the setting"
         ));
     }
-    let for_tls = values.settings().find(|it| it.starts_with("tls_") && values.is_on(it));
-    let plain = ensemble.hosts().iter().find(|host| host.scheme() != Scheme::Tls);
-    if let Some((setting, plain)) = for_tls.zip(plain) {
-        return Err(format!(
-            "{} is set, but the connection to {plain} would not use TLS; write tls:// before the \
-             servers, or remove the setting",
-            name(setting)
-        ));
-    }
-    let is_alone = |(one, other): &(&str, &str)| values.contains(one) && !values.contains(other);
-    if let Some((one, other)) = NEEDS.into_iter().find(is_alone) {
-        return Err(format!("{} is set, but has no effect without {}", name(one), name(other)));
+
+    for (setting, required) in DEPENDENCIES {
+        if values.contains(setting) && !values.contains(required) {
+            let name = values.name(setting);
+            let required = values.name(required);
+            return Err(format!("{name} is set, but has no effect without {required}"));
+        }
     }
     if values.contains(SASL_USER) != values.contains(SASL_PASSWORD) {
-        return Err(format!(
-            "set both {} and {}, or neither",
-            name(SASL_USER),
-            name(SASL_PASSWORD)
-        ));
+        let user = values.name(SASL_USER);
+        let password = values.name(SASL_PASSWORD);
+        return Err(format!("set both {user} and {password}, or neither"));
     }
-    let missing = |what: &str, feature: &str| {
-        Err(format!("{what}, but this program was built without the feature `{feature}` of znode"))
-    };
+
     if values.contains(SASL_USER) && !features.sasl {
-        return missing(&format!("{} is set", name(SASL_USER)), "sasl");
+        let need = format!("{} is set", values.name(SASL_USER));
+        return Err(missing_feature(&need, "sasl"));
     }
     if uses_tls(ensemble) && !features.tls {
-        return missing("the connect string has tls:// servers", "tls");
+        return Err(missing_feature("the connect string has tls:// servers", "tls"));
     }
     if uses_tls(ensemble) && !values.contains(TLS_ROOTS) && !features.system_roots {
-        let what = format!("without {}, TLS needs the certificates of the system", name(TLS_ROOTS));
-        return missing(&what, "tls-system-roots");
+        let name = values.name(TLS_ROOTS);
+        let need = format!("without {name}, TLS needs the certificates of the system");
+        return Err(missing_feature(&need, "tls-system-roots"));
     }
     Ok(())
 }
@@ -84,7 +86,7 @@ pub(super) fn apply(
     mut options: ConnectOptions,
     values: &ConfigValues,
     ensemble: &ConnectString,
-    folder: &Path,
+    directory: &Path,
 ) -> ConnectOptions {
     for (scheme, credentials) in values.identities() {
         options = options.auth(scheme, credentials.clone());
@@ -95,7 +97,7 @@ pub(super) fn apply(
     }
     #[cfg(feature = "__tls")]
     if uses_tls(ensemble) {
-        options = options.tls(tls_options(values, folder));
+        options = options.tls(tls_options(values, directory));
     }
     options
 }
@@ -104,27 +106,35 @@ fn uses_tls(ensemble: &ConnectString) -> bool {
     ensemble.hosts().iter().any(|host| host.scheme() == Scheme::Tls)
 }
 
+fn missing_feature(need: &str, feature: &str) -> String {
+    format!("{need}, but this program was built without the feature `{feature}` of znode")
+}
+
 #[cfg(feature = "__tls")]
-fn tls_options(values: &ConfigValues, folder: &Path) -> crate::io::tls::TlsOptions {
+fn tls_options(values: &ConfigValues, directory: &Path) -> crate::io::tls::TlsOptions {
     use super::values::{TLS_COMMON_NAME, TLS_SERVER_NAME};
     use crate::io::tls::{KeyStore, TlsOptions};
 
-    let path = |setting| values.text(setting).map(|path| folder.join(path));
-    let store = |setting, password| {
-        let password = values.password(password).cloned().unwrap_or_default();
-        Some(KeyStore::file(path(setting)?).password(password))
-    };
     let mut tls = TlsOptions::new();
-    if let Some(roots) = store(TLS_ROOTS, TLS_ROOTS_PASSWORD) {
-        tls = tls.trust_store(roots);
+
+    if let Some(path) = values.text(TLS_ROOTS) {
+        let password = values.password(TLS_ROOTS_PASSWORD).cloned().unwrap_or_default();
+        tls = tls.trust_store(KeyStore::file(directory.join(path)).password(password));
     }
     #[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
     if !values.contains(TLS_ROOTS) {
         tls = tls.system_roots();
     }
-    if let Some(own) = store(TLS_CERTIFICATE, TLS_PASSWORD) {
-        tls = tls.key_store(path(TLS_KEY).into_iter().fold(own, KeyStore::key_file));
+
+    if let Some(path) = values.text(TLS_CERTIFICATE) {
+        let password = values.password(TLS_PASSWORD).cloned().unwrap_or_default();
+        let mut key_store = KeyStore::file(directory.join(path)).password(password);
+        if let Some(key_path) = values.text(TLS_KEY) {
+            key_store = key_store.key_file(directory.join(key_path));
+        }
+        tls = tls.key_store(key_store);
     }
+
     if let Some(name) = values.text(TLS_SERVER_NAME) {
         tls = tls.server_name(name);
     }

@@ -1,4 +1,4 @@
-//! The table of all settings, and their values. Each value is checked here on its own.
+//! The table of all settings, and their values. Each value is checked here separately.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -129,33 +129,26 @@ impl Kind {
 
     /// Parses a value. Only identities can consist of several texts.
     fn parse(self, texts: &[&str]) -> Option<Value> {
-        let identity = |text: &&str| {
-            let (scheme, credentials) = text.trim_start().split_once(':')?;
-            (!scheme.is_empty()).then(|| (scheme.to_owned(), credentials.into()))
-        };
         match (self, texts) {
             (Self::Identities, _) => {
-                texts.iter().map(identity).collect::<Option<_>>().map(Value::Identities)
+                let identities =
+                    texts.iter().copied().map(parse_identity).collect::<Option<_>>()?;
+                Some(Value::Identities(identities))
             }
             (Self::Text, &[text]) => Some(Value::Text(text.to_owned())),
             (Self::Password, &[text]) => Some(Value::Password(text.into())),
             (Self::SecretFile, &[text]) if !text.is_empty() => Some(Value::SecretFile(text.into())),
             (Self::Flag, [text]) => text.parse().ok().map(Value::Flag),
             (Self::Bytes, [text]) => text.parse().ok().filter(|len| *len > 0).map(Value::Bytes),
-            (Self::Duration | Self::Tick, [text]) => {
-                let max = if self == Self::Tick { TICK_WITHOUT_UNIT_MAX } else { WITHOUT_UNIT_MAX };
-                let duration = parse_duration(text)?;
-                let has_unit = text.ends_with(char::is_alphabetic);
-                let is_in_range = (Duration::from_millis(1)..=DURATION_MAX).contains(&duration);
-                (is_in_range && (has_unit || duration < max)).then_some(Value::Duration(duration))
-            }
+            (Self::Duration, [text]) => parse_duration_value(text, WITHOUT_UNIT_MAX),
+            (Self::Tick, [text]) => parse_duration_value(text, TICK_WITHOUT_UNIT_MAX),
             _ => None,
         }
     }
 }
 
 impl ConfigValues {
-    pub(super) fn of_variables() -> Self {
+    pub(super) fn for_variables() -> Self {
         Self { values: BTreeMap::new(), are_variables: true }
     }
 
@@ -171,9 +164,11 @@ impl ConfigValues {
         (setting, kind): (&'static str, Kind),
         texts: &[&str],
     ) -> Result<(), String> {
-        let wrong = || format!("{}: expected {}", self.name(setting), kind.expected());
-        let texts: Vec<_> = texts.iter().copied().map(without_file_marks).collect();
-        let value = kind.parse(&texts).ok_or_else(wrong)?;
+        let texts: Vec<_> = texts.iter().copied().map(trim_bom_and_newlines).collect();
+        let Some(value) = kind.parse(&texts) else {
+            return Err(format!("{}: expected {}", self.name(setting), kind.expected()));
+        };
+
         if let Value::Text(text) = &value {
             let name = self.name(setting);
             if text.is_empty() {
@@ -186,6 +181,7 @@ impl ConfigValues {
                 ));
             }
         }
+
         self.values.insert(setting, value);
         Ok(())
     }
@@ -209,7 +205,7 @@ impl ConfigValues {
     pub fn name(&self, setting: &str) -> String {
         let suffix = if self.file_of(setting).is_some() { "_file" } else { "" };
         let name = format!("{setting}{suffix}");
-        if self.are_variables { variable_of(&name) } else { name }
+        if self.are_variables { variable_name(&name) } else { name }
     }
 
     /// Returns the value of a setting that is a duration.
@@ -253,8 +249,32 @@ impl ConfigValues {
     }
 }
 
+/// Parses `scheme:credentials`.
+fn parse_identity(text: &str) -> Option<(String, Secret)> {
+    let (scheme, credentials) = text.trim_start().split_once(':')?;
+    if scheme.is_empty() {
+        return None;
+    }
+    Some((scheme.to_owned(), credentials.into()))
+}
+
+/// Parses the duration of a setting, and checks its range. Without a unit, it must be shorter than
+/// `without_unit_max`.
+fn parse_duration_value(text: &str, without_unit_max: Duration) -> Option<Value> {
+    let duration = parse_duration(text)?;
+    if !(Duration::from_millis(1)..=DURATION_MAX).contains(&duration) {
+        return None;
+    }
+
+    let has_unit = text.ends_with(char::is_alphabetic);
+    if !has_unit && duration >= without_unit_max {
+        return None;
+    }
+    Some(Value::Duration(duration))
+}
+
 /// Removes a byte order mark and the last line breaks, because values are often filled from files.
-pub(super) fn without_file_marks(text: &str) -> &str {
+pub(super) fn trim_bom_and_newlines(text: &str) -> &str {
     text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
 }
 
@@ -268,7 +288,7 @@ pub fn shown_key(key: &str) -> String {
 }
 
 /// Returns the name of the environment variable for a setting.
-pub(super) fn variable_of(setting: &str) -> String {
+pub(super) fn variable_name(setting: &str) -> String {
     format!("ZNODE_{}", setting.to_uppercase())
 }
 
@@ -278,8 +298,9 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     const UNITS: [(&str, f64); 6] =
         [("", 1.0), ("ms", 0.001), ("s", 1.0), ("m", 60.0), ("h", 3600.0), ("d", 86_400.0)];
 
-    let unit_at = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_at);
+    let unit_start = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(unit_start);
     let (_, factor) = UNITS.iter().find(|(name, _)| *name == unit)?;
-    Duration::try_from_secs_f64(number.trim_end().parse::<f64>().ok()? * factor).ok()
+    let number: f64 = number.trim_end().parse().ok()?;
+    Duration::try_from_secs_f64(number * factor).ok()
 }

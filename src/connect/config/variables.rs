@@ -2,9 +2,9 @@
 
 use std::ffi::OsStr;
 
-use super::values::{ConfigValues, SETTINGS, shown_key, variable_of, without_file_marks};
+use super::values::{ConfigValues, SETTINGS, shown_key, trim_bom_and_newlines, variable_name};
 
-/// The variable that names the file of ensembles for the command `znode`. It is not a setting.
+/// The variable that names the file of ensembles for the `znode` command. It is not a setting.
 const CONFIG: &str = "ZNODE_CONFIG";
 
 /// All variables that start like this belong to the client. Others may belong to the user.
@@ -18,19 +18,25 @@ impl ConfigValues {
     pub fn from_vars(
         variables: impl IntoIterator<Item = (impl AsRef<OsStr>, impl AsRef<OsStr>)>,
     ) -> Result<Self, String> {
-        let names = SETTINGS.iter().map(|(setting, _)| variable_of(setting));
-        let known: Vec<String> = names.chain([CONFIG.to_owned()]).collect();
-        let mut values = Self::of_variables();
+        // The names are in the order of `SETTINGS`, so that an index is valid in both.
+        let mut known: Vec<String> =
+            SETTINGS.iter().map(|(setting, _)| variable_name(setting)).collect();
+        known.push(CONFIG.to_owned());
+
+        let mut values = Self::for_variables();
         for (name, value) in variables {
-            let text = value.as_ref().to_str().map(without_file_marks);
+            // An empty variable counts as not set.
+            let text = value.as_ref().to_str().map(trim_bom_and_newlines);
             if text == Some("") {
                 continue;
             }
+
             let mut name = name.as_ref().to_string_lossy().into_owned();
             // Windows ignores the case of names.
             if cfg!(windows) {
                 name.make_ascii_uppercase();
             }
+
             let Some(index) = known.iter().position(|known| *known == name) else {
                 if is_mistyped(&name, &known) {
                     let name = shown_key(&name);
@@ -41,33 +47,50 @@ impl ConfigValues {
                 }
                 continue;
             };
+            // `CONFIG` is known, but is no setting.
             let Some(setting) = SETTINGS.get(index) else { continue };
-            let not_text = || format!("the environment variable {name} is not valid UTF-8");
-            values.set(*setting, &[text.ok_or_else(not_text)?])?;
+
+            let Some(text) = text else {
+                return Err(format!("the environment variable {name} is not valid UTF-8"));
+            };
+            values.set(*setting, &[text])?;
         }
         Ok(values)
     }
 }
 
+/// Returns whether the name of an unknown variable was probably meant for this client.
 fn is_mistyped(name: &str, known: &[String]) -> bool {
-    let capitals = name.to_uppercase();
-    let is_similar = |known: &String| is_within_one_edit(capitals.as_bytes(), known.as_bytes());
-    // AUTO is near AUTH, but a word of its own.
-    name.starts_with("ZNODE_")
-        && capitals != "ZNODE_AUTO"
-        && (RESERVED.iter().any(|start| capitals.starts_with(start))
-            || known.iter().any(is_similar))
+    let uppercase = name.to_uppercase();
+    // AUTO is near AUTH, but a separate word.
+    if !name.starts_with("ZNODE_") || uppercase == "ZNODE_AUTO" {
+        return false;
+    }
+
+    RESERVED.iter().any(|prefix| uppercase.starts_with(prefix))
+        || known.iter().any(|known| is_within_one_edit(uppercase.as_bytes(), known.as_bytes()))
 }
 
 /// Returns whether two names differ by at most one wrong, missing, extra or swapped letter.
-fn is_within_one_edit(one: &[u8], other: &[u8]) -> bool {
-    let common = one.iter().zip(other).take_while(|(a, b)| a == b).count();
-    match (&one[common..], &other[common..]) {
-        ([a, b, one @ ..], [c, d, other @ ..]) if (a, b) == (d, c) && one == other => true,
-        (one @ [_, one_rest @ ..], other @ [_, other_rest @ ..]) => {
-            one_rest == other_rest || one_rest == other || one == other_rest
+fn is_within_one_edit(left: &[u8], right: &[u8]) -> bool {
+    // The edit is at the first difference, so skip the common prefix.
+    let common = left.iter().zip(right).take_while(|(a, b)| a == b).count();
+    let left = &left[common..];
+    let right = &right[common..];
+
+    match (left, right) {
+        // Two letters are swapped.
+        ([a, b, left_rest @ ..], [c, d, right_rest @ ..])
+            if a == d && b == c && left_rest == right_rest =>
+        {
+            true
         }
-        (one, other) => one.len() + other.len() <= 1,
+        // One letter is wrong, extra or missing.
+        ([_, left_rest @ ..], [_, right_rest @ ..]) => {
+            left_rest == right_rest || left_rest == right || left == right_rest
+        }
+        // One name has ended, so the other may have one more letter.
+        _ => left.len() + right.len() <= 1,
     }
 }
 

@@ -1,7 +1,7 @@
-//! Starts a client that can be used at once, and that connects without a time limit. This is the
-//! first session of `Supervisor::start`.
+//! Starts a client that can be used at once, and that connects without a timeout. This is the first
+//! session of `Supervisor::start`.
 //!
-//! Its requests are queued, and its session id is 0 until a server has answered. So code that needs
+//! Its requests are queued, and its session id is 0 until a server has replied. So code that needs
 //! the id reads it after a reply, never before.
 
 use std::net::SocketAddr;
@@ -14,7 +14,6 @@ use super::ConnectOptions;
 use super::connect::check_schemes;
 use crate::client::Client;
 use crate::client::reply::Reply;
-use crate::client::session_ticket::SessionTicket;
 use crate::error::Error;
 use crate::error::tls::TlsError;
 use crate::hosts::connect_string::{ConnectString, HostPort, Scheme};
@@ -26,7 +25,7 @@ use crate::io::transport::{Connecting, Connector, Resolving};
 #[derive(Debug)]
 pub(crate) struct Starting {
     pub(crate) client: Client,
-    /// The answers to the identities of the options.
+    /// The replies to the identities of the options.
     pub(crate) identities: Vec<Reply<()>>,
     /// Exists if another session must first create the chroot or close the replaced session. The
     /// client cannot do that itself, because it sends its queued requests as soon as it is
@@ -43,10 +42,10 @@ pub(crate) struct Gate {
 }
 
 /// A connector whose lookups wait until a [`Gate`] is dropped. A lookup precedes each attempt to
-/// connect, and does not count toward the time limit of that attempt.
+/// connect, and does not count toward the timeout of that attempt.
 #[derive(Debug)]
-struct Gated {
-    below: Arc<dyn Connector>,
+struct GatedConnector {
+    inner: Arc<dyn Connector>,
     gate: watch::Receiver<()>,
 }
 
@@ -55,35 +54,48 @@ impl ConnectOptions {
     /// sessions: they resume none, and do not fail early.
     ///
     /// # Errors
-    /// `Tls` if the options of TLS are missing or cannot be used, `Unreachable` if a thread is
-    /// needed and cannot be started.
+    /// `Tls` if the TLS options are missing or cannot be used, `Unreachable` if a thread is needed
+    /// and cannot be started.
     pub(crate) fn start_in_background(
         &mut self,
         ensemble: &ConnectString,
     ) -> Result<Starting, Error> {
         self.origin.check()?;
         self.link_if_simulated(ensemble);
-        let mut connector = self.secured_connector_now().map_err(Error::tls)?;
+        let mut connector = self.secured_connector_blocking().map_err(Error::tls)?;
         check_schemes(ensemble, &*connector)?;
+
+        // Only the first session connects without a timeout, and only it may resume another.
         self.fail_fast = false;
-        let mut unlimited = self.clone();
-        unlimited.gives_up = false;
-        let resumed = self.resume.take().as_ref().map(SessionTicket::session_id);
-        self.replaced.take_if(|replaced| Some(replaced.session_id()) == resumed);
-        let mut gate = None;
-        if self.replaced.is_some() || self.create_chroot && !ensemble.chroot().is_root() {
-            let (closed, receiver) = watch::channel(());
-            connector = Arc::new(Gated { below: connector, gate: receiver });
-            gate = Some(Gate { _closed: closed });
+        let mut first_options = self.clone();
+        first_options.gives_up = false;
+        let resumed_id = self.resume.take().map(|ticket| ticket.session_id());
+
+        // A session that is resumed must not be closed as the replaced one.
+        if let Some(replaced) = &self.replaced
+            && Some(replaced.session_id()) == resumed_id
+        {
+            self.replaced = None;
         }
-        let client = unlimited.start(ensemble, connector, &self.choose_runtime()?);
+
+        // Queued requests must not overtake the closing of the replaced session, or the creation of
+        // the chroot.
+        let creates_chroot = self.create_chroot && !ensemble.chroot().is_root();
+        let mut gate = None;
+        if self.replaced.is_some() || creates_chroot {
+            let (sender, receiver) = watch::channel(());
+            connector = Arc::new(GatedConnector { inner: connector, gate: receiver });
+            gate = Some(Gate { _closed: sender });
+        }
+
+        let client = first_options.start(ensemble, connector, &self.choose_runtime()?);
         let identities = self.add_identities(&client);
         Ok(Starting { client, identities, gate, connect_timeout: self.connect_timeout })
     }
 
-    /// Returns the connector of the options, with TLS if that is configured. Reads the files of TLS
-    /// on this thread.
-    fn secured_connector_now(&self) -> Result<Arc<dyn Connector>, TlsError> {
+    /// Returns the connector of the options, with TLS if that is configured. Reads the TLS files on
+    /// this thread.
+    fn secured_connector_blocking(&self) -> Result<Arc<dyn Connector>, TlsError> {
         let connector = self.plain_connector();
         #[cfg(feature = "__tls")]
         if let Some(options) = &self.tls {
@@ -93,26 +105,28 @@ impl ConnectOptions {
     }
 }
 
-impl Connector for Gated {
+impl Connector for GatedConnector {
     fn connect(&self, host: &HostPort) -> Connecting {
-        self.below.connect(host)
+        self.inner.connect(host)
     }
 
     fn resolve(&self, host: &HostPort) -> Resolving {
-        let (below, mut gate, host) = (Arc::clone(&self.below), self.gate.clone(), host.clone());
+        let inner = Arc::clone(&self.inner);
+        let mut gate = self.gate.clone();
+        let host = host.clone();
         Box::pin(async move {
             // Nothing is ever sent, so this returns when the sender is dropped.
             let _ = gate.changed().await;
-            below.resolve(&host).await
+            inner.resolve(&host).await
         })
     }
 
     fn connect_to(&self, host: &HostPort, addresses: Vec<SocketAddr>) -> Connecting {
-        self.below.connect_to(host, addresses)
+        self.inner.connect_to(host, addresses)
     }
 
     fn supports(&self, scheme: Scheme) -> bool {
-        self.below.supports(scheme)
+        self.inner.supports(scheme)
     }
 
     fn connect_signalling(
@@ -121,6 +135,6 @@ impl Connector for Gated {
         addresses: Vec<SocketAddr>,
         accepted: oneshot::Sender<()>,
     ) -> Connecting {
-        self.below.connect_signalling(host, addresses, accepted)
+        self.inner.connect_signalling(host, addresses, accepted)
     }
 }

@@ -43,8 +43,8 @@ impl ConnectOptions {
     /// # }
     /// ```
     ///
-    /// If the connect string has a chroot that does not exist, it is created only with the option
-    /// [`create_chroot`](Self::create_chroot).
+    /// If the connect string has a chroot that does not exist, it is created only with the
+    /// [`create_chroot`](Self::create_chroot) option.
     ///
     /// # Errors
     /// - `InvalidConnectString`, before anything is sent;
@@ -55,11 +55,11 @@ impl ConnectOptions {
     ///   failed because of TLS, the error is `Tls` instead. For each server, the message says why
     ///   the newest attempt to connect to this server has failed; [`Error::attempts`] returns the
     ///   same. [`source`](std::error::Error::source) returns only the reason of the newest attempt;
-    /// - with the option [`fail_fast`](Self::fail_fast): `Unreachable` or `Tls` if no server can be
+    /// - with the [`fail_fast`](Self::fail_fast) option: `Unreachable` or `Tls` if no server can be
     ///   used;
-    /// - with the option [`create_chroot`](Self::create_chroot): the errors of
+    /// - with the [`create_chroot`](Self::create_chroot) option: the errors of
     ///   [`Client::ensure_path`] if the chroot cannot be created;
-    /// - with the option [`resume`](Self::resume): `SessionExpired` if the session does not exist
+    /// - with the [`resume`](Self::resume) option: `SessionExpired` if the session does not exist
     ///   any more;
     /// - `AuthFailed` if a server refuses an identity;
     /// - `Unreachable` if the client needs its [own thread](Self::own_thread), and the operating
@@ -145,11 +145,13 @@ impl ConnectOptions {
             let root = client.without_chroot();
             return root.ensure_path(chroot.as_str(), Parents::Persistent).await;
         }
+
         if tracing::enabled!(tracing::Level::WARN) {
-            let found = client.without_deadline().exists("/");
+            let lookup = client.without_deadline().exists("/");
             let session_id = client.session_id();
+            // In a task, so that `connect` does not wait for a warning.
             client.runtime().spawn(async move {
-                if matches!(found.await, Ok(None)) {
+                if matches!(lookup.await, Ok(None)) {
                     tracing::warn!(
                         %session_id,
                         %chroot,
@@ -162,11 +164,11 @@ impl ConnectOptions {
         Ok(())
     }
 
-    /// Returns the answer of one server to `srvr`, for `znode check`. Opens no session, and has no
-    /// time limit.
+    /// Returns the reply of one server to `srvr`, for `znode check`. Opens no session, and has no
+    /// timeout.
     ///
     /// # Errors
-    /// The error of the connection, or of the settings for TLS.
+    /// The error of the connection, or of the TLS settings.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
@@ -175,8 +177,8 @@ impl ConnectOptions {
         self.origin.check()?;
         let runtime = self.choose_runtime().map_err(std::io::Error::other)?;
         let connector = self.secured_connector(&runtime).await.map_err(std::io::Error::other)?;
-        let answer = crate::io::probe::ask(connector.connect(host)).await?;
-        Ok(String::from_utf8_lossy(&answer).into_owned())
+        let reply = crate::io::probe::ask(connector.connect(host)).await?;
+        Ok(String::from_utf8_lossy(&reply).into_owned())
     }
 
     /// Checks that all files with secrets were read, for `znode check`.
@@ -199,10 +201,14 @@ impl ConnectOptions {
     /// Lets the simulation of this thread connect the client, if `ensemble` names its servers. All
     /// sessions with these options then share one simulated link.
     pub(crate) fn link_if_simulated(&mut self, ensemble: &ConnectString) {
-        let is_simulated = |host: &&HostPort| host.host().ends_with(SIMULATED_DOMAIN);
-        if let (Some(hooks), None) = (HOOKS.get(), &self.connector)
-            && let Some(host) = ensemble.hosts().iter().find(is_simulated)
-        {
+        let Some(hooks) = HOOKS.get() else { return };
+        if self.connector.is_some() {
+            return;
+        }
+
+        let simulated_host =
+            ensemble.hosts().iter().find(|host| host.host().ends_with(SIMULATED_DOMAIN));
+        if let Some(host) = simulated_host {
             // Another thread would not follow the virtual time.
             *self = (hooks.link)(self.clone().own_thread(false), host);
         }
@@ -224,6 +230,7 @@ impl ConnectOptions {
         Ok(connector)
     }
 
+    /// Starts the task of a session, and returns its first handle.
     pub(super) fn start(
         &self,
         ensemble: &ConnectString,
@@ -232,12 +239,15 @@ impl ConnectOptions {
     ) -> Client {
         // The session takes its clock and its timer from its own runtime.
         let _entered = runtime.enter();
+
+        // Each component that draws random numbers gets its own variation of this seed.
         let seed = self.seed.unwrap_or_else(|| RandomState::new().hash_one(()));
-        let resumed = self.resume.as_ref().map_or(SessionId::NONE, SessionTicket::session_id);
+        let resumed_id = self.resume.as_ref().map_or(SessionId::NONE, SessionTicket::session_id);
         let is_secure = ensemble.hosts().iter().any(|host| host.scheme() == Scheme::Tls);
         let scheme = if is_secure { Scheme::Tls } else { Scheme::Tcp };
         let session_timeout = self.session_timeout.unwrap_or(SESSION_TIMEOUT);
-        let mut shared = Shared::new(connector, scheme, resumed, session_timeout, !seed);
+
+        let mut shared = Shared::new(connector, scheme, resumed_id, session_timeout, !seed);
         shared.contender_name = self.contender_name();
         shared.slow_request = self.slow_request;
         shared.request_len_max = self.limits.request_len_max;
@@ -245,10 +255,12 @@ impl ConnectOptions {
         shared.fail_fast = self.fail_fast;
         shared.purpose = self.purpose;
         shared.has_warned_of_keeper = Arc::clone(&self.has_warned_of_keeper);
+        // A certificate or a login adds an identity whose name only the server knows.
         if is_secure || self.sasl.is_some() {
             shared.locals.get::<Identities>().add_unnamed();
         }
         let shared = Arc::new(shared);
+
         let config = Config {
             hosts: self.hosts.provider(ensemble.hosts().to_vec(), seed),
             session_timeout,
@@ -263,11 +275,13 @@ impl ConnectOptions {
         let jitter = ReconnectJitter::new(self.reconnect_jitter, seed.rotate_left(16));
         let pacer = Pacer::new(self.history.clone(), self.connect_timeout, seed.rotate_left(48));
         let mut task = SendTask::new(config, pacer, Arc::clone(&shared), tap, jitter);
+
         // With TLS, the liveness probes of a fleet would overload the servers.
         if self.leave_silent_server.unwrap_or(self.is_service && !is_secure) {
             task.leave_silent_server(ensemble.hosts());
         }
         runtime.spawn_session(task.run());
+
         // A session that shares its runtime runs in the background of another handle.
         let owner = if self.runtime.is_some() { None } else { runtime.new_owner(&shared) };
         Client::new(shared, runtime.clone(), owner, Chroot::new(ensemble.chroot().clone()))
@@ -309,8 +323,9 @@ impl Client {
 
     /// Returns the error that says why no server has confirmed the session so far.
     pub(crate) fn connect_error(&self, ending: Ending) -> Error {
-        let (attempts, newest) = (self.shared().attempts(), self.shared().last_error());
-        Error::ended("connect", ending).with_attempts(attempts, newest)
+        let attempts = self.shared().attempts();
+        let last_error = self.shared().last_error();
+        Error::ended("connect", ending).with_attempts(attempts, last_error)
     }
 
     /// Returns whether a server has opened a session for this client, or the client resumes one.

@@ -12,16 +12,16 @@ use crate::session::{History, Limits};
 /// The session timeout that a client requests by default.
 pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The default time limit until a server must have confirmed the session.
+/// The default timeout for a server to confirm the session.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The default maximum of the random pause before an idle client reconnects.
+/// The default maximum of the random delay before an idle client reconnects.
 const RECONNECT_JITTER: Duration = Duration::from_millis(100);
 
-/// The default limits for requests. A ZooKeeper server stops reading when it has 1000 unanswered
+/// The default limits for requests. A ZooKeeper server stops reading when it has 1000 outstanding
 /// requests (`globalOutstandingLimit`), so the client sends no more than that. The number of bytes
 /// in flight allows for some requests of the maximum length. The queue is longer than a
-/// well-behaved program ever needs.
+/// well-behaved application ever needs.
 const LIMITS: Limits = Limits {
     in_flight_max: 1000,
     in_flight_bytes_max: 16 << 20,

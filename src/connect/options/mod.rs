@@ -52,7 +52,7 @@ use crate::types::secret::Secret;
 /// # }
 /// ```
 ///
-/// The following example shows options that few programs need:
+/// The following example shows options that few applications need:
 ///
 /// ```
 /// use std::time::Duration;
@@ -77,6 +77,7 @@ use crate::types::secret::Secret;
 /// # let _ = (near, ring);
 /// ```
 #[derive(Debug, Clone)]
+#[doc(alias("CuratorFrameworkFactory", "ZKClientConfig"))]
 #[must_use = "options do nothing until `connect`"]
 pub struct ConnectOptions {
     /// `None` in this field and the next means that the preset may choose.

@@ -10,7 +10,7 @@ use crate::client::session_ticket::SessionTicket;
 use crate::error::{Error, ErrorKind};
 use crate::hosts::connect_string::ConnectString;
 use crate::io::state_log::Purpose;
-use crate::proto::Zxid;
+use crate::proto::{SessionId, Zxid};
 use crate::types::state::State;
 
 /// How long a client with a new session waits until the replaced session is closed. The servers
@@ -53,42 +53,27 @@ impl ConnectOptions {
         if let Some(server) = successor.shared().connected_server() {
             options.hosts = Hosts::NearestFirst(vec![server]);
         }
+
         let runtime = successor.runtime().clone();
         options.runtime = Some(runtime.clone());
         let ensemble = ensemble.clone();
         let closing = async move {
-            let closed = runtime.timeout(CLOSE_TIMEOUT, close(options, ensemble)).await;
-            let error = match closed {
-                Ok(Ok(true)) => {
-                    return tracing::info!(
-                        %session_id,
-                        "closed this program's previous session, which the servers had kept; if \
-                         an outage has ended it, raise ConnectOptions::session_timeout"
-                    );
-                }
-                Ok(Ok(false)) => {
-                    let what = "this program's previous session has ended";
-                    return tracing::debug!(%session_id, "{what}");
-                }
-                Ok(Err(error)) => error,
-                Err(_) => Error::timeout("close"),
-            };
-            tracing::warn!(
-                %session_id,
-                %error,
-                "cannot confirm that this program's previous session is closed; its locks and \
-                 ephemeral nodes may exist until that session expires"
-            );
+            let closed = runtime.timeout(CLOSE_TIMEOUT, resume_and_close(options, ensemble)).await;
+            log_close(session_id, closed.unwrap_or_else(|_| Err(Error::timeout("close"))));
         };
+
         if successor.state() != State::ConnectedReadOnly {
-            return closing.await;
+            closing.await;
+            return;
         }
-        // Servers without a quorum can close no session.
+
+        // Servers without a quorum can close no session, so a task waits for a quorum.
         let mut states = successor.states();
         successor.runtime().spawn(async move {
             while let Some(change) = states.next().await {
                 if change.state == State::Connected {
-                    return closing.await;
+                    closing.await;
+                    return;
                 }
             }
         });
@@ -96,17 +81,37 @@ impl ConnectOptions {
 }
 
 /// Resumes the session that the options name, and closes it. Returns whether it still existed.
-async fn close(options: ConnectOptions, ensemble: ConnectString) -> Result<bool, Error> {
+async fn resume_and_close(options: ConnectOptions, ensemble: ConnectString) -> Result<bool, Error> {
     let mut attempts = 0;
     loop {
         let closed = match options.clone().open(&ensemble).await {
             Ok(client) => client.close().await,
+            // If an earlier attempt has resumed the session, that attempt may have closed it.
             Err(error) if error.kind() == ErrorKind::SessionExpired => return Ok(attempts > 0),
             Err(error) => return Err(error),
         };
+
         attempts += 1;
         if closed.is_ok() || attempts == ATTEMPTS_MAX {
             return closed.map(|()| true);
         }
+    }
+}
+
+/// Logs the result of [`resume_and_close`].
+fn log_close(session_id: SessionId, result: Result<bool, Error>) {
+    match result {
+        Ok(true) => tracing::info!(
+            %session_id,
+            "closed this program's previous session, which the servers had kept; if an outage has \
+             ended it, raise ConnectOptions::session_timeout"
+        ),
+        Ok(false) => tracing::debug!(%session_id, "this program's previous session has ended"),
+        Err(error) => tracing::warn!(
+            %session_id,
+            %error,
+            "cannot confirm that this program's previous session is closed; its locks and \
+             ephemeral nodes may exist until that session expires"
+        ),
     }
 }

@@ -8,8 +8,8 @@ use crate::tap::WireTap;
 
 impl ConnectOptions {
     /// Logs a warning, with the operation and the path, for each request that takes at least
-    /// `latency` from the call to its answer or failure. Without this option, the client logs no
-    /// such warnings. At the level TRACE it logs all requests, with or without this option.
+    /// `latency` from the call to its reply or failure. Without this option, the client logs no
+    /// such warnings. At the TRACE level it logs all requests, with or without this option.
     pub fn slow_request(mut self, latency: Duration) -> Self {
         self.slow_request = Some(latency);
         self
@@ -24,7 +24,7 @@ impl ConnectOptions {
     }
 
     /// Sets the maximum number of requests in flight. A request is in flight if it was sent and has
-    /// no answer yet. The default is 1000, and the minimum is 1. Further requests are queued in the
+    /// no reply yet. The default is 1000, and the minimum is 1. Further requests are queued in the
     /// order of the calls. When a connection is lost, the outcome of all requests in flight is
     /// unknown.
     pub fn in_flight_max(mut self, requests: usize) -> Self {
@@ -44,6 +44,7 @@ impl ConnectOptions {
     /// Sets the maximum number of queued requests, 131,072 by default. Further requests fail with
     /// [`Overloaded`](crate::ErrorKind::Overloaded). With 0 there is no queue: a request that
     /// cannot be sent immediately fails immediately.
+    #[doc(alias = "backpressure")]
     pub fn waiting_max(mut self, requests: usize) -> Self {
         self.limits.waiting_max = requests;
         self
@@ -53,6 +54,7 @@ impl ConnectOptions {
     /// with [`TooLarge`](crate::ErrorKind::TooLarge) before anything is sent. Use the
     /// `jute.maxbuffer` of the servers as the limit. If a server gets a longer request, it closes
     /// the connection, and every other request on this connection fails, too.
+    #[doc(alias = "jute.maxbuffer")]
     pub fn request_len_max(mut self, bytes: usize) -> Self {
         self.limits.request_len_max = bytes;
         self

@@ -12,6 +12,7 @@ impl ConnectOptions {
     /// Adds an identity that the client sends on every connection; see
     /// [`Client::add_auth`](crate::Client::add_auth). A [`Supervisor`](crate::Supervisor) opens no
     /// session without an identity of this scheme.
+    #[doc(alias = "authorization")]
     pub fn auth(mut self, scheme: impl Into<String>, auth: impl Into<Secret>) -> Self {
         self.auth.push((scheme.into(), auth.into()));
         self
@@ -24,8 +25,8 @@ impl ConnectOptions {
     /// SASL, or cannot prove its own identity.
     /// [`ClientEvent::SaslAuthenticated`](crate::ClientEvent) reports success.
     ///
-    /// There are two mechanisms: `DigestMd5` uses a password, and needs the feature `sasl`.
-    /// `Kerberos`, in the package `znode-gssapi`, uses a ticket.
+    /// There are two mechanisms: `DigestMd5` uses a password, and needs the `sasl` feature.
+    /// `Kerberos`, in the `znode-gssapi` package, uses a ticket.
     ///
     /// ```no_run
     /// # async fn example(login: impl znode::sasl::SaslMechanism) -> Result<(), znode::Error> {
@@ -39,14 +40,14 @@ impl ConnectOptions {
         self
     }
 
-    /// Sets the options of TLS, for the `tls://` servers of the connect string: which certificates
-    /// the client trusts, and which certificate it presents. These options do not affect `tcp://`
+    /// Sets the TLS options for the `tls://` servers of the connect string: which certificates the
+    /// client trusts, and which certificate it presents. These options do not affect `tcp://`
     /// servers. With a custom [`connector`](Self::connector), TLS uses the connections that this
     /// connector establishes.
     ///
     /// [`TlsOptions`] supports every kind of certificate that ZooKeeper's servers use.
     ///
-    /// Requires the feature `tls` or `tls-installed-provider`.
+    /// Requires the `tls` or `tls-installed-provider` feature.
     ///
     /// ```no_run
     /// # async fn example(roots: Vec<u8>) -> Result<(), znode::Error> {
@@ -59,6 +60,7 @@ impl ConnectOptions {
     /// ```
     #[cfg(feature = "__tls")]
     #[cfg_attr(docsrs, doc(cfg(any(feature = "tls", feature = "tls-installed-provider"))))]
+    #[doc(alias("ssl", "mtls"))]
     pub fn tls(mut self, options: TlsOptions) -> Self {
         self.tls = Some(options);
         self

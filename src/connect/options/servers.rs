@@ -13,6 +13,7 @@ impl ConnectOptions {
     /// default, it does not. Apache's servers become read-only without a quorum if
     /// `readonlymode.enabled` is set. They then open new sessions only if `localSessionsEnabled` is
     /// set, too.
+    #[doc(alias = "canBeReadOnly")]
     pub fn read_only(mut self, allowed: bool) -> Self {
         self.read_only = allowed;
         self
@@ -39,18 +40,18 @@ impl ConnectOptions {
     }
 
     /// Sets the maximum time that an idle client waits before it reconnects, after the server has
-    /// closed the connection. The default is 100 ms. The length of each pause is random, and all
+    /// closed the connection. The default is 100 ms. The length of each delay is random, and all
     /// lengths up to `max` are equally likely.
     ///
     /// When a server with many clients crashes, all these clients connect to the other servers.
-    /// Because of the random pauses, they do not do this at the same moment. Otherwise, some of
-    /// them could connect only after a second: new connections wait in a queue of the operating
-    /// system, which has 50 places by default in Apache ZooKeeper, and a client that finds the
-    /// queue full has to try again.
+    /// This jitter keeps them from doing so at the same moment, as a thundering herd. Otherwise,
+    /// some of them could connect only after a second: new connections wait in a queue of the
+    /// operating system, which has 50 slots by default in Apache ZooKeeper, and a client that finds
+    /// the queue full has to try again.
     ///
-    /// A request ends the pause, so a client that is in use reconnects at once. Only watch events
-    /// can arrive later because of the pause. The pause is never longer than a fortieth of the
-    /// session timeout. If `max` is zero, there is no pause.
+    /// A request ends the delay, so a client that is in use reconnects at once. Only watch events
+    /// can arrive later because of the delay. The delay is never longer than a fortieth of the
+    /// session timeout. If `max` is zero, there is no delay.
     pub fn reconnect_jitter(mut self, max: Duration) -> Self {
         self.reconnect_jitter = max;
         self

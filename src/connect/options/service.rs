@@ -12,16 +12,17 @@ use crate::io::task::HOOKS;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl ConnectOptions {
-    /// Adds what a long-running service needs. Options that the program or its configuration sets,
-    /// before or after this call, keep their values.
+    /// Adds what a long-running service needs. Options that the application or its configuration
+    /// sets, before or after this call, keep their values.
     ///
     /// - The [session timeout](Self::session_timeout) is 30 seconds, so that sessions and locks
     ///   outlast a frozen leader. After a crash, other clients wait this long for the locks.
     /// - The client [leaves a silent server](Self::leave_silent_server), unless the connect string
     ///   names a `tls://` server.
-    /// - The nodes of locks and elections contain `HOST:PID`, unless the program gives them data or
-    ///   an id. So `znode holders` shows who holds a lock. The host name is that of the kernel on
-    ///   Linux. Elsewhere it is the variable `COMPUTERNAME` or `HOSTNAME`, or else `unknown-host`.
+    /// - The nodes of locks and elections contain `HOST:PID`, unless the application gives them
+    ///   data or an id. So `znode holders` shows who holds a lock. The host name is that of the
+    ///   kernel on Linux. Elsewhere it is the variable `COMPUTERNAME` or `HOSTNAME`, or else
+    ///   `unknown-host`.
     ///
     /// Set [`tick_time`](Self::tick_time) yourself: strict guards rest on it, so it is never
     /// guessed. [`Supervisor::from_env`](crate::Supervisor::from_env) uses this preset.
@@ -42,18 +43,18 @@ impl ConnectOptions {
     /// Sets whether the client leaves a frozen server after about two seconds. By default, it waits
     /// for two thirds of the session timeout.
     ///
-    /// If a request, a ping or an attempt to connect has had no answer for a second, the client
-    /// sends `srvr` to its server on a second connection. A server that is only slow answers that,
-    /// and the client stays. Otherwise the client asks the other servers, and leaves if one of them
-    /// leads. An idle client pings every two seconds.
+    /// If a request, a ping or an attempt to connect has had no reply for a second, the client
+    /// sends a liveness probe (`srvr`) to its server on a second connection. A server that is only
+    /// slow replies to that, and the client stays. Otherwise the client probes the other servers,
+    /// and leaves if one of them leads. An idle client pings every two seconds.
     ///
     /// These times are free to change in any version.
     ///
-    /// When the client leaves, the outcome of its pending writes is unknown. So a follower that
+    /// When the client leaves, the outcome of its writes in flight is unknown. So a follower that
     /// pauses for some seconds fails requests that would otherwise only be late.
     ///
     /// **With TLS, enable this only for a small fleet.** Each liveness probe then costs a server as
-    /// much as some hundred requests, and a short pause of the leader makes all clients probe at
+    /// much as a few hundred requests, and a short pause of the leader makes all clients probe at
     /// once. The same holds for plain connections to a port that also serves TLS.
     ///
     /// The list of servers must name each server, including the leader. With a single name or
@@ -68,7 +69,7 @@ impl ConnectOptions {
         if !self.is_service {
             String::new()
         } else if HOOKS.get().is_some() {
-            // A seed must repeat the same bytes in each process.
+            // A deterministic simulation needs the same bytes in each process.
             "simulation:1".to_owned()
         } else {
             format!("{}:{}", host_name(), process::id())
@@ -76,15 +77,21 @@ impl ConnectOptions {
     }
 }
 
-/// Returns the data for the client's nodes in locks and elections, if the program gives none.
+/// Returns the data for the client's nodes in locks and elections, if the application gives none.
 pub fn contender_name(client: &Client) -> &str {
     &client.shared().contender_name
 }
 
 /// Returns the name of this host. The standard library has no function for that.
 fn host_name() -> String {
-    let kernel = cfg!(target_os = "linux").then(|| fs::read_to_string("/proc/sys/kernel/hostname"));
-    let name = kernel.and_then(Result::ok);
-    let name = name.or_else(|| env::var("COMPUTERNAME").or_else(|_| env::var("HOSTNAME")).ok());
-    name.as_deref().map_or("unknown-host", str::trim).to_owned()
+    if cfg!(target_os = "linux")
+        && let Ok(name) = fs::read_to_string("/proc/sys/kernel/hostname")
+    {
+        return name.trim().to_owned();
+    }
+
+    match env::var("COMPUTERNAME").or_else(|_| env::var("HOSTNAME")) {
+        Ok(name) => name.trim().to_owned(),
+        Err(_) => "unknown-host".to_owned(),
+    }
 }

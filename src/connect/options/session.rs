@@ -1,4 +1,4 @@
-//! The options of the session: its time limits, how it begins, and where its task runs.
+//! The options of the session: its timeouts, how it begins, and where its task runs.
 
 use std::time::Duration;
 
@@ -13,14 +13,16 @@ impl ConnectOptions {
     /// servers have not heard from the client for this time, they end the session and delete its
     /// ephemeral nodes. The servers limit the timeout, and [`Client::session_timeout`] returns the
     /// one that was granted.
+    #[doc(alias = "sessionTimeoutMs")]
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.session_timeout = Some(timeout);
         self
     }
 
-    /// Sets the time limit for [`connect`](Self::connect). The default is 10 seconds. If no server
-    /// has confirmed the session by then, `connect` fails. The limit is for all servers and
-    /// attempts together.
+    /// Sets the timeout for [`connect`](Self::connect). The default is 10 seconds. If no server has
+    /// confirmed the session by then, `connect` fails. The timeout is for all servers and attempts
+    /// together.
+    #[doc(alias = "connectionTimeoutMs")]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
         self
@@ -47,9 +49,9 @@ impl ConnectOptions {
     }
 
     /// Sets whether [`connect`](Self::connect) creates the chroot of the connect string if it does
-    /// not exist. The new nodes are persistent, have no data, and have an access control list that
-    /// allows everything to everybody. Without this option, a missing chroot is logged as a
-    /// warning, and creating nodes below it fails with [`NoNode`](crate::ErrorKind::NoNode).
+    /// not exist. The new nodes are persistent, have no data, and have an ACL that allows
+    /// everything to everybody. Without this option, a missing chroot is logged as a warning, and
+    /// creating nodes below it fails with [`NoNode`](crate::ErrorKind::NoNode).
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), znode::Error> {
@@ -63,13 +65,13 @@ impl ConnectOptions {
         self
     }
 
-    /// Sets whether the client runs on a thread of its own, so that blocking work in the caller's
-    /// tokio runtime cannot delay its pings. All sessions of a [`Supervisor`](crate::Supervisor),
-    /// and the tasks and timers of recipes, use this thread, too. By default, the client runs in
-    /// the caller's runtime, which is faster and allows a paused clock. A caller without a tokio
+    /// Sets whether the client runs on its own thread, so that blocking work in the caller's tokio
+    /// runtime cannot delay its pings. All sessions of a [`Supervisor`](crate::Supervisor), and the
+    /// tasks and timers of recipes, use this thread, too. By default, the client runs in the
+    /// caller's runtime, which is faster and allows a paused clock. A caller without a tokio
     /// runtime always gets a thread.
     ///
-    /// The thread keeps the session alive even if the rest of the program hangs, and so the program
+    /// The thread keeps the session alive even if the rest of the process hangs, and so the process
     /// keeps its locks. Dropping the last handle closes the session, waits for that for at most
     /// 200 ms, and ends the thread; see [The end of a program](crate#the-end-of-a-program).
     ///
@@ -91,14 +93,15 @@ impl ConnectOptions {
     /// Without this option, the client assumes that the `tickTime` is half of the session timeout.
     /// The real `tickTime` can be longer only if the `minSessionTimeout` of the servers was set to
     /// less than two ticks.
+    #[doc(alias = "tickTime")]
     pub fn tick_time(mut self, tick: Duration) -> Self {
         self.tick = Some(tick);
         self
     }
 
-    /// Sets the seed for the random numbers of the client: the order of the servers, the length of
-    /// pauses, and [`Client::random`]. By default, the seed comes from the operating system. With a
-    /// fixed seed, a simulation can be repeated.
+    /// Sets the seed for the random numbers of the client: the order of the servers, the jitter of
+    /// delays, and [`Client::random`]. By default, the seed comes from the operating system. With a
+    /// fixed seed, a simulation is deterministic.
     pub fn seed(mut self, seed: u64) -> Self {
         self.seed = Some(seed);
         self
@@ -121,12 +124,12 @@ impl ConnectOptions {
         self
     }
 
-    /// Replaces an earlier session of the same program. [`connect`](Self::connect) first opens the
-    /// new session. If the servers still keep the earlier session, `connect` then closes the
+    /// Replaces an earlier session of the same application. [`connect`](Self::connect) first opens
+    /// the new session. If the servers still keep the earlier session, `connect` then closes the
     /// earlier session before it returns.
     ///
     /// Without this option, the locks and ephemeral nodes of the earlier session can block the new
-    /// session for up to a session timeout. This happens when a program crashes and is started
+    /// session for up to a session timeout. This happens when a process crashes and is started
     /// again. It also happens after an outage of all servers: the client has given up its session,
     /// but the restarted servers still keep this session, and its timeout begins again.
     ///
@@ -157,10 +160,13 @@ impl ConnectOptions {
         self.resume = None;
         if last.has_had_session() {
             // A session that was detached belongs to the holder of its ticket.
-            let is_over = matches!(last.shared().ending(), Some(Ending::Closed | Ending::Detached));
-            self.replaced = (!is_over).then(|| SessionTicket::of(last));
+            self.replaced = match last.shared().ending() {
+                Some(Ending::Closed | Ending::Detached) => None,
+                _ => Some(SessionTicket::of(last)),
+            };
             self.is_replaced_explicitly = false;
         }
+
         // A supervisor tries until it is closed.
         self.fail_fast = false;
         self.seed = self.seed.map(|seed| Random::new(seed).next_u64());
