@@ -1,4 +1,4 @@
-//! Access control lists on the wire.
+//! Access control lists (ACLs) on the wire.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -30,14 +30,14 @@ impl Perms {
     pub const CREATE: Self = Self(4);
     /// The permission to delete children.
     pub const DELETE: Self = Self(8);
-    /// The permission to write the access control list.
+    /// The permission to write the ACL.
     pub const ADMIN: Self = Self(16);
     /// All permissions.
     pub const ALL: Self = Self(31);
 
     /// Returns whether the two sets have at least one permission in common. For some operations,
-    /// ZooKeeper accepts any of several permissions. For example, a client can read an access
-    /// control list if it has READ or ADMIN.
+    /// ZooKeeper accepts any of several permissions. For example, a client can read an ACL if it
+    /// has READ or ADMIN.
     pub fn intersects(self, wanted: Self) -> bool {
         self.0 & wanted.0 != 0
     }
@@ -67,10 +67,13 @@ impl fmt::Display for Perms {
             (Perms::WRITE, 'w'),
             (Perms::ADMIN, 'a'),
         ];
-        LETTERS
-            .iter()
-            .filter(|(perm, _)| self.intersects(*perm))
-            .try_for_each(|(_, letter)| write!(f, "{letter}"))
+
+        for (perm, letter) in LETTERS {
+            if self.intersects(perm) {
+                write!(f, "{letter}")?;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -91,7 +94,7 @@ impl Encode for Perms {
 record! {
     secret
     /// The identity in an access control entry. Both fields may be null on the wire. A server
-    /// decodes such an identity, and refuses it when it checks the list.
+    /// decodes such an identity, and refuses it when it checks the ACL.
     #[derive(Hash)]
     pub struct IdRecord<'a> {
         /// The authentication scheme: `world`, `auth`, `digest`, `ip`, `x509`, …
@@ -102,7 +105,7 @@ record! {
 }
 
 record! {
-    /// One entry of an access control list on the wire.
+    /// One entry of an ACL on the wire.
     #[derive(Hash)]
     pub struct AclRecord<'a> {
         /// The permissions.

@@ -40,7 +40,7 @@ pub struct ConnectResponse<'a> {
 }
 
 /// Reads the last byte of a handshake record, which both sides may leave out.
-fn read_only(from: &mut Decoder<'_>) -> Result<Option<bool>, DecodeError> {
+fn decode_read_only(from: &mut Decoder<'_>) -> Result<Option<bool>, DecodeError> {
     if from.remaining() == 0 { Ok(None) } else { from.read().map(Some) }
 }
 
@@ -54,7 +54,7 @@ impl<'a> Decode<'a> for ConnectRequest<'a> {
             timeout_ms: from.read()?,
             session_id: from.read()?,
             password: from.read()?,
-            read_only: read_only(from)?,
+            read_only: decode_read_only(from)?,
         })
     }
 }
@@ -81,7 +81,7 @@ impl<'a> Decode<'a> for ConnectResponse<'a> {
             timeout_ms: from.read()?,
             session_id: from.read()?,
             password: from.read()?,
-            read_only: read_only(from)?,
+            read_only: decode_read_only(from)?,
         })
     }
 }

@@ -4,7 +4,8 @@ use super::jute::{Decode, DecodeError, Decoder, Encode};
 
 macro_rules! error_codes {
     ($($(#[$meta:meta])* $name:ident = $code:literal $text:literal,)*) => {
-        /// The error code with which a server answers a request. The names are those of ZooKeeper.
+        /// The error code with which a server replies to a request. The names are those of
+        /// ZooKeeper.
         ///
         /// ```
         /// use znode::ErrorCode;
@@ -14,6 +15,7 @@ macro_rules! error_codes {
         /// assert_eq!(ErrorCode::Other(-999).code(), -999);
         /// ```
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, thiserror::Error)]
+        #[doc(alias = "KeeperException")]
         #[non_exhaustive]
         pub enum ErrorCode {
             $($(#[$meta])* #[error($text)] $name,)*
@@ -81,7 +83,7 @@ error_codes! {
     ApiError = -100 "the server refuses the request and gives no reason; its log may say why",
     /// The node does not exist.
     NoNode = -101 "node does not exist",
-    /// The access control list denies the operation.
+    /// The ACL denies the operation.
     NoAuth = -102 "not authorised",
     /// The version is not the expected one.
     BadVersion = -103 "the node's version is not the expected one",
@@ -97,7 +99,7 @@ error_codes! {
     InvalidCallback = -113
         "error -113 (invalid callback); ZooKeeper servers never send this error, so \
          check the server, and any proxy in front of it",
-    /// The access control list is empty, malformed, or names no identity.
+    /// The ACL is empty, malformed, or names no identity.
     InvalidAcl = -114 "invalid access control list",
     /// Authentication failed.
     AuthFailed = -115 "authentication failed",

@@ -5,7 +5,7 @@ use super::ids::{Xid, Zxid};
 
 record! {
     /// The header of a request. The operation is a number, and not an [`OpCode`](super::OpCode),
-    /// because a server also answers requests with unknown operations.
+    /// because a server also replies to requests with unknown operations.
     pub struct RequestHeader {
         /// The number of the request, which the reply repeats.
         pub xid: Xid,
@@ -19,7 +19,7 @@ record! {
     /// The header of a reply or of a notification.
     #[derive(Copy)]
     pub struct ReplyHeader {
-        /// The number of the request that is answered, or [`Xid::NOTIFICATION`].
+        /// The number of the request to which this is the reply, or [`Xid::NOTIFICATION`].
         pub xid: Xid,
         /// The newest transaction that the server has applied; for a write, the transaction of that
         /// write.

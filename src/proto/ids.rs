@@ -54,7 +54,7 @@ id! {
     /// So the `czxid` of a lock's node can serve as a fencing token.
     ///
     /// A zxid converts to and from `i64`, in the same order. It is printed in hexadecimal with
-    /// `0x`, and can be parsed from that form or from a decimal number. With the feature `serde`,
+    /// `0x`, and can be parsed from that form or from a decimal number. With the `serde` feature,
     /// it is written as a number, and read from a number or from these texts.
     ///
     /// ```
@@ -67,6 +67,7 @@ id! {
     /// assert_eq!("0x500000017".parse(), Ok(zxid));
     /// assert_eq!(Zxid::from(i64::from(zxid)), zxid);
     /// ```
+    #[doc(alias("fencing_token", "revision"))]
     Zxid(i64)
 }
 
@@ -85,9 +86,9 @@ id! {
 }
 
 id! {
-    /// The version of a node's data or access control list: how often it was written since the node
-    /// was created. A conditional write names the version that it expects. It also accepts an
-    /// `i32`, or an `Option<i32>`, where `None` is [`ANY`](Self::ANY).
+    /// The version of a node's data or ACL: how often it was written since the node was created. A
+    /// conditional write names the version that it expects. It also accepts an `i32`, or an
+    /// `Option<i32>`, where `None` is [`ANY`](Self::ANY).
     ///
     /// ```
     /// use znode::Version;
@@ -125,11 +126,11 @@ impl SessionId {
 }
 
 impl Xid {
-    /// The number in the header of a notification, which answers no request.
+    /// The number in the header of a notification, which belongs to no request.
     pub const NOTIFICATION: Self = Self(-1);
-    /// The number of a ping and of the answer to it.
+    /// The number of a ping and of its reply.
     pub const PING: Self = Self(-2);
-    /// The number of a request that adds an identity, and of the answer to it.
+    /// The number of a request that adds an identity, and of its reply.
     pub const AUTH: Self = Self(-4);
     /// The number of the request by which the C client restores its watches. Java's client gives
     /// that request an ordinary number.

@@ -121,7 +121,7 @@ impl<'a> Decoder<'a> {
     /// The length of the string is below -1, or greater than the number of bytes that are left.
     pub fn string(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
         match self.length("string")? {
-            Some(len) => Ok(Some(text(self.take("string", len)?))),
+            Some(len) => Ok(Some(decode_text(self.take("string", len)?))),
             None => Ok(None),
         }
     }
@@ -152,6 +152,8 @@ impl<'a> Decoder<'a> {
         if count == -1 {
             return Ok(None);
         }
+
+        // Any other negative count means an empty list, as in Apache's generated code.
         let count = usize::try_from(count).unwrap_or(0);
         let needed = count.saturating_mul(len_min.max(1));
         if needed > self.rest.len() {
@@ -163,7 +165,7 @@ impl<'a> Decoder<'a> {
 }
 
 /// Decodes text. Valid UTF-8, which nearly all text is, is checked in a fast way and not copied.
-fn text(bytes: &[u8]) -> Cow<'_, str> {
+fn decode_text(bytes: &[u8]) -> Cow<'_, str> {
     match str::from_utf8(bytes) {
         Ok(text) => Cow::Borrowed(text),
         Err(_) => String::from_utf8_lossy(bytes),
@@ -262,15 +264,15 @@ macro_rules! integer {
 
         impl Packed for $int {
             fn pack<'a>(&self, to: &'a mut [u8]) -> &'a mut [u8] {
-                let (front, behind) = to.split_first_chunk_mut().expect("room for an integer");
+                let (front, rest) = to.split_first_chunk_mut().expect("room for an integer");
                 *front = self.to_be_bytes();
-                behind
+                rest
             }
 
             #[inline]
             fn unpack(from: &mut &[u8]) -> Self {
-                let (front, behind) = from.split_first_chunk().expect("an integer");
-                *from = behind;
+                let (front, rest) = from.split_first_chunk().expect("an integer");
+                *from = rest;
                 <$int>::from_be_bytes(*front)
             }
         }

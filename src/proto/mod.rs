@@ -10,7 +10,7 @@
 //! | [`ids`] | [`Zxid`], [`SessionId`], [`Xid`], [`Version`] |
 //! | [`op_code`], [`error_code`] | the numbers of operations and of errors |
 //! | [`header`], [`connect`] | the headers of requests and replies, and the handshake |
-//! | [`stat`], [`acl`] | the metadata of a node and its access control list |
+//! | [`stat`], [`acl`] | the metadata of a node and its ACL |
 //! | [`requests`], [`replies`], [`multi`] | the body of each operation |
 //! | `redacted` | how records with secrets are printed |
 //! | [`watcher_event`] | notifications, and the numbers of event, watcher and state types |

@@ -160,11 +160,13 @@ impl<'a> Decode<'a> for MultiResponse<'a> {
             if header.done {
                 return Ok(Self { results });
             }
+
             if header.op == OpCode::Error.code() {
                 let body: ErrorReply = from.read()?;
                 results.push(MultiResult::Error(ErrorCode::from(body.error)));
                 continue;
             }
+
             results.push(match OpCode::try_from(header.op)? {
                 OpCode::Create => MultiResult::Create(from.read::<PathReply<'_>>()?.path),
                 OpCode::Create2 => MultiResult::Create2(from.read()?),
@@ -201,6 +203,7 @@ impl Encode for MultiResult<'_> {
             Self::GetData(_) => (OpCode::GetData, 0),
             Self::Error(code) => (OpCode::Error, code.code()),
         };
+
         out.put(&MultiHeader { op: op.code(), done: false, error });
         match self {
             Self::Create(path) => out.put_string(path),

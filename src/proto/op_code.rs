@@ -47,9 +47,9 @@ op_codes! {
     GetData = 4,
     /// Writes the data of a node.
     SetData = 5,
-    /// Reads the access control list.
+    /// Reads the ACL.
     GetAcl = 6,
-    /// Writes the access control list.
+    /// Writes the ACL.
     SetAcl = 7,
     /// Lists the children of a node.
     GetChildren = 8,
@@ -133,8 +133,8 @@ impl OpCode {
         )
     }
 
-    /// Returns whether a client may request this operation on its own, outside of a transaction,
-    /// and the operation changes nodes if it succeeds.
+    /// Returns whether a client may request this operation by itself, outside of a transaction, and
+    /// the operation changes nodes if it succeeds.
     pub fn changes_nodes(self) -> bool {
         matches!(
             self,

@@ -60,8 +60,8 @@ impl fmt::Debug for SaslRequest<'_> {
 /// an attacker can find the password by trying many.
 impl fmt::Debug for IdRecord<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (scheme, id) = (self.scheme.as_deref(), self.id.as_deref());
-        let (scheme, id) = (scheme.unwrap_or("null"), id.unwrap_or("null"));
+        let scheme = self.scheme.as_deref().unwrap_or("null");
+        let id = self.id.as_deref().unwrap_or("null");
         match id.split_once(':') {
             Some((user, _)) if scheme == "digest" => write!(f, "digest:{user}:***"),
             None if scheme == "digest" => f.write_str("digest:***"),

@@ -54,7 +54,7 @@ record! {
 record! {
     /// The body of the reply to `getACL`.
     pub struct AclReply<'a> {
-        /// The access control list.
+        /// The ACL.
         pub acl: Vec<AclRecord<'a>>,
         /// The metadata of the node.
         pub stat: Stat,

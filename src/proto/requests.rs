@@ -12,7 +12,7 @@ record! {
         pub path: Cow<'a, str>,
         /// The data, which may be null or empty.
         pub data: Option<&'a [u8]>,
-        /// The access control list.
+        /// The ACL.
         pub acl: Option<Vec<AclRecord<'a>>>,
         /// The number of the [`CreateMode`](crate::CreateMode).
         pub flags: i32,
@@ -26,7 +26,7 @@ record! {
         pub path: Cow<'a, str>,
         /// The data, which may be null or empty.
         pub data: Option<&'a [u8]>,
-        /// The access control list.
+        /// The ACL.
         pub acl: Option<Vec<AclRecord<'a>>>,
         /// The number of the [`CreateMode`](crate::CreateMode).
         pub flags: i32,
@@ -81,9 +81,9 @@ record! {
     pub struct SetAclRequest<'a> {
         /// The path of the node.
         pub path: Cow<'a, str>,
-        /// The access control list.
+        /// The ACL.
         pub acl: Option<Vec<AclRecord<'a>>>,
-        /// The version that the access control list must have (the `aversion`).
+        /// The version that the ACL must have (the `aversion`).
         pub version: Version,
     }
 }
@@ -107,7 +107,7 @@ record! {
         pub leaving: Option<Cow<'a, str>>,
         /// The complete new list of members. It is used instead of `joining` and `leaving`.
         pub new_members: Option<Cow<'a, str>>,
-        /// The version that the present configuration must have, or -1 for any.
+        /// The version that the current configuration must have, or -1 for any.
         pub current_config_id: i64,
     }
 }

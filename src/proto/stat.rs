@@ -37,7 +37,7 @@ record! {
         pub version: Version,
         /// How often a child of the node was created or deleted.
         pub cversion: i32,
-        /// How often the access control list was written.
+        /// How often the ACL was written.
         pub aversion: Version,
         /// The session that owns the node, if it is ephemeral; otherwise [`SessionId::NONE`], also
         /// for containers and nodes with a time to live.
@@ -67,12 +67,13 @@ impl fmt::Display for Stat {
         let Self { version, data_length, num_children, mzxid, ephemeral_owner, .. } = self;
         let bytes = if *data_length == 1 { "byte" } else { "bytes" };
         let children = if *num_children == 1 { "child" } else { "children" };
+
         write!(f, "version {version}, {data_length} {bytes}, {num_children} {children}, ")?;
         write!(f, "written in transaction {mzxid}")?;
-        match self.is_ephemeral() {
-            true => write!(f, ", ephemeral node of session {ephemeral_owner}"),
-            false => Ok(()),
+        if self.is_ephemeral() {
+            write!(f, ", ephemeral node of session {ephemeral_owner}")?;
         }
+        Ok(())
     }
 }
 

@@ -16,9 +16,10 @@ impl Serialize for Zxid {
 impl<'de> Deserialize<'de> for Zxid {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         // Binary formats may not store the type of a value.
-        match deserializer.is_human_readable() {
-            true => deserializer.deserialize_any(NumberOrText),
-            false => deserializer.deserialize_i64(NumberOrText),
+        if deserializer.is_human_readable() {
+            deserializer.deserialize_any(NumberOrText)
+        } else {
+            deserializer.deserialize_i64(NumberOrText)
         }
     }
 }
@@ -37,8 +38,10 @@ impl Visitor<'_> for NumberOrText {
     }
 
     fn visit_u64<E: Error>(self, number: u64) -> Result<Zxid, E> {
-        let too_large = |_| E::invalid_value(Unexpected::Unsigned(number), &self);
-        i64::try_from(number).map(Zxid).map_err(too_large)
+        match i64::try_from(number) {
+            Ok(number) => Ok(Zxid(number)),
+            Err(_) => Err(E::invalid_value(Unexpected::Unsigned(number), &self)),
+        }
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Zxid, E> {

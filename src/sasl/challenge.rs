@@ -24,26 +24,29 @@ impl Challenge {
         if token.len() > LEN_MAX {
             return Err(malformed("it is too long"));
         }
-        let mut directives = Vec::new();
-        let mut rest = skip(token);
+
+        let mut items = Vec::new();
+        let mut rest = skip_separators(token);
         while !rest.is_empty() {
-            let equals = rest.iter().position(|byte| *byte == b'=');
-            let equals = equals.ok_or_else(|| malformed("it has an item without '='"))?;
-            let name = String::from_utf8_lossy(&rest[..equals]).trim().to_ascii_lowercase();
-            let (value, after) = value(rest[equals + 1..].trim_ascii_start())?;
-            directives.push((name, value));
-            let after = after.trim_ascii_start();
-            if !after.is_empty() && after[0] != b',' {
+            let Some(name_len) = rest.iter().position(|byte| *byte == b'=') else {
+                return Err(malformed("it has an item without '='"));
+            };
+            let name = String::from_utf8_lossy(&rest[..name_len]).trim().to_ascii_lowercase();
+            let (value, after_value) = split_value(rest[name_len + 1..].trim_ascii_start())?;
+            items.push((name, value));
+
+            let after_value = after_value.trim_ascii_start();
+            if !after_value.is_empty() && after_value[0] != b',' {
                 return Err(malformed("its items are not separated by commas"));
             }
-            rest = skip(after);
+            rest = skip_separators(after_value);
         }
-        Ok(Self(directives))
+        Ok(Self(items))
     }
 
     /// Returns the value of the item with this name, or of the first one if there are several.
     pub fn get(&self, name: &str) -> Option<&[u8]> {
-        self.0.iter().find(|(other, _)| other == name).map(|(_, value)| &value[..])
+        self.0.iter().find(|(key, _)| key == name).map(|(_, value)| &value[..])
     }
 
     /// Returns whether `wanted` is one of the values of the item `name`, which are separated by
@@ -54,30 +57,35 @@ impl Challenge {
     }
 }
 
-pub(super) fn malformed(what: &str) -> SaslError {
+pub(super) fn malformed(reason: &str) -> SaslError {
     SaslError::new(format!(
-        "the server's login message is not valid DIGEST-MD5: {what}; check which SASL mechanism \
+        "the server's login message is not valid DIGEST-MD5: {reason}; check which SASL mechanism \
          the server uses"
     ))
 }
 
-fn skip(text: &[u8]) -> &[u8] {
+fn skip_separators(text: &[u8]) -> &[u8] {
     let start = text.iter().position(|byte| *byte != b',' && !byte.is_ascii_whitespace());
     &text[start.unwrap_or(text.len())..]
 }
 
 /// Returns the value at the beginning of `text`, without its quotes, and the text after it.
-fn value(text: &[u8]) -> Result<(Vec<u8>, &[u8]), SaslError> {
+fn split_value(text: &[u8]) -> Result<(Vec<u8>, &[u8]), SaslError> {
     let Some(quoted) = text.strip_prefix(b"\"") else {
         let end = text.iter().position(|byte| *byte == b',').unwrap_or(text.len());
         return Ok((text[..end].trim_ascii_end().to_vec(), &text[end..]));
     };
+
     let mut value = Vec::new();
     let mut bytes = quoted.iter().enumerate();
-    while let Some((at, byte)) = bytes.next() {
+    while let Some((index, byte)) = bytes.next() {
         match byte {
-            b'"' => return Ok((value, &quoted[at + 1..])),
-            b'\\' => value.extend(bytes.next().map(|(_, escaped)| *escaped)),
+            b'"' => return Ok((value, &quoted[index + 1..])),
+            b'\\' => {
+                if let Some((_, escaped)) = bytes.next() {
+                    value.push(*escaped);
+                }
+            }
             _ => value.push(*byte),
         }
     }

@@ -37,8 +37,9 @@ impl Exchange<'_> {
         self.digest("")
     }
 
-    fn digest(&self, what: &str) -> String {
-        let a2 = hex(&hash(&[what.as_bytes(), b":", self.uri]));
+    /// Returns the `response-value` of RFC 2831. `method` is the beginning of its `A2`.
+    fn digest(&self, method: &str) -> String {
+        let a2 = hex(&hash(&[method.as_bytes(), b":", self.uri]));
         let nonces = [b":", self.nonce, b":00000001:", self.cnonce, b":auth:"].concat();
         hex(&hash(&[self.key().as_bytes(), &nonces, a2.as_bytes()]))
     }
@@ -49,8 +50,10 @@ impl Exchange<'_> {
             Ok(text) => encoded(text, false),
             Err(_) => self.password.to_vec(),
         };
-        let (user, realm) = (encoded(self.user, false), encoded(self.realm, false));
+        let user = encoded(self.user, false);
+        let realm = encoded(self.realm, false);
         let secret = hash(&[&user, b":", &realm, b":", &password]);
+
         let mut a1 = [&secret, &b":"[..], self.nonce, b":", self.cnonce].concat();
         if let Some(authzid) = self.authzid {
             a1.push(b':');
@@ -71,9 +74,15 @@ pub fn encoded(text: &str, is_utf8: bool) -> Vec<u8> {
     }
 }
 
-/// Compares two secrets. The time that this takes does not show where they differ.
-pub fn is_equal(one: &[u8], other: &[u8]) -> bool {
-    one.len() == other.len() && one.iter().zip(other).fold(0, |sum, (a, b)| sum | (a ^ b)) == 0
+/// Compares two secrets in constant time: the time does not show where they differ.
+pub fn is_equal(left: &[u8], right: &[u8]) -> bool {
+    if left.len() != right.len() {
+        return false;
+    }
+
+    // No early exit, which would reveal the position of the first difference.
+    let difference = left.iter().zip(right).fold(0, |bits, (a, b)| bits | (a ^ b));
+    difference == 0
 }
 
 fn hash(parts: &[&[u8]]) -> Vec<u8> {

@@ -28,7 +28,7 @@ const MAXBUF: usize = 65536;
 /// JAAS configuration names `DigestLoginModule` and they do not run in FIPS mode. Apache ZooKeeper
 /// 3.9.6 runs in that mode unless it has `fips-mode=false`.
 ///
-/// Requires the feature `sasl`.
+/// Requires the `sasl` feature.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), znode::Error> {
@@ -73,14 +73,18 @@ impl DigestMd5 {
 
 impl SaslMechanism for DigestMd5 {
     fn begin(&self, _: &HostPort, random: [u8; 16]) -> Box<dyn SaslConversation> {
-        Box::new(Conversation { who: self.clone(), cnonce: hex(&random), phase: Phase::Opening })
+        Box::new(Conversation {
+            mechanism: self.clone(),
+            cnonce: hex(&random),
+            phase: Phase::Opening,
+        })
     }
 }
 
 /// One login: the client sends an empty message, the server a challenge, the client its response,
 /// and the server the proof that it knows the password.
 struct Conversation {
-    who: DigestMd5,
+    mechanism: DigestMd5,
     cnonce: String,
     phase: Phase,
 }
@@ -91,7 +95,7 @@ enum Phase {
         /// The proof that the server has to send.
         proof: String,
     },
-    Over,
+    Finished,
 }
 
 impl SaslConversation for Conversation {
@@ -102,6 +106,7 @@ impl SaslConversation for Conversation {
     fn answer(&mut self, token: Option<&[u8]>) -> Result<SaslStep, SaslError> {
         let token = token.ok_or_else(|| self.refused())?;
         let challenge = Challenge::parse(token)?;
+
         match &self.phase {
             Phase::Opening => {
                 let (response, proof) = self.respond(&challenge)?;
@@ -109,17 +114,17 @@ impl SaslConversation for Conversation {
                 Ok(SaslStep::Send(response))
             }
             Phase::Challenged { proof } => {
-                let shown = challenge.get("rspauth").unwrap_or_default();
-                if !is_equal(shown, proof.as_bytes()) {
+                let received = challenge.get("rspauth").unwrap_or_default();
+                if !is_equal(received, proof.as_bytes()) {
                     return Err(SaslError::new(
                         "the server did not prove that it knows the password; it may be an \
                          impostor",
                     ));
                 }
-                self.phase = Phase::Over;
+                self.phase = Phase::Finished;
                 Ok(SaslStep::Done)
             }
-            Phase::Over => {
+            Phase::Finished => {
                 Err(SaslError::new("the server sent another message after the end of the login"))
             }
         }
@@ -143,6 +148,7 @@ impl Conversation {
     fn respond(&self, challenge: &Challenge) -> Result<(Vec<u8>, String), SaslError> {
         let nonce = challenge.get("nonce").filter(|nonce| !nonce.is_empty());
         let nonce = nonce.ok_or_else(|| malformed("it has no nonce"))?;
+        // Without `qop`, a challenge offers only `auth`.
         if challenge.get("qop").is_some() && !challenge.offers("qop", "auth") {
             return Err(SaslError::new(
                 "the server requires encryption or signatures by SASL, but this client does not \
@@ -155,32 +161,35 @@ impl Conversation {
                  supports no other",
             ));
         }
+
         let is_utf8 = challenge.offers("charset", "utf-8");
         let realm = challenge.get("realm").unwrap_or(SERVER.as_bytes());
         let realm = String::from_utf8_lossy(realm);
         let exchange = Exchange {
-            user: &self.who.user,
+            user: &self.mechanism.user,
             realm: &realm,
-            password: self.who.password.expose(),
+            password: self.mechanism.password.expose(),
             authzid: None,
             nonce,
             cnonce: self.cnonce.as_bytes(),
-            uri: self.who.uri.as_bytes(),
+            uri: self.mechanism.uri.as_bytes(),
         };
-        let (response, proof) = (exchange.response(), exchange.proof());
+        let response = exchange.response();
+        let proof = exchange.proof();
 
         let mut out = Vec::new();
         if is_utf8 {
             out.extend_from_slice(b"charset=utf-8,");
         }
-        let user = quoted(&encoded(&self.who.user, is_utf8));
+        let user = quoted(&encoded(&self.mechanism.user, is_utf8));
         let realm = quoted(&encoded(&realm, is_utf8));
-        let uri = quoted(self.who.uri.as_bytes());
+        let uri = quoted(self.mechanism.uri.as_bytes());
         for (name, value) in [("username=", user), ("realm=", realm), ("nonce=", quoted(nonce))] {
             out.extend_from_slice(name.as_bytes());
             out.extend_from_slice(&value);
             out.push(b',');
         }
+
         let cnonce = &self.cnonce;
         let rest = format!("nc=00000001,cnonce=\"{cnonce}\",maxbuf={MAXBUF},qop=auth,");
         out.extend_from_slice(rest.as_bytes());
@@ -203,7 +212,7 @@ impl fmt::Debug for DigestMd5 {
 
 impl fmt::Debug for Conversation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Conversation").field("who", &self.who).finish_non_exhaustive()
+        f.debug_struct("Conversation").field("who", &self.mechanism).finish_non_exhaustive()
     }
 }
 
@@ -211,8 +220,8 @@ impl fmt::Debug for Conversation {
 mod tests {
     use super::*;
 
-    fn conversation(who: DigestMd5, cnonce: &str) -> Conversation {
-        Conversation { who, cnonce: cnonce.to_owned(), phase: Phase::Opening }
+    fn conversation(mechanism: DigestMd5, cnonce: &str) -> Conversation {
+        Conversation { mechanism, cnonce: cnonce.to_owned(), phase: Phase::Opening }
     }
 
     fn sent(step: SaslStep) -> String {

@@ -1,8 +1,8 @@
-//! SASL authentication of the client. This module does no I/O.
+//! SASL authentication of the client. This module is sans-IO.
 //!
 //! A [`SaslMechanism`] begins a [`SaslConversation`] on each connection. The client exchanges the
 //! messages of this conversation with the server before it sends any request. `DigestMd5` needs the
-//! feature `sasl`. Kerberos is in the package `znode-gssapi`, and other crates can implement more
+//! `sasl` feature. Kerberos is in the `znode-gssapi` package, and other crates can implement more
 //! mechanisms.
 
 #[cfg(feature = "sasl")]
@@ -76,10 +76,10 @@ pub trait SaslMechanism: fmt::Debug + Send + Sync + 'static {
     /// default is `false`.
     ///
     /// If this method returns `true`, the client calls `open` and `answer` on a separate thread. It
-    /// calls `open` before it connects, so the time limit for an attempt to connect does not
-    /// include this call. If the client no longer needs the result of a call, the call still
-    /// continues, and the next call for this session begins only after the earlier call has
-    /// returned. The program can end while a call is running.
+    /// calls `open` before it connects, so the timeout for an attempt to connect does not include
+    /// this call. If the client no longer needs the result of a call, the call still continues, and
+    /// the next call for this session begins only after the earlier call has returned. The process
+    /// can end while a call is running.
     fn may_block(&self) -> bool {
         false
     }
@@ -127,8 +127,8 @@ pub trait SaslConversation: fmt::Debug + Send {
     /// is [temporary](SaslError::temporary).
     fn open(&mut self) -> Result<Vec<u8>, SaslError>;
 
-    /// Handles an answer of the server, and returns the next step. `token` is the message in the
-    /// answer. If the answer contains no message, `token` is `None`. This usually means that the
+    /// Handles a reply from the server, and returns the next step. `token` is the message in the
+    /// reply. If the reply contains no message, `token` is `None`. This usually means that the
     /// server has no login configured, or has refused the client.
     ///
     /// # Errors
@@ -153,7 +153,7 @@ pub trait SaslConversation: fmt::Debug + Send {
 /// ```
 #[derive(Clone, PartialEq, Eq)]
 pub enum SaslStep {
-    /// Sends this message to the server, and waits for its answer.
+    /// Sends this message to the server, and waits for its reply.
     Send(Vec<u8>),
     /// The login is complete, and the client accepts the server.
     Done,

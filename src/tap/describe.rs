@@ -15,21 +15,25 @@ use crate::proto::requests::{
 use crate::proto::{Decode, DecodeError, Decoder, ErrorCode, OpCode};
 
 /// The maximum number of bytes of a node's data that the text shows.
-const DATA_SHOWN: usize = 64;
+const DATA_PREVIEW_LEN: usize = 64;
 
 /// Returns the text that is shown in place of a record that cannot be decoded.
 pub(super) fn undecodable(error: &DecodeError) -> String {
     format!("garbled: {error}")
 }
 
+/// Returns the body of a request as text, which is empty if the operation is unknown.
 pub(super) fn request(op: Option<OpCode>, from: &mut Decoder<'_>) -> String {
     let Some(op) = op else { return String::new() };
+
     let described = match op {
         OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => {
-            with_data(from, |it: &mut CreateRequest<'_>| it.data.take())
+            with_data(from, |request: &mut CreateRequest<'_>| request.data.take())
         }
-        OpCode::CreateTtl => with_data(from, |it: &mut CreateTtlRequest<'_>| it.data.take()),
-        OpCode::SetData => with_data(from, |it: &mut SetDataRequest<'_>| it.data.take()),
+        OpCode::CreateTtl => {
+            with_data(from, |request: &mut CreateTtlRequest<'_>| request.data.take())
+        }
+        OpCode::SetData => with_data(from, |request: &mut SetDataRequest<'_>| request.data.take()),
         OpCode::Delete => record::<DeleteRequest<'_>>(from),
         OpCode::Exists | OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2 => {
             record::<ReadRequest<'_>>(from)
@@ -54,12 +58,14 @@ pub(super) fn request(op: Option<OpCode>, from: &mut Decoder<'_>) -> String {
     described.unwrap_or_else(|error| undecodable(&error))
 }
 
+/// Returns the body of a reply as text, which is empty if the operation is unknown.
 pub(super) fn reply(op: Option<OpCode>, error: ErrorCode, from: &mut Decoder<'_>) -> String {
     let Some(op) = op else { return String::new() };
     // A failed transaction still says which of its operations has failed; others say nothing.
     if error != ErrorCode::Ok && (op != OpCode::Multi || from.remaining() == 0) {
         return String::new();
     }
+
     let described = match op {
         OpCode::Create => record::<PathReply<'_>>(from),
         OpCode::Sync => record::<SyncReply<'_>>(from),
@@ -68,7 +74,7 @@ pub(super) fn reply(op: Option<OpCode>, error: ErrorCode, from: &mut Decoder<'_>
         }
         OpCode::Exists | OpCode::SetData | OpCode::SetAcl => record::<StatReply>(from),
         OpCode::GetData | OpCode::Reconfig => {
-            with_data(from, |it: &mut DataReply<'_>| it.data.take())
+            with_data(from, |reply: &mut DataReply<'_>| reply.data.take())
         }
         OpCode::GetAcl => record::<AclReply<'_>>(from),
         OpCode::GetChildren | OpCode::GetEphemerals => record::<NamesReply<'_>>(from),
@@ -96,7 +102,7 @@ fn with_data<'a, T: Decode<'a> + Debug>(
 ) -> Result<String, DecodeError> {
     let mut record: T = from.read()?;
     let data = take(&mut record);
-    Ok(format!("{record:?}{}", shown(data)))
+    Ok(format!("{record:?}{}", preview(data)))
 }
 
 fn multi_request(from: &mut Decoder<'_>) -> Result<String, DecodeError> {
@@ -109,7 +115,7 @@ fn multi_request(from: &mut Decoder<'_>) -> Result<String, DecodeError> {
             MultiOp::SetData(set) => set.data.take(),
             _ => None,
         };
-        let _ = write!(out, "[{op:?}{}]", shown(data));
+        let _ = write!(out, "[{op:?}{}]", preview(data));
     }
     Ok(out)
 }
@@ -122,14 +128,15 @@ fn multi_reply(from: &mut Decoder<'_>) -> Result<String, DecodeError> {
             MultiResult::GetData(reply) => reply.data.take(),
             _ => None,
         };
-        let _ = write!(out, "[{result:?}{}]", shown(data));
+        let _ = write!(out, "[{result:?}{}]", preview(data));
     }
     Ok(out)
 }
 
-fn shown(data: Option<&[u8]>) -> String {
+/// Returns the length and the beginning of the data.
+fn preview(data: Option<&[u8]>) -> String {
     let Some(data) = data else { return String::new() };
-    let beginning = data[..data.len().min(DATA_SHOWN)].escape_ascii();
-    let dots = if data.len() > DATA_SHOWN { "…" } else { "" };
+    let beginning = data[..data.len().min(DATA_PREVIEW_LEN)].escape_ascii();
+    let dots = if data.len() > DATA_PREVIEW_LEN { "…" } else { "" };
     format!(" data[{}]=\"{beginning}{dots}\"", data.len())
 }

@@ -98,7 +98,7 @@ pub enum TappedKind {
         zxid: Zxid,
         /// `Ok`, or the error of the request.
         error: ErrorCode,
-        /// The operation of the request that is answered, or `None` if no request has this number.
+        /// The operation of the request, or `None` if no request has this number.
         op: Option<OpCode>,
     },
     /// A watch event, which the server sends without a request.
@@ -158,20 +158,25 @@ impl fmt::Display for TappedFrame<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { direction, at, server, kind, record, len } = self;
         write!(f, "{:>10.6} {direction} {server} ", at.as_secs_f64())?;
+
         match kind {
             TappedKind::Handshake => f.write_str("handshake")?,
-            TappedKind::Request { xid, op } => write!(f, "#{} {}", xid.0, name(*op))?,
+            TappedKind::Request { xid, op } => write!(f, "#{} {}", xid.0, op_name(*op))?,
             TappedKind::Reply { xid, zxid, error, op } => {
-                write!(f, "#{} {} {error:?} zxid={:#x}", xid.0, name(*op), zxid.0)?;
+                write!(f, "#{} {} {error:?} zxid={:#x}", xid.0, op_name(*op), zxid.0)?;
             }
             TappedKind::Notification { zxid } => write!(f, "event zxid={:#x}", zxid.0)?,
             TappedKind::Garbled => f.write_str("garbled")?,
         }
+
         write!(f, " ({len} bytes)")?;
-        if record.is_empty() { Ok(()) } else { write!(f, " {record}") }
+        if !record.is_empty() {
+            write!(f, " {record}")?;
+        }
+        Ok(())
     }
 }
 
-fn name(op: Option<OpCode>) -> String {
+fn op_name(op: Option<OpCode>) -> String {
     op.map_or_else(|| "unknown".into(), |op| format!("{op:?}"))
 }

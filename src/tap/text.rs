@@ -19,7 +19,8 @@ use super::{TappedFrame, WireTap};
 pub struct TextTap(Mutex<Box<dyn Write + Send>>);
 
 impl TextTap {
-    /// Creates a tap that writes lines of text to `to`. If a line cannot be written, it is lost.
+    /// Creates a tap that writes lines of text to `writer`. If a line cannot be written, it is
+    /// lost.
     ///
     /// ```no_run
     /// # fn example() -> std::io::Result<()> {
@@ -27,8 +28,8 @@ impl TextTap {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn new(to: impl Write + Send + 'static) -> Self {
-        Self(Mutex::new(Box::new(to)))
+    pub fn new(writer: impl Write + Send + 'static) -> Self {
+        Self(Mutex::new(Box::new(writer)))
     }
 
     /// Creates a tap that writes to the standard error stream.
@@ -39,8 +40,8 @@ impl TextTap {
 
 impl WireTap for TextTap {
     fn frame(&self, frame: &TappedFrame<'_>) {
-        let mut to = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let _ = writeln!(to, "{frame}");
+        let mut writer = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let _ = writeln!(writer, "{frame}");
     }
 }
 
