@@ -243,7 +243,7 @@ pub use io::tls::{
 };
 pub use io::transport::{Connecting, Connector, Resolving, Transport};
 #[doc(hidden)]
-pub use io::{event_queue, limited_file, task};
+pub use io::{event_queue, limited_file};
 #[doc(hidden)]
 pub use ops::ChildNames;
 pub use ops::{
@@ -273,6 +273,17 @@ pub use types::state::StateListener;
 pub use types::state::{State, StateChange};
 #[doc(hidden)]
 pub use types::utc;
+
+/// The tasks, timers and clocks of the client, and the hooks through which a simulation controls
+/// them. Only the packages of this project use this.
+#[doc(hidden)]
+pub mod task {
+    pub use crate::connect::hooks::{Hooks, replace_hooks};
+    pub use crate::io::task::{
+        AbortOnDrop, Elapsed, Runtime, SIMULATED_DOMAIN, VirtualClock, boxed_task,
+        replace_wall_clock, wall_clock,
+    };
+}
 
 /// What only the packages of this project use. It is no interface, and changes without notice.
 #[doc(hidden)]

@@ -15,11 +15,11 @@ use crate::client::compression::Compression;
 use crate::client::operation_span::OperationSpan;
 use crate::client::watcher::PendingWatcher;
 use crate::error::{Action, Error};
-use crate::io::state_log::Purpose;
 use crate::io::timer::Timer;
 use crate::proto::{Decode, Decoder, ErrorCode};
 use crate::session::{Answer, Cause, Ending, Failure};
 use crate::types::chroot::Chroot;
+use crate::types::purpose::Purpose;
 
 /// The future of an operation of the client. It resolves to the result of the operation.
 ///

@@ -3,4 +3,5 @@
 
 pub(crate) mod config;
 pub(crate) mod follow;
+pub(crate) mod hooks;
 pub(crate) mod options;

@@ -8,6 +8,7 @@ pub mod refusals;
 pub(crate) mod tls;
 
 use std::borrow::Cow;
+use std::cell::Cell;
 use std::error::Error as StdError;
 use std::fmt;
 use std::io;
@@ -20,13 +21,18 @@ use self::message::Remedy;
 use crate::error::connect_attempt::{ConnectAttempt, NoServer};
 use crate::error::tls::TlsError;
 use crate::hosts::connect_string::InvalidConnectString;
-use crate::io::state_log::Purpose;
 use crate::proto::{DecodeError, ErrorCode};
 use crate::session::{Cause, Ending, Failure};
 use crate::types::acl::InvalidAcl;
 use crate::types::chroot::Chroot;
 use crate::types::create_mode::InvalidTtl;
 use crate::types::path::{self, InvalidPath, Path};
+use crate::types::purpose::Purpose;
+
+thread_local! {
+    /// The hook that a simulation on this thread has set for new errors.
+    pub(crate) static ON_ERROR: Cell<Option<fn()>> = const { Cell::new(None) };
+}
 
 /// The error of an operation: the kind of failure, the operation and its path.
 ///
@@ -203,8 +209,8 @@ impl Error {
     /// assert_eq!(error.to_string(), r#"delete "/jobs": node has children"#);
     /// ```
     pub fn new(kind: ErrorKind, op: &'static str, outcome: Outcome) -> Self {
-        if let Some(hooks) = crate::task::HOOKS.get() {
-            (hooks.on_error)();
+        if let Some(on_error) = ON_ERROR.get() {
+            on_error();
         }
         let (path, op_index, is_parent_missing, source) = (None, None, false, None);
         Self {

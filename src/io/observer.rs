@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::shared::Shared;
-use super::state_log::Purpose;
 use super::submissions::Responder;
 use crate::hosts::connect_string::HostPort;
 use crate::proto::{ErrorCode, Xid};
 use crate::session::{Answer, Cause, Failure, Figures, Notice};
 use crate::types::moment::Moment;
+use crate::types::purpose::Purpose;
 use crate::types::state::State;
 
 /// The `tracing` target for single requests: at the level TRACE, and at WARN for slow ones.

@@ -6,18 +6,8 @@ use super::shared::Shared;
 use crate::hosts::connect_string::HostPort;
 use crate::proto::SessionId;
 use crate::session::{Ending, Established};
+use crate::types::purpose::Purpose;
 use crate::types::state::State;
-
-/// What a client was connected for. It decides what the log says about the client's session.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    /// The program has connected the client itself.
-    Standalone,
-    /// A supervisor has connected the client, and opens the next session.
-    Supervised,
-    /// The client only closes an earlier session, whose loss was already logged.
-    Closing,
-}
 
 /// Logs that a session has entered a state. `server` is the server of its present or last
 /// connection. If the session has ended, `ending` is the reason.

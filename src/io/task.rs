@@ -1,6 +1,6 @@
 //! Prepares futures to be spawned. Each task of the client and of the recipes passes through here,
 //! so that a simulation can pause all tasks of one program. A simulation also replaces the wall
-//! clock of these tasks, and connects clients to its servers.
+//! clock of these tasks.
 
 use std::cell::Cell;
 use std::time::SystemTime;
@@ -11,24 +11,16 @@ use tokio::time::Instant;
 
 pub use super::abort_on_drop::AbortOnDrop;
 pub use super::runtime::{Elapsed, Runtime};
-use crate::{ConnectOptions, HostPort};
 
 /// The end of the names of simulated servers. No real host has such a name (RFC 6761).
 pub const SIMULATED_DOMAIN: &str = ".simulation.invalid";
 
-/// The functions of a simulation that clients on its thread call.
-#[derive(Debug, Clone, Copy)]
-pub struct Hooks {
-    /// Wraps the future of a new task. The result must poll that future until it is complete.
-    pub wrap: fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>,
-    /// Adds a connector to the options of a client whose connect string has this simulated server.
-    pub link: fn(ConnectOptions, &HostPort) -> ConnectOptions,
-    /// Is called for each new error, so that a simulation can end a retry loop that never waits.
-    pub on_error: fn(),
-}
+/// A function that wraps the future of a new task.
+type WrapTask = fn(BoxFuture<'static, ()>) -> BoxFuture<'static, ()>;
 
 thread_local! {
-    pub(crate) static HOOKS: Cell<Option<Hooks>> = const { Cell::new(None) };
+    /// The hook that a simulation on this thread has set for new tasks.
+    pub(crate) static WRAP_TASK: Cell<Option<WrapTask>> = const { Cell::new(None) };
     static WALL_CLOCK: Cell<Option<VirtualClock>> = const { Cell::new(None) };
 }
 
@@ -46,11 +38,6 @@ pub fn wall_clock() -> SystemTime {
     WALL_CLOCK.get().map_or_else(SystemTime::now, |(time, at)| time + at.elapsed())
 }
 
-/// Sets the hooks of this thread. Returns the previous ones.
-pub fn replace_hooks(hooks: Option<Hooks>) -> Option<Hooks> {
-    HOOKS.replace(hooks)
-}
-
 /// Boxes the future of a task. The compiler generates the runtime's code for tasks once for each
 /// type of future, which adds to the time of every build of a program that uses this crate.
 pub fn boxed_task<T: Send + 'static>(
@@ -60,7 +47,7 @@ pub fn boxed_task<T: Send + 'static>(
 }
 
 fn wrapped<T: Send + 'static>(task: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
-    let Some(Hooks { wrap, .. }) = HOOKS.get() else { return task };
+    let Some(wrap) = WRAP_TASK.get() else { return task };
     let (sender, mut output) = oneshot::channel();
     let task = wrap(Box::pin(async move { drop(sender.send(task.await)) }));
     Box::pin(async move {

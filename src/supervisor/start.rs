@@ -4,7 +4,7 @@ use super::{Missed, Supervisor};
 use crate::connect::config::ConnectConfig;
 use crate::connect::options::ConnectOptions;
 use crate::error::Error;
-use crate::io::state_log::Purpose;
+use crate::types::purpose::Purpose;
 
 impl Supervisor {
     /// [Starts](Self::start) the supervisor of a service, with the settings of the

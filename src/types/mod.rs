@@ -8,6 +8,7 @@ pub(crate) mod create_mode;
 pub(crate) mod event;
 pub(crate) mod moment;
 pub mod path;
+pub(crate) mod purpose;
 pub(crate) mod random;
 pub(crate) mod secret;
 pub(crate) mod state;

@@ -12,6 +12,7 @@ use super::{ConnectOptions, Hosts};
 use crate::client::Client;
 use crate::client::reply::Reply;
 use crate::client::session_ticket::SessionTicket;
+use crate::connect::hooks::HOOKS;
 use crate::error::Error;
 use crate::error::tls::TlsError;
 use crate::framework::Parents;
@@ -21,7 +22,7 @@ use crate::io::reconnect_jitter::ReconnectJitter;
 use crate::io::runtime::Runtime;
 use crate::io::send_task::SendTask;
 use crate::io::shared::Shared;
-use crate::io::task::{HOOKS, SIMULATED_DOMAIN};
+use crate::io::task::SIMULATED_DOMAIN;
 use crate::io::tcp::TcpConnector;
 #[cfg(feature = "__tls")]
 use crate::io::tls::TlsConnector;

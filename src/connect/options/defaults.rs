@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::{ConnectOptions, Hosts};
 use crate::connect::config::Origin;
-use crate::io::state_log::Purpose;
 use crate::proto::FRAME_LEN_MAX;
 use crate::session::{History, Limits};
+use crate::types::purpose::Purpose;
 
 /// The session timeout that a client requests by default.
 pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -27,13 +27,13 @@ use crate::connect::config::Origin;
 use crate::hosts::HostProvider;
 use crate::hosts::connect_string::HostPort;
 use crate::io::runtime::Runtime;
-use crate::io::state_log::Purpose;
 #[cfg(feature = "__tls")]
 use crate::io::tls::TlsOptions;
 use crate::io::transport::Connector;
 use crate::sasl::SaslMechanism;
 use crate::session::{History, Limits};
 use crate::tap::WireTap;
+use crate::types::purpose::Purpose;
 use crate::types::secret::Secret;
 
 /// The options with which a client connects. Nothing happens before [`connect`](Self::connect) is

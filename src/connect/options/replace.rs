@@ -9,8 +9,8 @@ use crate::client::Client;
 use crate::client::session_ticket::SessionTicket;
 use crate::error::{Error, ErrorKind};
 use crate::hosts::connect_string::ConnectString;
-use crate::io::state_log::Purpose;
 use crate::proto::Zxid;
+use crate::types::purpose::Purpose;
 use crate::types::state::State;
 
 /// How long a client with a new session waits until the replaced session is closed. The servers

@@ -5,7 +5,7 @@ use std::{env, fs, process};
 
 use super::ConnectOptions;
 use crate::client::Client;
-use crate::io::task::HOOKS;
+use crate::connect::hooks::HOOKS;
 
 /// The session timeout of a service. With Apache's sample configuration, the servers need more than
 /// 10 s to replace a silent leader, and the session has to outlast that.
