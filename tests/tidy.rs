@@ -6,11 +6,11 @@ use std::collections::{BTreeSet, VecDeque};
 use std::fs;
 use std::path::Path;
 
-/// The folders with the code of the product.
-const FOLDERS: [&str; 5] = ["src", "recipes/src", "testing-server/src", "cli/src", "gssapi/src"];
+/// The directories with the code of the product.
+const DIRECTORIES: [&str; 5] = ["src", "recipes/src", "testing-server/src", "cli/src", "gssapi/src"];
 
-/// Files and folders whose code does not wait, and uses no clock, socket or file.
-const PURE: &[&str] = &[
+/// Sans-IO files and directories: their code does not wait, and uses no clock, socket or file.
+const SANS_IO: &[&str] = &[
     "src/error/refusals.rs",
     "src/framework/transact/attempt.rs",
     "src/framework/witness/proof.rs",
@@ -56,8 +56,8 @@ const PURE: &[&str] = &[
     "cli/src/subtree/",
 ];
 
-/// Names that must not occur in the files and folders in [`PURE`].
-const IMPURE: [&str; 6] =
+/// Names that must not occur in the files and directories in [`SANS_IO`].
+const NEEDS_IO: [&str; 6] =
     ["tokio::", "Instant", "SystemTime", "std::fs", "std::net::Tcp", ".await"];
 
 /// Names that need a tokio runtime on the calling thread. The client and the recipes use
@@ -90,18 +90,29 @@ const HAS_RUNTIME: [&str; 12] = [
     "src/io/tls/loader.rs",
 ];
 
-/// Pairs of files or folders in one package. Only one of the two may import the other: otherwise, a
-/// reader could only understand both together.
+/// The layers of the client, from the bottom. No file may use anything from a higher layer.
+const LAYERS: &[&[&str]] = &[
+    &["src/proto/"],
+    &["src/types/"],
+    &["src/hosts/"],
+    &["src/sasl/", "src/tap/"],
+    &["src/session/"],
+    &["src/error/"],
+    &["src/io/"],
+    // These all add methods to `Client`, or use it.
+    &["src/client/", "src/ops/", "src/framework/", "src/connect/", "src/supervisor/"],
+];
+
+/// Pairs of files or directories in one package. Only one of the two may import the other:
+/// otherwise, a reader could only understand both together.
 const ONE_WAY: &[(&str, &str)] = &[
-    ("src/io/", "src/types/event.rs"),
-    ("src/io/", "src/client/watcher.rs"),
     ("recipes/src/cache/mirror", "recipes/src/cache/cached_node.rs"),
     ("recipes/src/cache/mirror", "recipes/src/cache/handle.rs"),
     ("recipes/src/node/", "recipes/src/guard/"),
     ("testing-server/src/io/", "testing-server/src/config/"),
 ];
 
-/// Folders in which all public functions document their errors and their cancel safety.
+/// Directories in which all public functions document their errors and their cancel safety.
 const DOCUMENTED: [&str; 3] = ["src/", "recipes/src/", "gssapi/src/"];
 
 /// A source file.
@@ -119,17 +130,17 @@ impl Source {
     }
 }
 
-/// Returns all source files in [`FOLDERS`].
+/// Returns all source files in [`DIRECTORIES`].
 fn sources() -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ has a parent");
-    let mut folders: Vec<String> = FOLDERS.map(String::from).into();
+    let mut directories: Vec<String> = DIRECTORIES.map(String::from).into();
     let mut sources = Vec::new();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(root.join(&folder)).expect("the folder exists") {
-            let entry = entry.expect("the folder can be read");
-            let name = format!("{folder}/{}", entry.file_name().display());
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(root.join(&directory)).expect("the directory exists") {
+            let entry = entry.expect("the directory can be read");
+            let name = format!("{directory}/{}", entry.file_name().display());
             if entry.path().is_dir() {
-                folders.push(name);
+                directories.push(name);
             } else if name.ends_with(".rs") {
                 let text = fs::read_to_string(entry.path()).expect("sources are UTF-8");
                 sources.push(Source { name, text });
@@ -206,6 +217,34 @@ fn imports<'a>(sources: &'a [Source], source: &Source) -> BTreeSet<&'a str> {
     files.filter(|file| *file != source.name).collect()
 }
 
+/// Returns the files of the client that a file names with `crate::`, also outside of its imports.
+fn files_named_by_path<'a>(sources: &'a [Source], source: &Source) -> BTreeSet<&'a str> {
+    let mut files = BTreeSet::new();
+    for line in source.lines_outside_tests() {
+        // An exported macro has its path in the root, wherever it is defined.
+        let line = code(line).replace("$crate::", "");
+        for rest in line.split("crate::").skip(1) {
+            let end = rest.find(|c: char| !c.is_alphanumeric() && c != '_' && c != ':');
+            let path = &rest[..end.unwrap_or(rest.len())];
+            // The path is empty before a group, whose members `imports` finds.
+            if !path.is_empty() {
+                files.extend(file_of(sources, &format!("src/{}", path.replace("::", "/"))));
+            }
+        }
+    }
+    files
+}
+
+/// Returns the index in [`LAYERS`] of a file of the client. The root of the crate exports names of
+/// all layers, so the files beside it belong to the top.
+fn layer_of(file: &str) -> usize {
+    if Path::new(file).parent() == Some(Path::new("src")) {
+        return LAYERS.len() - 1;
+    }
+    let layer = LAYERS.iter().position(|layer| layer.iter().any(|place| file.starts_with(place)));
+    layer.unwrap_or_else(|| panic!("add the directory of {file} to LAYERS"))
+}
+
 /// Returns the shortest chain of imports from a file in one place to a file in another.
 fn import_chain(sources: &[Source], from: &str, to: &str) -> Option<String> {
     let is_there = |place| sources.iter().any(|source| source.name.starts_with(place));
@@ -233,16 +272,16 @@ fn assert_none(violations: &[String]) {
 }
 
 #[test]
-fn files_marked_as_pure_use_no_io_or_clock() {
+fn sans_io_files_use_no_io_or_clock() {
     let sources = sources();
     let mut violations = Vec::new();
-    for place in PURE {
+    for place in SANS_IO {
         let files: Vec<_> = sources.iter().filter(|file| file.name.starts_with(place)).collect();
         assert!(!files.is_empty(), "{place} does not exist");
         for Source { name, text } in files {
             for (number, line) in (1..).zip(text.lines()) {
-                let found = IMPURE.iter().filter(|impure| has_word(code(line), impure));
-                violations.extend(found.map(|impure| format!("{name}:{number}: {impure}")));
+                let found = NEEDS_IO.iter().filter(|needle| has_word(code(line), needle));
+                violations.extend(found.map(|needle| format!("{name}:{number}: {needle}")));
             }
         }
     }
@@ -278,14 +317,36 @@ fn client_and_recipes_take_tasks_and_timers_from_the_clients_runtime() {
 }
 
 #[test]
+fn no_layer_of_the_client_uses_a_higher_one() {
+    let sources = sources();
+    for place in LAYERS.concat() {
+        let exists = sources.iter().any(|source| source.name.starts_with(place));
+        assert!(exists, "{place} does not exist");
+    }
+
+    let mut violations = Vec::new();
+    for source in sources.iter().filter(|source| source.name.starts_with("src/")) {
+        let layer = layer_of(&source.name);
+        let mut used = imports(&sources, source);
+        used.extend(files_named_by_path(&sources, source));
+        for file in used {
+            if layer_of(file) > layer {
+                violations.push(format!("{} uses {file}, which is in a higher layer", source.name));
+            }
+        }
+    }
+    assert_none(&violations);
+}
+
+#[test]
 fn modules_that_must_be_separable_do_not_import_each_other() {
     let sources = sources();
     let mut violations = Vec::new();
     for (one, other) in ONE_WAY {
-        let way = import_chain(&sources, one, other);
+        let forth = import_chain(&sources, one, other);
         let back = import_chain(&sources, other, one);
-        if let (Some(way), Some(back)) = (way, back) {
-            violations.push(format!("{one} and {other} import each other: {way}; {back}"));
+        if let (Some(forth), Some(back)) = (forth, back) {
+            violations.push(format!("{one} and {other} import each other: {forth}; {back}"));
         }
     }
     assert_none(&violations);
@@ -312,7 +373,7 @@ fn each_type_of_the_recipes_is_in_the_root_and_on_the_page_of_one_module() {
         &source.expect("the file exists").text
     };
     let root = text("lib.rs");
-    let mut homeless = exported_types(root);
+    let mut without_module = exported_types(root);
     let mut violations = Vec::new();
     for module in root.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';')) {
         if !module_page(root).contains(&format!("`{module}`")) {
@@ -323,7 +384,7 @@ fn each_type_of_the_recipes_is_in_the_root_and_on_the_page_of_one_module() {
             if !has_word(&module_page(text), name) {
                 violations.push(format!("the page of {module} lacks {name}"));
             }
-            if !homeless.remove(name) {
+            if !without_module.remove(name) {
                 violations.push(format!("{module}::{name} is not in the root, or in two modules"));
             }
         }
@@ -331,7 +392,7 @@ fn each_type_of_the_recipes_is_in_the_root_and_on_the_page_of_one_module() {
     assert_none(&violations);
     // The errors belong to all topics.
     let errors = ["LockError", "LockErrorKind", "RecipeError", "RecipeErrorKind"];
-    assert_eq!(homeless, errors.into(), "only the errors have their page in the root");
+    assert_eq!(without_module, errors.into(), "only the errors have their page in the root");
 }
 
 #[test]
@@ -339,7 +400,7 @@ fn public_functions_document_errors_and_cancel_safety() {
     let mut violations = Vec::new();
     let mut functions = 0;
     for source in sources() {
-        if !DOCUMENTED.iter().any(|folder| source.name.starts_with(folder)) {
+        if !DOCUMENTED.iter().any(|directory| source.name.starts_with(directory)) {
             continue;
         }
         let lines: Vec<&str> = source.lines_outside_tests().into_iter().map(str::trim).collect();
@@ -371,7 +432,7 @@ fn public_functions_document_errors_and_cancel_safety() {
     assert_none(&violations);
 }
 
-/// The tests are built with the feature `tls`. So none of them would notice code that is missing
+/// The tests are built with the `tls` feature. So none of them would notice code that is missing
 /// with `tls-installed-provider`.
 #[test]
 fn only_the_choice_of_the_provider_depends_on_the_feature_tls() {
