@@ -7,7 +7,8 @@ use std::fs;
 use std::path::Path;
 
 /// The directories with the code of the product.
-const DIRECTORIES: [&str; 5] = ["src", "recipes/src", "testing-server/src", "cli/src", "gssapi/src"];
+const DIRECTORIES: [&str; 5] =
+    ["src", "recipes/src", "testing-server/src", "cli/src", "gssapi/src"];
 
 /// Sans-IO files and directories: their code does not wait, and uses no clock, socket or file.
 const SANS_IO: &[&str] = &[
