@@ -21,15 +21,15 @@
 //! |---|---|---|
 //! | read and write nodes | [`Client`] | [`Client::connect`] |
 //! | run a service that outlives its sessions | [`Supervisor`] | [`Supervisor::from_env`] |
-//! | set TLS, a login or time limits | [`ConnectOptions`] | [`ConnectOptions::new`] |
+//! | set TLS, a login or timeouts | [`ConnectOptions`] | [`ConnectOptions::new`] |
 //! | read those settings from a file or the environment | [`ConnectConfig`] | |
 //! | follow a node or its children | [`Watched`] | [`Client::watch_data`] |
 //! | get the events of a subtree | [`PersistentWatcher`] | [`Client::add_watch`] |
 //! | write several nodes at once | [`Op`] | [`Client::multi`], [`Client::transact`] |
 //! | restrict who may use a node | [`Acl`] | [`Client::with_default_acl`] |
 //! | know whether a failed write has happened | [`Error`] | [`Error::outcome`] |
-//! | take a lock, elect a leader, or use a queue | | the package `znode-recipes` |
-//! | test without Java or Docker | | the package `znode-testing` |
+//! | take a lock, elect a leader, or use a queue | | the `znode-recipes` package |
+//! | test without Java or Docker | | the `znode-testing` package |
 //!
 //! The [manual] covers all three packages. If you are new to them, begin with its
 //! [first steps](manual::first_steps). The rest of this page has the rules that hold for all
@@ -39,7 +39,7 @@
 //!
 //! A [`Client`] is a cheap handle to one session. The session survives lost connections: it is
 //! [`Suspect`](State::Suspect) while the connection is down, and the client tries another server at
-//! once. The session ends when a server says so, or when its timeout has passed without any answer,
+//! once. The session ends when a server says so, or when its timeout has passed without any reply,
 //! whichever comes first. Then every operation fails. To get a new session, create a new
 //! [`Client`], or use a [`Supervisor`]. A session is never replaced silently, because its ephemeral
 //! nodes and watches would be lost without notice. [`Client::states`] yields each transition.
@@ -50,19 +50,19 @@
 //! its [`outcome`](Error::outcome) is one of three: the request was [never sent](Outcome::NotSent),
 //! it was [refused](Outcome::Rejected), or it was sent and its result is
 //! [unknown](Outcome::Unknown). No operation sends its request twice, with one exception: servers
-//! before ZooKeeper 3.5 refuse the present form of a `create`, and of a transaction that creates
+//! before ZooKeeper 3.5 refuse the current form of a `create`, and of a transaction that creates
 //! nodes. The client then sends the request again in its older form.
 //!
 //! Besides the errors that a method documents, every request can fail with `ConnectionLoss`, with
-//! `Overloaded`, with `Timeout` if the caller has set a time limit, or because the session has
-//! ended (`SessionExpired`, `AuthFailed`, `Closed`). Read-only servers refuse writes with
-//! `NotReadOnly`. An invalid path is refused with `InvalidPath` before anything is sent.
-//! [`ErrorKind`] explains all of them.
+//! `Overloaded`, with `Timeout` if the caller has set a timeout, or because the session has ended
+//! (`SessionExpired`, `AuthFailed`, `Closed`). Read-only servers refuse writes with `NotReadOnly`.
+//! An invalid path is refused with `InvalidPath` before anything is sent. [`ErrorKind`] explains
+//! all of them.
 //!
 //! Some methods consist of several requests, such as [`delete_all`](Client::delete_all) and
 //! [`update`](Client::update). They are lazy: nothing is sent before the future is polled, unless
-//! the documentation of the method says otherwise. If a connection is lost, they repeat the
-//! requests that do no harm when they are executed twice; each method documents which requests
+//! the documentation of the method says otherwise. If a connection is lost, they retry their
+//! idempotent requests, which are safe to execute twice; each method documents which requests
 //! these are. [`create_protected`](Client::create_protected),
 //! [`create_proven`](Client::create_proven) and [`multi_proven`](Client::multi_proven) are for
 //! writes that must happen exactly once: if the reply to the write is lost, they find out whether
@@ -74,12 +74,11 @@
 //!
 //! # Retries
 //!
-//! The client repeats no operation automatically, except in the methods above.
-//! [`retry_idempotent`](Client::retry_idempotent) repeats an operation until a server has answered.
-//! Use it for reads, and for writes that do no harm when they are executed twice. A [`RetryPolicy`]
-//! limits attempts and time, and by default repeats only operations that certainly did not take
-//! effect. For writes that must happen exactly once, use the methods above that find out their
-//! outcome.
+//! The client retries no operation automatically, except in the methods above.
+//! [`retry_idempotent`](Client::retry_idempotent) retries an operation until a server has replied.
+//! Use it for reads, and for idempotent writes. A [`RetryPolicy`] limits attempts and time, and by
+//! default retries only operations that certainly did not take effect. For writes that must happen
+//! exactly once, use the methods above that find out their outcome.
 //!
 //! # Order
 //!
@@ -98,21 +97,21 @@
 //! # }
 //! ```
 //!
-//! When a connection is lost, every request that has no answer fails, even a request that was not
-//! sent yet. The servers may have executed the first few of these requests, but never a later one
+//! When a connection is lost, every request without a reply fails, even a request that was not sent
+//! yet. The servers may have executed the first few of these requests, but never a later one
 //! without those before it. New requests wait for the next connection, and a caller cannot know
 //! whether its call comes before or after the loss. So the order alone does not show *whether* an
 //! earlier request took effect: it may have been refused, or lost with its connection. If the
 //! second of two writes must not happen without the first one, await the first one before you call
 //! the second, or send both in one [`multi`](Client::multi).
 //!
-//! Watch events and answers arrive in order: a client is notified that a node has changed before it
+//! Watch events and replies arrive in order: a client is notified that a node has changed before it
 //! can read the change.
 //!
 //! # Streams
 //!
 //! Values that change, events, and changes of the session's state arrive in streams. Each stream
-//! has a method `recv`, so that no other crate is needed to read it, and implements
+//! has a `recv` method, so that no other crate is needed to read it, and implements
 //! `futures::Stream`.
 //!
 //! # Dropping futures
@@ -127,21 +126,21 @@
 //!
 //! All futures and streams work on any thread and with any executor, for example with
 //! `futures::executor::block_on`. A client that is connected in a tokio runtime runs there, and
-//! needs time and IO enabled. Elsewhere, or with [`ConnectOptions::own_thread`], the client has a
-//! thread of its own, which keeps the session alive during blocking work. The tasks and time limits
-//! of recipes use the runtime and the clock of their client, wherever they are called.
+//! needs time and IO enabled. Elsewhere, or with [`ConnectOptions::own_thread`], the client has its
+//! own thread, which keeps the session alive during blocking work. The tasks and timeouts of
+//! recipes use the runtime and the clock of their client, wherever they are called.
 //!
 //! # The end of a program
 //!
 //! A program may end without closing its client: the session is closed when the tokio runtime
-//! stops, or when the last handle is dropped, so that the next program gets its locks at once. The
+//! stops, or when the last handle is dropped, so that the next process gets its locks at once. The
 //! [manual](crate::manual::sessions#the-end-of-a-program) has the limits of this.
 //!
 //! # Logs and traces
 //!
 //! The client logs through [`tracing`](https://docs.rs/tracing). A lost session is a warning. The
 //! fields are `session_id`, `server`, `path` and `error`, where they apply. Each operation has a
-//! span of the level `DEBUG` below the caller's current span, from the call of its method until its
+//! span at the `DEBUG` level below the caller's current span, from the call of its method until its
 //! future is ready or dropped. The [manual](manual::logs) has the details.
 //!
 //! # Features
@@ -151,23 +150,23 @@
 //! "no method named `typed`", the method needs its feature: `cargo add znode --features serde`.
 //!
 //! - `gzip`: `Client::with_compression`, compatible with Curator's;
-//! - `metrics`: reports the [figures](manual::logs) of the client and the recipes through the
+//! - `metrics`: reports the [metrics](manual::logs) of the client and the recipes through the
 //!   `metrics` crate;
 //! - `sasl`: [`DigestMd5`](sasl), the login with a password that ZooKeeper's servers support; other
-//!   mechanisms need no feature, and Kerberos is in the package `znode-gssapi`;
+//!   mechanisms need no feature, and Kerberos is in the `znode-gssapi` package;
 //! - `serde`: `Client::typed`, values of your own types as JSON; serde's traits for
 //!   [`ConnectConfig`] and [`Zxid`];
 //! - `tls`: `tls://` servers, by rustls and ring;
 //! - `tls-system-roots`: `tls`, and trust in the authorities that the operating system trusts;
-//! - `tls-installed-provider`: instead of these two, for programs that
+//! - `tls-installed-provider`: instead of these two, for applications that
 //!   [use rustls themselves](manual::tls#programs-that-use-rustls);
 //! - `tls-key-stores`: adds PKCS #12, JKS and encrypted keys to `tls-installed-provider`.
 //!
 //! # What may change
 //!
-//! The guide in the [manual] holds the promises. Where this documentation names an
-//! internal pause, a threshold or a number of requests, it describes the present version, and any
-//! version may change it. The defaults of options are covered by semver.
+//! The guide in the [manual] holds the promises. Where this documentation names an internal delay,
+//! a threshold or a number of requests, it describes the current version, and any version may
+//! change it. The defaults of options are covered by semver.
 
 // docs.rs builds with a nightly compiler, which can show the feature that an item needs.
 #![forbid(unsafe_code)]
@@ -196,7 +195,7 @@ mod supervisor;
 mod tap;
 mod types;
 
-// The module `manual`, which `build.rs` makes of the README and the pages in `docs/`.
+// The `manual` module, which `build.rs` makes of the README and the pages in `docs/`.
 include!(concat!(env!("OUT_DIR"), "/manual.rs"));
 
 pub use client::Client;
@@ -297,7 +296,7 @@ pub mod __private {
     pub use crate::ops::{check_transaction, op_len};
     pub use crate::types::backoff::Backoff;
 
-    /// Returns the access control list that `client` gives to new nodes.
+    /// Returns the ACL that `client` gives to new nodes.
     pub fn default_acl(client: &crate::Client) -> &[crate::Acl] {
         &client.default_acl
     }

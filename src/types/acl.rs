@@ -1,11 +1,11 @@
-//! Access control lists of nodes.
+//! Access control lists (ACLs) of nodes.
 
 use std::borrow::Cow;
 use std::fmt;
 
 use crate::proto::{AclRecord, IdRecord, Perms};
 
-/// One entry of an access control list: permissions, and the identity that has them.
+/// One entry of an ACL (access control list): permissions, and the identity that has them.
 ///
 /// ```
 /// use znode::{Acl, Perms};
@@ -21,7 +21,7 @@ pub struct Acl {
     id: Cow<'static, str>,
 }
 
-/// The reason why an access control list, or one of its entries, is invalid.
+/// The reason why an ACL, or one of its entries, is invalid.
 ///
 /// ```
 /// use znode::{Acl, InvalidAcl, Perms};
@@ -33,18 +33,18 @@ pub struct Acl {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum InvalidAcl {
-    /// The list has no entries. Servers refuse such a list, because it gives no client any
+    /// The ACL has no entries. Servers refuse such an ACL, because it gives no client any
     /// permission.
     #[error("an access control list needs at least one entry")]
     EmptyList,
     /// The scheme is empty.
     #[error("an access control entry has an empty scheme; use a scheme such as \"digest\"")]
     EmptyScheme,
-    /// The entry has the scheme `world`, but not its only valid id, `anyone`. The field is the
+    /// The entry has the `world` scheme, but not its only valid id, `anyone`. The field is the
     /// invalid id.
     #[error("the scheme \"world\" allows only the id \"anyone\", not {0:?}")]
     World(String),
-    /// The entry has the scheme `digest`, but its id does not have the form `user:hash`. The error
+    /// The entry has the `digest` scheme, but its id does not have the form `user:hash`. The error
     /// does not contain the invalid id, because it may be a password.
     #[error(
         "an id of the scheme \"digest\" is malformed; expected user:base64(sha1(user:password))"
@@ -53,7 +53,7 @@ pub enum InvalidAcl {
 }
 
 impl Acl {
-    /// Creates an access control entry that grants the permissions `perms` to the identity `id` of
+    /// Creates an ACL entry that grants the permissions `perms` to the identity `id` of
     /// the authentication scheme `scheme`.
     ///
     /// ```
@@ -77,23 +77,28 @@ impl Acl {
         scheme: impl Into<String>,
         id: impl Into<String>,
     ) -> Result<Self, InvalidAcl> {
-        let (scheme, id) = (scheme.into(), id.into());
+        let scheme = scheme.into();
+        let id = id.into();
+
         match scheme.as_str() {
             "" => return Err(InvalidAcl::EmptyScheme),
             "world" if id != "anyone" => return Err(InvalidAcl::World(id)),
             "digest" if id.split(':').count() != 2 => return Err(InvalidAcl::Digest),
             _ => {}
         }
+
         Ok(Self { perms, scheme: scheme.into(), id: id.into() })
     }
 
     /// Returns an entry that grants all permissions to every client. By default, new nodes get this
     /// entry.
+    #[doc(alias = "OPEN_ACL_UNSAFE")]
     pub const fn open() -> Self {
         Self::known(Perms::ALL, "world", "anyone")
     }
 
     /// Returns an entry that grants every client the permission to read.
+    #[doc(alias = "READ_ACL_UNSAFE")]
     pub const fn read_only() -> Self {
         Self::known(Perms::READ, "world", "anyone")
     }
@@ -101,7 +106,8 @@ impl Acl {
     /// Returns an entry that grants all permissions to the client that creates the node. The server
     /// stores one entry for each identity of this client, such as those from
     /// [`add_auth`](crate::Client::add_auth). If the client has no identity except its IP address,
-    /// the server refuses an access control list with this entry.
+    /// the server refuses an ACL with this entry.
+    #[doc(alias = "CREATOR_ALL_ACL")]
     pub const fn creator_all() -> Self {
         Self::known(Perms::ALL, "auth", "")
     }
@@ -131,8 +137,11 @@ impl Acl {
 
     pub(crate) fn from_record(record: AclRecord<'_>) -> Self {
         let AclRecord { perms, id: IdRecord { scheme, id } } = record;
-        let owned = |text: Option<Cow<'_, str>>| Cow::Owned(text.unwrap_or_default().into_owned());
-        Self { perms, scheme: owned(scheme), id: owned(id) }
+        Self {
+            perms,
+            scheme: Cow::Owned(scheme.unwrap_or_default().into_owned()),
+            id: Cow::Owned(id.unwrap_or_default().into_owned()),
+        }
     }
 }
 
@@ -147,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn client_refuses_invalid_access_control_entries() {
+    fn client_refuses_invalid_acl_entries() {
         assert_eq!(Acl::new(Perms::ALL, "", "x"), Err(InvalidAcl::EmptyScheme));
         assert!(matches!(Acl::new(Perms::ALL, "world", "me"), Err(InvalidAcl::World(_))));
         assert!(matches!(Acl::new(Perms::ALL, "digest", "me"), Err(InvalidAcl::Digest)));

@@ -5,7 +5,7 @@ use std::time::Duration;
 /// An exponential backoff: a delay that doubles with each retry, up to a maximum.
 ///
 /// The caller counts its retries and provides the random numbers, so a state machine can use this
-/// type, and a simulation can be repeated.
+/// type, and a simulation stays deterministic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Backoff {
     first: Duration,
@@ -18,15 +18,15 @@ impl Backoff {
         Self { first, max }
     }
 
-    /// Returns the delay that follows `earlier` other delays, without jitter.
-    pub fn delay(self, earlier: u32) -> Duration {
-        let factor = 2_u32.saturating_pow(earlier);
+    /// Returns the delay that follows `retries` earlier retries, without jitter.
+    pub fn delay(self, retries: u32) -> Duration {
+        let factor = 2_u32.saturating_pow(retries);
         self.first.saturating_mul(factor).min(self.max)
     }
 
     /// Returns from half to all of [`delay`](Self::delay), as the number `random` selects.
-    pub fn jittered(self, earlier: u32, random: u64) -> Duration {
-        jittered(self.delay(earlier), random)
+    pub fn jittered(self, retries: u32, random: u64) -> Duration {
+        jittered(self.delay(retries), random)
     }
 }
 
@@ -47,7 +47,7 @@ mod tests {
     #[test]
     fn delay_doubles_up_to_its_maximum() {
         let backoff = Backoff::new(100 * MS, 500 * MS);
-        let delays = [0, 1, 2, 3, 32, u32::MAX].map(|earlier| backoff.delay(earlier).as_millis());
+        let delays = [0, 1, 2, 3, 32, u32::MAX].map(|retries| backoff.delay(retries).as_millis());
         assert_eq!(delays, [100, 200, 400, 500, 500, 500]);
     }
 

@@ -21,7 +21,8 @@ pub(crate) struct Chroot {
 impl Chroot {
     /// Creates a chroot. `/` means that the client has none.
     pub(crate) fn new(path: Path) -> Self {
-        Self { path: (!path.is_root()).then(|| Arc::new(path)) }
+        let path = if path.is_root() { None } else { Some(Arc::new(path)) };
+        Self { path }
     }
 
     /// Returns the path of the chroot, or `/` if the client has none.
@@ -32,7 +33,8 @@ impl Chroot {
     /// Returns the chroot at the path `below`, which is relative to this chroot.
     pub(crate) fn join(&self, below: &str) -> Result<Self, InvalidPath> {
         let below = Path::parse(below)?;
-        Ok(Self::new(Path::parse(&self.full(below.as_str()))?))
+        let path = Path::parse(&self.full(below.as_str()))?;
+        Ok(Self::new(path))
     }
 
     /// Returns the path as the server knows it: the chroot followed by `path`.
@@ -70,6 +72,7 @@ impl Chroot {
         match path.strip_prefix(chroot.as_str())? {
             "" => Some("/"),
             below if below.starts_with('/') => Some(below),
+            // A sibling with a longer name, such as `/xy` for the chroot `/x`.
             _ => None,
         }
     }

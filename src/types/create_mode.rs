@@ -34,14 +34,16 @@ pub enum CreateMode {
     /// ZooKeeper 3.5.1; see [`Client::container_mode`](crate::Client::container_mode).
     Container,
     /// Deleted by the server when it has no children and its data was not written for the time
-    /// `ttl`. Servers allow this since ZooKeeper 3.5.3, and only with the setting
-    /// `extendedTypesEnabled=true`. Others refuse it with `Unimplemented`.
+    /// `ttl`. Servers allow this since ZooKeeper 3.5.3, and only with the
+    /// `extendedTypesEnabled=true` setting. Others refuse it with `Unimplemented`.
+    #[doc(alias = "PERSISTENT_WITH_TTL")]
     PersistentTtl {
         /// The time to live, from 1 ms to [`TTL_MAX`].
         ttl: Duration,
     },
     /// Like [`PersistentTtl`](Self::PersistentTtl), and the server appends a number to its name, as
     /// for [`PersistentSequential`](Self::PersistentSequential).
+    #[doc(alias = "PERSISTENT_SEQUENTIAL_WITH_TTL")]
     PersistentSequentialTtl {
         /// The time to live, from 1 ms to [`TTL_MAX`].
         ttl: Duration,

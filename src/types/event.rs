@@ -21,6 +21,7 @@ use crate::types::state::StateChange;
 /// # }
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "notification")]
 pub struct WatchedEvent {
     /// The kind of event.
     pub kind: EventType,

@@ -1,4 +1,4 @@
-//! Paths of nodes: the type [`Path`], which is always valid, and functions for paths in strings.
+//! Paths of nodes: the [`Path`] type, which is always valid, and functions for paths in strings.
 
 use std::fmt;
 
@@ -13,6 +13,7 @@ use std::fmt;
 /// # Ok::<(), znode::InvalidPath>(())
 /// ```
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[doc(alias = "ZPath")]
 pub struct Path(Box<str>);
 
 /// The error for a string that is not a valid path. The message contains the string and the reason.
@@ -148,8 +149,10 @@ impl AsRef<str> for Path {
 /// assert_eq!(path::join("/", "app"), "/app");
 /// assert_eq!(path::join("/app", "/"), "/app");
 /// ```
+#[doc(alias = "makePath")]
 pub fn join(parent: &str, below: &str) -> String {
-    let (parent, below) = (parent.trim_end_matches('/'), below.trim_start_matches('/'));
+    let parent = parent.trim_end_matches('/');
+    let below = below.trim_start_matches('/');
     match (parent, below) {
         ("", "") => "/".to_owned(),
         (parent, "") => parent.to_owned(),
@@ -165,6 +168,7 @@ pub fn join(parent: &str, below: &str) -> String {
 /// assert_eq!(znode::path::split("/app"), Some(("/", "app")));
 /// assert_eq!(znode::path::split("/"), None);
 /// ```
+#[doc(alias = "getPathAndNode")]
 pub fn split(path: &str) -> Option<(&str, &str)> {
     Some((parent(path)?, name(path)))
 }
@@ -175,6 +179,7 @@ pub fn split(path: &str) -> Option<(&str, &str)> {
 /// assert_eq!(znode::path::name("/app/config"), "config");
 /// assert_eq!(znode::path::name("/"), "");
 /// ```
+#[doc(alias = "getNodeFromPath")]
 pub fn name(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or_default()
 }
@@ -199,17 +204,20 @@ pub fn name(path: &str) -> &str {
 /// assert_eq!(path::sequence("lock--000000001"), Some(-1));
 /// assert_eq!(path::sequence("lock"), None);
 /// ```
+#[doc(alias = "extractSequentialSuffix")]
 pub fn sequence(path: &str) -> Option<i32> {
     const LEN: usize = 10;
 
     let name = name(path);
-    let suffix = |len: usize| name.len().checked_sub(len).and_then(|at| name.get(at..));
     // The least number of all takes eleven characters, and no other looks like its last ten.
-    if let Some(least) = suffix(LEN + 1).filter(|least| *least == "-2147483648") {
-        return least.parse().ok();
+    if name.ends_with("-2147483648") {
+        return Some(i32::MIN);
     }
-    let number = suffix(LEN)?;
+
+    let start = name.len().checked_sub(LEN)?;
+    let number = name.get(start..)?;
     let digits = number.strip_prefix('-').unwrap_or(number);
+    // `parse` alone would also accept a plus sign.
     if !digits.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
@@ -240,6 +248,7 @@ pub fn parent(path: &str) -> Option<&str> {
 ///
 /// # Errors
 /// [`InvalidPath`], which contains the path and the reason.
+#[doc(alias = "validatePath")]
 pub fn validate(path: &str) -> Result<(), InvalidPath> {
     check(path).map_err(|reason| InvalidPath { path: path.to_owned(), reason })
 }
@@ -257,18 +266,16 @@ pub fn validate(path: &str) -> Result<(), InvalidPath> {
 /// # Errors
 /// [`InvalidPath`], which contains the path and the reason.
 pub fn validate_sequential(path: &str) -> Result<(), InvalidPath> {
-    if path.ends_with('/') {
-        return match check(&format!("{path}1")) {
-            Ok(()) => Ok(()),
-            Err(reason) => Err(InvalidPath { path: path.to_owned(), reason }),
-        };
-    }
-    // Digits after a relative component make it an ordinary name: "/a/.." becomes "/a/..1".
-    match check(path) {
-        Err(Reason::RelativeComponent) => check(&format!("{path}1")),
-        other => other,
-    }
-    .map_err(|reason| InvalidPath { path: path.to_owned(), reason })
+    let checked = if path.ends_with('/') {
+        check(&format!("{path}1"))
+    } else {
+        match check(path) {
+            // Digits after a relative component make it an ordinary name: "/a/.." becomes "/a/..1".
+            Err(Reason::RelativeComponent) => check(&format!("{path}1")),
+            other => other,
+        }
+    };
+    checked.map_err(|reason| InvalidPath { path: path.to_owned(), reason })
 }
 
 fn check(path: &str) -> Result<(), Reason> {
@@ -282,13 +289,17 @@ fn is_plain(path: &[u8]) -> bool {
     let [b'/', below @ ..] = path else {
         return false;
     };
+
     // Without an early return, because with one the compiler would check each byte separately.
-    let printable = path.iter().fold(true, |so_far, byte| so_far & matches!(byte, b' '..=b'~'));
+    let is_printable = path.iter().fold(true, |so_far, byte| so_far & matches!(byte, b' '..=b'~'));
+    // A slash before a slash or a dot may begin an empty or a relative component.
     let pairs = path.iter().zip(below);
-    let named = pairs.fold(true, |so_far, (byte, next)| {
+    let has_plain_names = pairs.fold(true, |so_far, (byte, next)| {
         so_far & !((*byte == b'/') & ((*next == b'/') | (*next == b'.')))
     });
-    printable & named & (below.is_empty() | (below.last() != Some(&b'/')))
+    let has_no_trailing_slash = below.is_empty() | (below.last() != Some(&b'/'));
+
+    is_printable & has_plain_names & has_no_trailing_slash
 }
 
 fn check_each_character(path: &str) -> Result<(), Reason> {
@@ -301,19 +312,23 @@ fn check_each_character(path: &str) -> Result<(), Reason> {
     if path.ends_with('/') {
         return Err(Reason::TrailingSlash);
     }
-    if let Some(c) = path.chars().find(|c| !allowed(*c)) {
+    if let Some(c) = path.chars().find(|c| !is_allowed(*c)) {
         return Err(Reason::Character(c));
     }
-    below.split('/').try_for_each(|component| match component {
-        "" => Err(Reason::EmptyComponent),
-        "." | ".." => Err(Reason::RelativeComponent),
-        _ => Ok(()),
-    })
+
+    for component in below.split('/') {
+        match component {
+            "" => return Err(Reason::EmptyComponent),
+            "." | ".." => return Err(Reason::RelativeComponent),
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether ZooKeeper allows a character in a path. ZooKeeper checks UTF-16 code units. So
 /// it refuses every character that consists of two of them, which are surrogates.
-fn allowed(c: char) -> bool {
+fn is_allowed(c: char) -> bool {
     !matches!(c, '\0'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{e000}'..='\u{f8ff}' | '\u{fff0}'..)
 }
 

@@ -1,8 +1,8 @@
 //! Pseudo-random numbers from a seed, for the client, the server's simulations and all tests.
 
-/// A SplitMix64 generator. The n-th number depends only on the seed and n, so a run can be repeated
-/// exactly. Users keep the seeds of their simulations, so these numbers must never change. That is
-/// why no library draws them.
+/// A SplitMix64 generator. The n-th number depends only on the seed and n, so simulations are
+/// deterministic. Users keep the seeds of their simulations, so these numbers must never change.
+/// That is why no library draws them.
 #[derive(Debug, Clone)]
 pub struct Random {
     state: u64,
@@ -25,11 +25,14 @@ impl Random {
         mix(self.state)
     }
 
-    /// Returns a random number below `end`, or 0 if `end` is not positive. Some numbers are likelier
-    /// than others, but by less than 2⁻³² if `end` is below 2³².
+    /// Returns a random number below `end`, or 0 if `end` is not positive. Some numbers are
+    /// likelier than others, but by less than 2⁻³² if `end` is below 2³².
     pub fn below<T: TryInto<u64> + TryFrom<u64> + Default>(&mut self, end: T) -> T {
-        let number = self.next_u64().checked_rem(end.try_into().unwrap_or(0));
-        number.and_then(|number| T::try_from(number).ok()).unwrap_or_default()
+        // Every call draws one number, even if `end` is not positive.
+        let drawn = self.next_u64();
+        let end: u64 = end.try_into().unwrap_or(0);
+        let Some(number) = drawn.checked_rem(end) else { return T::default() };
+        T::try_from(number).unwrap_or_default()
     }
 
     /// Returns a random number from `low` to `high`, both included.

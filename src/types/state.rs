@@ -20,19 +20,23 @@ use std::fmt;
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
+#[doc(alias = "KeeperState", alias = "ConnectionState")]
 pub enum State {
     /// No session exists yet, or the session to resume is not confirmed yet.
     Connecting,
     /// Connected to a server with a quorum, or to a standalone server.
+    #[doc(alias = "SyncConnected")]
     Connected,
     /// Connected to a server that is cut off from its quorum and refuses writes.
     ConnectedReadOnly,
     /// The connection is down. The session may still exist or have expired, so the client cannot
     /// rely on anything that belongs to it, such as a lock.
+    #[doc(alias = "Disconnected", alias = "SUSPENDED")]
     Suspect,
-    /// The session has ended: a server said so, or its timeout has passed without any answer.
+    /// The session has ended: a server said so, or its timeout has passed without any reply.
+    #[doc(alias = "LOST")]
     Expired,
-    /// A server refused an identity, or a login by SASL failed. The session ends for this client.
+    /// A server refused an identity, or a SASL login failed. The session ends for this client.
     AuthFailed,
     /// The session was closed by this client, or handed over by [`detach`](crate::Client::detach).
     Closed,

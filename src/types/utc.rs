@@ -38,13 +38,26 @@ fn date(days: i64) -> (i64, i64, i64) {
     const DAYS_BEFORE_1970: i64 = 719_468; // since the 1st of March in the year 0
 
     let days = days.saturating_add(DAYS_BEFORE_1970);
-    let (cycle, day) = (days.div_euclid(DAYS_PER_CYCLE), days.rem_euclid(DAYS_PER_CYCLE));
-    let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
-    let day_of_year = day - (365 * year + year / 4 - year / 100);
-    let month = (5 * day_of_year + 2) / 153; // 0 is March
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let (month, next_year) = if month < 10 { (month + 3, 0) } else { (month - 9, 1) };
-    (400 * cycle + year + next_year, month, day)
+    let cycle = days.div_euclid(DAYS_PER_CYCLE);
+    let day_of_cycle = days.rem_euclid(DAYS_PER_CYCLE);
+
+    // Without the leap days, every year has 365 days.
+    let leap_days = day_of_cycle / 1460 - day_of_cycle / 36_524 + day_of_cycle / 146_096;
+    let year_of_cycle = (day_of_cycle - leap_days) / 365;
+    let day_of_year =
+        day_of_cycle - (365 * year_of_cycle + year_of_cycle / 4 - year_of_cycle / 100);
+    let year = 400 * cycle + year_of_cycle;
+
+    // From March on, the lengths of the months repeat every five months, which have 153 days.
+    let months_since_march = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * months_since_march + 2) / 5 + 1;
+
+    if months_since_march < 10 {
+        (year, months_since_march + 3, day)
+    } else {
+        // January and February belong to the next year of the calendar.
+        (year + 1, months_since_march - 9, day)
+    }
 }
 
 #[cfg(test)]
