@@ -8,7 +8,7 @@ use bytes::Bytes;
 /// How a client compresses the data of nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Compression {
-    /// As `Plain`, but the program has not chosen it.
+    /// As `Plain`, but the application has not chosen it.
     #[default]
     Unset,
     /// Data is written and read unchanged.
@@ -57,7 +57,8 @@ mod gzip {
     impl Client {
         /// Returns a client that uses the same session, and stores data in compressed form. It
         /// compresses the data that it writes, and decompresses the data that it reads. The format
-        /// is a gzip stream, as in Curator's `compressed()` and `decompressed()`. (Feature `gzip`.)
+        /// is a gzip stream, as in Curator's `compressed()` and `decompressed()`. Requires the
+        /// `gzip` feature.
         ///
         /// This applies to all operations, including those in transactions. Only the empty nodes
         /// that [`ensure_path`](Self::ensure_path) creates are not compressed. A method such as
@@ -79,6 +80,7 @@ mod gzip {
         /// # }
         /// ```
         #[must_use]
+        #[doc(alias = "compressed", alias = "decompressed", alias = "gzip")]
         pub fn with_compression(&self) -> Self {
             Self { compression: Compression::Gzip, ..self.clone() }
         }
@@ -94,14 +96,16 @@ mod gzip {
         if data.is_empty() {
             return Ok(Bytes::new());
         }
-        let mut read = Vec::new();
-        MultiGzDecoder::new(data).take(DATA_LEN_MAX + 1).read_to_end(&mut read)?;
-        if u64::try_from(read.len()).is_ok_and(|len| len > DATA_LEN_MAX) {
-            let what =
+
+        // One byte beyond the limit shows whether the data exceeds it.
+        let mut decompressed = Vec::new();
+        MultiGzDecoder::new(data).take(DATA_LEN_MAX + 1).read_to_end(&mut decompressed)?;
+        if u64::try_from(decompressed.len()).is_ok_and(|len| len > DATA_LEN_MAX) {
+            let message =
                 format!("the decompressed data has more than the allowed {DATA_LEN_MAX} bytes");
-            return Err(io::Error::other(what));
+            return Err(io::Error::other(message));
         }
-        Ok(read.into())
+        Ok(decompressed.into())
     }
 
     #[cfg(test)]

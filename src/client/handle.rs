@@ -9,7 +9,7 @@ use crate::io::shared::Shared;
 use crate::session::Ending;
 
 /// State shared by the clients and watchers of a session. The session is closed when its last
-/// handle is dropped. A session has only one handle, unless it runs on a thread of its own.
+/// handle is dropped. A session has only one handle, unless it runs on its own thread.
 #[derive(Debug)]
 pub(crate) struct Handle {
     pub(crate) shared: Arc<Shared>,
@@ -27,7 +27,8 @@ struct Closer(Arc<Shared>);
 
 impl Handle {
     pub(super) fn new(shared: Arc<Shared>, runtime: Runtime, owner: Option<Arc<Owner>>) -> Self {
-        Self { closer: Some(Arc::new(Closer(Arc::clone(&shared)))), shared, runtime, owner }
+        let closer = Arc::new(Closer(Arc::clone(&shared)));
+        Self { shared, runtime, closer: Some(closer), owner }
     }
 
     pub(crate) fn close(&self) {
@@ -56,10 +57,10 @@ impl Client {
         &self.handle.runtime
     }
 
-    /// Returns a clone for a task that no value of the program owns, such as a deletion after a
-    /// drop. It keeps the session open, but does not count as a handle of the program: if the
-    /// client has its own thread, the drop of the program's last handle waits for such tasks. Only
-    /// the recipes use this method.
+    /// Returns a clone for a task that no value of the application owns, such as a deletion after a
+    /// drop. It keeps the session open, but does not count as a handle of the application: if the
+    /// client has its own thread, the drop of the application's last handle waits for such tasks.
+    /// Only the recipes use this method.
     #[doc(hidden)]
     #[must_use]
     pub fn for_background(&self) -> Self {
@@ -68,35 +69,41 @@ impl Client {
 
     /// Returns a clone that does not keep the session open.
     pub(crate) fn weak(&self) -> Self {
-        let (shared, runtime) = (Arc::clone(&self.handle.shared), self.handle.runtime.clone());
-        let handle = Handle { shared, runtime, closer: None, owner: None };
+        let handle = Handle {
+            shared: Arc::clone(&self.handle.shared),
+            runtime: self.handle.runtime.clone(),
+            closer: None,
+            owner: None,
+        };
         Self { handle: Arc::new(handle), ..self.clone() }
     }
 
     /// Returns the value of type `T` that all handles of this session share. The value must not
-    /// keep a `Client` for longer than the program does, or the session would never be closed. Only
-    /// the recipes use this method.
+    /// keep a `Client` for longer than the application does, or the session would never be closed.
+    /// Only the recipes use this method.
     #[doc(hidden)]
     pub fn session_local<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
         self.shared().locals.get()
     }
 
-    /// Returns what the program's handles share, if this is one of them and it has its own thread.
+    /// Returns the owner that the application's handles share, if this is one of them and the
+    /// client has its own thread.
     pub(crate) fn owner(&self) -> Option<Arc<Owner>> {
         self.handle.owner.clone()
     }
 
-    /// Returns a clone that has the owner `new`.
-    pub(crate) fn with_owner(&self, new: Option<&Arc<Owner>>) -> Self {
+    /// Returns a clone that has another owner, or none.
+    pub(crate) fn with_owner(&self, new_owner: Option<&Arc<Owner>>) -> Self {
         let Handle { shared, runtime, closer, owner } = &*self.handle;
-        if owner.is_none() && new.is_none() {
+        if owner.is_none() && new_owner.is_none() {
             return self.clone();
         }
+
         let handle = Handle {
             shared: Arc::clone(shared),
             runtime: runtime.clone(),
             closer: closer.clone(),
-            owner: new.cloned(),
+            owner: new_owner.cloned(),
         };
         Self { handle: Arc::new(handle), ..self.clone() }
     }

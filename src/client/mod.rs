@@ -42,7 +42,7 @@ use crate::types::path::Path;
 /// | change data that I have read | [`update`](Self::update), [`transact`](Self::transact) |
 /// | write several nodes at once | [`multi`](Self::multi) |
 /// | repeat a read after a lost connection | [`retry_idempotent`](Self::retry_idempotent) |
-/// | limit the time of requests | [`with_deadline`](Self::with_deadline) |
+/// | set a timeout for requests | [`with_deadline`](Self::with_deadline) |
 /// | know whether the client is connected | [`state`](Self::state), [`states`](Self::states) |
 ///
 /// # Order of requests, and the end of the session
@@ -70,14 +70,15 @@ use crate::types::path::Path;
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "ZooKeeper", alias = "CuratorFramework")]
 #[derive(Clone)]
 pub struct Client {
     pub(crate) handle: Arc<Handle>,
     pub(crate) chroot: Chroot,
     pub(crate) default_acl: Arc<[Acl]>,
-    /// The time limit for each request of this handle.
+    /// The timeout for each request of this handle.
     pub(crate) deadline: Option<Duration>,
-    /// The compression of data by this handle.
+    /// How this handle compresses data.
     pub(crate) compression: Compression,
 }
 
@@ -89,10 +90,13 @@ impl Client {
         owner: Option<Arc<Owner>>,
         chroot: Chroot,
     ) -> Self {
-        let default_acl = Arc::from([Acl::open()]);
-        let (deadline, compression) = (None, Compression::Unset);
-        let handle = Arc::new(Handle::new(shared, runtime, owner));
-        Self { handle, chroot, default_acl, deadline, compression }
+        Self {
+            handle: Arc::new(Handle::new(shared, runtime, owner)),
+            chroot,
+            default_acl: Arc::from([Acl::open()]),
+            deadline: None,
+            compression: Compression::Unset,
+        }
     }
 
     /// Returns a client that uses the same session, and has no chroot.

@@ -28,7 +28,7 @@ impl OperationSpan {
         if LevelFilter::current() < Level::DEBUG {
             None
         } else {
-            Self::begin_if_wanted(shared, op, path)
+            Self::begin_if_enabled(shared, op, path)
         }
     }
 
@@ -36,7 +36,11 @@ impl OperationSpan {
     /// target. The names of the fields are those of OpenTelemetry's conventions for database
     /// clients, and those that `tracing-opentelemetry` reads.
     #[cold]
-    fn begin_if_wanted(shared: &Shared, op: &'static str, path: Option<&str>) -> Option<Box<Self>> {
+    fn begin_if_enabled(
+        shared: &Shared,
+        op: &'static str,
+        path: Option<&str>,
+    ) -> Option<Box<Self>> {
         let span = debug_span!(
             target: TARGET,
             "zookeeper",
@@ -53,7 +57,8 @@ impl OperationSpan {
             error = Empty,
             "error.type" = Empty,
         );
-        (!span.is_disabled()).then(|| Box::new(Self(span)))
+
+        if span.is_disabled() { None } else { Some(Box::new(Self(span))) }
     }
 
     /// Records in the span why the operation has failed.

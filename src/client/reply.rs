@@ -50,7 +50,7 @@ use crate::types::purpose::Purpose;
 /// # Cancel safety
 /// Dropping the future does not cancel the request: the request is still executed. If the request
 /// sets a watch, the client removes the watch again.
-#[must_use = "the operation is under way, but its failure would go unnoticed"]
+#[must_use = "the operation is in flight, but its failure would go unnoticed"]
 pub struct Reply<T> {
     state: State<T>,
 }
@@ -63,24 +63,24 @@ enum State<T> {
 }
 
 struct Waiting<T> {
-    answer: oneshot::Receiver<Result<Answer, Failure>>,
+    reply: oneshot::Receiver<Result<Answer, Failure>>,
     call: Call,
     decode: DecodeFn<T>,
-    /// Fires when the caller stops waiting for the answer. Usually it never does.
+    /// Fires when the caller stops waiting for the reply. Usually the timer is not set.
     deadline: Timer,
 }
 
-/// Decodes the answer to an operation into its result.
+/// Decodes the reply to an operation into its result.
 pub(crate) type DecodeFn<T> = fn(&mut Call, &Answer) -> Result<T, Error>;
 
-/// What the client remembers of an operation until its answer arrives: it needs this to decode the
-/// answer and to describe errors.
+/// What the client remembers of an operation until its reply arrives: it needs this to decode the
+/// reply and to describe errors.
 pub(crate) struct Call {
     /// The operation, with the name of its method.
     pub(crate) op: &'static str,
     /// The path of the operation, as the caller gave it.
     pub(crate) path: Option<Box<str>>,
-    /// The chroot to remove from the paths of the answer.
+    /// The chroot to remove from the paths of the reply.
     pub(crate) chroot: Chroot,
     /// The watcher of the request, if it sets a watch.
     pub(crate) armed: Option<PendingWatcher>,
@@ -88,7 +88,7 @@ pub(crate) struct Call {
     pub(crate) op_paths: Box<[(String, Action)]>,
     /// The span of the operation, if a subscriber of `tracing` records it.
     pub(crate) span: Option<Box<OperationSpan>>,
-    /// The compression of the data in the answer.
+    /// The compression of the data in the reply.
     pub(crate) compression: Compression,
     pub(crate) purpose: Purpose,
 }
@@ -108,24 +108,23 @@ impl Call {
         }
     }
 
-    /// Returns a decoder for the body of the answer, or the error that the server has answered
-    /// with.
+    /// Returns a decoder for the body of the reply, or the server's error.
     #[inline]
-    pub(crate) fn accept<'a>(&self, answer: &'a Answer) -> Result<Decoder<'a>, Error> {
-        match answer.code {
-            ErrorCode::Ok => Ok(Decoder::new(&answer.body)),
+    pub(crate) fn accept<'a>(&self, reply: &'a Answer) -> Result<Decoder<'a>, Error> {
+        match reply.code {
+            ErrorCode::Ok => Ok(Decoder::new(&reply.body)),
             code => Err(self.rejected(code)),
         }
     }
 
-    /// Decodes the record in an answer. Returns an error if the server has answered with one.
-    pub(crate) fn read<'a, R: Decode<'a>>(&self, answer: &'a Answer) -> Result<R, Error> {
-        let mut from = self.accept(answer)?;
-        from.read().map_err(|error| self.name(Error::undecodable(self.op, error)))
+    /// Decodes the record in a reply. Returns an error if the reply has an error code.
+    pub(crate) fn read<'a, R: Decode<'a>>(&self, reply: &'a Answer) -> Result<R, Error> {
+        let mut decoder = self.accept(reply)?;
+        decoder.read().map_err(|error| self.name(Error::undecodable(self.op, error)))
     }
 
-    /// Decompresses the data in an answer if this client uses compression. Otherwise returns the
-    /// data unchanged.
+    /// Decompresses the data in a reply if this client uses compression. Otherwise returns the data
+    /// unchanged.
     pub(crate) fn decoded(&self, data: Bytes) -> Result<Bytes, Error> {
         self.compression
             .decode(data)
@@ -146,9 +145,9 @@ impl Call {
         }
     }
 
-    /// Adds the path of the operation to an error, and the remedy if the session has ended.
+    /// Adds the path of the operation to an error, and a hint if the session has ended.
     pub(crate) fn name(&self, error: Error) -> Error {
-        error.with_path(self.path.as_deref()).of_client(self.purpose)
+        error.with_path(self.path.as_deref()).with_session_hint(self.purpose)
     }
 
     /// Removes and returns the watcher that the operation sets. Panics if the operation sets none.
@@ -156,13 +155,14 @@ impl Call {
         self.armed.take().expect("the operation was made with a watcher, and is answered once")
     }
 
-    /// Returns a path of the answer without the chroot of the client. A path outside the chroot is
+    /// Returns a path of the reply without the chroot of the client. A path outside the chroot is
     /// an error.
     pub(crate) fn strip(&self, path: &str) -> Result<String, Error> {
         self.chroot.strip(path).map(str::to_owned).ok_or_else(|| {
             let chroot = self.chroot.path();
-            let what = format!("the path {path:?} is not below {chroot:?}, this client's chroot");
-            self.name(Error::unexpected(self.op, what.into()))
+            let message =
+                format!("the path {path:?} is not below {chroot:?}, this client's chroot");
+            self.name(Error::unexpected(self.op, message.into()))
         })
     }
 }
@@ -173,16 +173,16 @@ impl<T> Reply<T> {
     }
 
     pub(crate) fn waiting(
-        answer: oneshot::Receiver<Result<Answer, Failure>>,
+        reply: oneshot::Receiver<Result<Answer, Failure>>,
         call: Call,
         decode: DecodeFn<T>,
         deadline: Timer,
     ) -> Self {
-        Self { state: State::Waiting(Waiting { answer, call, decode, deadline }) }
+        Self { state: State::Waiting(Waiting { reply, call, decode, deadline }) }
     }
 
-    /// Sets the time limit for the answer, counted from now. It replaces the time limit of the
-    /// client; see [`Client::with_deadline`](crate::Client::with_deadline).
+    /// Sets the timeout for the reply, counted from now. It replaces the timeout of the client; see
+    /// [`Client::with_deadline`](crate::Client::with_deadline).
     ///
     /// A timeout does not cancel the request, even if the request is still in the client's queue,
     /// because later requests in the queue can depend on it. So the request can still be executed,
@@ -213,20 +213,23 @@ impl<T> Future for Reply<T> {
     /// # Panics
     /// If the future is polled again after it has returned its result.
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { state } = &mut *self;
+        let state = &mut self.state;
         let result = match state {
             State::Refused(error) => Err(error.take().expect("polled again after it was ready")),
             State::Waiting(waiting) => match waiting.poll_result(cx) {
                 Poll::Ready(result) => result,
                 Poll::Pending => {
+                    // The deadline comes second, so that a reply that is ready wins.
                     ready!(Pin::new(&mut waiting.deadline).poll(cx));
                     Err(waiting.call.name(Error::timeout(waiting.call.op)))
                 }
             },
         };
+
         if let (Err(error), State::Waiting(waiting)) = (&result, &*state) {
             waiting.call.fail(error);
         }
+
         // This drops the watcher of the request, if it has one, and so removes its watch.
         *state = State::Refused(None);
         Poll::Ready(result)
@@ -235,7 +238,8 @@ impl<T> Future for Reply<T> {
 
 impl<T> Waiting<T> {
     fn poll_result(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, Error>> {
-        let Self { answer, call, decode, .. } = self;
+        let Self { reply, call, decode, .. } = self;
+
         // tokio limits how many results a task may take before other tasks get a turn. The channel
         // would enforce this limit with a delayed wake-up, and a `FuturesUnordered` would then poll
         // all its other futures in vain: it stops only for futures that wake themselves.
@@ -243,10 +247,12 @@ impl<T> Waiting<T> {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
-        // A runtime that shuts down drops the send task, and the answer with it.
-        let gone = Failure { cause: Cause::Ended(Ending::RuntimeEnded), sent: true };
-        Poll::Ready(match ready!(Pin::new(answer).poll(cx)).unwrap_or(Err(gone)) {
-            Ok(answer) => decode(call, &answer),
+
+        // A runtime that shuts down drops the send task, and the reply with it.
+        let runtime_ended = Failure { cause: Cause::Ended(Ending::RuntimeEnded), sent: true };
+        let received = ready!(Pin::new(reply).poll(cx)).unwrap_or(Err(runtime_ended));
+        Poll::Ready(match received {
+            Ok(reply) => decode(call, &reply),
             Err(failure) => Err(call.name(Error::failed(call.op, failure))),
         })
     }

@@ -32,6 +32,7 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "getSessionId")]
     pub fn session_id(&self) -> SessionId {
         self.shared().established().session_id
     }
@@ -45,27 +46,30 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "getSessionPasswd")]
     pub fn session_password(&self) -> Vec<u8> {
         self.shared().established().password.expose().to_vec()
     }
 
     /// Returns the session timeout that the server has granted. It can change when the client
     /// connects to another server, because each server has its own limits.
+    #[doc(alias = "getSessionTimeout")]
     pub fn session_timeout(&self) -> Duration {
         self.shared().established().timeout
     }
 
-    /// Returns the present state of the session.
+    /// Returns the current state of the session.
     ///
     /// This method looks at the clock, so it is also right if the runtime has not run for a long
-    /// time. The state is `Suspect` if the newest answered request was sent more than two thirds of
-    /// the session timeout ago, even if the connection is still open. The stream of
+    /// time. The state is `Suspect` if the newest request that has a reply was sent more than two
+    /// thirds of the session timeout ago, even if the connection is still open. The stream of
     /// [states](Self::states) reports `Suspect` only when the client gives up its connection.
+    #[doc(alias = "getState")]
     pub fn state(&self) -> State {
         self.shared().state()
     }
 
-    /// Returns a stream that yields the present state of the session, and then each new state. The
+    /// Returns a stream that yields the current state of the session, and then each new state. The
     /// stream ends after a [terminal](State::is_terminal) state.
     ///
     /// The stream keeps up to 10,000 changes that were not read yet. If there are more, the oldest
@@ -81,6 +85,7 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "ConnectionStateListener", alias = "getConnectionStateListenable")]
     pub fn states(&self) -> StateStream {
         StateStream(self.shared().states())
     }
@@ -104,7 +109,7 @@ impl Client {
     /// Waits until the client is connected to a server that accepts writes ([`State::Connected`]),
     /// or until the session has ended.
     ///
-    /// Call this before you repeat a write that was refused with `NotReadOnly`: the next server to
+    /// Call this before you retry a write that was refused with `NotReadOnly`: the next server to
     /// which the client connects may be read-only, too.
     ///
     /// ```no_run
@@ -123,14 +128,18 @@ impl Client {
     ///
     /// # Cancel safety
     /// Cancel safe: it only waits.
+    #[doc(alias = "blockUntilConnected")]
     pub async fn until_writable(&self) {
-        let is_over = |state: State| state == State::Connected || state.is_terminal();
         let mut states = self.states();
-        while states.next().await.is_some_and(|now| !is_over(now.state)) {}
+        while let Some(change) = states.next().await {
+            if change.state == State::Connected || change.state.is_terminal() {
+                return;
+            }
+        }
     }
 
     /// Returns a stream of all later events of this client: each change of the session's state,
-    /// each login by SASL, and each event of a watch that was set through
+    /// each SASL login, and each event of a watch that was set through
     /// [`default_watch`](Self::default_watch). If this client has a chroot, the stream contains
     /// only events of nodes below it. In Java, the default watcher of a client gets these events.
     /// The stream ends after a [terminal](State::is_terminal) state.
@@ -147,12 +156,12 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "Watcher", alias = "CuratorListener")]
     pub fn events(&self) -> EventStream {
         EventStream(self.shared().events(self.chroot.clone()))
     }
 
-    /// Returns the id of the newest transaction that this session has seen in an answer of a
-    /// server.
+    /// Returns the id of the newest transaction that this session has seen in a reply of a server.
     pub fn last_zxid(&self) -> Zxid {
         self.shared().last_zxid()
     }
@@ -163,13 +172,14 @@ impl Client {
     ///
     /// In a new session, this time is one [`session_timeout`](Self::session_timeout) after the
     /// client has sent the request for the session. After that, only writes can move this time
-    /// forward. Reads and pings cannot, because a follower answers them without asking the leader.
+    /// forward. Reads and pings cannot, because a follower replies to them without asking the
+    /// leader.
     ///
     /// To get a later time, make two small writes, and begin the second write after the first has
     /// succeeded. A single write is not enough: it shows only that the session existed when the
     /// leader accepted the write.
     ///
-    /// The new time depends on an earlier request or ping: the newest one that was answered at
+    /// The new time depends on an earlier request or ping: the newest one whose reply arrived at
     /// least 9/16 of a tick before the client sent the first write. The new time is one session
     /// timeout after the client has sent this request or ping. An idle client sends a ping after a
     /// third of the session timeout, or after 10 seconds if that is shorter.
@@ -196,6 +206,7 @@ impl Client {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "lease")]
     pub fn session_valid_until(&self) -> Instant {
         self.shared().valid_until()
     }
@@ -219,8 +230,8 @@ impl Client {
         report_delay(self.shared().tick, self.session_timeout())
     }
 
-    /// Returns the newest change of the session's state, and a time. If no further answer arrives
-    /// until this time, the present connection counts as broken. Only the recipes use this.
+    /// Returns the newest change of the session's state, and a time. If no further reply arrives
+    /// until this time, the current connection counts as broken. Only the recipes use this.
     ///
     /// ```no_run
     /// # fn example(client: znode::Client) {
@@ -233,15 +244,15 @@ impl Client {
         (self.shared().change(), self.shared().live_until())
     }
 
-    /// Returns when the newest request was sent that a server has answered. Only the recipes use
-    /// this.
+    /// Returns the send time of the newest request that has a reply. Only the recipes use this.
     #[doc(hidden)]
     pub fn answered_at(&self) -> Instant {
         self.shared().answered_at()
     }
 
     /// Sets whether the client leaves a silent server early enough to extend
-    /// [`session_valid_until`](Self::session_valid_until) at another one. Only the recipes use this.
+    /// [`session_valid_until`](Self::session_valid_until) at another one. Only the recipes use
+    /// this.
     #[doc(hidden)]
     pub fn set_urgent(&self, is_urgent: bool) {
         self.shared().submissions.set_urgent(is_urgent);
@@ -268,6 +279,7 @@ impl Client {
     /// println!("{} in flight, {} reconnects", stats.in_flight, stats.reconnects);
     /// # }
     /// ```
+    #[doc(alias = "metrics")]
     pub fn stats(&self) -> ClientStats {
         self.shared().stats.read()
     }

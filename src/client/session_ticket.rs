@@ -43,9 +43,9 @@ impl SessionTicket {
     /// Returns a ticket for the session of `client`. The client continues to use the session. To
     /// hand the session over to another client, use [`Client::detach`].
     ///
-    /// Resume or replace the session only after the program of `client` has ended. Otherwise, a
-    /// [`Supervisor`](crate::Supervisor) in that program can close the session while another
-    /// program uses it: when a supervisor has lost a session, it opens a new session and closes the
+    /// Resume or replace the session only after the process of `client` has ended. Otherwise, a
+    /// [`Supervisor`](crate::Supervisor) in that process can close the session while another
+    /// process uses it: when a supervisor has lost a session, it opens a new session and closes the
     /// old one.
     ///
     /// ```no_run

@@ -1,5 +1,4 @@
-//! Views: handles of the same session with another chroot, access control list, time limit or
-//! compression.
+//! Views: handles of the same session with another chroot, default ACL, timeout or compression.
 
 use std::time::Duration;
 
@@ -37,14 +36,15 @@ impl Client {
     ///
     /// # Errors
     /// `InvalidPath`.
+    #[doc(alias = "usingNamespace", alias = "namespace")]
     pub fn with_chroot(&self, below: &str) -> Result<Self, Error> {
-        let chroot = self.chroot.join(below);
-        let chroot = chroot.map_err(|invalid| Error::invalid_path("with_chroot", invalid))?;
+        let joined = self.chroot.join(below);
+        let chroot = joined.map_err(|invalid| Error::invalid_path("with_chroot", invalid))?;
         Ok(Self { chroot, ..self.clone() })
     }
 
-    /// Returns a client that uses the same session, and creates nodes with the access control list
-    /// `acl` by default.
+    /// Returns a client that uses the same session, and creates nodes with the ACL `acl` by
+    /// default.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -56,16 +56,16 @@ impl Client {
     /// # }
     /// ```
     #[must_use]
+    #[doc(alias = "ACLProvider")]
     pub fn with_default_acl(&self, acl: Vec<Acl>) -> Self {
         Self { default_acl: acl.into(), ..self.clone() }
     }
 
-    /// Returns a client that uses the same session, and waits at most `timeout` for the answer to
+    /// Returns a client that uses the same session, and waits at most `timeout` for the reply to
     /// each request. The time begins when the request is queued.
     /// [`Reply::timeout`](crate::Reply::timeout) describes what happens to a request after the
-    /// timeout. If an operation consists of several requests, the limit applies to each of them.
-    /// Deletions that continue in the background have no time limit, so that no nodes are left
-    /// behind.
+    /// timeout. If an operation consists of several requests, the timeout applies to each of them.
+    /// Deletions that continue in the background have no timeout, so that no nodes are left behind.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -76,11 +76,12 @@ impl Client {
     /// # }
     /// ```
     #[must_use]
+    #[doc(alias = "with_timeout", alias = "request_timeout")]
     pub fn with_deadline(&self, timeout: Duration) -> Self {
         Self { deadline: Some(timeout), ..self.clone() }
     }
 
-    /// Returns a client that uses the same session, and has no time limit for requests.
+    /// Returns a client that uses the same session, and has no timeout for requests.
     #[must_use]
     pub fn without_deadline(&self) -> Self {
         Self { deadline: None, ..self.clone() }
@@ -88,7 +89,7 @@ impl Client {
 
     /// Returns a client that uses the same session, and neither compresses the data that it writes
     /// nor decompresses the data that it reads. The original client keeps its own setting for
-    /// compression (feature `gzip`).
+    /// compression (see the `gzip` feature).
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

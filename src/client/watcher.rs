@@ -31,17 +31,22 @@ impl Claim {
     fn remove(mut self) -> impl Future<Output = Result<(), Error>> + Send + use<> {
         const NAME: &str = "remove";
 
-        let removal = (!self.is_spent).then(|| self.handle.shared.submissions.remove(self.id));
+        // The removal is queued now, not when the future is polled.
+        let submissions = &self.handle.shared.submissions;
+        let removal = if self.is_spent { None } else { Some(submissions.remove(self.id)) };
+        // Otherwise the drop of `self` would queue a second removal.
         self.is_spent = true;
+
         async move {
             let Some(removal) = removal else { return Ok(()) };
             match removal.await {
-                Ok(Ok(answer)) if answer.code == ErrorCode::Ok => Ok(()),
+                Ok(Ok(reply)) if reply.code == ErrorCode::Ok => Ok(()),
                 // The watch was triggered, or removed by its path, in the meantime. In both cases
                 // it does not exist any more.
-                Ok(Ok(answer)) if answer.code == ErrorCode::NoWatcher => Ok(()),
-                Ok(Ok(answer)) => Err(Error::rejected(NAME, answer.code)),
-                // A watch does not outlive the connection unless its watcher wants it to.
+                Ok(Ok(reply)) if reply.code == ErrorCode::NoWatcher => Ok(()),
+                Ok(Ok(reply)) => Err(Error::rejected(NAME, reply.code)),
+                // The connection or the session has ended. The server's watch has ended with it,
+                // and the client restores only watches that still have a watcher.
                 Ok(Err(_)) | Err(_) => Ok(()),
             }
         }
@@ -56,7 +61,7 @@ impl Drop for Claim {
     }
 }
 
-/// The watcher that a request will set. The client keeps it until the answer arrives, and then
+/// The watcher that a request will set. The client keeps it until the reply arrives, and then
 /// returns it to the caller.
 #[derive(Debug)]
 pub(crate) enum PendingWatcher {
@@ -111,6 +116,7 @@ impl PendingWatcher {
 /// If the path also has a persistent watch, the server keeps the dropped watch until the persistent
 /// one is removed.
 #[must_use = "dropping a watcher removes its watch"]
+#[doc(alias = "Watcher", alias = "CuratorWatcher")]
 pub struct OneshotWatcher {
     claim: Claim,
     event: oneshot::Receiver<Result<WatchedEvent, Ending>>,
@@ -123,9 +129,7 @@ impl OneshotWatcher {
     ) -> Self {
         Self { claim, event }
     }
-}
 
-impl OneshotWatcher {
     /// Removes this watcher from the client. The client also removes the watch from the server,
     /// unless another watcher of this client needs the same watch.
     ///
@@ -143,10 +147,15 @@ impl Future for OneshotWatcher {
     type Output = Result<WatchedEvent, Error>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        // The channel closes without an event if a runtime that shuts down drops the send task.
         let event = ready!(Pin::new(&mut self.event).poll(cx)).unwrap_or(Err(Ending::RuntimeEnded));
         self.claim.is_spent = true;
+
         let purpose = self.claim.handle.shared.purpose;
-        Poll::Ready(event.map_err(|ending| Error::ended("watch", ending).of_client(purpose)))
+        Poll::Ready(match event {
+            Ok(event) => Ok(event),
+            Err(ending) => Err(Error::ended("watch", ending).with_session_hint(purpose)),
+        })
     }
 }
 
@@ -180,6 +189,7 @@ impl fmt::Debug for OneshotWatcher {
 /// Dropping the watcher removes it from the client. The client also removes the watch from the
 /// server, unless another watcher of this client needs the same watch.
 #[must_use = "dropping a watcher removes its watch"]
+#[doc(alias = "addWatch")]
 pub struct PersistentWatcher {
     claim: Claim,
     updates: EventReceiver<WatchUpdate>,
@@ -197,9 +207,7 @@ impl PersistentWatcher {
     pub async fn recv(&mut self) -> Option<WatchUpdate> {
         self.updates.next().await
     }
-}
 
-impl PersistentWatcher {
     /// Removes this watcher from the client. The client also removes the watch from the server,
     /// unless another watcher of this client needs the same watch. Events that were not read yet
     /// are lost.

@@ -40,12 +40,12 @@ impl ConnectAttempt {
     }
 
     /// Returns why the newest attempt to connect to this server has failed. If that attempt has
-    /// timed out after an error of TLS, returns the error of TLS.
+    /// timed out after a TLS error, returns the TLS error.
     pub fn failure(&self) -> &io::Error {
         &self.failure
     }
 
-    /// Returns the failure if it is an error of TLS.
+    /// Returns the failure if it is a TLS error.
     pub(crate) fn tls_failure(&self) -> Option<Arc<io::Error>> {
         TlsError::of(&self.failure).map(|_| Arc::clone(&self.failure))
     }
@@ -53,8 +53,10 @@ impl ConnectAttempt {
 
 impl fmt::Display for ConnectAttempt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (host, failure) = (self.host.to_string(), self.failure.to_string());
-        // Errors of TLS name the server themselves.
+        let host = self.host.to_string();
+        let failure = self.failure.to_string();
+
+        // TLS errors name the server themselves.
         if failure.starts_with(&host) {
             f.write_str(&failure)
         } else {

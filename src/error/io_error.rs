@@ -9,7 +9,7 @@ use super::{Error, ErrorKind};
 /// [`io::ErrorKind`], and the same message and source. [`io::Error::downcast`] returns the client's
 /// error, with its [outcome](Error::outcome).
 ///
-/// No error becomes `Interrupted` or `WouldBlock`: callers repeat an operation after these, even if
+/// No error becomes `Interrupted` or `WouldBlock`: callers retry an operation after these, even if
 /// it may have taken effect.
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {

@@ -6,7 +6,7 @@ use crate::error::tls::TlsFault;
 use crate::proto::ErrorCode;
 use crate::session::Ending;
 
-/// The kind of a failure. A program can match on it to decide how to react.
+/// The kind of a failure. An application can match on it to decide how to react.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -20,6 +20,7 @@ use crate::session::Ending;
 /// # Ok(())
 /// # }
 /// ```
+#[doc(alias = "KeeperException.Code")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
@@ -31,10 +32,10 @@ pub enum ErrorKind {
     BadVersion,
     /// The node has children, so it cannot be deleted.
     NotEmpty,
-    /// The access control list denies the operation.
+    /// The node's or its parent's ACL denies the operation.
     NoAuth,
-    /// The access control list is empty or malformed, or it has the scheme `auth` although the
-    /// client has no identity.
+    /// The ACL is empty or malformed, or it has the `auth` scheme although the client has no
+    /// identity.
     InvalidAcl,
     /// The parent of the new node is ephemeral, and such a node cannot have children.
     NoChildrenForEphemerals,
@@ -49,8 +50,8 @@ pub enum ErrorKind {
     InvalidPath,
     /// The connect string is invalid.
     InvalidConnectString,
-    /// A setting of a [`ConnectConfig`](crate::ConnectConfig) is missing or refused, or does not fit
-    /// the session.
+    /// A setting of a [`ConnectConfig`](crate::ConnectConfig) is missing or refused, or does not
+    /// fit the session.
     InvalidConfig,
     /// The time to live of the new node is too short or too long. Nothing was sent.
     InvalidTtl,
@@ -62,29 +63,28 @@ pub enum ErrorKind {
     /// the client has not sent it, or the server has dropped it
     /// (`zookeeper.throttled_op_wait_time`).
     Overloaded,
-    /// The connection was lost before the answer came. The session may still exist.
+    /// The connection was lost before the reply came. The session may still exist.
     ConnectionLoss,
-    /// The answer to this read is probably too large: several connections were lost while it
-    /// arrived. Either the answer takes too long on this link, or it is larger than the 64 MiB that
+    /// The reply to this read is probably too large: several connections were lost while it
+    /// arrived. Either the reply takes too long on this link, or it is larger than the 64 MiB that
     /// the client accepts.
     AnswerTooLarge,
-    /// No answer came within the time limit of the caller; see
-    /// [`Reply::timeout`](crate::Reply::timeout).
+    /// No reply came within the caller's timeout; see [`Reply::timeout`](crate::Reply::timeout).
     Timeout,
     /// No server confirmed the session within the connect timeout.
     ConnectTimeout,
-    /// No server of the connect string can be used. Clients with the option
-    /// [`fail_fast`](crate::ConnectOptions::fail_fast) get this error. Other clients continue to
-    /// try, until `ConnectTimeout`, unless their thread cannot be started.
+    /// No server of the connect string can be used. Clients with the
+    /// [`fail_fast`](crate::ConnectOptions::fail_fast) option get this error. Other clients
+    /// continue to try, until `ConnectTimeout`, unless their thread cannot be started.
     Unreachable,
-    /// The client could not connect because of TLS. Either the newest attempt has failed with an
-    /// error of TLS; or the options for TLS are missing or invalid, and nothing was sent.
+    /// The client could not connect because of TLS. Either the newest attempt has failed with a TLS
+    /// error; or the options for TLS are missing or invalid, and nothing was sent.
     /// [`source`](std::error::Error::source) returns a [`TlsError`](crate::TlsError).
     Tls(TlsFault),
     /// The session has expired.
     SessionExpired,
-    /// A server refused an identity, or a login by SASL failed. Every later operation of this
-    /// client fails, too.
+    /// A server refused an identity, or a SASL login failed. Every later operation of this client
+    /// fails, too.
     AuthFailed,
     /// This client has closed the session, or was detached from it, or its tokio runtime has ended.
     Closed,
@@ -105,7 +105,7 @@ pub enum ErrorKind {
     InvalidData,
     /// The server could not decode the request.
     Marshalling,
-    /// The server's answer could not be decoded.
+    /// The server's reply could not be decoded.
     Protocol,
     /// Any other error code of a server.
     Other(ErrorCode),

@@ -17,10 +17,12 @@ pub(crate) enum Action {
     Read,
 }
 
-/// What a program can do about the end of a session.
+/// What an application can do about the end of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Remedy {
+pub(super) enum Hint {
+    /// A supervisor opens the next session.
     NextSession,
+    /// The runtime has ended, which a client on its own thread would have outlived.
     OwnThread,
 }
 
@@ -55,7 +57,7 @@ impl fmt::Display for Action {
 impl Error {
     /// Returns the first words of the message: the name of the method, or a phrase if the name and
     /// the path alone would say too little.
-    fn asked(&self) -> &'static str {
+    fn subject(&self) -> &'static str {
         match self.op {
             "close" => "closing the session",
             "detach" => "detaching the client from its session",
@@ -69,10 +71,13 @@ impl Error {
     /// outcome allow one.
     fn reason(&self) -> Option<&'static str> {
         match (self.kind, self.outcome) {
-            (ErrorKind::NoAuth, Outcome::Rejected) => self.denied(),
-            _ if self.remedy == Some(Remedy::OwnThread) => {
+            (ErrorKind::NoAuth, Outcome::Rejected) => self.denial_reason(),
+            // The kind is `Closed`, whose text would say that the application has closed the
+            // client.
+            _ if self.hint == Some(Hint::OwnThread) => {
                 Some("the tokio runtime of this client has ended, or its task has panicked")
             }
+            // A recipe has refused the write, not a server.
             (ErrorKind::QuotaExceeded, Outcome::NotSent) => Some("not sent"),
             (ErrorKind::Overloaded, Outcome::NotSent) => {
                 Some("not sent: too many requests of this client are waiting; retry later")
@@ -126,10 +131,12 @@ impl Error {
         self.action.or_else(|| Action::of(self.op))
     }
 
-    /// Returns which node's access control list has denied the operation, if that is certain.
-    /// Servers check the list of the parent before they create or delete a node.
-    fn denied(&self) -> Option<&'static str> {
+    /// Returns which node's ACL has denied the operation, if that is certain. Servers check the
+    /// parent's ACL before they create or delete a node.
+    fn denial_reason(&self) -> Option<&'static str> {
+        // The reason refers to the node that the message names.
         self.path.as_ref()?;
+
         Some(match self.action()? {
             Action::Create | Action::CreateEphemeral | Action::Delete => {
                 "permission denied by the access control list of the parent"
@@ -148,7 +155,7 @@ impl fmt::Debug for Error {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.asked())?;
+        f.write_str(self.subject())?;
         if let Some(path) = &self.path {
             write!(f, " {path:?}")?;
         }
@@ -156,13 +163,15 @@ impl fmt::Display for Error {
             write!(f, " ({action}, operation index {index})")?;
         }
         f.write_str(": ")?;
+
         let parent = self.path.as_deref().and_then(path::parent);
-        let reason = self.reason();
-        let reason: &dyn fmt::Display = match &reason {
+        let precise_reason = self.reason();
+        let reason: &dyn fmt::Display = match &precise_reason {
             Some(reason) => reason,
             None => &self.kind,
         };
         match (&self.source, self.kind, parent) {
+            // These sources say all that the reason would say.
             (Some(source), ErrorKind::NoNode | ErrorKind::InvalidPath, _) => write!(f, "{source}")?,
             (Some(source), ErrorKind::Tls(_), _) => write!(f, "TLS: {source}")?,
             (Some(source), _, _) => write!(f, "{reason}: {source}")?,
@@ -171,15 +180,18 @@ impl fmt::Display for Error {
             }
             (None, _, _) => write!(f, "{reason}")?,
         }
+
+        // A read changes nothing, so its unknown outcome needs no warning.
         if self.outcome == Outcome::Unknown && !only_reads(self.op) {
             f.write_str("; the operation may have taken effect")?;
         }
-        f.write_str(match self.remedy {
-            Some(Remedy::NextSession) => {
+
+        f.write_str(match self.hint {
+            Some(Hint::NextSession) => {
                 "; the next call of a recipe that was made with `supervised` uses the next session, \
                  and so does a new Supervisor::client()"
             }
-            Some(Remedy::OwnThread) => {
+            Some(Hint::OwnThread) => {
                 "; with ConnectOptions::own_thread, a client outlives the runtime"
             }
             None => "",

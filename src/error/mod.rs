@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 pub use self::kind::ErrorKind;
 pub(crate) use self::message::Action;
-use self::message::Remedy;
+use self::message::Hint;
 use crate::error::connect_attempt::{ConnectAttempt, NoServer};
 use crate::error::tls::TlsError;
 use crate::hosts::connect_string::InvalidConnectString;
@@ -55,6 +55,7 @@ thread_local! {
 /// # }
 /// ```
 #[derive(Clone)]
+#[doc(alias = "KeeperException")]
 pub struct Error {
     kind: ErrorKind,
     op: &'static str,
@@ -65,7 +66,7 @@ pub struct Error {
     is_parent_missing: bool,
     /// What the failed operation of a transaction does to its node.
     action: Option<Action>,
-    remedy: Option<Remedy>,
+    hint: Option<Hint>,
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
@@ -93,11 +94,11 @@ struct MissingChroot(Path);
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// The request was not sent. It did not take effect, and can be repeated safely.
+    /// The request was not sent. It did not take effect, and can be retried safely.
     NotSent,
     /// A server refused the request: it did not take effect.
     Rejected,
-    /// The request was sent, but no answer came. It may or may not have taken effect.
+    /// The request was sent, but no reply came. It may or may not have taken effect.
     Unknown,
 }
 
@@ -196,7 +197,7 @@ impl Error {
         self.caused_by(io::Error::other(advice.into()))
     }
 
-    // ---- how errors are made ------------------------------------------------------------------
+    // ---- constructors -------------------------------------------------------------------------
 
     /// Creates an error, for example as the result of a test double. `op` is the name of the method
     /// that has failed. `into` converts the error to those of the recipes.
@@ -212,17 +213,17 @@ impl Error {
         if let Some(on_error) = ON_ERROR.get() {
             on_error();
         }
-        let (path, op_index, is_parent_missing, source) = (None, None, false, None);
+
         Self {
             kind,
             op,
-            path,
-            op_index,
+            path: None,
+            op_index: None,
             outcome,
-            is_parent_missing,
+            is_parent_missing: false,
             action: None,
-            remedy: None,
-            source,
+            hint: None,
+            source: None,
         }
     }
 
@@ -239,21 +240,24 @@ impl Error {
     }
 
     pub(crate) fn with_op_index(mut self, index: usize, action: Action) -> Self {
-        (self.op_index, self.action) = (Some(index), Some(action));
+        self.op_index = Some(index);
+        self.action = Some(action);
         self
     }
 
     /// Adds the reasons why no server has confirmed the session: the servers that were tried, and
-    /// the newest failure. If the newest failure is one of TLS, the error gets the kind `Tls`.
+    /// the newest failure. If the newest failure is a TLS error, the error gets the kind `Tls`.
     pub(crate) fn with_attempts(
         mut self,
         attempts: Vec<ConnectAttempt>,
         newest: Option<Arc<io::Error>>,
     ) -> Self {
-        // The end of a session has no other cause: another server may have failed before.
-        let Some(newest) = newest.filter(|_| self.kind != ErrorKind::SessionExpired) else {
+        let Some(newest) = newest else { return self };
+        // An expiry has no other cause: the newest failure may be that of another server.
+        if self.kind == ErrorKind::SessionExpired {
             return self;
-        };
+        }
+
         let mut source: Arc<dyn StdError + Send + Sync> = Arc::clone(&newest) as _;
         if matches!(self.kind, ErrorKind::ConnectTimeout | ErrorKind::Unreachable) {
             if let Some(tls) = TlsError::of(&newest) {
@@ -262,6 +266,7 @@ impl Error {
             }
             source = Arc::new(NoServer { attempts, newest: source });
         }
+
         self.source = Some(source);
         self
     }
@@ -269,13 +274,17 @@ impl Error {
     /// Records which node is missing if it is not the one at the path: the parent of a node to be
     /// created, or the client's chroot.
     pub(crate) fn locate_missing(mut self, chroot: &Chroot, is_create: bool) -> Self {
-        let Some(path) = self.path.as_deref().filter(|_| self.kind == ErrorKind::NoNode) else {
+        if self.kind != ErrorKind::NoNode {
             return self;
-        };
+        }
+        let Some(path) = self.path.as_deref() else { return self };
+
         let missing = if is_create { path::parent(path) } else { Some(path) };
+        // The client's root is its chroot. Unlike the server's root, that node can be missing.
         if matches!(missing, Some("/") | None) && !chroot.path().is_root() {
             return self.caused_by(MissingChroot(chroot.path().clone()));
         }
+
         self.is_parent_missing = is_create;
         self
     }
@@ -316,8 +325,8 @@ impl Error {
         Self { op, ..self }
     }
 
-    pub(crate) fn bad_arguments(op: &'static str, what: String) -> Self {
-        Self::refused(op, ErrorKind::BadArguments).caused_by(io::Error::other(what))
+    pub(crate) fn bad_arguments(op: &'static str, message: String) -> Self {
+        Self::refused(op, ErrorKind::BadArguments).caused_by(io::Error::other(message))
     }
 
     pub(crate) fn invalid_data(
@@ -332,7 +341,7 @@ impl Error {
         Self::new(kind, op, Outcome::NotSent)
     }
 
-    /// Creates the error of an operation whose time limit has passed. Only the recipes use this
+    /// Creates the error of an operation whose timeout has passed. Only the recipes use this
     /// function.
     #[doc(hidden)]
     pub fn timeout(op: &'static str) -> Self {
@@ -343,11 +352,11 @@ impl Error {
         Self::new(ErrorKind::from(code), op, Outcome::Rejected)
     }
 
-    pub(crate) fn invalid_path(op: &'static str, path: InvalidPath) -> Self {
-        let named = path.path().to_owned();
+    pub(crate) fn invalid_path(op: &'static str, invalid: InvalidPath) -> Self {
+        let path = invalid.path().to_owned();
         Self::new(ErrorKind::InvalidPath, op, Outcome::NotSent)
-            .with_path(Some(&named))
-            .caused_by(path)
+            .with_path(Some(&path))
+            .caused_by(invalid)
     }
 
     pub(crate) fn invalid_acl(op: &'static str, acl: InvalidAcl) -> Self {
@@ -362,30 +371,30 @@ impl Error {
         Self::new(ErrorKind::InvalidConnectString, "connect", Outcome::NotSent).caused_by(invalid)
     }
 
-    pub(crate) fn invalid_config(what: String) -> Self {
-        Self::refused("connect", ErrorKind::InvalidConfig).caused_by(io::Error::other(what))
+    pub(crate) fn invalid_config(message: String) -> Self {
+        Self::refused("connect", ErrorKind::InvalidConfig).caused_by(io::Error::other(message))
     }
 
     /// Creates the error of a client whose own thread cannot be started.
     pub(crate) fn no_thread(error: &io::Error) -> Self {
-        let cause =
-            io::Error::new(error.kind(), format!("cannot start the client's thread: {error}"));
+        let message = format!("cannot start the client's thread: {error}");
+        let cause = io::Error::new(error.kind(), message);
         Self::refused("connect", ErrorKind::Unreachable).caused_by(cause)
     }
 
     pub(crate) fn too_large(op: &'static str, len: usize, max: usize) -> Self {
-        let what = format!(
+        let message = format!(
             "the request has {len} bytes; {max} are allowed, see ConnectOptions::request_len_max"
         );
-        Self::new(ErrorKind::TooLarge, op, Outcome::NotSent).caused_by(io::Error::other(what))
+        Self::new(ErrorKind::TooLarge, op, Outcome::NotSent).caused_by(io::Error::other(message))
     }
 
     pub(crate) fn undecodable(op: &'static str, error: DecodeError) -> Self {
         Self::new(ErrorKind::Protocol, op, Outcome::Unknown).caused_by(error)
     }
 
-    pub(crate) fn unexpected(op: &'static str, what: Cow<'static, str>) -> Self {
-        let source = io::Error::new(io::ErrorKind::InvalidData, what);
+    pub(crate) fn unexpected(op: &'static str, message: Cow<'static, str>) -> Self {
+        let source = io::Error::new(io::ErrorKind::InvalidData, message);
         Self::new(ErrorKind::Protocol, op, Outcome::Unknown).caused_by(source)
     }
 
@@ -410,20 +419,18 @@ impl Error {
             Cause::Ended(ending) => ErrorKind::from(ending),
         };
         let outcome = if failure.sent { Outcome::Unknown } else { Outcome::NotSent };
+
         let has_runtime_ended = failure.cause == Cause::Ended(Ending::RuntimeEnded);
-        Self {
-            remedy: has_runtime_ended.then_some(Remedy::OwnThread),
-            ..Self::new(kind, op, outcome)
-        }
+        Self { hint: has_runtime_ended.then_some(Hint::OwnThread), ..Self::new(kind, op, outcome) }
     }
 
-    /// Adds the remedy if the session has ended, and a supervisor opens the next one.
-    pub(crate) fn of_client(mut self, purpose: Purpose) -> Self {
+    /// Adds a hint if the session has ended, and a supervisor opens the next one.
+    pub(crate) fn with_session_hint(mut self, purpose: Purpose) -> Self {
         // A new session does not help a caller whose identity is refused.
         let is_lost = self.kind == ErrorKind::SessionExpired
-            || self.kind == ErrorKind::AuthFailed && self.op != "add_auth";
+            || (self.kind == ErrorKind::AuthFailed && self.op != "add_auth");
         if is_lost && purpose == Purpose::Supervised {
-            self.remedy = Some(Remedy::NextSession);
+            self.hint = Some(Hint::NextSession);
         }
         self
     }

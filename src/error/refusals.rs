@@ -1,15 +1,15 @@
 //! The policy of supervisors and supervised recipes for errors: how an error is classified, whether
-//! it is reported, and how long the pause before the next attempt is. This file does no I/O.
+//! it is reported, and how long the backoff before the next attempt is. This file is sans-IO.
 
 use std::time::Duration;
 
 use super::{Error, ErrorKind, Outcome};
 use crate::types::backoff::Backoff;
 
-/// How often a request may break a connection that has just answered a read, before the request
-/// counts as the cause. A server closes the connection after a request that is longer than its
-/// `jute.maxbuffer`, which also ends every other request of the session.
-const BROKEN_MAX: u32 = 3;
+/// How often a request may break a connection on which a read has just succeeded, before the
+/// request counts as the cause. A server closes the connection after a request that is longer than
+/// its `jute.maxbuffer`, which also ends every other request of the session.
+const BROKEN_CONNECTIONS_MAX: u32 = 3;
 
 /// What has to change before a failed attempt can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum ErrorClass {
     Disruptive,
 }
 
-/// What is repeated after an error.
+/// What is retried after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Work {
     /// A request of a supervisor.
@@ -42,17 +42,18 @@ pub struct Refusals<K = ()> {
     work: Work,
     /// The class of the newest error.
     class: ErrorClass,
-    /// The number of pauses so far, for each class.
-    pauses: [u32; 4],
+    /// The number of retries so far, for each class.
+    retries: [u32; 4],
     /// How often the request has broken a connection that worked.
-    broken: u32,
+    broken_connections: u32,
+    /// The kinds of errors that were reported, each with the kind of its cause.
     reported: Vec<(K, Option<ErrorKind>)>,
 }
 
 /// What a supervisor does after a refusal.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Consequence {
-    /// The pause before the next attempt.
+    /// The delay before the next attempt.
     pub(crate) pause: Duration,
     /// Whether the refusal is reported. Only the first refusal of each kind is.
     pub(crate) is_reported: bool,
@@ -99,16 +100,16 @@ impl ErrorClass {
 
     /// Returns the backoff between two attempts.
     fn backoff(self, work: Work) -> Backoff {
-        let (first_ms, longest_s) = match (work, self) {
+        let (first_ms, max_s) = match (work, self) {
             (Work::Request, Self::Busy | Self::Transient) => (10, 1),
             (Work::Request, Self::Permanent) => (100, 60),
             (Work::Request, Self::Disruptive) => (1_000, 600),
             (Work::Recipe, Self::Busy) => (250, 4),
-            // A recipe repeats its requests after lost connections and races, before it fails.
+            // A recipe retries its requests after lost connections and races, before it fails.
             (Work::Recipe, Self::Transient | Self::Permanent) => (500, 60),
             (Work::Recipe, Self::Disruptive) => (10_000, 60),
         };
-        Backoff::new(Duration::from_millis(first_ms), Duration::from_secs(longest_s))
+        Backoff::new(Duration::from_millis(first_ms), Duration::from_secs(max_s))
     }
 }
 
@@ -119,17 +120,24 @@ impl<K: PartialEq> Refusals<K> {
     }
 
     fn new(work: Work) -> Self {
-        Self { work, class: ErrorClass::Permanent, pauses: [0; 4], broken: 0, reported: Vec::new() }
+        Self {
+            work,
+            class: ErrorClass::Permanent,
+            retries: [0; 4],
+            broken_connections: 0,
+            reported: Vec::new(),
+        }
     }
 
     /// Records an error, with the client's error if that is its cause. Returns whether the caller
     /// reports it, which is so only for the first error of each kind.
     pub fn record(&mut self, kind: K, cause: Option<&Error>) -> bool {
         self.class = cause.map_or(ErrorClass::Permanent, ErrorClass::of);
-        let kinds = (kind, cause.map(Error::kind));
-        let is_first = !self.reported.contains(&kinds);
+
+        let key = (kind, cause.map(Error::kind));
+        let is_first = !self.reported.contains(&key);
         if is_first {
-            self.reported.push(kinds);
+            self.reported.push(key);
         }
         is_first
     }
@@ -139,14 +147,14 @@ impl<K: PartialEq> Refusals<K> {
         self.class = ErrorClass::Disruptive;
     }
 
-    /// Returns the pause after the newest error. Pauses double with each error of the same class,
-    /// even if other errors come in between. The number `random` shortens the pause by up to one
-    /// half, so that many clients do not try again at the same time.
+    /// Returns the delay after the newest error. Delays double with each error of the same class,
+    /// even if other errors come in between. The number `random` adds jitter: it shortens the delay
+    /// by up to one half, so that many clients do not try again at the same time.
     pub fn next_delay(&mut self, random: u64) -> Duration {
-        let count = &mut self.pauses[self.class as usize];
-        let pause = self.class.backoff(self.work).jittered(*count, random);
-        *count = count.saturating_add(1);
-        pause
+        let retries = &mut self.retries[self.class as usize];
+        let delay = self.class.backoff(self.work).jittered(*retries, random);
+        *retries = retries.saturating_add(1);
+        delay
     }
 }
 
@@ -155,19 +163,32 @@ impl Refusals {
         !self.reported.is_empty()
     }
 
-    /// Records the refusal of a supervisor's request, and returns what to do next. `is_proven` says
-    /// whether the connection had answered a read right before.
-    pub(crate) fn refused(&mut self, error: &Error, is_proven: bool, random: u64) -> Consequence {
-        let is_lost = error.kind() == ErrorKind::ConnectionLoss;
-        if !is_lost {
-            self.broken = 0;
-        } else if is_proven && error.outcome() == Outcome::Unknown {
-            self.broken = self.broken.saturating_add(1);
+    /// Records the refusal of a supervisor's request, and returns what to do next.
+    /// `was_connection_healthy` says whether a read had succeeded on the connection right before.
+    pub(crate) fn refused(
+        &mut self,
+        error: &Error,
+        was_connection_healthy: bool,
+        random: u64,
+    ) -> Consequence {
+        let is_connection_loss = error.kind() == ErrorKind::ConnectionLoss;
+        if !is_connection_loss {
+            self.broken_connections = 0;
+        } else if was_connection_healthy && error.outcome() == Outcome::Unknown {
+            // Only a request that was sent can have broken the connection.
+            self.broken_connections = self.broken_connections.saturating_add(1);
         }
-        let is_cause = self.broken >= BROKEN_MAX;
+        let breaks_connections = self.broken_connections >= BROKEN_CONNECTIONS_MAX;
+
         // The session reports a lost connection, unless the request is the cause.
-        let is_reported = (!is_lost || is_cause) && self.record((), Some(error));
-        self.class = if is_cause { ErrorClass::Disruptive } else { ErrorClass::of(error) };
+        let is_reported = if is_connection_loss && !breaks_connections {
+            false
+        } else {
+            self.record((), Some(error))
+        };
+
+        self.class =
+            if breaks_connections { ErrorClass::Disruptive } else { ErrorClass::of(error) };
         Consequence { pause: self.next_delay(random), is_reported }
     }
 }
@@ -193,20 +214,21 @@ mod tests {
         Error::failed("create", Failure { cause: Cause::ConnectionLoss, sent })
     }
 
-    /// Returns the pauses after `count` refusals with the same error, and the number of refusals
+    /// Returns the delays after `count` refusals with the same error, and the number of refusals
     /// that were reported.
-    fn after(count: u32, error: &Error, is_proven: bool) -> (Vec<Duration>, usize) {
+    fn after(count: u32, error: &Error, was_connection_healthy: bool) -> (Vec<Duration>, usize) {
         let mut refusals = Refusals::default();
         // The largest part of the random half.
         let random = u64::MAX;
-        let consequences = (0..count).map(|_| refusals.refused(error, is_proven, random));
+        let consequences =
+            (0..count).map(|_| refusals.refused(error, was_connection_healthy, random));
         let consequences: Vec<_> = consequences.collect();
         let reports = consequences.iter().filter(|consequence| consequence.is_reported).count();
         (consequences.into_iter().map(|consequence| consequence.pause).collect(), reports)
     }
 
     #[test]
-    fn pauses_grow_up_to_a_maximum_that_depends_on_the_error() {
+    fn delays_grow_up_to_a_maximum_that_depends_on_the_error() {
         let cases = [
             (rejected(ErrorCode::NoNode), Duration::from_secs(1)),
             (rejected(ErrorCode::NotReadOnly), Duration::from_secs(1)),
@@ -214,18 +236,18 @@ mod tests {
             (rejected(ErrorCode::NoAuth), Duration::from_secs(60)),
             (rejected(ErrorCode::AuthFailed), Duration::from_secs(60)),
         ];
-        for (error, longest) in cases {
-            let (pauses, _) = after(20, &error, false);
-            assert!(pauses[0] <= Duration::from_millis(100), "{error}: {pauses:?}");
-            assert!(pauses.windows(2).all(|pair| pair[1] >= pair[0] / 2), "{error}: {pauses:?}");
-            let last = pauses[19];
-            assert!(last >= longest / 2 && last <= longest, "{error}: {last:?}");
+        for (error, max) in cases {
+            let (delays, _) = after(20, &error, false);
+            assert!(delays[0] <= Duration::from_millis(100), "{error}: {delays:?}");
+            assert!(delays.windows(2).all(|pair| pair[1] >= pair[0] / 2), "{error}: {delays:?}");
+            let last = delays[19];
+            assert!(last >= max / 2 && last <= max, "{error}: {last:?}");
         }
     }
 
     #[test]
-    fn recipes_pause_for_at_most_a_minute() {
-        for (cause, first_ms, longest_s) in [
+    fn recipes_back_off_for_at_most_a_minute() {
+        for (cause, first_ms, max_s) in [
             (Some(rejected(ErrorCode::ThrottledOp)), 250, 4),
             (Some(rejected(ErrorCode::NotReadOnly)), 250, 4),
             (Some(rejected(ErrorCode::NoNode)), 500, 60),
@@ -235,16 +257,16 @@ mod tests {
         ] {
             let mut refusals = Refusals::of_recipe();
             refusals.record((), cause.as_ref());
-            // The random number 0 halves each pause.
-            let pauses: Vec<_> = (0..40).map(|_| 2 * refusals.next_delay(0)).collect();
+            // The random number 0 halves each delay.
+            let delays: Vec<_> = (0..40).map(|_| 2 * refusals.next_delay(0)).collect();
             let first = Duration::from_millis(first_ms);
-            let expected = [first, 2 * first, Duration::from_secs(longest_s)];
-            assert_eq!([pauses[0], pauses[1], pauses[39]], expected, "{cause:?}");
+            let expected = [first, 2 * first, Duration::from_secs(max_s)];
+            assert_eq!([delays[0], delays[1], delays[39]], expected, "{cause:?}");
         }
     }
 
     #[test]
-    fn pauses_grow_if_errors_of_two_classes_alternate() {
+    fn delays_grow_if_errors_of_two_classes_alternate() {
         let mut refusals = Refusals::default();
         let mut last = Duration::ZERO;
         for _ in 0..20 {
@@ -259,7 +281,10 @@ mod tests {
         let mut refusals = Refusals::of_recipe();
         let denied = rejected(ErrorCode::NoAuth);
         let errors = [('a', None), ('b', None), ('a', Some(&denied)), ('a', None)];
-        assert_eq!(errors.map(|(kind, by)| refusals.record(kind, by)), [true, true, true, false]);
+        assert_eq!(
+            errors.map(|(kind, cause)| refusals.record(kind, cause)),
+            [true, true, true, false]
+        );
     }
 
     #[test]
@@ -279,12 +304,12 @@ mod tests {
 
     #[test]
     fn request_that_always_breaks_the_connection_is_rarely_repeated() {
-        let (pauses, reports) = after(20, &lost(true), true);
+        let (delays, reports) = after(20, &lost(true), true);
         assert_eq!(reports, 1);
-        assert!(pauses[1] < Duration::from_millis(100) && pauses[2] >= Duration::from_millis(500));
-        assert!(pauses[19] >= Duration::from_secs(300), "{pauses:?}");
-        let first_hour = pauses.iter().scan(Duration::ZERO, |at, pause| {
-            *at += *pause;
+        assert!(delays[1] < Duration::from_millis(100) && delays[2] >= Duration::from_millis(500));
+        assert!(delays[19] >= Duration::from_secs(300), "{delays:?}");
+        let first_hour = delays.iter().scan(Duration::ZERO, |at, delay| {
+            *at += *delay;
             Some(*at)
         });
         assert!(first_hour.take_while(|at| *at < Duration::from_secs(3600)).count() < 20);
@@ -292,17 +317,17 @@ mod tests {
 
     #[test]
     fn operation_that_the_server_does_not_know_is_rarely_repeated() {
-        let (pauses, reports) = after(20, &rejected(ErrorCode::Unimplemented), false);
+        let (delays, reports) = after(20, &rejected(ErrorCode::Unimplemented), false);
         assert_eq!(reports, 1);
-        assert!(pauses[0] >= Duration::from_millis(500), "{pauses:?}");
-        assert!(pauses[19] >= Duration::from_secs(300), "{pauses:?}");
+        assert!(delays[0] >= Duration::from_millis(500), "{delays:?}");
+        assert!(delays[19] >= Duration::from_secs(300), "{delays:?}");
     }
 
     #[test]
     fn refused_request_resets_the_count_of_broken_connections() {
         let mut refusals = Refusals::default();
         for _ in 0..10 {
-            for _ in 1..BROKEN_MAX {
+            for _ in 1..BROKEN_CONNECTIONS_MAX {
                 assert!(!refusals.refused(&lost(true), true, 0).is_reported);
             }
             refusals.refused(&rejected(ErrorCode::NoNode), true, 0);

@@ -1,4 +1,4 @@
-//! The errors of TLS. They also exist in clients that were built without TLS.
+//! TLS errors. They also exist in clients that were built without TLS.
 
 use std::error::Error as StdError;
 use std::fmt;
@@ -52,11 +52,11 @@ pub struct TlsError {
 #[non_exhaustive]
 pub enum TlsFault {
     /// The connect string contains a `tls://` server, but the client cannot use TLS. It needs
-    /// `ConnectOptions::tls`, which requires the crate's feature `tls`, or a connector that
+    /// `ConnectOptions::tls`, which requires the `tls` feature, or a connector that
     /// supports TLS.
     NotConfigured,
     /// The trusted certificates, the client's own certificate or its private key cannot be used, or
-    /// the program has not installed a provider of cryptography.
+    /// the application has not installed a crypto provider.
     InvalidOptions,
     /// The configured name of a server is not a valid name for a certificate.
     InvalidName,
@@ -75,7 +75,7 @@ pub enum TlsFault {
     /// The server has refused the connection. Servers do so if the client has no certificate that
     /// they trust.
     Refused,
-    /// The server does not answer with TLS, or both sides have no common version or cipher.
+    /// The server does not speak TLS, or both sides have no common version or cipher.
     Handshake,
 }
 
@@ -117,8 +117,8 @@ impl TlsError {
         self
     }
 
-    pub(crate) fn explained(mut self, explanation: Option<String>) -> Self {
-        self.explanation = explanation;
+    pub(crate) fn with_explanation(mut self, explanation: String) -> Self {
+        self.explanation = Some(explanation);
         self
     }
 

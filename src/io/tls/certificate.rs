@@ -1,4 +1,4 @@
-//! Reads what a certificate says about its holder, for checks that rustls does not do and for
+//! Reads what a certificate says about its subject, for checks that rustls does not do and for
 //! messages.
 
 use std::net::IpAddr;
@@ -27,7 +27,7 @@ impl<'a> Certificate<'a> {
         rest.is_empty().then_some(Self(parsed))
     }
 
-    /// Returns the distinguished name of the holder, in quotes.
+    /// Returns the distinguished name of the subject, in quotes.
     pub(super) fn subject(&self) -> String {
         quoted(self.0.subject())
     }
@@ -37,17 +37,17 @@ impl<'a> Certificate<'a> {
         quoted(self.0.issuer())
     }
 
-    /// Returns whether the holder and the issuer have the same name.
+    /// Returns whether the subject and the issuer have the same name.
     pub(super) fn is_self_issued(&self) -> bool {
         self.0.subject().as_raw() == self.0.issuer().as_raw()
     }
 
-    /// Returns whether the holder may issue other certificates (`CA:TRUE`).
+    /// Returns whether the subject may issue other certificates (`CA:TRUE`).
     pub(super) fn is_ca(&self) -> bool {
         self.0.is_ca()
     }
 
-    /// Returns whether the holder can be an authority, which issues other certificates. A
+    /// Returns whether the subject can be an authority, which issues other certificates. A
     /// certificate before version 3 does not say so, and some authorities still have one.
     pub(super) fn can_issue(&self) -> bool {
         self.is_ca() || self.is_before_version_3()
@@ -71,24 +71,30 @@ impl<'a> Certificate<'a> {
 
     /// Returns the host names in subjectAltName, or `None` if that cannot be read.
     pub(super) fn dns_names(&self) -> Option<Vec<&str>> {
-        let dns_name = |name: &GeneralName<'a>| match name {
-            GeneralName::DNSName(name) => Some(Some(*name)),
-            GeneralName::Invalid(..) => Some(None),
-            _ => None,
-        };
-        self.alternative_names()?.iter().filter_map(dns_name).collect()
+        let mut dns_names = Vec::new();
+        for name in self.alternative_names()? {
+            match name {
+                GeneralName::DNSName(name) => dns_names.push(*name),
+                // This may be a host name, so the list would be incomplete.
+                GeneralName::Invalid(..) => return None,
+                _ => {}
+            }
+        }
+        Some(dns_names)
     }
 
     /// Returns the IP addresses in subjectAltName.
     pub(super) fn addresses(&self) -> Vec<IpAddr> {
-        let address = |name: &GeneralName<'a>| match name {
-            GeneralName::IPAddress(bytes) => <[u8; 4]>::try_from(*bytes)
-                .map(IpAddr::from)
-                .or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from))
-                .ok(),
-            _ => None,
-        };
-        self.alternative_names().unwrap_or_default().iter().filter_map(address).collect()
+        let mut addresses = Vec::new();
+        for name in self.alternative_names().unwrap_or_default() {
+            let GeneralName::IPAddress(bytes) = name else { continue };
+            if let Ok(v4) = <[u8; 4]>::try_from(*bytes) {
+                addresses.push(IpAddr::from(v4));
+            } else if let Ok(v6) = <[u8; 16]>::try_from(*bytes) {
+                addresses.push(IpAddr::from(v6));
+            }
+        }
+        addresses
     }
 
     fn alternative_names(&self) -> Option<&[GeneralName<'a>]> {
@@ -96,13 +102,13 @@ impl<'a> Certificate<'a> {
         Some(extension.map_or(&[], |extension| &extension.value.general_names))
     }
 
-    /// Returns the common name of the holder. If there are several, returns the last one, which is
+    /// Returns the common name of the subject. If there are several, returns the last one, which is
     /// the most specific.
     pub(super) fn common_name(&self) -> Option<&str> {
         self.0.subject().iter_common_name().last()?.as_str().ok()
     }
 
-    /// Returns whether the certificate limits the names in certificates that its holder issues.
+    /// Returns whether the certificate limits the names in certificates that its subject issues.
     pub(super) fn has_name_constraints(&self) -> bool {
         let mut extensions = self.0.iter_extensions();
         extensions.any(|extension| extension.oid == OID_X509_EXT_NAME_CONSTRAINTS)
@@ -127,16 +133,14 @@ impl<'a> Certificate<'a> {
     /// Returns whether the certificate may be used for this purpose: it names the purpose, or it
     /// names no purposes at all.
     pub(super) fn is_for(&self, usage: Usage) -> bool {
-        self.0.extended_key_usage().is_ok_and(|extension| {
-            extension.is_none_or(|purposes| {
-                let purposes = purposes.value;
-                purposes.any
-                    || match usage {
-                        Usage::Server => purposes.server_auth,
-                        Usage::Client => purposes.client_auth,
-                    }
-            })
-        })
+        let Ok(extension) = self.0.extended_key_usage() else { return false };
+        let Some(extension) = extension else { return true };
+
+        let purposes = extension.value;
+        match usage {
+            Usage::Server => purposes.any || purposes.server_auth,
+            Usage::Client => purposes.any || purposes.client_auth,
+        }
     }
 
     /// Returns the first moment at which the certificate is valid.

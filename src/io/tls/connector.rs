@@ -7,7 +7,7 @@ use std::sync::Arc;
 use rustls::pki_types::ServerName;
 use tokio::sync::oneshot;
 
-use super::connection_error::{explained, unfinished};
+use super::connection_error::{explain_closed_handshake, explain_tls_error};
 use super::loader::Loader;
 use super::options::TlsOptions;
 use super::stream::TlsStream;
@@ -20,9 +20,9 @@ use crate::io::transport::{Connecting, Connector, Resolving, Transport};
 /// A [`Connector`] that uses TLS for `tls://` servers, and plain text for `tcp://` servers.
 ///
 /// [`ConnectOptions::tls`](crate::ConnectOptions::tls) creates such a connector automatically.
-/// Programs need this type only to combine TLS with a connector of their own.
+/// Applications need this type only to combine TLS with their own connector.
 ///
-/// Requires the feature `tls` or `tls-installed-provider`.
+/// Requires the `tls` or `tls-installed-provider` feature.
 ///
 /// ```no_run
 /// # fn example(tunnel: impl znode::Connector) -> Result<(), znode::TlsError> {
@@ -35,7 +35,8 @@ use crate::io::transport::{Connecting, Connector, Resolving, Transport};
 /// ```
 #[derive(Clone)]
 pub struct TlsConnector {
-    below: Arc<dyn Connector>,
+    /// Establishes the connections that TLS encrypts.
+    inner: Arc<dyn Connector>,
     loader: Arc<Loader>,
     /// The name that all servers must have, instead of their host names.
     server_name: Option<ServerName<'static>>,
@@ -46,29 +47,34 @@ impl TlsConnector {
     /// `options`. It blocks the thread until they are read.
     ///
     /// # Errors
-    /// `InvalidOptions` if certificates or keys cannot be used, or if no provider of cryptography
+    /// `InvalidOptions` if certificates or keys cannot be used, or if no crypto provider
     /// is installed. `InvalidName` if the [`server_name`](TlsOptions::server_name) is not valid.
     pub fn new(options: &TlsOptions) -> Result<Self, TlsError> {
         let server_name = options.server_name.as_deref().map(parse_name).transpose()?;
-        Ok(Self { below: Arc::new(TcpConnector), loader: options.loader()?, server_name })
+        Ok(Self { inner: Arc::new(TcpConnector), loader: options.loader()?, server_name })
     }
 
     /// Creates a connector like [`new`](Self::new), but reads files on another thread, so that the
     /// task is not blocked.
     pub(crate) async fn load(options: TlsOptions, runtime: &Runtime) -> Result<Self, TlsError> {
+        // Stores in memory are parsed without blocking.
         if !options.can_change() {
             return Self::new(&options);
         }
-        let loading = runtime.spawn_blocking(move || Self::new(&options)).await;
-        loading.unwrap_or_else(|stopped| {
-            let explanation = match stopped.is_cancelled() {
-                true => "the tokio runtime is shutting down",
-                false => "the task that reads the files has panicked",
-            };
-            let error =
-                TlsError::new(TlsFault::InvalidOptions).explained(Some(explanation.to_owned()));
-            Err(error.caused_by(stopped))
-        })
+
+        match runtime.spawn_blocking(move || Self::new(&options)).await {
+            Ok(loaded) => loaded,
+            Err(join_error) => {
+                let explanation = if join_error.is_cancelled() {
+                    "the tokio runtime is shutting down"
+                } else {
+                    "the task that reads the files has panicked"
+                };
+                Err(TlsError::new(TlsFault::InvalidOptions)
+                    .with_explanation(explanation.to_owned())
+                    .caused_by(join_error))
+            }
+        }
     }
 
     /// Uses the connector `below`, instead of TCP, to establish the connections that TLS encrypts.
@@ -76,23 +82,30 @@ impl TlsConnector {
     /// `tcp://zk1:2281`.
     #[must_use]
     pub fn over(self, below: impl Connector) -> Self {
-        Self { below: Arc::new(below), ..self }
+        Self { inner: Arc::new(below), ..self }
     }
 
-    /// Adds TLS to the connection `below`, which is being established, if the host has the scheme
-    /// `tls`.
-    fn secured(&self, host: &HostPort, below: Connecting) -> Connecting {
+    /// Adds TLS to the connection `below`, which is being established, if the host has the `tls`
+    /// scheme.
+    fn add_tls(&self, host: &HostPort, below: Connecting) -> Connecting {
         if host.scheme() != Scheme::Tls {
             return below;
         }
-        let (host, loader) = (host.clone(), Arc::clone(&self.loader));
+
+        let host = host.clone();
+        let loader = Arc::clone(&self.loader);
         // The certificate must have the configured name, whatever its addresses are.
-        let name = self.server_name.clone().map_or_else(|| parse_name(host.configured_name()), Ok);
+        let name = match &self.server_name {
+            Some(name) => Ok(name.clone()),
+            None => parse_name(host.configured_name()),
+        };
+
         Box::pin(async move {
             let name = name.map_err(|error| error.with_host(&host))?;
             let settings = loader.settings().await;
-            let (config, explanation) = settings.of_connection();
+            let (config, explanation) = settings.for_connection();
             let identity = settings.identity;
+
             let stream = below.await?;
             let connector = tokio_rustls::TlsConnector::from(config);
             match connector.connect(name, stream).await {
@@ -101,7 +114,8 @@ impl TlsConnector {
                 }
                 Err(error) => {
                     let explanation = explanation.get().cloned();
-                    Err(unfinished(explained(error, &host, explanation, identity.as_deref())))
+                    let error = explain_tls_error(error, &host, explanation, identity.as_deref());
+                    Err(explain_closed_handshake(error))
                 }
             }
         })
@@ -110,15 +124,15 @@ impl TlsConnector {
 
 impl Connector for TlsConnector {
     fn connect(&self, host: &HostPort) -> Connecting {
-        self.secured(host, self.below.connect(&plain(host)))
+        self.add_tls(host, self.inner.connect(&plain(host)))
     }
 
     fn resolve(&self, host: &HostPort) -> Resolving {
-        self.below.resolve(&plain(host))
+        self.inner.resolve(&plain(host))
     }
 
     fn connect_to(&self, host: &HostPort, addresses: Vec<SocketAddr>) -> Connecting {
-        self.secured(host, self.below.connect_to(&plain(host), addresses))
+        self.add_tls(host, self.inner.connect_to(&plain(host), addresses))
     }
 
     fn supports(&self, _: Scheme) -> bool {
@@ -131,17 +145,17 @@ impl Connector for TlsConnector {
         addresses: Vec<SocketAddr>,
         accepted: oneshot::Sender<()>,
     ) -> Connecting {
-        let below = self.below.connect_to(&plain(host), addresses);
+        let below = self.inner.connect_to(&plain(host), addresses);
         let signalling = async move {
             let stream = below.await?;
             let _ = accepted.send(());
             Ok(stream)
         };
-        self.secured(host, Box::pin(signalling))
+        self.add_tls(host, Box::pin(signalling))
     }
 }
 
-/// Returns the host with the scheme `tcp`, for the connector that establishes the connection below
+/// Returns the host with the `tcp` scheme, for the connector that establishes the connection below
 /// TLS.
 fn plain(host: &HostPort) -> HostPort {
     host.clone().with_scheme(Scheme::Tcp)
@@ -151,12 +165,12 @@ fn plain(host: &HostPort) -> HostPort {
 fn parse_name(name: &str) -> Result<ServerName<'static>, TlsError> {
     ServerName::try_from(name.to_owned()).map_err(|invalid| {
         let explanation = format!("{name:?} is neither a DNS name nor an IP address");
-        TlsError::new(TlsFault::InvalidName).explained(Some(explanation)).caused_by(invalid)
+        TlsError::new(TlsFault::InvalidName).with_explanation(explanation).caused_by(invalid)
     })
 }
 
 impl fmt::Debug for TlsConnector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("TlsConnector").field("below", &self.below).finish_non_exhaustive()
+        f.debug_struct("TlsConnector").field("below", &self.inner).finish_non_exhaustive()
     }
 }

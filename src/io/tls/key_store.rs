@@ -18,15 +18,15 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Certificates, and maybe a private key, in a file or in memory.
 ///
-/// The content can have the format PEM, DER, PKCS #12 or JKS. The format is recognised
-/// automatically. So Java's key stores and trust stores can be used as they are. Private keys can
-/// have the format PKCS #8 (also encrypted), PKCS #1 or SEC1.
+/// The content can be in PEM, DER, PKCS #12 or JKS format. The format is recognised automatically.
+/// So Java's key stores and trust stores can be used as they are. Private keys can be in PKCS #8
+/// (also encrypted), PKCS #1 or SEC1 format.
 ///
 /// If a file has changed, it is read again before the next connection. If the new content cannot be
 /// used, for example because the file is still being written, the client logs a warning and
 /// continues with the previous content.
 ///
-/// Requires the feature `tls` or `tls-installed-provider`. With the second one, PKCS #12, JKS and
+/// Requires the `tls` or `tls-installed-provider` feature. With the second one, PKCS #12, JKS and
 /// encrypted keys also require `tls-key-stores`.
 ///
 /// ```no_run
@@ -40,6 +40,7 @@ const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// ```
 #[derive(Clone)]
 #[must_use = "a key store does nothing until it is given to `TlsOptions`"]
+#[doc(alias = "keystore", alias = "truststore", alias = "jks", alias = "pkcs12")]
 pub struct KeyStore {
     certificates: Source,
     /// Where the private key is, if it is not in the same place as the certificates.
@@ -131,7 +132,7 @@ impl KeyStore {
     }
 
     /// Returns where the content of the store comes from, for messages.
-    pub(super) fn place(&self) -> String {
+    pub(super) fn location(&self) -> String {
         match &self.key {
             None => self.certificates.to_string(),
             Some(key) if !self.has_files() => key.to_string(),
@@ -146,13 +147,17 @@ impl KeyStore {
     pub(super) fn read(&self) -> Result<Content, TlsError> {
         let certificates = self.certificates.read()?;
         let key = self.key.as_ref().map(Source::read).transpose()?;
+
         let mut password = self.password.read()?;
-        if let Source::File(_) = self.password {
+        if self.password.is_file() {
+            // Editors add a byte order mark and line breaks, which are no part of the password.
             let text = password.expose();
             let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text);
             let last = text.iter().rposition(|byte| !matches!(byte, b'\r' | b'\n'));
-            password = Secret::new(&text[..last.map_or(0, |last| last + 1)]);
+            let len = last.map_or(0, |last| last + 1);
+            password = Secret::new(&text[..len]);
         }
+
         Ok(Content { certificates, key, password })
     }
 
@@ -166,17 +171,20 @@ impl KeyStore {
         content: &Content,
         provider: &CryptoProvider,
     ) -> Result<CertifiedKey, TlsError> {
-        let password = self.text_of_password(content)?;
+        let password = self.password_as_str(content)?;
         let identity = match (&content.key, &self.key) {
-            (Some(key), Some(place)) => {
-                let chain = store::read_trusted(content.certificates.expose(), password);
-                let chain = chain.map_err(|error| unusable(&self.certificates, error))?;
-                let key = store::read_key(key.expose(), password);
-                (chain, key.map_err(|error| unusable(place, error))?)
+            // With two sources, an error names only the one that is unusable.
+            (Some(key), Some(key_source)) => {
+                let chain = store::read_trusted(content.certificates.expose(), password)
+                    .map_err(|error| unusable(&self.certificates, error))?;
+                let key = store::read_key(key.expose(), password)
+                    .map_err(|error| unusable(key_source, error))?;
+                (chain, key)
             }
             _ => store::read_identity(content.certificates.expose(), password)
                 .map_err(|error| self.unusable(error))?,
         };
+
         store::certified_key(identity, provider).map_err(|error| self.unusable(error))
     }
 
@@ -188,9 +196,11 @@ impl KeyStore {
         &self,
         content: &Content,
     ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-        let password = self.text_of_password(content)?;
-        let trusted = store::read_trusted(content.certificates.expose(), password);
-        let trusted = trusted.map_err(|error| self.unusable(error))?;
+        let password = self.password_as_str(content)?;
+        let trusted = store::read_trusted(content.certificates.expose(), password)
+            .map_err(|error| self.unusable(error))?;
+
+        // rustls checks each certificate here, where the error can still name the store.
         for certificate in &trusted {
             let added = RootCertStore::empty().add(certificate.clone());
             added.map_err(|error| self.unusable(error))?;
@@ -198,22 +208,22 @@ impl KeyStore {
         Ok(trusted)
     }
 
-    fn text_of_password<'a>(&self, content: &'a Content) -> Result<&'a str, TlsError> {
+    fn password_as_str<'a>(&self, content: &'a Content) -> Result<&'a str, TlsError> {
         let password = str::from_utf8(content.password.expose());
         password.map_err(|_| self.unusable(StoreError::PasswordNotText))
     }
 
     fn unusable(&self, error: impl std::error::Error + Send + Sync + 'static) -> TlsError {
-        unusable(&self.place(), error)
+        unusable(&self.location(), error)
     }
 }
 
 fn unusable(
-    place: &impl fmt::Display,
+    location: &impl fmt::Display,
     error: impl std::error::Error + Send + Sync + 'static,
 ) -> TlsError {
-    let explanation = format!("{place}: {error}");
-    TlsError::new(TlsFault::InvalidOptions).explained(Some(explanation)).caused_by(error)
+    let explanation = format!("{location}: {error}");
+    TlsError::new(TlsFault::InvalidOptions).with_explanation(explanation).caused_by(error)
 }
 
 impl Source {
@@ -224,12 +234,10 @@ impl Source {
     fn read(&self) -> Result<Secret, TlsError> {
         match self {
             Self::Memory(bytes) => Ok(bytes.clone()),
-            Self::File(path) => read_keys(path).map(Secret::new).map_err(|error| {
-                let explanation = format!("{self}: {error}");
-                TlsError::new(TlsFault::InvalidOptions)
-                    .explained(Some(explanation))
-                    .caused_by(error)
-            }),
+            Self::File(path) => match read_keys(path) {
+                Ok(bytes) => Ok(Secret::new(bytes)),
+                Err(error) => Err(unusable(self, error)),
+            },
         }
     }
 }
@@ -245,6 +253,6 @@ impl fmt::Display for Source {
 
 impl fmt::Debug for KeyStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("KeyStore").field(&format_args!("{}", self.place())).finish()
+        f.debug_tuple("KeyStore").field(&format_args!("{}", self.location())).finish()
     }
 }

@@ -16,7 +16,7 @@ use super::options::TlsOptions;
 use super::provider;
 use super::settings::Settings;
 use super::trust::Trust;
-use super::verifier::TrustsAnyone;
+use super::verifier::TrustAnyServer;
 use crate::error::tls::{TlsError, TlsFault};
 
 /// How long a connection waits while another one reads the files. After that, the disk probably
@@ -37,7 +37,7 @@ pub(super) struct Loader {
 struct Stores {
     provider: Arc<CryptoProvider>,
     accepts_common_name: bool,
-    trusts_anyone: bool,
+    trusts_any_server: bool,
     /// The issuers that the operating system trusts, if the user wants to trust them.
     system: Option<RootCertStore>,
     trusted: Vec<Loaded<Vec<CertificateDer<'static>>>>,
@@ -55,8 +55,8 @@ struct Loaded<T> {
 
 /// The result of reading a store whose content has changed.
 enum Change {
-    Used { place: String },
-    Unusable { place: String, error: TlsError },
+    Applied { location: String },
+    Unusable { location: String, error: TlsError },
 }
 
 impl Loader {
@@ -65,14 +65,19 @@ impl Loader {
     /// # Errors
     /// `InvalidOptions`, which names the store and the reason.
     pub(super) fn new(options: &TlsOptions) -> Result<Self, TlsError> {
-        if let Some(ready) = &options.ready {
-            let settings = Settings { config: Arc::clone(ready), trust: None, identity: None };
+        if let Some(config) = &options.custom_config {
+            let settings = Settings { config: Arc::clone(config), trust: None, identity: None };
             let current = Mutex::new(settings);
             return Ok(Self { current, files: None, reads_begun: AtomicU64::new(0) });
         }
+
         let stores = Stores::read(options)?;
         let current = Mutex::new(stores.settings()?);
-        let files = options.can_change().then(|| Arc::new(tokio::sync::Mutex::new(stores)));
+        let files = if options.can_change() {
+            Some(Arc::new(tokio::sync::Mutex::new(stores)))
+        } else {
+            None
+        };
         Ok(Self { current, files, reads_begun: AtomicU64::new(0) })
     }
 
@@ -89,9 +94,12 @@ impl Loader {
     /// file before it changed, so it does not count. But one later read serves all waiting callers.
     async fn read_changed_files(self: &Arc<Self>) {
         let Some(files) = &self.files else { return };
+
         let reads_before = self.reads_begun.load(Ordering::SeqCst);
         let locked = tokio::time::timeout(READER_TIMEOUT, Arc::clone(files).lock_owned()).await;
         let Ok(mut stores) = locked else { return };
+
+        // Another caller has read the files while this one waited for the lock.
         if self.reads_begun.load(Ordering::SeqCst) != reads_before {
             return;
         }
@@ -108,10 +116,12 @@ impl Loader {
     /// Reads the files again, and returns what has changed. This blocks the thread.
     fn refresh(&self, stores: &mut Stores) -> Vec<Change> {
         let mut changes = stores.refresh();
-        if changes.iter().any(|change| matches!(change, Change::Used { .. })) {
+        if changes.iter().any(|change| matches!(change, Change::Applied { .. })) {
             match stores.settings() {
                 Ok(settings) => *self.current() = settings,
-                Err(error) => changes.push(Change::Unusable { place: "options".to_owned(), error }),
+                Err(error) => {
+                    changes.push(Change::Unusable { location: "options".to_owned(), error });
+                }
             }
         }
         changes
@@ -125,15 +135,22 @@ impl Loader {
 impl Stores {
     fn read(options: &TlsOptions) -> Result<Self, TlsError> {
         let provider = provider::choose().map_err(unusable)?;
-        let trusted = options.roots.iter().map(|store| Loaded::new(store, KeyStore::trusted));
-        let trusted = trusted.collect::<Result<_, _>>()?;
-        let identity = options.client.as_ref().map(|store| Loaded::new(store, identity(&provider)));
-        let identity = identity.transpose()?;
+
+        let mut trusted = Vec::new();
+        for store in &options.roots {
+            trusted.push(Loaded::new(store, KeyStore::trusted)?);
+        }
+        let identity = match &options.client {
+            Some(store) => Some(Loaded::new(store, identity_parser(&provider))?),
+            None => None,
+        };
+        let system = if options.trusts_system() { Some(system_roots()) } else { None };
+
         Ok(Self {
             provider,
             accepts_common_name: options.accepts_common_name,
-            trusts_anyone: options.trusts_anyone,
-            system: options.trusts_system().then(system_roots),
+            trusts_any_server: options.trusts_any_server,
+            system,
             trusted,
             identity,
         })
@@ -141,17 +158,21 @@ impl Stores {
 
     /// Reads all stores again, and returns what has changed. This blocks the thread.
     fn refresh(&mut self) -> Vec<Change> {
-        let trusted = self.trusted.iter_mut();
-        let mut changes: Vec<_> =
-            trusted.filter_map(|loaded| loaded.refresh(KeyStore::trusted)).collect();
-        let identity = identity(&self.provider);
-        changes.extend(self.identity.as_mut().and_then(|loaded| loaded.refresh(identity)));
+        let mut changes = Vec::new();
+        for loaded in &mut self.trusted {
+            changes.extend(loaded.refresh(KeyStore::trusted));
+        }
+        if let Some(loaded) = &mut self.identity {
+            changes.extend(loaded.refresh(identity_parser(&self.provider)));
+        }
+
         if let Some(known) = &mut self.system {
             let found = system_roots();
+            // A failed read finds no certificates, and must not replace the previous ones.
             if !found.is_empty() && found.roots != known.roots {
                 *known = found;
-                changes
-                    .push(Change::Used { place: "the operating system's certificates".to_owned() });
+                let location = "the operating system's certificates".to_owned();
+                changes.push(Change::Applied { location });
             }
         }
         changes
@@ -159,11 +180,12 @@ impl Stores {
 
     fn settings(&self) -> Result<Settings, TlsError> {
         let algorithms = self.provider.signature_verification_algorithms;
+        // `Settings::for_connection` replaces this verifier, unless every server is trusted.
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(TrustsAnyone(algorithms)));
+            .with_custom_certificate_verifier(Arc::new(TrustAnyServer(algorithms)));
         let mut config = match &self.identity {
             None => builder.with_no_client_auth(),
             Some(loaded) => {
@@ -171,11 +193,14 @@ impl Stores {
                 builder.with_client_cert_resolver(Arc::new(identity))
             }
         };
+
         // A server that resumes a session shows no certificate, though it may have expired.
         config.resumption = Resumption::disabled();
-        let trust = (!self.trusts_anyone).then(|| self.trust(algorithms)).transpose()?;
+
+        let trust =
+            if self.trusts_any_server { None } else { Some(Arc::new(self.trust(algorithms)?)) };
         let identity = self.identity.as_ref().map(|loaded| Arc::clone(&loaded.value));
-        Ok(Settings { config: Arc::new(config), trust: trust.map(Arc::new), identity })
+        Ok(Settings { config: Arc::new(config), trust, identity })
     }
 
     fn trust(&self, algorithms: WebPkiSupportedAlgorithms) -> Result<Trust, TlsError> {
@@ -207,13 +232,12 @@ fn system_roots() -> RootCertStore {
 
 /// Returns the error for options that the TLS library refuses.
 fn unusable(error: impl std::error::Error + Send + Sync + 'static) -> TlsError {
-    let explained = TlsError::new(TlsFault::InvalidOptions).explained(Some(error.to_string()));
-    explained.caused_by(error)
+    TlsError::new(TlsFault::InvalidOptions).with_explanation(error.to_string()).caused_by(error)
 }
 
 /// Returns the function that reads the client's own certificate and key from the content of a
 /// store.
-fn identity(
+fn identity_parser(
     provider: &CryptoProvider,
 ) -> impl Fn(&KeyStore, &Content) -> Result<Arc<CertifiedKey>, TlsError> {
     move |store, content| store.identity(content, provider).map(Arc::new)
@@ -241,26 +265,27 @@ impl<T> Loaded<T> {
             return None;
         }
         self.seen = content;
-        let place = self.store.place();
-        Some(match read.and_then(|content| parse(&self.store, &content)) {
+
+        let location = self.store.location();
+        match read.and_then(|content| parse(&self.store, &content)) {
             Ok(value) => {
                 self.value = value;
-                Change::Used { place }
+                Some(Change::Applied { location })
             }
-            Err(error) => Change::Unusable { place, error },
-        })
+            Err(error) => Some(Change::Unusable { location, error }),
+        }
     }
 }
 
 impl Change {
     fn log(&self) {
         match self {
-            Self::Used { place } => tracing::info!(
-                file = %place,
+            Self::Applied { location } => tracing::info!(
+                file = %location,
                 "new connections use the changed certificates"
             ),
-            Self::Unusable { place, error } => tracing::warn!(
-                file = %place,
+            Self::Unusable { location, error } => tracing::warn!(
+                file = %location,
                 %error,
                 "cannot use changed certificates; continuing with the previous ones"
             ),

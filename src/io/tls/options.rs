@@ -19,7 +19,7 @@ use crate::types::secret::Secret;
 /// server, or else the [`server_name`](Self::server_name). The client also sends this name in the
 /// handshake (SNI). It never looks up the host name of an IP address.
 ///
-/// Requires the feature `tls` or `tls-installed-provider`.
+/// Requires the `tls` or `tls-installed-provider` feature.
 ///
 /// ```no_run
 /// # fn example() -> std::io::Result<()> {
@@ -40,6 +40,7 @@ use crate::types::secret::Secret;
 /// ```
 #[derive(Clone)]
 #[must_use = "options do nothing until they are given to `ConnectOptions::tls`"]
+#[doc(alias = "ssl")]
 pub struct TlsOptions {
     /// The certificates that are trusted.
     pub(super) roots: Vec<KeyStore>,
@@ -50,8 +51,9 @@ pub struct TlsOptions {
     /// The name that all servers must have, instead of their host names.
     pub(super) server_name: Option<String>,
     pub(super) accepts_common_name: bool,
-    pub(super) trusts_anyone: bool,
-    pub(super) ready: Option<Arc<ClientConfig>>,
+    pub(super) trusts_any_server: bool,
+    /// The user's own rustls configuration, which replaces the stores.
+    pub(super) custom_config: Option<Arc<ClientConfig>>,
     /// What was read from the stores for the last connection. A `Supervisor` connects with copies
     /// of its options, and must not fail while a file is being written.
     loader: Arc<OnceLock<Arc<Loader>>>,
@@ -64,7 +66,7 @@ impl Default for TlsOptions {
 }
 
 impl TlsOptions {
-    /// Creates options without trusted certificates and without a certificate of the client.
+    /// Creates options without trusted certificates and without a client certificate.
     pub fn new() -> Self {
         Self {
             roots: Vec::new(),
@@ -73,13 +75,13 @@ impl TlsOptions {
             client: None,
             server_name: None,
             accepts_common_name: false,
-            trusts_anyone: false,
-            ready: None,
+            trusts_any_server: false,
+            custom_config: None,
             loader: Arc::default(),
         }
     }
 
-    /// Creates options from a complete configuration of rustls. Of the other methods of
+    /// Creates options from a complete rustls configuration. Of the other methods of
     /// `TlsOptions`, only [`server_name`](Self::server_name) then has an effect. Use this for
     /// features that these methods do not offer, such as revocation lists, or keys in hardware.
     ///
@@ -91,7 +93,7 @@ impl TlsOptions {
     /// # }
     /// ```
     pub fn from_config(config: Arc<ClientConfig>) -> Self {
-        Self { ready: Some(config), ..Self::new() }
+        Self { custom_config: Some(config), ..Self::new() }
     }
 
     /// Trusts the certificates in `pem`, and all certificates that the authorities among them
@@ -114,7 +116,7 @@ impl TlsOptions {
     /// Trusts the certificate authorities that the operating system trusts. Their certificates are
     /// read for each connection.
     ///
-    /// Requires the feature `tls-system-roots` or `tls-installed-provider`.
+    /// Requires the `tls-system-roots` or `tls-installed-provider` feature.
     ///
     /// ```
     /// let options = znode::ConnectOptions::new().tls(znode::TlsOptions::new().system_roots());
@@ -126,9 +128,10 @@ impl TlsOptions {
         self.changed()
     }
 
-    /// Sets the client's own certificate and its private key, both in PEM. `pem` can also contain
-    /// the certificates of its issuers, in any order. By default, ZooKeeper's servers refuse
-    /// clients without a certificate.
+    /// Sets the client's own certificate and its private key, both in PEM, for mutual TLS. `pem`
+    /// can also contain the certificates of its issuers, in any order. By default, ZooKeeper's
+    /// servers refuse clients without a certificate.
+    #[doc(alias = "mtls", alias = "mutual_tls")]
     pub fn client_certificate(self, pem: impl Into<Vec<u8>>, key: impl Into<Secret>) -> Self {
         self.key_store(KeyStore::bytes(pem).key_bytes(key.into()))
     }
@@ -155,6 +158,7 @@ impl TlsOptions {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "sni")]
     pub fn server_name(mut self, name: impl Into<String>) -> Self {
         self.server_name = Some(name.into());
         self
@@ -195,8 +199,9 @@ impl TlsOptions {
     /// let options = znode::ConnectOptions::new().tls(tls);
     /// # let _ = options;
     /// ```
+    #[doc(alias = "insecure_skip_verify")]
     pub fn dangerous_trust_any_server(mut self) -> Self {
-        self.trusts_anyone = true;
+        self.trusts_any_server = true;
         self.changed()
     }
 
@@ -240,8 +245,8 @@ impl fmt::Debug for TlsOptions {
             .field("has_client_certificate", &self.client.is_some())
             .field("server_name", &self.server_name)
             .field("accepts_common_name", &self.accepts_common_name)
-            .field("trusts_anyone", &self.trusts_anyone)
-            .field("is_ready", &self.ready.is_some())
+            .field("trusts_anyone", &self.trusts_any_server)
+            .field("is_ready", &self.custom_config.is_some())
             .finish_non_exhaustive()
     }
 }

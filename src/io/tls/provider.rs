@@ -1,4 +1,4 @@
-//! Chooses the provider of cryptography for rustls.
+//! Chooses the crypto provider for rustls.
 //!
 //! The module does not appear in the documentation. The server in `testing-server` uses it, too,
 //! and it may change in any version.
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-/// The error if the program has not installed a provider, and ring is not linked.
+/// The error if the application has not installed a provider, and ring is not linked.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error(
     "no provider of cryptography is installed for rustls; at the start of the program, call \
@@ -15,15 +15,20 @@ use rustls::crypto::CryptoProvider;
 )]
 pub struct NoProvider;
 
-/// Returns the installed provider, if the feature `tls-installed-provider` asks for it. Otherwise
-/// returns ring. Never installs a provider: that is the program's decision.
+/// Returns the installed provider, if the `tls-installed-provider` feature asks for it. Otherwise
+/// returns ring. Never installs a provider: that is the application's decision.
 ///
 /// # Errors
 /// Neither of them is available.
 pub fn choose() -> Result<Arc<CryptoProvider>, NoProvider> {
-    let installed = CryptoProvider::get_default();
-    let installed = installed.filter(|_| cfg!(feature = "tls-installed-provider")).cloned();
+    if cfg!(feature = "tls-installed-provider")
+        && let Some(installed) = CryptoProvider::get_default()
+    {
+        return Ok(Arc::clone(installed));
+    }
+
     #[cfg(feature = "tls")]
-    let installed = installed.or_else(|| Some(Arc::new(rustls::crypto::ring::default_provider())));
-    installed.ok_or(NoProvider)
+    return Ok(Arc::new(rustls::crypto::ring::default_provider()));
+    #[cfg(not(feature = "tls"))]
+    return Err(NoProvider);
 }

@@ -8,7 +8,7 @@ use rustls::sign::CertifiedKey;
 use super::trust::Trust;
 use super::verifier::{Explanation, Verifier};
 
-/// The settings of TLS connections: a configuration of rustls, and the trusted certificates.
+/// The settings of TLS connections: a rustls configuration, and the trusted certificates.
 #[derive(Clone)]
 pub(super) struct Settings {
     pub(super) config: Arc<ClientConfig>,
@@ -22,10 +22,12 @@ pub(super) struct Settings {
 impl Settings {
     /// Returns the configuration for one connection, and the place where its verifier stores an
     /// explanation if it refuses the server.
-    pub(super) fn of_connection(&self) -> (Arc<ClientConfig>, Explanation) {
+    pub(super) fn for_connection(&self) -> (Arc<ClientConfig>, Explanation) {
         let Some(trust) = &self.trust else {
             return (Arc::clone(&self.config), Explanation::default());
         };
+
+        // Each connection has its own verifier, so that it gets its own explanation.
         let verifier = Verifier::new(Arc::clone(trust), true);
         let explanation = Arc::clone(&verifier.explanation);
         let mut config = ClientConfig::clone(&self.config);

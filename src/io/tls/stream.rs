@@ -9,12 +9,12 @@ use rustls::sign::CertifiedKey;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::client;
 
-use super::connection_error::explained;
+use super::connection_error::explain_tls_error;
 use crate::hosts::connect_string::HostPort;
 use crate::io::transport::Transport;
 
 /// An encrypted stream. With TLS 1.3, a server can refuse the client's certificate after the
-/// handshake. So a later read can also fail with an error of TLS.
+/// handshake. So a later read can also fail with a TLS error.
 pub(super) struct TlsStream {
     inner: client::TlsStream<Box<dyn Transport>>,
     host: HostPort,
@@ -32,7 +32,7 @@ impl TlsStream {
     }
 
     fn explain<T>(&self, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        polled.map_err(|error| explained(error, &self.host, None, self.identity.as_deref()))
+        polled.map_err(|error| explain_tls_error(error, &self.host, None, self.identity.as_deref()))
     }
 }
 
@@ -40,9 +40,9 @@ impl AsyncRead for TlsStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        to: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let polled = Pin::new(&mut self.inner).poll_read(cx, to);
+        let polled = Pin::new(&mut self.inner).poll_read(cx, buf);
         self.explain(polled)
     }
 }
@@ -51,9 +51,9 @@ impl AsyncWrite for TlsStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[u8],
+        buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let polled = Pin::new(&mut self.inner).poll_write(cx, from);
+        let polled = Pin::new(&mut self.inner).poll_write(cx, buf);
         self.explain(polled)
     }
 

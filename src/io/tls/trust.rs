@@ -1,5 +1,5 @@
 //! Decides whether a certificate is trusted. It is trusted if webpki accepts it, and in a few more
-//! cases in which Java's programs trust it, too.
+//! cases in which Java applications trust it, too.
 //!
 //! The module does not appear in the documentation. The server in `testing-server` uses it, too,
 //! and it may change in any version.
@@ -49,6 +49,7 @@ impl Trust {
         algorithms: WebPkiSupportedAlgorithms,
     ) -> Result<Self, Error> {
         for certificate in &configured {
+            // A certificate that cannot be parsed is left to rustls, which reports the error.
             if Certificate::parse(certificate).is_none_or(|parsed| parsed.can_issue()) {
                 roots.add(certificate.clone())?;
             }
@@ -82,10 +83,9 @@ impl Trust {
         now: UnixTime,
     ) -> Result<(), Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
-        let checked = self.check_chain(&parsed, &self.roots, issuers, now);
-        // `openssl req -x509` makes a server's certificate that is an issuer (`CA:TRUE`), which
-        // webpki never accepts from a server.
-        match checked {
+        match self.check_chain(&parsed, &self.roots, issuers, now) {
+            // `openssl req -x509` makes a server's certificate that is an issuer (`CA:TRUE`), which
+            // webpki never accepts from a server.
             Err(_) if self.is_configured(certificate) => {
                 check_configured(certificate, now, Usage::Server)
             }
@@ -105,7 +105,8 @@ impl Trust {
         name: &ServerName<'_>,
         now: UnixTime,
     ) -> Result<(), Error> {
-        match verify_server_name(&ParsedCertificate::try_from(certificate)?, name) {
+        let parsed = ParsedCertificate::try_from(certificate)?;
+        match verify_server_name(&parsed, name) {
             Err(_) if self.common_name_counts(certificate, issuers, name, now) => Ok(()),
             checked => checked,
         }
@@ -136,10 +137,15 @@ impl Trust {
         name: &ServerName<'_>,
         now: UnixTime,
     ) -> bool {
-        self.accepts_common_name
-            && Certificate::parse(certificate)
-                .is_some_and(|certificate| has_common_name(&certificate, name))
-            && (self.is_configured(certificate) || self.is_unconstrained(certificate, issuers, now))
+        if !self.accepts_common_name {
+            return false;
+        }
+        let Some(parsed) = Certificate::parse(certificate) else { return false };
+        if !has_common_name(&parsed, name) {
+            return false;
+        }
+
+        self.is_configured(certificate) || self.is_unconstrained(certificate, issuers, now)
     }
 
     /// Returns whether a certificate has a chain of issuers without name constraints. Constraints
@@ -152,12 +158,16 @@ impl Trust {
     ) -> bool {
         let roots = self.roots.roots.iter().filter(|root| root.name_constraints.is_none());
         let roots = RootCertStore { roots: roots.cloned().collect() };
-        let is_free = |issuer: &&CertificateDer<'_>| {
-            Certificate::parse(issuer).is_some_and(|issuer| !issuer.has_name_constraints())
-        };
-        let issuers: Vec<_> = issuers.iter().filter(is_free).cloned().collect();
-        ParsedCertificate::try_from(certificate)
-            .is_ok_and(|parsed| self.check_chain(&parsed, &roots, &issuers, now).is_ok())
+
+        let mut unconstrained_issuers = Vec::new();
+        for issuer in issuers {
+            if Certificate::parse(issuer).is_some_and(|parsed| !parsed.has_name_constraints()) {
+                unconstrained_issuers.push(issuer.clone());
+            }
+        }
+
+        let Ok(parsed) = ParsedCertificate::try_from(certificate) else { return false };
+        self.check_chain(&parsed, &roots, &unconstrained_issuers, now).is_ok()
     }
 }
 
@@ -203,6 +213,7 @@ pub fn check_configured(
     let certificate = Certificate::parse(certificate).ok_or(CertificateError::BadEncoding)?;
     let not_before = unix_time(certificate.not_before());
     let not_after = unix_time(certificate.not_after());
+
     if now < not_before {
         return Err(CertificateError::NotValidYetContext { time: now, not_before }.into());
     }
@@ -223,13 +234,10 @@ pub fn check_configured(
 /// - The certificate is that of an authority which has signed itself. webpki reports that such a
 ///   certificate is not for a server, and does not check whether it is trusted.
 fn unknown_if_unsigned(error: Error, certificate: &CertificateDer<'_>) -> Error {
-    let is_self_signed =
-        |certificate: Certificate<'_>| certificate.is_ca() && certificate.is_self_issued();
     let is_unsigned = match &error {
         Error::InvalidCertificate(CertificateError::BadSignature) => true,
-        Error::InvalidCertificate(CertificateError::Other(_)) => {
-            Certificate::parse(certificate).is_some_and(is_self_signed)
-        }
+        Error::InvalidCertificate(CertificateError::Other(_)) => Certificate::parse(certificate)
+            .is_some_and(|parsed| parsed.is_ca() && parsed.is_self_issued()),
         _ => false,
     };
     if is_unsigned { CertificateError::UnknownIssuer.into() } else { error }

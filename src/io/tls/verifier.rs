@@ -13,7 +13,7 @@ use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 use super::explanation::explain;
 use super::trust::Trust;
 
-/// The place for an explanation of why a certificate was refused. The error of rustls says what is
+/// The place for an explanation of why a certificate was refused. The rustls error says what is
 /// wrong, but not with which certificate.
 pub(super) type Explanation = Arc<OnceLock<String>>;
 
@@ -30,7 +30,7 @@ pub struct Verifier {
 /// server's signature is verified: anybody can make a certificate and sign with its key, and webpki
 /// cannot parse all certificates.
 #[derive(Debug)]
-pub(super) struct TrustsAnyone(pub(super) WebPkiSupportedAlgorithms);
+pub(super) struct TrustAnyServer(pub(super) WebPkiSupportedAlgorithms);
 
 impl Verifier {
     /// Creates a verifier. Without `checks_name`, it accepts trusted certificates for any host.
@@ -48,10 +48,12 @@ impl ServerCertVerifier for Verifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let checked = match self.checks_name {
-            true => self.trust.check(certificate, issuers, name, now),
-            false => self.trust.check_issuer(certificate, issuers, now),
+        let checked = if self.checks_name {
+            self.trust.check(certificate, issuers, name, now)
+        } else {
+            self.trust.check_issuer(certificate, issuers, now)
         };
+
         if let Err(error) = checked {
             self.explanation
                 .get_or_init(|| explain(&self.trust, certificate, issuers, name, &error));
@@ -83,7 +85,7 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-impl ServerCertVerifier for TrustsAnyone {
+impl ServerCertVerifier for TrustAnyServer {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -1,5 +1,5 @@
-//! Completes private keys on elliptic curves that Java has written: they lack their public part,
-//! which the library ring requires.
+//! Completes elliptic-curve private keys that Java has written: they lack their public part,
+//! which the ring library requires.
 
 use pkcs8::der::Encode;
 use pkcs8::der::asn1::OctetStringRef;
@@ -18,11 +18,14 @@ pub(super) fn with_public_key(
     certificate: &CertificateDer<'_>,
 ) -> PrivateKeyDer<'static> {
     let PrivateKeyDer::Pkcs8(pkcs8) = &key else { return key };
-    let completed = complete(pkcs8.secret_pkcs8_der(), certificate);
-    completed.map_or(key, |completed| PrivateKeyDer::Pkcs8(completed.into()))
+    match add_public_key(pkcs8.secret_pkcs8_der(), certificate) {
+        Some(completed) => PrivateKeyDer::Pkcs8(completed.into()),
+        None => key,
+    }
 }
 
-fn complete(pkcs8: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
+/// Returns the completed key, or `None` if the key needs no completion or cannot be parsed.
+fn add_public_key(pkcs8: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
     let info = PrivateKeyInfoRef::try_from(pkcs8).ok()?;
     if info.algorithm.oid != EC_PUBLIC_KEY {
         return None;
@@ -31,8 +34,11 @@ fn complete(pkcs8: &[u8], certificate: &[u8]) -> Option<Vec<u8>> {
     if key.public_key.is_some() {
         return None;
     }
+
     let certificate = Certificate::parse(certificate)?;
     key.public_key = Some(certificate.public_key_bits());
-    let key = key.to_der().ok()?;
-    PrivateKeyInfoRef::new(info.algorithm, OctetStringRef::new(&key).ok()?).to_der().ok()
+
+    let key_der = key.to_der().ok()?;
+    let octets = OctetStringRef::new(&key_der).ok()?;
+    PrivateKeyInfoRef::new(info.algorithm, octets).to_der().ok()
 }

@@ -1,4 +1,4 @@
-//! Decrypts private keys in the format PKCS #8.
+//! Decrypts private keys in the PKCS #8 format.
 
 use pkcs8::der::{Decode, Reader, SliceReader, asn1::AnyRef};
 use pkcs8::spki::AlgorithmIdentifierRef;
@@ -13,26 +13,32 @@ pub(super) fn decrypt(
     password: &str,
 ) -> Result<PrivateKeyDer<'static>, StoreError> {
     let algorithm = algorithm(encrypted).map_err(StoreError::damaged)?;
-    let unsupported = |oid: &ObjectIdentifier| {
-        let name = pkcs12::cipher_name(oid.as_bytes()).map(str::to_owned);
-        StoreError::UnsupportedCipher(name.unwrap_or_else(|| oid.to_string()))
-    };
     let Ok(key) = EncryptedPrivateKeyInfoRef::try_from(encrypted) else {
-        return Err(unsupported(&algorithm));
+        return Err(unsupported_cipher(&algorithm));
     };
     if password.is_empty() {
         return Err(StoreError::PasswordNeeded);
     }
+
     match key.decrypt(password) {
         Ok(key) => Ok(PrivateKeyDer::Pkcs8(key.as_bytes().to_vec().into())),
         Err(pkcs8::Error::EncryptedPrivateKey(error)) => Err(match error {
-            pkcs5::Error::UnsupportedAlgorithm { oid } => unsupported(&oid),
-            pkcs5::Error::NoPbes1CryptSupport => unsupported(&algorithm),
+            pkcs5::Error::UnsupportedAlgorithm { oid } => unsupported_cipher(&oid),
+            pkcs5::Error::NoPbes1CryptSupport => unsupported_cipher(&algorithm),
             _ => StoreError::WrongPassword,
         }),
         // By chance, a wrong password may give something that looks decrypted.
         Err(_) => Err(StoreError::WrongPassword),
     }
+}
+
+/// Returns the error for the cipher with this object identifier, with its name if that is known.
+fn unsupported_cipher(oid: &ObjectIdentifier) -> StoreError {
+    let name = match pkcs12::cipher_name(oid.as_bytes()) {
+        Some(name) => name.to_owned(),
+        None => oid.to_string(),
+    };
+    StoreError::UnsupportedCipher(name)
 }
 
 /// Returns the algorithm by which a PKCS #8 key is encrypted.

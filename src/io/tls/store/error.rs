@@ -28,15 +28,15 @@ pub enum StoreError {
     UnsupportedCipher(String),
     /// This format of key store is not supported.
     UnsupportedKind(&'static str),
-    /// The format can only be read with the feature `tls-key-stores`.
+    /// The format can only be read with the `tls-key-stores` feature.
     FeatureNeeded,
     /// The bytes are damaged, or incomplete.
     Damaged(String),
 }
 
 impl StoreError {
-    pub(super) fn damaged(why: impl fmt::Display) -> Self {
-        Self::Damaged(why.to_string())
+    pub(super) fn damaged(reason: impl fmt::Display) -> Self {
+        Self::Damaged(reason.to_string())
     }
 }
 
@@ -71,7 +71,7 @@ impl fmt::Display for StoreError {
                 "PKCS #12, JKS and encrypted keys need the feature `tls-key-stores` of znode; \
                  enable it, or use PEM without encryption",
             ),
-            Self::Damaged(why) => write!(f, "it cannot be parsed: {why}"),
+            Self::Damaged(reason) => write!(f, "it cannot be parsed: {reason}"),
         }
     }
 }

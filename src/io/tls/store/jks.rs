@@ -1,8 +1,8 @@
 //! Reads JKS, the format of Java's key stores before version 9.
 //!
 //! Certificates are stored as they are. A private key is encrypted: it is combined with a sequence
-//! of SHA-1 hashes over the password and a salt. The store ends with a seal, which is a SHA-1 hash
-//! over the password and the content.
+//! of SHA-1 hashes over the password and a salt. The store ends with an integrity digest, which is
+//! a SHA-1 hash over the password and the content.
 
 use pkcs8::ObjectIdentifier;
 use pkcs8::der::asn1::OctetStringRef;
@@ -13,31 +13,34 @@ use sha1::{Digest as _, Sha1};
 
 use super::{Identity, JKS_MAGIC, StoreError};
 
-/// The text that is hashed between the password and the content, to compute the seal (checksum) of
+/// The text that is hashed between the password and the content, to compute the integrity digest of
 /// a store.
-const SALT_OF_SEAL: &[u8] = b"Mighty Aphrodite";
+const DIGEST_SALT: &[u8] = b"Mighty Aphrodite";
 const SHA1_LEN: usize = 20;
+/// The tags with which the two kinds of entries begin.
+const PRIVATE_KEY_TAG: u32 = 1;
+const TRUSTED_CERTIFICATE_TAG: u32 = 2;
 /// The algorithm by which JKS encrypts private keys.
 const KEY_PROTECTOR: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.42.2.17.1.1");
 
 /// An entry of a key store: a private key with its certificates, or a trusted certificate.
 enum Entry<'a> {
-    Key { hidden: &'a [u8], chain: Vec<CertificateDer<'static>> },
+    Key { encrypted: &'a [u8], chain: Vec<CertificateDer<'static>> },
     Trusted(CertificateDer<'static>),
 }
 
 /// Reads the first private key of a store, and its certificates.
 pub(super) fn read_identity(bytes: &[u8], password: &str) -> Result<Identity, StoreError> {
     let password = utf16(password);
-    let keys = entries(bytes, &password)?.into_iter().find_map(|entry| match entry {
-        Entry::Key { hidden, chain } => Some((hidden, chain)),
+    let first_key = entries(bytes, &password)?.into_iter().find_map(|entry| match entry {
+        Entry::Key { encrypted, chain } => Some((encrypted, chain)),
         Entry::Trusted(_) => None,
     });
-    let (hidden, chain) = keys.ok_or(StoreError::NoKey)?;
+    let (encrypted, chain) = first_key.ok_or(StoreError::NoKey)?;
     if password.is_empty() {
         return Err(StoreError::PasswordNeeded);
     }
-    Ok((chain, key(hidden, &password)?))
+    Ok((chain, decrypt_key(encrypted, &password)?))
 }
 
 /// Reads all trusted certificates of a store, and the certificates of its private keys.
@@ -45,12 +48,15 @@ pub(super) fn read_trusted(
     bytes: &[u8],
     password: &str,
 ) -> Result<Vec<CertificateDer<'static>>, StoreError> {
-    let entries = entries(bytes, &utf16(password))?.into_iter();
-    let certificate = |entry| match entry {
-        Entry::Key { chain, .. } => chain.into_iter().next(),
-        Entry::Trusted(certificate) => Some(certificate),
-    };
-    Ok(entries.filter_map(certificate).collect())
+    let mut trusted = Vec::new();
+    for entry in entries(bytes, &utf16(password))? {
+        match entry {
+            // The first certificate of a chain is that of the key itself.
+            Entry::Key { chain, .. } => trusted.extend(chain.into_iter().next()),
+            Entry::Trusted(certificate) => trusted.push(certificate),
+        }
+    }
+    Ok(trusted)
 }
 
 fn utf16(password: &str) -> Vec<u8> {
@@ -58,63 +64,78 @@ fn utf16(password: &str) -> Vec<u8> {
 }
 
 fn entries<'a>(bytes: &'a [u8], password: &[u8]) -> Result<Vec<Entry<'a>>, StoreError> {
-    let mut from = Reader(&content(bytes, password)?[JKS_MAGIC.len()..]);
-    let version = from.number()?;
+    let content = content(bytes, password)?;
+    let mut reader = Reader(&content[JKS_MAGIC.len()..]);
+    let version = reader.read_u32()?;
     if version != 1 && version != 2 {
         return Err(StoreError::Damaged(format!("unknown JKS version {version}")));
     }
+
     let mut entries = Vec::new();
-    for _ in 0..from.number()? {
-        let tag = from.number()?;
-        from.text()?;
-        from.take(size_of::<u64>())?;
+    for _ in 0..reader.read_u32()? {
+        let tag = reader.read_u32()?;
+        let _alias = reader.read_utf()?;
+        let _created_at = reader.take(size_of::<u64>())?;
         entries.push(match tag {
-            1 => Entry::Key { hidden: from.block()?, chain: from.chain(version)? },
-            2 => Entry::Trusted(from.certificate(version)?),
+            PRIVATE_KEY_TAG => {
+                Entry::Key { encrypted: reader.read_bytes()?, chain: reader.read_chain(version)? }
+            }
+            TRUSTED_CERTIFICATE_TAG => Entry::Trusted(reader.read_certificate(version)?),
             _ => return Err(StoreError::Damaged(format!("an entry has the unknown type {tag}"))),
         });
     }
     Ok(entries)
 }
 
-/// Returns the content of a store without its seal, after checking the seal. Without a password the
-/// seal is not checked, as in Java.
+/// Returns the content of a store without its integrity digest, after checking it. Without a
+/// password the digest is not checked, as in Java.
 fn content<'a>(bytes: &'a [u8], password: &[u8]) -> Result<&'a [u8], StoreError> {
-    let cut = bytes.len().checked_sub(SHA1_LEN).filter(|cut| *cut >= JKS_MAGIC.len());
-    let (content, seal) = bytes.split_at(cut.ok_or_else(short)?);
-    let sealed = Sha1::new().chain_update(password).chain_update(SALT_OF_SEAL);
-    if !password.is_empty() && sealed.chain_update(content).finalize()[..] != *seal {
-        return Err(StoreError::WrongPassword);
+    if bytes.len() < JKS_MAGIC.len() + SHA1_LEN {
+        return Err(truncated());
+    }
+    let (content, stored_digest) = bytes.split_at(bytes.len() - SHA1_LEN);
+
+    if !password.is_empty() {
+        let digest =
+            Sha1::new().chain_update(password).chain_update(DIGEST_SALT).chain_update(content);
+        if digest.finalize()[..] != *stored_digest {
+            return Err(StoreError::WrongPassword);
+        }
     }
     Ok(content)
 }
 
-/// Decrypts a private key. `hidden` contains a salt, the encrypted key, and a SHA-1 hash over the
-/// password and the key.
-fn key(hidden: &[u8], password: &[u8]) -> Result<PrivateKeyDer<'static>, StoreError> {
-    let (algorithm, body) = protected(hidden).map_err(StoreError::damaged)?;
+/// Decrypts a private key. `encrypted` contains a salt, the encrypted key, and a SHA-1 hash over
+/// the password and the key.
+fn decrypt_key(encrypted: &[u8], password: &[u8]) -> Result<PrivateKeyDer<'static>, StoreError> {
+    let (algorithm, body) = parse_encrypted_key(encrypted).map_err(StoreError::damaged)?;
     if algorithm != KEY_PROTECTOR {
         return Err(StoreError::UnsupportedCipher(algorithm.to_string()));
     }
     if body.len() <= 2 * SHA1_LEN {
-        return Err(short());
+        return Err(truncated());
     }
     let (salt, rest) = body.split_at(SHA1_LEN);
-    let (hidden, check) = rest.split_at(rest.len() - SHA1_LEN);
-    let mut key = Vec::with_capacity(hidden.len());
+    let (ciphertext, stored_digest) = rest.split_at(rest.len() - SHA1_LEN);
+
+    // Each block of the key stream is the hash of the password and the previous block.
+    let mut key = Vec::with_capacity(ciphertext.len());
     let mut mask = salt.to_vec();
-    for chunk in hidden.chunks(SHA1_LEN) {
+    for chunk in ciphertext.chunks(SHA1_LEN) {
         mask = Sha1::new().chain_update(password).chain_update(&mask).finalize().to_vec();
         key.extend(chunk.iter().zip(&mask).map(|(byte, mask)| byte ^ mask));
     }
-    if Sha1::new().chain_update(password).chain_update(&key).finalize()[..] != *check {
+
+    // The store's digest has already confirmed the password, so the key must have another one.
+    let digest = Sha1::new().chain_update(password).chain_update(&key).finalize();
+    if digest[..] != *stored_digest {
         return Err(StoreError::OtherKeyPassword);
     }
     Ok(PrivateKeyDer::Pkcs8(key.into()))
 }
 
 /// Reads an `EncryptedPrivateKeyInfo`. Returns the algorithm and the encrypted bytes.
-fn protected(der: &[u8]) -> pkcs8::der::Result<(ObjectIdentifier, &[u8])> {
+fn parse_encrypted_key(der: &[u8]) -> pkcs8::der::Result<(ObjectIdentifier, &[u8])> {
     SliceReader::new(der)?.sequence(|reader| {
         let algorithm = AlgorithmIdentifierRef::decode(reader)?;
         let body = <&OctetStringRef>::decode(reader)?;
@@ -122,7 +143,7 @@ fn protected(der: &[u8]) -> pkcs8::der::Result<(ObjectIdentifier, &[u8])> {
     })
 }
 
-fn short() -> StoreError {
+fn truncated() -> StoreError {
     StoreError::Damaged("the data ends too early".to_owned())
 }
 
@@ -131,37 +152,37 @@ struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     fn take(&mut self, len: usize) -> Result<&'a [u8], StoreError> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or_else(short)?;
+        let (taken, rest) = self.0.split_at_checked(len).ok_or_else(truncated)?;
         self.0 = rest;
         Ok(taken)
     }
 
-    fn number(&mut self) -> Result<u32, StoreError> {
-        let (bytes, rest) = self.0.split_first_chunk().ok_or_else(short)?;
+    fn read_u32(&mut self) -> Result<u32, StoreError> {
+        let (bytes, rest) = self.0.split_first_chunk().ok_or_else(truncated)?;
         self.0 = rest;
         Ok(u32::from_be_bytes(*bytes))
     }
 
-    fn block(&mut self) -> Result<&'a [u8], StoreError> {
-        let len = self.number()?;
-        self.take(usize::try_from(len).map_err(|_| short())?)
+    fn read_bytes(&mut self) -> Result<&'a [u8], StoreError> {
+        let len = self.read_u32()?;
+        self.take(usize::try_from(len).map_err(|_| truncated())?)
     }
 
-    fn text(&mut self) -> Result<&'a [u8], StoreError> {
-        let (bytes, rest) = self.0.split_first_chunk().ok_or_else(short)?;
+    fn read_utf(&mut self) -> Result<&'a [u8], StoreError> {
+        let (bytes, rest) = self.0.split_first_chunk().ok_or_else(truncated)?;
         self.0 = rest;
         self.take(usize::from(u16::from_be_bytes(*bytes)))
     }
 
-    fn certificate(&mut self, version: u32) -> Result<CertificateDer<'static>, StoreError> {
-        if version == 2 && self.text()? != b"X.509" {
+    fn read_certificate(&mut self, version: u32) -> Result<CertificateDer<'static>, StoreError> {
+        if version == 2 && self.read_utf()? != b"X.509" {
             return Err(StoreError::Damaged("a certificate is not X.509".to_owned()));
         }
-        Ok(self.block()?.to_vec().into())
+        Ok(self.read_bytes()?.to_vec().into())
     }
 
-    fn chain(&mut self, version: u32) -> Result<Vec<CertificateDer<'static>>, StoreError> {
-        (0..self.number()?).map(|_| self.certificate(version)).collect()
+    fn read_chain(&mut self, version: u32) -> Result<Vec<CertificateDer<'static>>, StoreError> {
+        (0..self.read_u32()?).map(|_| self.read_certificate(version)).collect()
     }
 }
 
@@ -181,8 +202,8 @@ mod tests {
         bytes.extend_from_slice(&u32::try_from(certificate.len()).unwrap().to_be_bytes());
         bytes.extend_from_slice(certificate);
         let password: Vec<u8> = password.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        let seal = Sha1::new().chain_update(password).chain_update(SALT_OF_SEAL);
-        bytes.extend_from_slice(&seal.chain_update(&bytes).finalize());
+        let digest = Sha1::new().chain_update(password).chain_update(DIGEST_SALT);
+        bytes.extend_from_slice(&digest.chain_update(&bytes).finalize());
         bytes
     }
 

@@ -1,4 +1,4 @@
-//! Reads certificates and private keys in the formats that Java's programs and OpenSSL write: PEM,
+//! Reads certificates and private keys in the formats that Java and OpenSSL write: PEM,
 //! DER, PKCS #12 and JKS. The content decides which format it is, not the name of a file.
 //!
 //! The module does not appear in the documentation. The server in `testing-server` uses it, too,
@@ -25,11 +25,11 @@ use super::certificate::Certificate;
 /// A private key and its certificates: that of the key itself, and those of its issuers.
 pub type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
-/// The first bytes of a store in the format JKS.
+/// The first bytes of a store in the JKS format.
 const JKS_MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 
 /// The format of a key store.
-enum Kind {
+enum Format {
     Jks,
     Pkcs12,
     /// A single certificate in DER.
@@ -43,15 +43,15 @@ enum Kind {
 /// # Errors
 /// The reason why there is no key, or why it cannot be read.
 pub fn read_identity(bytes: &[u8], password: &str) -> Result<Identity, StoreError> {
-    let (chain, key) = match kind(bytes)? {
+    let (chain, key) = match detect_format(bytes)? {
         #[cfg(feature = "tls-key-stores")]
-        Kind::Jks => jks::read_identity(bytes, password)?,
+        Format::Jks => jks::read_identity(bytes, password)?,
         #[cfg(feature = "tls-key-stores")]
-        Kind::Pkcs12 => pkcs12::read_identity(bytes, password)?,
+        Format::Pkcs12 => pkcs12::read_identity(bytes, password)?,
         #[cfg(not(feature = "tls-key-stores"))]
-        Kind::Jks | Kind::Pkcs12 => return Err(StoreError::FeatureNeeded),
-        Kind::Certificate => return Err(StoreError::NoKey),
-        Kind::Pem => pem::read_identity(bytes, password)?,
+        Format::Jks | Format::Pkcs12 => return Err(StoreError::FeatureNeeded),
+        Format::Certificate => return Err(StoreError::NoKey),
+        Format::Pem => pem::read_identity(bytes, password)?,
     };
     if chain.is_empty() { Err(StoreError::NoCertificate) } else { Ok((chain, key)) }
 }
@@ -66,15 +66,15 @@ pub fn read_trusted(
     bytes: &[u8],
     password: &str,
 ) -> Result<Vec<CertificateDer<'static>>, StoreError> {
-    let trusted = match kind(bytes)? {
+    let trusted = match detect_format(bytes)? {
         #[cfg(feature = "tls-key-stores")]
-        Kind::Jks => jks::read_trusted(bytes, password)?,
+        Format::Jks => jks::read_trusted(bytes, password)?,
         #[cfg(feature = "tls-key-stores")]
-        Kind::Pkcs12 => pkcs12::read_trusted(bytes, password)?,
+        Format::Pkcs12 => pkcs12::read_trusted(bytes, password)?,
         #[cfg(not(feature = "tls-key-stores"))]
-        Kind::Jks | Kind::Pkcs12 => return Err(StoreError::FeatureNeeded),
-        Kind::Certificate => vec![bytes.to_vec().into()],
-        Kind::Pem => pem::read_certificates(bytes)?,
+        Format::Jks | Format::Pkcs12 => return Err(StoreError::FeatureNeeded),
+        Format::Certificate => vec![bytes.to_vec().into()],
+        Format::Pem => pem::read_certificates(bytes)?,
     };
     if trusted.is_empty() { Err(StoreError::NoCertificate) } else { Ok(trusted) }
 }
@@ -101,26 +101,29 @@ pub fn certified_key(
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, StoreError> {
     let first = chain.first().ok_or(StoreError::NoCertificate)?;
-    Certificate::parse(first).ok_or_else(|| StoreError::damaged("a certificate is not X.509"))?;
-    let load = |certificate: &CertificateDer<'_>| {
-        let key = ec::with_public_key(key.clone_key(), certificate);
-        provider.key_provider.load_private_key(key)
-    };
+    if Certificate::parse(first).is_none() {
+        return Err(StoreError::damaged("a certificate is not X.509"));
+    }
+
     // A key without its public part can only be loaded with its own certificate.
-    let key = chain.iter().find_map(|certificate| load(certificate).ok());
-    let key = key.ok_or(StoreError::UnsupportedKey)?;
+    let loaded = chain.iter().find_map(|certificate| {
+        let completed = ec::with_public_key(key.clone_key(), certificate);
+        provider.key_provider.load_private_key(completed).ok()
+    });
+    let key = loaded.ok_or(StoreError::UnsupportedKey)?;
+
     if let Some(public) = key.public_key() {
-        let is_own = |certificate: &CertificateDer<'_>| {
+        let position = chain.iter().position(|certificate| {
             Certificate::parse(certificate).is_some_and(|parsed| *public == *parsed.public_key())
-        };
-        let own = chain.iter().position(is_own).ok_or(StoreError::KeyMismatch)?;
+        });
+        let leaf = position.ok_or(StoreError::KeyMismatch)?;
         // A peer expects this certificate to be the first one. The order of the others is free.
-        chain.swap(0, own);
+        chain.swap(0, leaf);
     }
     Ok(CertifiedKey::new(chain, key))
 }
 
-fn kind(bytes: &[u8]) -> Result<Kind, StoreError> {
+fn detect_format(bytes: &[u8]) -> Result<Format, StoreError> {
     /// The first bytes of JCEKS, a format of key stores that only Java reads.
     const JCEKS: [u8; 4] = [0xce; 4];
     /// The first byte of every format in DER. In a text, this byte is the character `0`.
@@ -130,16 +133,17 @@ fn kind(bytes: &[u8]) -> Result<Kind, StoreError> {
     const LONG: u8 = 0x80;
 
     if bytes.starts_with(&JKS_MAGIC) {
-        return Ok(Kind::Jks);
+        return Ok(Format::Jks);
     }
     if bytes.starts_with(&JCEKS) {
         return Err(StoreError::UnsupportedKind("JCEKS"));
     }
+
     if !matches!(bytes, [SEQUENCE, len, ..] if len & LONG != 0) {
-        return Ok(Kind::Pem);
+        return Ok(Format::Pem);
     }
     if Certificate::parse(bytes).is_some() {
-        return Ok(Kind::Certificate);
+        return Ok(Format::Certificate);
     }
-    Ok(Kind::Pkcs12)
+    Ok(Format::Pkcs12)
 }

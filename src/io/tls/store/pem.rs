@@ -27,23 +27,27 @@ pub(super) fn read_identity(bytes: &[u8], password: &str) -> Result<Identity, St
 
 /// Returns all certificates of a PEM text. There may be none.
 pub(super) fn read_certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, StoreError> {
-    let sections = sections(&text(bytes))?;
-    let certificates =
-        sections.iter().filter(|one| matches!(&*one.label, "CERTIFICATE" | "X509 CERTIFICATE"));
-    certificates.map(|one| Ok(one.der()?.into())).collect()
+    let mut certificates = Vec::new();
+    for section in sections(&decode_text(bytes))? {
+        if matches!(&*section.label, "CERTIFICATE" | "X509 CERTIFICATE") {
+            certificates.push(section.der()?.into());
+        }
+    }
+    Ok(certificates)
 }
 
 /// Returns the first private key of a PEM text, after decrypting it if needed.
 #[cfg_attr(not(feature = "tls-key-stores"), expect(unused_variables, reason = "not decrypted"))]
 pub(super) fn read_key(bytes: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
-    for section in sections(&text(bytes))? {
+    for section in sections(&decode_text(bytes))? {
         if !section.label.ends_with("PRIVATE KEY") {
             continue;
         }
-        if let Some(cipher) = section.cipher_of_openssl() {
+        if let Some(cipher) = section.legacy_openssl_cipher() {
             let cipher = format!("{cipher} in OpenSSL's old format");
             return Err(StoreError::UnsupportedCipher(cipher));
         }
+
         let der = section.der()?;
         return match &*section.label {
             "PRIVATE KEY" => Ok(PrivateKeyDer::Pkcs8(der.into())),
@@ -54,8 +58,8 @@ pub(super) fn read_key(bytes: &[u8], password: &str) -> Result<PrivateKeyDer<'st
             #[cfg(not(feature = "tls-key-stores"))]
             "ENCRYPTED PRIVATE KEY" => Err(StoreError::FeatureNeeded),
             label => {
-                let what = format!("a private key of the kind {label:?} is not supported");
-                Err(StoreError::Damaged(what))
+                let message = format!("a private key of the kind {label:?} is not supported");
+                Err(StoreError::Damaged(message))
             }
         };
     }
@@ -64,38 +68,46 @@ pub(super) fn read_key(bytes: &[u8], password: &str) -> Result<PrivateKeyDer<'st
 
 /// Decodes a text in the encodings that editors and shells write. PowerShell, for example, writes
 /// UTF-16.
-fn text(bytes: &[u8]) -> String {
-    let utf16 = |to_unit: fn([u8; 2]) -> u16| {
-        let units = bytes[2..].chunks_exact(2).map(|pair| to_unit([pair[0], pair[1]]));
-        String::from_utf16_lossy(&units.collect::<Vec<_>>())
-    };
+fn decode_text(bytes: &[u8]) -> String {
     match bytes {
-        [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-        [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes),
         _ => String::from_utf8_lossy(bytes).into_owned(),
     }
 }
 
+fn decode_utf16(bytes: &[u8], to_unit: fn([u8; 2]) -> u16) -> String {
+    let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| to_unit([pair[0], pair[1]])).collect();
+    String::from_utf16_lossy(&units)
+}
+
+/// Splits a PEM text into its items. Text between them is ignored.
 fn sections(text: &str) -> Result<Vec<Section>, StoreError> {
     // Environment variables often contain `\n` in place of the end of a line.
     let text = text.replace("\\n", "\n");
+
     let mut sections = Vec::new();
     let mut rest = &*text;
     while let Some(start) = rest.find(BEGIN) {
         let section = &rest[start + BEGIN.len()..];
-        let incomplete = || StoreError::Damaged("the last line, -----END …, is missing".to_owned());
-        let (label, section) = section.split_once(DASHES).ok_or_else(incomplete)?;
+        let (label, section) = section.split_once(DASHES).ok_or_else(missing_end)?;
         let end = format!("-----END {label}-----");
-        let (body, behind) = section.split_once(&end).ok_or_else(incomplete)?;
+        let (body, after) = section.split_once(&end).ok_or_else(missing_end)?;
         sections.push(Section { label: label.to_owned(), body: body.to_owned() });
-        rest = behind;
+        rest = after;
     }
     Ok(sections)
 }
 
+fn missing_end() -> StoreError {
+    StoreError::Damaged("the last line, -----END …, is missing".to_owned())
+}
+
 impl Section {
+    /// Decodes the Base64 body, whatever the label is.
     fn der(&self) -> Result<Vec<u8>, StoreError> {
         let base64: String = self.body.split_whitespace().collect();
+        // rustls exposes its Base64 decoder only through PEM items with a label that it knows.
         let pem = format!("-----BEGIN CERTIFICATE-----\n{base64}\n-----END CERTIFICATE-----\n");
         let der = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(StoreError::damaged)?;
         Ok(der.to_vec())
@@ -103,9 +115,13 @@ impl Section {
 
     /// Returns the name of the cipher, if this is a private key that OpenSSL has encrypted in its
     /// format from before version 1.0.
-    fn cipher_of_openssl(&self) -> Option<&str> {
+    fn legacy_openssl_cipher(&self) -> Option<&str> {
         let (_, headers) = self.body.split_once("Proc-Type: 4,ENCRYPTED")?;
         let info = headers.lines().find_map(|line| line.trim().strip_prefix("DEK-Info:"));
-        info.map_or(Some("a cipher"), |info| info.split(',').next().map(str::trim))
+        match info {
+            // The header has the form `cipher,salt`.
+            Some(info) => info.split(',').next().map(str::trim),
+            None => Some("a cipher"),
+        }
     }
 }

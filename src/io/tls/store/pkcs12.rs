@@ -6,7 +6,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::{Identity, StoreError};
 
-/// The ciphers that old programs use for PKCS #12: the object identifier of each in DER, and its
+/// The ciphers that old tools use for PKCS #12: the object identifier of each in DER, and its
 /// name in OpenSSL.
 const CIPHERS: [(&[u8], &str); 12] = [
     (&[42, 134, 72, 134, 247, 13, 1, 12, 1, 1], "PBE-SHA1-RC4-128"),
@@ -28,12 +28,12 @@ const SUPPORTED: [&str; 2] = ["PBE-SHA1-3DES", "PBE-SHA1-RC2-40"];
 
 /// Returns the first private key of a store, with its certificates.
 pub(super) fn read_identity(bytes: &[u8], password: &str) -> Result<Identity, StoreError> {
-    let store = KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Strict);
-    let store = store.map_err(|error| explained(error, bytes, password))?;
+    let store = KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Strict)
+        .map_err(|error| explain_error(error, bytes, password))?;
     let (_, chain) = store.private_key_chain().ok_or(StoreError::NoKey)?;
     let key = PrivateKeyDer::Pkcs8(chain.key().as_der().to_vec().into());
-    let chain = chain.certs().iter().map(|one| one.as_der().to_vec().into()).collect();
-    Ok((chain, key))
+    let certificates = chain.certs().iter().map(|cert| cert.as_der().to_vec().into()).collect();
+    Ok((certificates, key))
 }
 
 /// Returns the certificates that Java has marked as trusted, and those of private keys. If the
@@ -42,35 +42,49 @@ pub(super) fn read_trusted(
     bytes: &[u8],
     password: &str,
 ) -> Result<Vec<CertificateDer<'static>>, StoreError> {
-    let archive = Pkcs12Archive::from_pkcs12(bytes, password);
-    let archive = archive.map_err(|error| explained(error, bytes, password))?;
+    let archive = Pkcs12Archive::from_pkcs12(bytes, password)
+        .map_err(|error| explain_error(error, bytes, password))?;
+
     let has_no_key = archive.keys.is_empty();
-    let trusted =
-        archive.certs.iter().filter(|one| has_no_key || one.trusted || one.local_key_id.is_some());
-    Ok(trusted.map(|one| one.cert.as_der().to_vec().into()).collect())
+    let mut trusted = Vec::new();
+    for entry in &archive.certs {
+        if has_no_key || entry.trusted || entry.local_key_id.is_some() {
+            trusted.push(entry.cert.as_der().to_vec().into());
+        }
+    }
+    Ok(trusted)
 }
 
-/// Returns the name of a cipher that old programs use, by its object identifier.
+/// Returns the name of a cipher that old tools use, by its object identifier.
 pub(super) fn cipher_name(oid: &[u8]) -> Option<&'static str> {
     CIPHERS.iter().find(|(known, _)| *known == oid).map(|(_, name)| *name)
 }
 
-fn explained(error: Error, bytes: &[u8], password: &str) -> StoreError {
+fn explain_error(error: Error, bytes: &[u8], password: &str) -> StoreError {
     match error {
-        // Without a seal, a wrong password is noticed when something is decrypted.
+        // Without a MAC, a wrong password is noticed when something is decrypted.
         Error::MacError(_) | Error::Pkcs5Error(_) | Error::UnpadError => match password {
             "" => StoreError::PasswordNeeded,
             _ => StoreError::WrongPassword,
         },
         Error::UnsupportedEncryptionScheme => {
-            let is_in_it = |oid: &[u8]| bytes.windows(oid.len()).any(|window| window == oid);
-            let mut ciphers = CIPHERS.iter().filter(|(_, name)| !SUPPORTED.contains(name));
-            let cipher = ciphers.find(|(oid, _)| is_in_it(oid)).map(|(_, name)| *name);
-            StoreError::UnsupportedCipher(cipher.unwrap_or("an unknown cipher").to_owned())
+            let cipher = find_unsupported_cipher(bytes).unwrap_or("an unknown cipher");
+            StoreError::UnsupportedCipher(cipher.to_owned())
         }
         Error::UnsupportedMacAlgorithm => {
             StoreError::UnsupportedCipher("a cipher with an unknown hash".to_owned())
         }
         error => StoreError::damaged(error),
     }
+}
+
+/// Returns the name of an unsupported cipher whose object identifier occurs in a store. The
+/// library's error does not name the cipher.
+fn find_unsupported_cipher(bytes: &[u8]) -> Option<&'static str> {
+    for (oid, name) in CIPHERS {
+        if !SUPPORTED.contains(&name) && bytes.windows(oid.len()).any(|window| window == oid) {
+            return Some(name);
+        }
+    }
+    None
 }
