@@ -1,8 +1,8 @@
 //! Tasks that end with their owner, such as the task of a cache.
 //!
 //! tokio drops an aborted task later, on the thread of its runtime. On a client's own thread, the
-//! task's clients could then outlive the program's last handle, whose drop would not know that it
-//! is the last one. So there, the caller that aborts a task also drops its future.
+//! task's clients could then outlive the application's last handle, whose drop would not know that
+//! it is the last one. So there, the caller that aborts a task also drops its future.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -34,12 +34,18 @@ struct Slot<T> {
 
 enum State<T> {
     Idle(BoxFuture<'static, T>),
-    Polled,
+    /// The task has taken the future out of the slot to poll it.
+    Polling,
+    /// The future has completed or panicked, or was aborted.
     Ended,
 }
 
-/// Ends a poll when it is dropped, also after a panic. It contains the next state of the slot.
-struct Polling<'a, T>(&'a Slot<T>, State<T>);
+/// Ends a poll when it is dropped, also after a panic.
+struct PollGuard<'a, T> {
+    slot: &'a Slot<T>,
+    /// The state of the slot after the poll.
+    next_state: State<T>,
+}
 
 impl<T: Send + 'static> AbortOnDrop<T> {
     pub(super) fn spawn(
@@ -50,10 +56,12 @@ impl<T: Send + 'static> AbortOnDrop<T> {
         let Some(thread) = thread else {
             return Self { handle: runtime.spawn(task), slot: None, is_detached: false };
         };
+
         let state = Mutex::new(State::Idle(task));
         let slot = Arc::new(Slot { state, poll_ended: Condvar::new() });
-        let polled = Arc::clone(&slot);
-        let task: BoxFuture<'static, T> = Box::pin(poll_fn(move |cx| polled.poll(cx)));
+        let task_slot = Arc::clone(&slot);
+        let task: BoxFuture<'static, T> = Box::pin(poll_fn(move |cx| task_slot.poll(cx)));
+
         Self {
             handle: runtime.spawn(task),
             slot: Some((slot, Arc::clone(thread))),
@@ -67,15 +75,18 @@ impl<T> AbortOnDrop<T> {
     pub fn abort(&self) {
         self.handle.abort();
         let Some((slot, thread)) = &self.slot else { return };
+
         let mut state = slot.lock();
-        // A task never blocks, so a poll ends soon. The limit is for a task that is late because a
-        // function of the user blocks it.
+        // A task never blocks, so a poll ends soon. The timeout is for a task that is late because
+        // a function of the user blocks it.
         if !thread.is_current() {
-            let is_polled = |state: &mut State<T>| matches!(state, State::Polled);
-            let waited = slot.poll_ended.wait_timeout_while(state, WAIT_MAX, is_polled);
+            let is_polling = |state: &mut State<T>| matches!(state, State::Polling);
+            let waited = slot.poll_ended.wait_timeout_while(state, WAIT_MAX, is_polling);
             (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         }
+
         let future = mem::replace(&mut *state, State::Ended);
+        // Dropping the future can run any code, so the lock is released first.
         drop(state);
         drop(future);
     }
@@ -115,13 +126,14 @@ impl<T> fmt::Debug for AbortOnDrop<T> {
 
 impl<T> Slot<T> {
     fn poll(&self, cx: &mut Context<'_>) -> Poll<T> {
-        let mut polling = Polling(self, State::Ended);
-        let state = mem::replace(&mut *self.lock(), State::Polled);
-        // Otherwise the task was aborted, and tokio ends it after this poll.
+        let mut guard = PollGuard { slot: self, next_state: State::Ended };
+        let state = mem::replace(&mut *self.lock(), State::Polling);
+        // Without a future, the task was aborted, and tokio ends it after this poll.
         let State::Idle(mut future) = state else { return Poll::Pending };
+
         let polled = future.as_mut().poll(cx);
         if polled.is_pending() {
-            polling.1 = State::Idle(future);
+            guard.next_state = State::Idle(future);
         }
         polled
     }
@@ -131,10 +143,9 @@ impl<T> Slot<T> {
     }
 }
 
-impl<T> Drop for Polling<'_, T> {
+impl<T> Drop for PollGuard<'_, T> {
     fn drop(&mut self) {
-        let Self(slot, next) = self;
-        mem::swap(&mut *slot.lock(), next);
-        slot.poll_ended.notify_all();
+        mem::swap(&mut *self.slot.lock(), &mut self.next_state);
+        self.slot.poll_ended.notify_all();
     }
 }

@@ -10,43 +10,47 @@ use crate::session::{Session, Unconfirmed};
 
 /// Returns a more helpful error for a connection that has ended before the client could use it.
 /// Other errors are returned unchanged. `session_id` is the id of the session, if it exists.
-pub(super) fn explained<R>(
+pub(super) fn explain_connection_error<R>(
     error: io::Error,
     session: &Session<R>,
     session_id: SessionId,
 ) -> io::Error {
     if session.is_handshaking() {
-        unconfirmed(error, session.host().scheme(), session_id == SessionId::NONE)
+        explain_unconfirmed(error, session.host().scheme(), session_id == SessionId::NONE)
     } else if session.is_logging_in() && is_closed(&error) {
-        let what = "the server closed the connection during the login by SASL; it may have refused \
-                    the user, the password or the Kerberos ticket";
-        io::Error::new(error.kind(), what)
+        let message = "the server closed the connection during the login by SASL; it may have \
+                       refused the user, the password or the Kerberos ticket";
+        io::Error::new(error.kind(), message)
     } else {
         error
     }
 }
 
 /// Returns a more helpful error for a connection that has ended before the server has confirmed the
-/// session. `scheme` is the protocol of the connection. `is_new` says whether the client has
-/// requested a new session.
-fn unconfirmed(error: io::Error, scheme: Scheme, is_new: bool) -> io::Error {
-    if let Some(bad) = error.get_ref().and_then(|source| source.downcast_ref::<BadLength>()) {
-        return io::Error::new(io::ErrorKind::InvalidData, bad.describe_peer());
+/// session. `scheme` is the protocol of the connection. `is_new_session` says whether the client
+/// has requested a new session.
+fn explain_unconfirmed(error: io::Error, scheme: Scheme, is_new_session: bool) -> io::Error {
+    // An invalid first frame means that the peer speaks another protocol.
+    let bad_length = error.get_ref().and_then(|source| source.downcast_ref::<BadLength>());
+    if let Some(bad_length) = bad_length {
+        return io::Error::new(io::ErrorKind::InvalidData, bad_length.describe_peer());
     }
     if !is_closed(&error) {
         return error;
     }
-    let other_reasons = match (is_new, scheme) {
+
+    // The server has sent no reason, so the message lists all that are possible.
+    let other_reasons = match (is_new_session, scheme) {
         (true, Scheme::Tcp) => "or expect TLS",
         (true, Scheme::Tls) => "or refuse this client's certificate",
         (false, Scheme::Tcp) => "or lack data that this client has seen",
         (false, Scheme::Tls) => "lack data that this client has seen, or refuse its certificate",
     };
-    let what = format!(
+    let message = format!(
         "the server closed the connection without confirming the session; it may have no quorum, \
          have too many connections from this host (maxClientCnxns), {other_reasons}"
     );
-    io::Error::new(error.kind(), what)
+    io::Error::new(error.kind(), message)
 }
 
 /// Returns whether the other side has closed the connection.
@@ -65,8 +69,8 @@ pub(super) fn is_permanent(error: &io::Error) -> bool {
 }
 
 impl From<Unconfirmed> for io::Error {
-    fn from(why: Unconfirmed) -> Self {
-        let (kind, what) = match why {
+    fn from(reason: Unconfirmed) -> Self {
+        let (kind, message) = match reason {
             Unconfirmed::Refused(code) => {
                 return Self::other(format!("the server refuses this connection: {code}"));
             }
@@ -105,7 +109,7 @@ impl From<Unconfirmed> for io::Error {
                 "the server, or a proxy, answered requests in a wrong order",
             ),
         };
-        Self::new(kind, what)
+        Self::new(kind, message)
     }
 }
 
@@ -114,28 +118,32 @@ mod tests {
     use super::*;
     use crate::io::framing::FrameReader;
 
-    fn answered(bytes: &[u8]) -> String {
+    fn error_for_reply(bytes: &[u8]) -> String {
         let mut frames = FrameReader::default();
-        frames.spare().extend_from_slice(bytes);
+        frames.read_buffer().extend_from_slice(bytes);
         let bad = frames.next().unwrap_err();
         let error = io::Error::new(io::ErrorKind::InvalidData, bad);
-        let error = unconfirmed(error, Scheme::Tcp, true);
+        let error = explain_unconfirmed(error, Scheme::Tcp, true);
         assert!(is_permanent(&error));
         error.to_string()
     }
 
     #[test]
     fn error_says_that_the_server_speaks_another_protocol() {
-        assert!(answered(b"HTTP/1.1 400 Bad Request").contains("speaks HTTP"));
-        assert!(answered(&[0x15, 3, 3, 0, 2, 2, 22]).contains("speaks TLS"));
-        assert!(answered(b"SSH-2.0-OpenSSH").contains("does not speak ZooKeeper's protocol"));
+        assert!(error_for_reply(b"HTTP/1.1 400 Bad Request").contains("speaks HTTP"));
+        assert!(error_for_reply(&[0x15, 3, 3, 0, 2, 2, 22]).contains("speaks TLS"));
+        assert!(
+            error_for_reply(b"SSH-2.0-OpenSSH").contains("does not speak ZooKeeper's protocol")
+        );
     }
 
     #[test]
     fn error_says_why_a_server_may_have_closed_a_new_connection() {
-        for (is_new, reason) in [(true, "expect TLS"), (false, "lack data that this client has")] {
+        for (is_new_session, reason) in
+            [(true, "expect TLS"), (false, "lack data that this client has")]
+        {
             let closed = io::Error::from(io::ErrorKind::UnexpectedEof);
-            let text = unconfirmed(closed, Scheme::Tcp, is_new).to_string();
+            let text = explain_unconfirmed(closed, Scheme::Tcp, is_new_session).to_string();
             assert!(text.contains("maxClientCnxns") && text.contains(reason), "{text}");
         }
     }

@@ -1,5 +1,5 @@
-//! Lets the callers that have got replies run before the next write, so that it carries all of their
-//! next requests.
+//! Lets the callers that have got replies run before the next write, so that it carries all of
+//! their next requests.
 //!
 //! tokio's runtime with several threads runs a task that was just woken before all tasks in its
 //! queue. So each caller that queues a request would make the session's task write that request
@@ -21,13 +21,15 @@ pub(super) async fn yield_to_callers(replies: usize) {
     if replies < REPLIES_MIN || Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return;
     }
+
     // A task that wakes itself goes to the end of the queue, and stays there if a caller wakes it.
     // After `yield_now`, the first caller would move it to the front.
     let mut has_yielded = false;
     poll_fn(|cx| {
-        if std::mem::replace(&mut has_yielded, true) {
+        if has_yielded {
             return Poll::Ready(());
         }
+        has_yielded = true;
         cx.waker().wake_by_ref();
         Poll::Pending
     })

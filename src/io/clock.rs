@@ -1,5 +1,4 @@
-//! The clock of the client: it uses tokio's clock, which tests
-//! can pause.
+//! The clock of the client: it uses tokio's clock, which tests can pause.
 
 use tokio::runtime::Handle;
 use tokio::time::Instant;
@@ -18,7 +17,7 @@ impl Clock {
         Self { start: Instant::now() }
     }
 
-    /// Returns the present time, for a caller in the runtime of the session.
+    /// Returns the current time, for a caller in the runtime of the session.
     pub(super) fn now(self) -> Moment {
         self.moment(Instant::now())
     }

@@ -18,7 +18,7 @@ use futures::Stream;
 pub const EVENTS_MAX: usize = 10_000;
 
 /// The maximum number of bytes of data in all events that a queue holds. It is as high as the
-/// longest answer that the client accepts from a server. Ten thousand unread events of large nodes
+/// longest reply that the client accepts from a server. Ten thousand unread events of large nodes
 /// would otherwise use gigabytes.
 pub const DATA_LEN_MAX: usize = 64 * 1024 * 1024;
 
@@ -52,6 +52,7 @@ struct Queue<T> {
     events: VecDeque<T>,
     /// The number of bytes of data in `events`.
     data_len: usize,
+    /// The number of dropped events that the reader has not been told of yet.
     dropped: u64,
     /// The event that ends the stream. It is read after all others, and is never dropped.
     last: Option<T>,
@@ -90,7 +91,7 @@ pub fn event_queue_with_data<T>(
 impl<T> EventSender<T> {
     /// Appends an event to the queue. Returns `false` if the receiver was dropped.
     pub fn send(&self, event: T) -> bool {
-        self.change(|queue| queue.push(event))
+        self.update_and_wake(|queue| queue.push(event))
     }
 
     /// Appends an event to the queue, but does not wake the reader. Returns the reader's waker if
@@ -106,7 +107,7 @@ impl<T> EventSender<T> {
 
     /// Appends the final event, which is never dropped, and ends the stream.
     pub fn end_with(self, last: T) {
-        self.change(|queue| queue.last = Some(last));
+        self.update_and_wake(|queue| queue.last = Some(last));
     }
 
     /// Returns whether the receiver was dropped.
@@ -114,33 +115,44 @@ impl<T> EventSender<T> {
         self.0.strong_count() == 0
     }
 
-    fn change(&self, change: impl FnOnce(&mut Queue<T>)) -> bool {
+    /// Changes the queue, and wakes its reader. Returns `false` if the receiver was dropped.
+    fn update_and_wake(&self, update: impl FnOnce(&mut Queue<T>)) -> bool {
         let Some(queue) = self.0.upgrade() else { return false };
         let mut queue = lock(&queue);
-        change(&mut queue);
+        update(&mut queue);
         let reader = queue.reader.take();
         drop(queue);
-        reader.into_iter().for_each(Waker::wake);
+
+        // A waker can run any code, so it is called without the lock.
+        if let Some(reader) = reader {
+            reader.wake();
+        }
         true
     }
 }
 
 impl<T> Drop for EventSender<T> {
     fn drop(&mut self) {
-        self.change(|queue| queue.is_ended = true);
+        self.update_and_wake(|queue| queue.is_ended = true);
     }
 }
 
 impl<T> Queue<T> {
     fn push(&mut self, event: T) {
         let data_len = (self.data_len_of)(&event);
+        // After the first dropped event, all later ones are dropped until the reader has seen the
+        // gap.
         if self.keep == Keep::Oldest && (self.dropped > 0 || self.is_full(data_len)) {
             self.dropped += 1;
             return;
         }
-        while self.is_full(data_len) && self.pop().is_some() {
+
+        // This ends, because an empty queue is never full.
+        while self.is_full(data_len) {
+            self.pop();
             self.dropped += 1;
         }
+
         self.data_len = self.data_len.saturating_add(data_len);
         self.events.push_back(event);
     }
@@ -149,7 +161,7 @@ impl<T> Queue<T> {
     /// empty queue has room for every event.
     fn is_full(&self, data_len: usize) -> bool {
         let is_too_long = self.data_len.saturating_add(data_len) > DATA_LEN_MAX;
-        self.events.len() >= EVENTS_MAX || is_too_long && !self.events.is_empty()
+        self.events.len() >= EVENTS_MAX || (is_too_long && !self.events.is_empty())
     }
 
     /// Removes and returns the oldest event.
@@ -159,14 +171,17 @@ impl<T> Queue<T> {
         Some(event)
     }
 
+    /// Removes and returns what the reader gets next: an event, or the report of dropped ones.
     fn next(&mut self) -> Option<T> {
         let is_gap_next = match self.keep {
             Keep::Oldest => self.events.is_empty(),
             Keep::Newest => true,
         };
         if is_gap_next && self.dropped > 0 {
-            return Some((self.lagged)(std::mem::take(&mut self.dropped)));
+            let dropped = std::mem::take(&mut self.dropped);
+            return Some((self.lagged)(dropped));
         }
+
         self.pop().or_else(|| self.last.take())
     }
 }

@@ -51,7 +51,7 @@ impl FrameReader {
     /// Returns the buffer for the next bytes from the connection. It has room for twice as many
     /// bytes as were received recently, but at least for [`SHORT_READ_LEN`] and at most for
     /// [`READ_LEN`] bytes.
-    pub(super) fn spare(&mut self) -> &mut BytesMut {
+    pub(super) fn read_buffer(&mut self) -> &mut BytesMut {
         let room = (2 * self.recent_len).clamp(SHORT_READ_LEN, READ_LEN);
         if self.buffer.capacity() - self.buffer.len() < room {
             self.buffer.reserve(READ_LEN);
@@ -70,14 +70,15 @@ impl FrameReader {
     /// [`BadLength`]; the connection cannot be used any more.
     #[inline]
     pub(super) fn next(&mut self) -> Result<Option<Bytes>, BadLength> {
-        let Some(length) = self.buffer.first_chunk::<4>() else {
+        let Some(prefix) = self.buffer.first_chunk::<4>() else {
             return Ok(None);
         };
-        let announced = i32::from_be_bytes(*length);
+        let announced = i32::from_be_bytes(*prefix);
         let len = match usize::try_from(announced) {
             Ok(len) if len <= REPLY_LEN_MAX => len,
             _ => return Err(BadLength { len: announced }),
         };
+
         if self.buffer.len() < 4 + len {
             return Ok(None);
         }
@@ -85,17 +86,16 @@ impl FrameReader {
         Ok(Some(self.buffer.split_to(len).freeze()))
     }
 
-    /// Returns which request is answered by the frame that is arriving, even if the frame is not
-    /// complete. Each answer begins with the number of its request. Returns `None` before that
-    /// number has arrived.
+    /// Returns the xid of the frame that is arriving, even if the frame is not complete. Each reply
+    /// begins with the xid of its request. Returns `None` before the xid has arrived.
     #[inline]
-    pub(super) fn arriving(&self) -> Option<Xid> {
+    pub(super) fn arriving_xid(&self) -> Option<Xid> {
         let [_, _, _, _, xid @ ..] = self.buffer.first_chunk::<8>()?;
         Some(Xid(i32::from_be_bytes(*xid)))
     }
 
     /// Releases the memory of a large reply, if no received bytes are left.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn release_memory(&mut self) {
         if self.buffer.is_empty() && self.buffer.capacity() > 4 * READ_LEN {
             self.buffer = BytesMut::new();
         }
@@ -113,7 +113,7 @@ mod tests {
             let mut reader = FrameReader::default();
             let mut frames = Vec::new();
             for part in [&stream[..cut], &stream[cut..]] {
-                reader.spare().extend_from_slice(part);
+                reader.read_buffer().extend_from_slice(part);
                 while let Some(frame) = reader.next().unwrap() {
                     frames.push(frame.to_vec());
                 }
@@ -125,10 +125,10 @@ mod tests {
     #[test]
     fn xid_of_a_reply_is_known_before_the_reply_is_complete() {
         let mut reader = FrameReader::default();
-        reader.spare().extend_from_slice(&[0, 0, 0, 5, 0, 0, 0]);
-        assert_eq!(reader.arriving(), None);
-        reader.spare().extend_from_slice(&[7]);
-        assert_eq!(reader.arriving(), Some(Xid(7)));
+        reader.read_buffer().extend_from_slice(&[0, 0, 0, 5, 0, 0, 0]);
+        assert_eq!(reader.arriving_xid(), None);
+        reader.read_buffer().extend_from_slice(&[7]);
+        assert_eq!(reader.arriving_xid(), Some(Xid(7)));
     }
 
     #[test]
@@ -140,7 +140,7 @@ mod tests {
             for _ in 0..10 {
                 // Five replies arrive together.
                 let received = reply.repeat(5);
-                reader.spare().extend_from_slice(&received);
+                reader.read_buffer().extend_from_slice(&received);
                 reader.received(received.len());
                 kept.extend((0..5).map(|_| reader.next().unwrap().unwrap()));
             }
@@ -155,14 +155,14 @@ mod tests {
         let mut reader = FrameReader::default();
         reader.received(READ_LEN);
         reader.received(6);
-        assert!(reader.spare().capacity() >= READ_LEN);
+        assert!(reader.read_buffer().capacity() >= READ_LEN);
     }
 
     #[test]
     fn invalid_length_causes_no_large_allocation() {
         for length in [[0xff; 4], [0x7f, 0xff, 0xff, 0xff], *b"HTTP"] {
             let mut reader = FrameReader::default();
-            reader.spare().extend_from_slice(&length);
+            reader.read_buffer().extend_from_slice(&length);
             assert!(reader.next().is_err());
             assert!(reader.buffer.capacity() <= 2 * READ_LEN);
         }

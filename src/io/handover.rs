@@ -12,7 +12,7 @@ use crate::types::secret::Secret;
 /// The identities of a session, and what it has learned about the servers and about its end.
 #[derive(Debug, Default)]
 pub(crate) struct Handover {
-    facts: Mutex<Facts>,
+    inner: Mutex<Inner>,
     /// Notified when the application replaces an identity or the list of servers. That ends the
     /// backoff of a supervisor.
     pub(crate) replaced: Notify,
@@ -22,12 +22,12 @@ pub(crate) struct Handover {
 #[derive(Debug)]
 pub(crate) struct Replacement {
     pub(crate) auth: Secret,
-    /// The identities of that scheme that the program has added since.
+    /// The identities of that scheme that the application has added since.
     pub(crate) added: Vec<Secret>,
 }
 
 #[derive(Debug, Default)]
-struct Facts {
+struct Inner {
     accepted: Option<Vec<(String, Secret)>>,
     refused: Option<(String, Secret)>,
     replacements: BTreeMap<String, Replacement>,
@@ -39,33 +39,32 @@ impl Handover {
     /// Returns the identities that a server has accepted. Returns `None` before the session has
     /// ended, or if its task has panicked.
     pub(crate) fn accepted(&self) -> Option<Vec<(String, Secret)>> {
-        self.facts().accepted.clone()
+        self.lock().accepted.clone()
     }
 
     /// Returns the identity whose refusal has ended the session.
     pub(crate) fn refused(&self) -> Option<(String, Secret)> {
-        self.facts().refused.clone()
+        self.lock().refused.clone()
     }
 
     /// Returns whether a server has confirmed that the session does not exist any more. If only the
     /// client's clock has ended the session, the servers may still keep it, with its nodes.
     pub(crate) fn is_end_confirmed(&self) -> bool {
-        self.facts().is_end_confirmed
+        self.lock().is_end_confirmed
     }
 
-    /// Records that the program has replaced the identities of `scheme`. The session may end before
-    /// it can send the new one.
+    /// Records that the application has replaced the identities of `scheme`. The session may end
+    /// before it can send the new one.
     pub(crate) fn replace(&self, scheme: &str, auth: Secret) {
-        self.facts()
-            .replacements
-            .insert(scheme.to_owned(), Replacement { auth, added: Vec::new() });
+        let replacement = Replacement { auth, added: Vec::new() };
+        self.lock().replacements.insert(scheme.to_owned(), replacement);
         self.replaced.notify_waiters();
     }
 
-    /// Records that the program has added an identity, which an earlier replacement must not
+    /// Records that the application has added an identity, which an earlier replacement must not
     /// remove.
     pub(crate) fn add(&self, scheme: &str, auth: Secret) {
-        if let Some(Replacement { added, .. }) = self.facts().replacements.get_mut(scheme)
+        if let Some(Replacement { added, .. }) = self.lock().replacements.get_mut(scheme)
             && !added.contains(&auth)
         {
             added.push(auth);
@@ -74,27 +73,28 @@ impl Handover {
 
     /// Returns the newest replacement for each scheme since the last call.
     pub(crate) fn take_replacements(&self) -> BTreeMap<String, Replacement> {
-        mem::take(&mut self.facts().replacements)
+        mem::take(&mut self.lock().replacements)
     }
 
     /// Returns what the session knew about the servers when its state last changed.
     pub(crate) fn history(&self) -> History {
-        self.facts().history.clone()
+        self.lock().history.clone()
     }
 
     pub(super) fn set_history(&self, history: History) {
-        self.facts().history = history;
+        self.lock().history = history;
     }
 
-    /// Records the facts of a session that has ended.
+    /// Records the identities of a session that has ended, and whether a server has confirmed its
+    /// end.
     pub(super) fn record<R>(&self, session: &Session<R>) {
-        let mut facts = self.facts();
-        facts.accepted = Some(session.identities());
-        facts.refused = session.refused_identity();
-        facts.is_end_confirmed = session.is_end_confirmed();
+        let mut inner = self.lock();
+        inner.accepted = Some(session.identities());
+        inner.refused = session.refused_identity();
+        inner.is_end_confirmed = session.is_end_confirmed();
     }
 
-    fn facts(&self) -> MutexGuard<'_, Facts> {
-        self.facts.lock().expect("nothing panics while it holds this lock")
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().expect("nothing panics while it holds this lock")
     }
 }

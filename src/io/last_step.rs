@@ -18,7 +18,7 @@ use super::tcp::without_runtime;
 use crate::proto::SessionId;
 
 /// How long the last step waits at most until the server has closed the session. This is many
-/// round trips, and short for a program that ends.
+/// round trips, and short for a process that ends.
 pub(super) const WAIT_MAX: Duration = Duration::from_millis(200);
 
 /// How many reads the last step makes at most. A transport that never has to wait must not delay
@@ -46,7 +46,7 @@ pub(super) struct Leaving {
     pub(super) session_id: SessionId,
     /// The frame that closes the session. It is empty if none is needed.
     pub(super) close: Box<[u8]>,
-    /// Whether the server still has to answer earlier requests before it closes the session.
+    /// Whether the server still has to reply to earlier requests before it closes the session.
     pub(super) awaits_replies: bool,
 }
 
@@ -64,6 +64,7 @@ impl Drop for LastStep {
         let leaving = self.0.get_mut().unwrap_or_else(PoisonError::into_inner).take();
         let Some(leaving) = leaving else { return };
         let session_id = leaving.session_id;
+
         // A transport of the user's may panic, for example because it needs its runtime.
         if catch_unwind(AssertUnwindSafe(|| leaving.finish())).is_err() {
             tracing::error!(
@@ -81,18 +82,21 @@ impl fmt::Debug for LastStep {
 }
 
 impl Leaving {
-    /// Writes the rest. If replies are outstanding, then reads until the server closes the
-    /// connection, which it does after it has closed the session. Apache's server drops a
-    /// connection to which it cannot write a reply, with all requests that it has not read yet.
+    /// Writes the queued bytes and the close request. If replies are outstanding, then reads until
+    /// the server closes the connection, which it does after it has closed the session. Apache's
+    /// server drops a connection to which it cannot write a reply, with all requests that it has
+    /// not read yet.
     fn finish(mut self) {
         self.link.send(&self.close);
-        let wait = if self.awaits_replies { WAIT_MAX } else { Duration::ZERO };
-        without_runtime(wait, || {
+
+        let timeout = if self.awaits_replies { WAIT_MAX } else { Duration::ZERO };
+        without_runtime(timeout, || {
             self.link.flush(self.session_id);
             for _ in 0..READS_MAX {
                 if !matches!(self.link.try_next(), Some(LinkEvent::Readable)) {
                     return;
                 }
+                // No caller waits for these replies any more.
                 while let Ok(Some(_)) = self.link.next_frame() {}
             }
         });

@@ -8,10 +8,10 @@ use crate::types::moment::Moment;
 /// The value of `expires_at` once a handle has reported that the session has expired.
 const EXPIRED: u64 = 0;
 
-/// The times at which a session and its connection end if no further answer arrives.
+/// The times at which a session and its connection end if no further reply arrives.
 #[derive(Debug)]
 pub(super) struct Lifetime {
-    /// When the newest request was sent that a server has answered, in nanoseconds.
+    /// The send time of the newest request that has a reply, in nanoseconds.
     answered_at: AtomicU64,
     /// Until when the connection counts as alive, in nanoseconds.
     live_until: AtomicU64,
@@ -21,8 +21,11 @@ pub(super) struct Lifetime {
 
 impl Lifetime {
     pub(super) fn new() -> Self {
-        let (answered_at, live_until) = (AtomicU64::new(0), AtomicU64::new(0));
-        Self { answered_at, live_until, expires_at: AtomicU64::new(Moment::NEVER.as_nanos()) }
+        Self {
+            answered_at: AtomicU64::new(0),
+            live_until: AtomicU64::new(0),
+            expires_at: AtomicU64::new(Moment::NEVER.as_nanos()),
+        }
     }
 
     /// Records what the task has computed. Returns `false` if it comes too late: a handle has
@@ -36,10 +39,13 @@ impl Lifetime {
     ) -> bool {
         self.answered_at.store(answered_at.as_nanos(), Ordering::Release);
         self.live_until.store(live_until.as_nanos(), Ordering::Release);
+
+        // An expiry that a handle has reported is final, and an unchanged value needs no write.
         let new = expires_at.as_nanos();
-        let unless_expired = |old| (old != EXPIRED && old != new).then_some(new);
-        let old = self.expires_at.fetch_update(Ordering::AcqRel, Ordering::Acquire, unless_expired);
-        old != Err(EXPIRED)
+        let previous = self.expires_at.fetch_update(Ordering::AcqRel, Ordering::Acquire, |old| {
+            if old == EXPIRED || old == new { None } else { Some(new) }
+        });
+        previous != Err(EXPIRED)
     }
 
     pub(super) fn answered_at(&self) -> Moment {
@@ -52,8 +58,12 @@ impl Lifetime {
 
     /// Returns whether the session has expired by `now`. Once this is `true`, it stays so.
     pub(super) fn has_expired(&self, now: Moment) -> bool {
-        let if_due = |at| (now.as_nanos() >= at).then_some(EXPIRED);
-        self.expires_at.fetch_update(Ordering::AcqRel, Ordering::Acquire, if_due).is_ok()
+        // `EXPIRED` is 0, so it is due at every later call.
+        let marked =
+            self.expires_at.fetch_update(Ordering::AcqRel, Ordering::Acquire, |deadline| {
+                if now.as_nanos() >= deadline { Some(EXPIRED) } else { None }
+            });
+        marked.is_ok()
     }
 }
 
@@ -61,7 +71,7 @@ impl Lifetime {
 mod tests {
     use super::*;
 
-    /// The task may have been interrupted between reading an answer and recording it.
+    /// The task may have been interrupted between reading a reply and recording it.
     #[test]
     fn late_update_does_not_revive_an_expired_session() {
         let at = Moment::from_nanos;

@@ -5,12 +5,12 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// The maximum number of bytes of a file of settings, enough for 10,000s of servers or users.
+/// The maximum number of bytes of a configuration file, enough for 10,000s of servers or users.
 const SETTINGS_LEN_MAX: usize = 4 << 20;
 /// The maximum number of bytes of a key store, or of a list of revoked certificates.
 const KEYS_LEN_MAX: usize = 64 << 20;
 
-/// Reads a file of settings.
+/// Reads a configuration file.
 ///
 /// # Errors
 /// As [`read_at_most`].
@@ -18,7 +18,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     read_at_most(File::open(path)?, SETTINGS_LEN_MAX)
 }
 
-/// Reads a file of settings in UTF-8.
+/// Reads a configuration file in UTF-8.
 ///
 /// # Errors
 /// As [`read_at_most`]; `InvalidData` for another encoding.
@@ -39,10 +39,12 @@ pub fn read_keys(path: &Path) -> io::Result<Vec<u8>> {
 /// # Errors
 /// The error of the input, or `InvalidInput` if it has more than `len_max` bytes.
 pub fn read_at_most(input: impl Read, len_max: usize) -> io::Result<Vec<u8>> {
+    // One byte beyond the limit shows whether the input exceeds it.
     let mut data = Vec::new();
-    if input.take(len_max as u64 + 1).read_to_end(&mut data)? > len_max {
-        let why = format!("the input has more than the {len_max} bytes that are allowed");
-        return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+    let len = input.take(len_max as u64 + 1).read_to_end(&mut data)?;
+    if len > len_max {
+        let message = format!("the input has more than the {len_max} bytes that are allowed");
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
     }
     Ok(data)
 }

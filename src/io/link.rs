@@ -36,7 +36,7 @@ pub(super) struct Up {
     outgoing: Vec<u8>,
     written: usize,
     /// How many bytes of memory `outgoing` keeps when everything is written.
-    kept: usize,
+    retained_capacity: usize,
     /// Whether the stream may still hold back bytes that were written to it, as a TLS stream does.
     is_unflushed: bool,
 }
@@ -69,7 +69,7 @@ impl Link {
     /// Queues bytes for the server. They are written whenever the link is polled.
     pub(super) fn send(&mut self, bytes: &[u8]) {
         if let Self::Up(up) = self {
-            // At least as many bytes are dropped as are moved.
+            // Compacting moves the unwritten bytes, so it waits until it frees more than it moves.
             if up.written > up.unwritten().len() {
                 up.outgoing.drain(..up.written);
                 up.written = 0;
@@ -79,9 +79,9 @@ impl Link {
     }
 
     /// Sets how many bytes of memory the connection keeps for writing.
-    pub(super) fn keep(&mut self, bytes: usize) {
+    pub(super) fn set_retained_capacity(&mut self, bytes: usize) {
         if let Self::Up(up) = self {
-            up.kept = bytes;
+            up.retained_capacity = bytes;
         }
     }
 
@@ -94,19 +94,18 @@ impl Link {
         let Self::Up(up) = self else { return Ok(None) };
         match up.frames.next() {
             Ok(None) => {
-                up.frames.rest();
+                up.frames.release_memory();
                 Ok(None)
             }
             Ok(frame) => Ok(frame),
-            Err(bad) => Err(io::Error::new(io::ErrorKind::InvalidData, bad)),
+            Err(bad_length) => Err(io::Error::new(io::ErrorKind::InvalidData, bad_length)),
         }
     }
 
-    /// Returns the number of the request that the next frame answers, if only a part of that frame
-    /// has arrived.
-    pub(super) fn arriving(&self) -> Option<Xid> {
+    /// Returns the xid of the next frame, if only a part of that frame has arrived.
+    pub(super) fn arriving_xid(&self) -> Option<Xid> {
         match self {
-            Self::Up(up) => up.frames.arriving(),
+            Self::Up(up) => up.frames.arriving_xid(),
             Self::Down | Self::Connecting { .. } => None,
         }
     }
@@ -135,6 +134,7 @@ impl Link {
     pub(super) fn flush(&mut self, session_id: SessionId) {
         let Self::Up(up) = self else { return };
         let written = now_or_never(|cx| Poll::Ready(up.poll_write(cx)));
+
         if let Poll::Ready(Err(error)) = written {
             tracing::warn!(
                 %session_id,
@@ -164,6 +164,7 @@ impl Link {
                     Poll::Ready(LinkEvent::Broken(error))
                 }
                 Poll::Pending => {
+                    // The attempt goes on, but may have reached its TLS handshake.
                     let Some(receiver) = accepted else { return Poll::Pending };
                     let signal = ready!(Pin::new(receiver).poll(cx));
                     *accepted = None;
@@ -184,8 +185,14 @@ impl Link {
 
 impl Up {
     fn new(transport: Box<dyn Transport>) -> Self {
-        let (frames, outgoing) = (FrameReader::default(), Vec::new());
-        Self { transport, frames, outgoing, written: 0, kept: 0, is_unflushed: false }
+        Self {
+            transport,
+            frames: FrameReader::default(),
+            outgoing: Vec::new(),
+            written: 0,
+            retained_capacity: 0,
+            is_unflushed: false,
+        }
     }
 
     fn unwritten(&self) -> &[u8] {
@@ -199,7 +206,8 @@ impl Up {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let has_to_write = !self.unwritten().is_empty() || self.is_unflushed;
         let written = if has_to_write { self.poll_write(cx) } else { Ok(()) };
-        let read = pin!(self.transport.read_buf(self.frames.spare()));
+
+        let read = pin!(self.transport.read_buf(self.frames.read_buffer()));
         match (read.poll(cx), written) {
             (Poll::Ready(Ok(len @ 1..)), _) => {
                 self.frames.received(len);
@@ -220,17 +228,19 @@ impl Up {
             let unwritten = &self.outgoing[self.written..];
             match Pin::new(&mut *self.transport).poll_write(cx, unwritten)? {
                 Poll::Ready(0) => {
-                    let what = "the connection was closed while a request was being written";
-                    return Err(io::Error::new(io::ErrorKind::WriteZero, what));
+                    let message = "the connection was closed while a request was being written";
+                    return Err(io::Error::new(io::ErrorKind::WriteZero, message));
                 }
                 Poll::Ready(written) => self.written += written,
                 Poll::Pending => return Ok(()),
             }
             self.is_unflushed = true;
         }
+
         self.outgoing.clear();
-        self.outgoing.shrink_to(self.kept);
+        self.outgoing.shrink_to(self.retained_capacity);
         self.written = 0;
+
         // An unfinished flush continues at the next poll, whether or not more is written.
         if self.is_unflushed
             && let Poll::Ready(flushed) = Pin::new(&mut *self.transport).poll_flush(cx)
@@ -258,7 +268,7 @@ mod tests {
 
     use super::*;
 
-    /// A stream on which every write fails, but which still has an answer to read.
+    /// A stream on which every write fails, but which still has a reply to read.
     struct Closed(&'static [u8]);
 
     impl AsyncRead for Closed {
@@ -354,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn received_answers_are_read_before_a_failed_write_is_reported() {
+    fn received_replies_are_read_before_a_failed_write_is_reported() {
         let mut link = Link::Up(Up::new(Box::new(Closed(&[0, 0, 0, 1, 7]))));
         link.send(&[1, 2, 3]);
         let mut cx = Context::from_waker(Waker::noop());

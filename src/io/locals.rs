@@ -1,4 +1,4 @@
-//! Values of which each session has one for each type, such as the limits that its recipes share.
+//! Session-local values, one of each type, such as the limits that a session's recipes share.
 
 use std::any::Any;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,10 +11,14 @@ impl Locals {
     /// Returns the value of type `T`. The first call creates it.
     pub(crate) fn get<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
         let mut values = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        values.iter().find_map(|value| Arc::clone(value).downcast().ok()).unwrap_or_else(|| {
-            let value = Arc::new(T::default());
-            values.push(value.clone());
-            value
-        })
+        for value in values.iter() {
+            if let Ok(value) = Arc::clone(value).downcast::<T>() {
+                return value;
+            }
+        }
+
+        let value = Arc::new(T::default());
+        values.push(value.clone());
+        value
     }
 }

@@ -15,7 +15,7 @@ static THREADS: Threads = Threads::new("znode-sasl", 256);
 type Step = Pin<Box<dyn Future<Output = SaslResult> + Send>>;
 
 /// The SASL logins of one session. Only one step runs at a time, so a ticket server that does not
-/// answer occupies one thread, however often the session tries to connect.
+/// reply occupies one thread, however often the session tries to connect.
 #[derive(Default)]
 pub(super) struct Logins {
     running: Option<Step>,
@@ -27,9 +27,10 @@ impl Logins {
     /// Starts a step of a login, as soon as the running one has returned. If another step is
     /// already waiting, that step is dropped, because its connection was given up.
     pub(super) fn start(&mut self, work: SaslWork) {
-        match self.running {
-            Some(_) => self.next = Some(work),
-            None => self.running = Some(Box::pin(run(work))),
+        if self.running.is_some() {
+            self.next = Some(work);
+        } else {
+            self.running = Some(Box::pin(run(work)));
         }
     }
 
@@ -45,32 +46,29 @@ impl Logins {
     /// Nothing is lost if the future is dropped: the steps stay in `self`, and the next call
     /// continues them.
     pub(super) async fn next(&mut self) -> SaslResult {
-        match &mut self.running {
-            Some(step) => {
-                let result = step.await;
-                self.running = None;
-                if let Some(work) = self.next.take() {
-                    self.start(work);
-                }
-                result
-            }
-            None => std::future::pending().await,
+        let Some(step) = &mut self.running else { return std::future::pending().await };
+        let result = step.await;
+
+        self.running = None;
+        if let Some(work) = self.next.take() {
+            self.start(work);
         }
+        result
     }
 }
 
 async fn run(work: SaslWork) -> SaslResult {
     let number = work.number();
     let returned = THREADS.run(move || work.run()).await;
-    returned.unwrap_or_else(|error| SaslResult::failed(number, without_result(error)))
+    returned.unwrap_or_else(|error| SaslResult::failed(number, thread_error(error)))
 }
 
 /// Returns the error of a step that has no result. It is temporary if no thread could be started: a
 /// lack of threads must not end the session. A mechanism that has panicked would do so again.
-fn without_result(error: io::Error) -> SaslError {
+fn thread_error(error: io::Error) -> SaslError {
     let has_panicked = error.kind() == io::ErrorKind::Other;
-    let what = format!("cannot run the login: {error}");
-    let error = SaslError::new(what).caused_by(error);
+    let message = format!("cannot run the login: {error}");
+    let error = SaslError::new(message).caused_by(error);
     if has_panicked { error } else { error.temporary() }
 }
 
@@ -172,8 +170,8 @@ mod tests {
     #[test]
     fn lack_of_threads_is_a_temporary_error() {
         let no_thread = io::Error::from(io::ErrorKind::WouldBlock);
-        assert!(without_result(no_thread).is_temporary());
+        assert!(thread_error(no_thread).is_temporary());
         let panicked = io::Error::other("a znode-sasl thread has panicked");
-        assert!(!without_result(panicked).is_temporary());
+        assert!(!thread_error(panicked).is_temporary());
     }
 }

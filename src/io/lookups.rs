@@ -13,7 +13,7 @@ use crate::types::moment::Moment;
 /// How long addresses may be used after a lookup has found them. The time is long enough for the
 /// client to try all other servers first, and so short that the server probably still has the same
 /// addresses.
-const ADDRESSES_KEPT: Duration = Duration::from_secs(30);
+const ADDRESS_TTL: Duration = Duration::from_secs(30);
 
 /// The maximum number of addresses whose last use is remembered. No ensemble has as many servers
 /// for clients.
@@ -40,7 +40,7 @@ enum State {
 
 struct Found {
     addresses: Vec<SocketAddr>,
-    at: Moment,
+    found_at: Moment,
     /// Whether [`Lookups::next`] has returned this result since the session last asked for it.
     is_reported: bool,
 }
@@ -56,11 +56,12 @@ impl Lookups {
     ) {
         self.list.retain(|lookup| match &lookup.state {
             State::Running(_) => true,
-            State::Found(found) => now < found.at + ADDRESSES_KEPT,
+            State::Found(found) => now < found.found_at + ADDRESS_TTL,
         });
+
         match self.list.iter_mut().find(|lookup| lookup.host == *host) {
             Some(Lookup { state: State::Found(found), .. }) => found.is_reported = false,
-            Some(_) => {}
+            Some(Lookup { state: State::Running(_), .. }) => {}
             None => {
                 let state = State::Running(resolve());
                 self.list.push(Lookup { host: host.clone(), state });
@@ -77,7 +78,7 @@ impl Lookups {
     /// looked up.
     pub(super) fn insert(&mut self, now: Moment, host: &HostPort, addresses: Vec<SocketAddr>) {
         if self.list.iter().all(|lookup| lookup.host != *host) {
-            let state = State::Found(Found { addresses, at: now, is_reported: true });
+            let state = State::Found(Found { addresses, found_at: now, is_reported: true });
             self.list.push(Lookup { host: host.clone(), state });
         }
     }
@@ -93,6 +94,8 @@ impl Lookups {
             Some(State::Found(found)) => found.addresses,
             Some(State::Running(_)) | None => Vec::new(),
         };
+
+        // An address that was never used has the position `None`, which sorts first.
         addresses.sort_by_key(|address| self.used.iter().position(|used| used == address));
         if let Some(first) = addresses.first() {
             self.used.retain(|used| used != first);
@@ -130,10 +133,11 @@ impl Lookups {
         clock: Clock,
         cx: &mut Context<'_>,
     ) -> Poll<(HostPort, io::Result<usize>)> {
-        for at in 0..self.list.len() {
-            let Lookup { host, state } = &mut self.list[at];
+        for index in 0..self.list.len() {
+            let Lookup { host, state } = &mut self.list[index];
             match state {
                 State::Found(found) if found.is_reported => {}
+                // `start` has found these addresses in the cache.
                 State::Found(found) => {
                     found.is_reported = true;
                     return Poll::Ready((host.clone(), Ok(found.addresses.len())));
@@ -142,12 +146,14 @@ impl Lookups {
                     Poll::Pending => {}
                     Poll::Ready(Ok(addresses)) => {
                         let count = addresses.len();
-                        let at = clock.now();
-                        *state = State::Found(Found { addresses, at, is_reported: true });
+                        let found_at = clock.now();
+                        *state = State::Found(Found { addresses, found_at, is_reported: true });
                         return Poll::Ready((host.clone(), Ok(count)));
                     }
                     Poll::Ready(Err(error)) => {
-                        return Poll::Ready((self.list.remove(at).host, Err(error)));
+                        // A failure is not cached, so the next attempt looks the server up again.
+                        let failed = self.list.remove(index);
+                        return Poll::Ready((failed.host, Err(error)));
                     }
                 },
             }

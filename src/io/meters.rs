@@ -22,23 +22,25 @@ const CONNECTED: Metric =
 type Statistic = (Metric, fn(&ClientStats) -> u64);
 
 const COUNTERS: [Statistic; 7] = [
-    (Metric::counter("znode_bytes_sent_total", "Bytes sent to servers."), |it| it.bytes_sent),
-    (Metric::counter("znode_bytes_received_total", "Bytes received."), |it| it.bytes_received),
-    (Metric::counter("znode_watch_events_total", "Events of watches."), |it| it.events),
-    (Metric::counter("znode_connects_total", "Connections to servers."), |it| it.connections),
-    (Metric::counter("znode_reconnects_total", "Connections after a session's first."), |it| {
-        it.reconnects
+    (Metric::counter("znode_bytes_sent_total", "Bytes sent to servers."), |stats| stats.bytes_sent),
+    (Metric::counter("znode_bytes_received_total", "Bytes received."), |stats| {
+        stats.bytes_received
     }),
-    (Metric::counter("znode_expiries_total", "Expired sessions."), |it| it.expiries),
-    (Metric::counter("znode_pings_total", "Pings of sessions."), |it| it.pings),
+    (Metric::counter("znode_watch_events_total", "Events of watches."), |stats| stats.events),
+    (Metric::counter("znode_connects_total", "Connections to servers."), |stats| stats.connections),
+    (Metric::counter("znode_reconnects_total", "Connections after a session's first."), |stats| {
+        stats.reconnects
+    }),
+    (Metric::counter("znode_expiries_total", "Expired sessions."), |stats| stats.expiries),
+    (Metric::counter("znode_pings_total", "Pings of sessions."), |stats| stats.pings),
 ];
 
 const GAUGES: [Statistic; 3] = [
-    (Metric::gauge("znode_requests_in_flight", "Sent requests without an answer."), |it| {
-        it.in_flight
+    (Metric::gauge("znode_requests_in_flight", "Sent requests without an answer."), |stats| {
+        stats.in_flight
     }),
-    (Metric::gauge("znode_requests_waiting", "Queued requests."), |it| it.waiting),
-    (Metric::gauge("znode_watches", "Active watchers."), |it| it.watches),
+    (Metric::gauge("znode_requests_waiting", "Queued requests."), |stats| stats.waiting),
+    (Metric::gauge("znode_watches", "Active watchers."), |stats| stats.watches),
 ];
 
 /// What one client has added to the sums.
@@ -51,25 +53,32 @@ pub(super) struct Meters {
 impl Meters {
     pub(super) fn new() -> Self {
         LATENCY.describe();
-        let statistics = COUNTERS.iter().chain(&GAUGES).map(|(metric, _)| metric);
-        statistics.chain(&[DENIED, CONNECTED]).for_each(|metric| metric.declare(&[]));
+        for (metric, _) in COUNTERS.iter().chain(&GAUGES) {
+            metric.declare(&[]);
+        }
+        DENIED.declare(&[]);
+        CONNECTED.declare(&[]);
+
         Self { last: ClientStats::default(), connected: None }
     }
 
     pub(super) fn entered(&mut self, state: State) {
-        self.connected = (state == State::Connected).then(|| CONNECTED.count_one(&[]));
+        self.connected =
+            if state == State::Connected { Some(CONNECTED.count_one(&[])) } else { None };
     }
 
-    pub(super) fn update(&mut self, now: &ClientStats) {
-        let last = std::mem::replace(&mut self.last, *now);
+    /// Adds to the sums what has changed since the last call.
+    pub(super) fn update(&mut self, current: &ClientStats) {
+        let last = std::mem::replace(&mut self.last, *current);
         for (counter, read) in &COUNTERS {
-            if read(now) > read(&last) {
-                counter.add(&[], read(now) - read(&last));
+            if read(current) > read(&last) {
+                counter.add(&[], read(current) - read(&last));
             }
         }
+
         for (gauge, read) in &GAUGES {
-            if read(now) != read(&last) {
-                gauge.shift(&[], as_f64(read(now)) - as_f64(read(&last)));
+            if read(current) != read(&last) {
+                gauge.shift(&[], as_f64(read(current)) - as_f64(read(&last)));
             }
         }
     }
@@ -78,18 +87,23 @@ impl Meters {
 /// Subtracts the requests and watches of a client whose session has ended from the sums.
 impl Drop for Meters {
     fn drop(&mut self) {
-        let rest = ClientStats { in_flight: 0, waiting: 0, watches: 0, ..self.last };
-        self.update(&rest);
+        let ended = ClientStats { in_flight: 0, waiting: 0, watches: 0, ..self.last };
+        self.update(&ended);
     }
 }
 
 /// Records a completed request.
-pub(super) fn request(op: &'static str, outcome: &Result<Answer, Failure>, latency: Duration) {
-    if outcome.as_ref().is_ok_and(|answer| is_denied(op, answer)) {
+pub(super) fn record_request(
+    op: &'static str,
+    outcome: &Result<Answer, Failure>,
+    latency: Duration,
+) {
+    if outcome.as_ref().is_ok_and(|reply| is_denied(op, reply)) {
         DENIED.add(&[], 1);
     }
+
     let outcome = match outcome {
-        Ok(answer) if answer.code == ErrorCode::Ok => "ok",
+        Ok(reply) if reply.code == ErrorCode::Ok => "ok",
         Ok(_) => "rejected",
         Err(failure) if failure.sent => "unknown",
         Err(_) => "not_sent",
@@ -97,15 +111,28 @@ pub(super) fn request(op: &'static str, outcome: &Result<Answer, Failure>, laten
     LATENCY.record(&[("op", op), ("outcome", outcome)], latency);
 }
 
-/// Returns whether a permission was missing. The answer to several operations has its errors in the
+/// Returns whether a permission was missing. The reply to several operations has its errors in the
 /// results. In a transaction, all of them are errors if one is.
-fn is_denied(op: &str, answer: &Answer) -> bool {
-    let body = || Decoder::new(&answer.body);
-    let is_error = |first: MultiHeader| first.op == OpCode::Error.code();
-    let may_have_errors = op == "multi_read" || op == "multi" && body().read().is_ok_and(is_error);
-    let has_denial =
-        |all: MultiResponse<'_>| all.results.contains(&MultiResult::Error(ErrorCode::NoAuth));
-    answer.code == ErrorCode::NoAuth || may_have_errors && body().read().is_ok_and(has_denial)
+fn is_denied(op: &str, reply: &Answer) -> bool {
+    if reply.code == ErrorCode::NoAuth {
+        return true;
+    }
+
+    let may_have_errors = match op {
+        "multi_read" => true,
+        // The first result decides, so a successful transaction is not decoded in full.
+        "multi" => {
+            let first = Decoder::new(&reply.body).read::<MultiHeader>();
+            first.is_ok_and(|header| header.op == OpCode::Error.code())
+        }
+        _ => false,
+    };
+    if !may_have_errors {
+        return false;
+    }
+
+    let response = Decoder::new(&reply.body).read::<MultiResponse<'_>>();
+    response.is_ok_and(|response| response.results.contains(&MultiResult::Error(ErrorCode::NoAuth)))
 }
 
 fn as_f64(number: u64) -> f64 {

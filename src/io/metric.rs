@@ -1,4 +1,4 @@
-//! A metric of the client or the recipes. With the feature `metrics`, its values go to the recorder
+//! A metric of the client or the recipes. With the `metrics` feature, its values go to the recorder
 //! of the `metrics` crate. Without it, all methods do nothing, so their callers need no feature.
 #![cfg_attr(not(feature = "metrics"), allow(unused, reason = "only a recorder reads the values"))]
 
@@ -74,7 +74,10 @@ impl Metric {
         match self.kind {
             Kind::Counter => self.add(labels, 0),
             Kind::Gauge => self.shift(labels, 0.0),
-            Kind::Histogram => drop(metrics::histogram!(self.name, convert(labels))),
+            Kind::Histogram => {
+                // Registering the histogram creates its series. A value would distort it.
+                let _ = metrics::histogram!(self.name, convert(labels));
+            }
         }
     }
 
@@ -89,9 +92,13 @@ impl Metric {
     #[inline]
     pub fn shift(&self, labels: Labels<'_>, change: f64) {
         #[cfg(feature = "metrics")]
-        match metrics::gauge!(self.name, convert(labels)) {
-            gauge if change < 0.0 => gauge.decrement(-change),
-            gauge => gauge.increment(change),
+        {
+            let gauge = metrics::gauge!(self.name, convert(labels));
+            if change < 0.0 {
+                gauge.decrement(-change);
+            } else {
+                gauge.increment(change);
+            }
         }
     }
 
@@ -124,7 +131,7 @@ impl Drop for Counted {
     }
 }
 
-/// Returns a path as the value of a label. Returns `None` if the present recorder has got
+/// Returns a path as the value of a label. Returns `None` if the current recorder has got
 /// [`PATHS_MAX`] other paths.
 pub fn path_label(path: &str) -> Option<&'static str> {
     // By the address of the recorder, so that elections before its installation use up nothing.
@@ -134,9 +141,11 @@ pub fn path_label(path: &str) -> Option<&'static str> {
     let recorder = metrics::with_recorder(|recorder| std::ptr::from_ref(recorder).addr());
     #[cfg(not(feature = "metrics"))]
     let recorder = 0;
-    let mut all = PATHS.lock().unwrap_or_else(PoisonError::into_inner);
-    let paths = all.entry(recorder).or_default();
+
+    let mut by_recorder = PATHS.lock().unwrap_or_else(PoisonError::into_inner);
+    let paths = by_recorder.entry(recorder).or_default();
     if paths.len() < PATHS_MAX && !paths.contains(path) {
+        // Labels are static. `PATHS_MAX` limits the leak.
         paths.insert(Box::leak(path.into()));
     }
     paths.get(path).copied()

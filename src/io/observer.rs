@@ -6,21 +6,21 @@ use std::time::Duration;
 use super::shared::Shared;
 use super::submissions::Responder;
 use crate::hosts::connect_string::HostPort;
-use crate::proto::{ErrorCode, Xid};
+use crate::proto::ErrorCode;
 use crate::session::{Answer, Cause, Failure, Figures, Notice};
 use crate::types::moment::Moment;
 use crate::types::purpose::Purpose;
 use crate::types::state::State;
 
-/// The `tracing` target for single requests: at the level TRACE, and at WARN for slow ones.
+/// The `tracing` target for single requests: at the TRACE level, and at WARN for slow ones.
 pub(crate) const REQUESTS: &str = "znode::request";
 
-/// What the task of a session remembers of a request until its answer arrives: the channel to the
+/// What the task of a session remembers of a request until its reply arrives: the channel to the
 /// caller, and the data that traces and metrics need, if there are any.
 #[derive(Debug)]
 pub(super) struct PendingRequest {
     pub(super) reply: Responder,
-    pub(super) note: Option<Box<RequestSummary>>,
+    pub(super) summary: Option<Box<RequestSummary>>,
 }
 
 /// What traces, warnings of slow requests, and metrics say about a request.
@@ -31,7 +31,7 @@ pub(crate) struct RequestSummary {
     /// The path, as the caller gave it.
     pub(crate) path: Option<Box<str>>,
     /// When the task of the session has taken the request from the queue.
-    pub(crate) taken: Moment,
+    pub(crate) dequeued_at: Moment,
 }
 
 impl RequestSummary {
@@ -41,7 +41,7 @@ impl RequestSummary {
         let wants_path = shared.slow_request.is_some()
             || tracing::enabled!(target: REQUESTS, tracing::Level::TRACE);
         if wants_path || cfg!(feature = "metrics") {
-            Some(Self::make(op, path.filter(|_| wants_path)))
+            Some(Self::new(op, path.filter(|_| wants_path)))
         } else {
             None
         }
@@ -49,8 +49,8 @@ impl RequestSummary {
 
     // A separate cold function, because otherwise it would be inlined into every operation.
     #[cold]
-    fn make(op: &'static str, path: Option<&str>) -> Box<Self> {
-        Box::new(Self { op, path: path.map(Box::from), taken: Moment::START })
+    fn new(op: &'static str, path: Option<&str>) -> Box<Self> {
+        Box::new(Self { op, path: path.map(Box::from), dequeued_at: Moment::START })
     }
 }
 
@@ -84,78 +84,83 @@ impl Observer {
     }
 
     pub(super) fn sent(&self, bytes: usize) {
-        self.shared.stats.bytes_sent.add(count(bytes));
+        self.shared.stats.bytes_sent.add(as_u64(bytes));
     }
 
     /// Counts a received frame. `bytes` does not include its length field.
     pub(super) fn received(&self, bytes: usize) {
-        self.shared.stats.bytes_received.add(count(bytes) + 4);
+        self.shared.stats.bytes_received.add(as_u64(bytes) + 4);
     }
 
     pub(super) fn notified(&self, notice: &Notice) {
-        self.shared.stats.events.add(u64::from(matches!(notice, Notice::Event { .. })));
+        if matches!(notice, Notice::Event { .. }) {
+            self.shared.stats.events.add(1);
+        }
     }
 
     pub(super) fn entered(&mut self, state: State) {
         #[cfg(feature = "metrics")]
         self.meters.entered(state);
         let stats = &self.shared.stats;
+
         if state.is_connected() {
-            stats.reconnects.add(u64::from(stats.connections.get() > 0));
+            if stats.connections.get() > 0 {
+                stats.reconnects.add(1);
+            }
             stats.connections.add(1);
         }
+
         // A client that closes an earlier session would count its expiry a second time.
-        let is_counted = self.shared.purpose != Purpose::Closing;
-        stats.expiries.add(u64::from(state == State::Expired && is_counted));
+        if state == State::Expired && self.shared.purpose != Purpose::Closing {
+            stats.expiries.add(1);
+        }
     }
 
-    /// Counts and reports a request that was answered, or that will never be answered.
-    pub(super) fn answered(
+    /// Counts and reports a request that has got its reply, or that will never get one.
+    pub(super) fn completed(
         &self,
         now: Moment,
-        note: Option<&RequestSummary>,
+        summary: Option<&RequestSummary>,
         outcome: &Result<Answer, Failure>,
     ) {
         let stats = &self.shared.stats;
         let requests = match outcome {
-            Ok(answer) if answer.code == ErrorCode::Ok => &stats.requests_ok,
+            Ok(reply) if reply.code == ErrorCode::Ok => &stats.requests_ok,
             Ok(_) => &stats.requests_rejected,
             Err(failure) if failure.sent => &stats.requests_unknown,
             Err(_) => &stats.requests_not_sent,
         };
         requests.add(1);
-        if let Some(note) = note {
-            self.report(now.since(note.taken), note, outcome);
+
+        if let Some(summary) = summary {
+            self.report(now.since(summary.dequeued_at), summary, outcome);
         }
     }
 
     #[cold]
-    fn report(&self, latency: Duration, note: &RequestSummary, outcome: &Result<Answer, Failure>) {
+    fn report(
+        &self,
+        latency: Duration,
+        summary: &RequestSummary,
+        outcome: &Result<Answer, Failure>,
+    ) {
         #[cfg(feature = "metrics")]
-        super::meters::request(note.op, outcome, latency);
-        let is_slow = self.shared.slow_request.is_some_and(|limit| latency >= limit);
+        super::meters::record_request(summary.op, outcome, latency);
+
+        let is_slow = self.shared.slow_request.is_some_and(|threshold| latency >= threshold);
         if !is_slow && !tracing::enabled!(target: REQUESTS, tracing::Level::TRACE) {
             return;
         }
-        let (op, path) = (note.op, note.path.as_deref().unwrap_or_default());
-        let latency_us = micros(latency);
-        let (xid, zxid) = match outcome {
-            Ok(answer) => (answer.xid, answer.zxid.0),
-            Err(_) => (Xid(0), 0),
-        };
-        let xid = xid.0;
-        let outcome = match outcome {
-            Ok(answer) => format!("{:?}", answer.code),
-            Err(Failure { cause, sent }) => {
-                let cause = match cause {
-                    Cause::Ended(ending) => format!("session ended ({ending:?})"),
-                    cause => format!("{cause:?}"),
-                };
-                format!("{cause}, {}", if *sent { "no answer" } else { "not sent" })
-            }
-        };
+
+        let op = summary.op;
+        let path = summary.path.as_deref().unwrap_or_default();
+        let latency_us = as_micros(latency);
+        let xid = outcome.as_ref().map_or(0, |reply| reply.xid.0);
+        let zxid = outcome.as_ref().map_or(0, |reply| reply.zxid.0);
+        let outcome = describe_outcome(outcome);
         let server = self.server.as_ref().map(ToString::to_string).unwrap_or_default();
         let session_id = self.shared.established().session_id;
+
         tracing::trace!(
             target: REQUESTS,
             %session_id,
@@ -183,24 +188,38 @@ impl Observer {
     }
 
     /// Publishes the statistics that the session itself collects.
-    pub(super) fn publish(&mut self, figures: Figures) {
+    pub(super) fn publish(&mut self, session_stats: Figures) {
         let stats = &self.shared.stats;
-        stats.in_flight.set(count(figures.in_flight));
-        stats.waiting.set(count(figures.waiting));
-        stats.watches.set(count(figures.watches));
-        stats.pings.set(figures.pings);
-        stats.last_ping_us.set(micros(figures.last_ping));
-        stats.last_latency_us.set(micros(figures.last_latency));
-        stats.max_latency_us.set(micros(figures.max_latency));
+        stats.in_flight.set(as_u64(session_stats.in_flight));
+        stats.waiting.set(as_u64(session_stats.waiting));
+        stats.watches.set(as_u64(session_stats.watches));
+        stats.pings.set(session_stats.pings);
+        stats.last_ping_us.set(as_micros(session_stats.last_ping));
+        stats.last_latency_us.set(as_micros(session_stats.last_latency));
+        stats.max_latency_us.set(as_micros(session_stats.max_latency));
         #[cfg(feature = "metrics")]
         self.meters.update(&stats.read());
     }
 }
 
-fn count(number: usize) -> u64 {
+/// Returns the text of the `outcome` field in the log line of a request.
+fn describe_outcome(outcome: &Result<Answer, Failure>) -> String {
+    let failure = match outcome {
+        Ok(reply) => return format!("{:?}", reply.code),
+        Err(failure) => failure,
+    };
+    let cause = match failure.cause {
+        Cause::Ended(ending) => format!("session ended ({ending:?})"),
+        cause => format!("{cause:?}"),
+    };
+    let progress = if failure.sent { "no answer" } else { "not sent" };
+    format!("{cause}, {progress}")
+}
+
+fn as_u64(number: usize) -> u64 {
     u64::try_from(number).unwrap_or(u64::MAX)
 }
 
-fn micros(duration: Duration) -> u64 {
+fn as_micros(duration: Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap_or(u64::MAX)
 }

@@ -1,8 +1,8 @@
 //! The thread of a client that does not run on the caller's runtime.
 //!
-//! A process does not wait for its threads when `main` returns. So the drop of the program's last
-//! handle waits until the thread has closed the session. That handle is often not the last one of
-//! the session, because tasks still delete nodes. Therefore the program's handles share an
+//! A process does not wait for its threads when `main` returns. So the drop of the application's
+//! last handle waits until the thread has closed the session. That handle is often not the last one
+//! of the session, because tasks still delete nodes. Therefore the application's handles share an
 //! [`Owner`], and the handles of such tasks have none.
 
 use std::io;
@@ -35,7 +35,7 @@ pub(crate) struct OwnThread {
 /// Counts a session as running, and keeps its thread alive.
 pub(super) struct RunningSession(Arc<OwnThread>);
 
-/// Shared by all handles that the program can reach. Its drop waits until the sessions of the
+/// Shared by all handles that the application can reach. Its drop waits until the sessions of the
 /// thread have ended, for at most [`WAIT_MAX`].
 #[derive(Debug)]
 pub(crate) struct Owner {
@@ -52,18 +52,24 @@ impl OwnThread {
     pub(super) fn start(name: &str) -> io::Result<Arc<Self>> {
         let (stop, stopped) = oneshot::channel();
         let (report, started) = mpsc::channel();
+
         // The thread creates the runtime, because tokio panics if an async caller drops one.
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
             match Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => {
-                    drop(report.send(Ok(runtime.handle().clone())));
+                    let _ = report.send(Ok(runtime.handle().clone()));
+                    // This returns when the `OwnThread` drops its sender.
                     let _ = runtime.block_on(stopped);
                 }
-                Err(error) => drop(report.send(Err(error))),
+                Err(error) => {
+                    let _ = report.send(Err(error));
+                }
             }
         })?;
+
+        let handle = started.recv().map_err(io::Error::other)??;
         Ok(Arc::new(Self {
-            handle: started.recv().map_err(io::Error::other)??,
+            handle,
             id: thread.thread().id(),
             sessions: Mutex::new(0),
             session_ended: Condvar::new(),
@@ -76,10 +82,12 @@ impl OwnThread {
         thread::current().id() == self.id
     }
 
-    /// Waits until all sessions have ended, for at most `limit`. Returns whether they have.
-    fn wait_for_sessions(&self, limit: Duration) -> bool {
-        let waited = self.session_ended.wait_timeout_while(self.sessions(), limit, |it| *it > 0);
-        *waited.unwrap_or_else(PoisonError::into_inner).0 == 0
+    /// Waits until all sessions have ended, for at most `timeout`. Returns whether they have.
+    fn wait_for_sessions(&self, timeout: Duration) -> bool {
+        let sessions = self.sessions();
+        let waited = self.session_ended.wait_timeout_while(sessions, timeout, |count| *count > 0);
+        let (sessions, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        *sessions == 0
     }
 
     fn sessions(&self) -> MutexGuard<'_, usize> {
@@ -110,12 +118,19 @@ impl Owner {
 impl Drop for Owner {
     fn drop(&mut self) {
         let Self { thread, session } = self;
-        if thread.is_current() || thread.wait_for_sessions(WAIT_MAX - CLOSE_TIME) {
+        // The thread cannot end its sessions while it waits for them.
+        if thread.is_current() {
             return;
         }
+        if thread.wait_for_sessions(WAIT_MAX - CLOSE_TIME) {
+            return;
+        }
+
         // The server is too far for the tasks that delete nodes, and the process may be about to
         // end. The close is a task, too, so that it follows the first request of each of them.
-        if let Some(session) = session.upgrade().filter(|it| it.state().is_connected()) {
+        if let Some(session) = session.upgrade()
+            && session.state().is_connected()
+        {
             thread.handle.spawn(async move { session.submissions.close() });
         }
         thread.wait_for_sessions(CLOSE_TIME);
@@ -130,7 +145,7 @@ mod tests {
 
     const fn is_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
 
-    // Released programs may use these handles in `catch_unwind`.
+    // Released applications may use these handles in `catch_unwind`.
     const _: () =
         is_unwind_safe::<(Supervisor, SupervisedWatcher, SupervisedEphemeral, HostListUpdater)>();
 }

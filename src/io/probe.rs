@@ -13,17 +13,17 @@ use super::transport::Connecting;
 use crate::hosts::connect_string::HostPort;
 use crate::session::Probed;
 
-/// How long a probed server may take to accept the connection and answer. The lookup of its
+/// How long a probed server may take to accept the connection and reply. The lookup of its
 /// addresses before that does not count.
 pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a liveness probe waits for its reply, before the server can be probed again. An
 /// overloaded server works on each probe, also after the client has dropped it.
-const QUESTION_TIMEOUT: Duration = Duration::from_secs(30);
+const LIVENESS_PROBE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The maximum number of bytes that a probe reads of the server's answer. The relevant part is in
+/// The maximum number of bytes that a probe reads of the server's reply. The relevant part is in
 /// the first 400 bytes.
-const ANSWER_MAX: u64 = 4096;
+const REPLY_LEN_MAX: u64 = 4096;
 
 /// The result of a probe.
 #[derive(Debug)]
@@ -41,57 +41,61 @@ pub(crate) async fn probe(shared: Arc<Shared>, host: HostPort) -> ProbeResult {
     let Ok(addresses) = shared.resolve(&host).await else {
         return ProbeResult { host, addresses: Vec::new(), found: Probed::Unreachable };
     };
+
     let connecting = shared.connect(&host, addresses.clone());
     let found = match tokio::time::timeout(PROBE_TIMEOUT, ask(connecting)).await {
-        Ok(Ok(answer)) => parse_mode(&answer),
+        Ok(Ok(reply)) => parse_mode(&reply),
         _ => Probed::Unreachable,
     };
     ProbeResult { host, addresses, found }
 }
 
-/// Returns whether a server leads, or `None` if it shows no sign of life. Looks up its addresses
-/// unless they are known.
+/// Runs a liveness probe. Returns whether the server is the leader, or `None` if it shows no sign
+/// of life. Looks up its addresses unless they are known.
 pub(super) async fn question(
     shared: Arc<Shared>,
     host: HostPort,
-    known: Option<Vec<SocketAddr>>,
+    known_addresses: Option<Vec<SocketAddr>>,
 ) -> Option<bool> {
-    let asking = async {
-        let addresses = match known {
+    let probing = async {
+        let addresses = match known_addresses {
             Some(addresses) => addresses,
             None => shared.resolve(&host).await.ok()?,
         };
+
         match ask(shared.connect(&host, addresses)).await {
-            Ok(answer) => Some(mode(&String::from_utf8_lossy(&answer)) == Some("leader")),
-            // A server does this at its limit of connections.
-            Err(error) => is_closed(&error).then_some(false),
+            Ok(reply) => Some(mode(&String::from_utf8_lossy(&reply)) == Some("leader")),
+            // A live server closes the connection at its connection limit.
+            Err(error) if is_closed(&error) => Some(false),
+            Err(_) => None,
         }
     };
-    tokio::time::timeout(QUESTION_TIMEOUT, asking).await.ok().flatten()
+    tokio::time::timeout(LIVENESS_PROBE_TIMEOUT, probing).await.ok().flatten()
 }
 
+/// Sends `srvr` on a new connection, and returns the reply.
 pub(crate) async fn ask(connecting: Connecting) -> std::io::Result<Vec<u8>> {
-    let mut wire = connecting.await?;
-    wire.write_all(b"srvr").await?;
-    wire.flush().await?;
-    let mut answer = Vec::new();
-    wire.take(ANSWER_MAX).read_to_end(&mut answer).await?;
-    Ok(answer)
+    let mut stream = connecting.await?;
+    stream.write_all(b"srvr").await?;
+    stream.flush().await?;
+
+    let mut reply = Vec::new();
+    stream.take(REPLY_LEN_MAX).read_to_end(&mut reply).await?;
+    Ok(reply)
 }
 
-/// Returns the role in a server's answer to `srvr`, such as `leader`.
-fn mode(answer: &str) -> Option<&str> {
-    answer.lines().find_map(|line| line.strip_prefix("Mode: "))
+/// Returns the role in a server's reply to `srvr`, such as `leader`.
+fn mode(reply: &str) -> Option<&str> {
+    reply.lines().find_map(|line| line.strip_prefix("Mode: "))
 }
 
-fn parse_mode(answer: &[u8]) -> Probed {
-    let answer = String::from_utf8_lossy(answer);
-    match mode(&answer) {
+fn parse_mode(reply: &[u8]) -> Probed {
+    let reply = String::from_utf8_lossy(reply);
+    match mode(&reply) {
         Some("read-only") => Probed::ReadOnly,
         Some(_) => Probed::Writable,
-        None if answer.is_empty() || answer.contains("not currently serving") => {
-            Probed::Unreachable
-        }
+        // A load balancer without a server behind it closes the connection without a reply.
+        None if reply.is_empty() || reply.contains("not currently serving") => Probed::Unreachable,
         None => Probed::Reachable,
     }
 }
@@ -103,11 +107,11 @@ mod tests {
     #[test]
     fn servers_with_and_without_a_quorum_are_distinguished() {
         let parsed = |mode: &str| {
-            let answer = format!(
+            let reply = format!(
                 "Zookeeper version: 3.9.3\nLatency min/avg/max: 0/0.0/0\nZxid: 0x0\nMode: {mode}\n\
                  Node count: 5\n"
             );
-            parse_mode(answer.as_bytes())
+            parse_mode(reply.as_bytes())
         };
         assert_eq!(parsed("follower"), Probed::Writable);
         assert_eq!(parsed("read-only"), Probed::ReadOnly);

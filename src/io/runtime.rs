@@ -21,11 +21,11 @@ use super::shared::Shared;
 use super::task::boxed_task;
 use super::timer::Timer;
 
-/// The runtime of a client. If that has a thread of its own, this value keeps the thread alive.
+/// The runtime of a client. If the client has its own thread, this value keeps the thread alive.
 #[derive(Debug, Clone)]
 pub struct Runtime(Arc<Inner>);
 
-/// The error of a wait whose time limit has passed.
+/// The error of a wait that has timed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Elapsed;
 
@@ -48,9 +48,9 @@ impl Runtime {
     /// # Errors
     /// The operating system refuses to start the thread.
     pub fn new(own_thread: bool) -> io::Result<Self> {
-        let (handle, thread) = match Handle::try_current().ok().filter(|_| !own_thread) {
-            Some(handle) => (handle, None),
-            None => {
+        let (handle, thread) = match Handle::try_current() {
+            Ok(handle) if !own_thread => (handle, None),
+            _ => {
                 let thread = OwnThread::start("znode-client")?;
                 (thread.handle.clone(), Some(thread))
             }
@@ -96,25 +96,25 @@ impl Runtime {
         Timer::at(self, at)
     }
 
-    /// Waits for `work`, for at most `limit`.
+    /// Waits for `work`, for at most `timeout`.
     ///
     /// # Errors
-    /// The time has passed.
+    /// The wait has timed out.
     ///
     /// # Cancel safety
     /// As `work`.
     pub fn timeout<F: Future>(
         &self,
-        limit: Duration,
+        timeout: Duration,
         work: F,
     ) -> impl Future<Output = Result<F::Output, Elapsed>> + use<'_, F> {
-        limited(work, Timer::after(self, Some(limit)))
+        with_timer(work, Timer::after(self, Some(timeout)))
     }
 
     /// Waits for `work`, at most until `at`.
     ///
     /// # Errors
-    /// The time has passed.
+    /// The wait has timed out.
     ///
     /// # Cancel safety
     /// As `work`.
@@ -123,7 +123,7 @@ impl Runtime {
         at: Instant,
         work: F,
     ) -> impl Future<Output = Result<F::Output, Elapsed>> + use<'_, F> {
-        limited(work, Timer::at(self, at))
+        with_timer(work, Timer::at(self, at))
     }
 
     /// Makes this the runtime of the calling thread, until the returned value is dropped.
@@ -152,9 +152,10 @@ impl Runtime {
         self.0.handle.spawn_blocking(function)
     }
 
-    /// Creates what the program's handles share, if the client has its own thread.
+    /// Creates the owner that the application's handles share, if the client has its own thread.
     pub(crate) fn new_owner(&self, session: &Arc<Shared>) -> Option<Arc<Owner>> {
-        self.0.thread.clone().map(|thread| Arc::new(Owner::new(thread, session)))
+        let thread = self.0.thread.clone()?;
+        Some(Arc::new(Owner::new(thread, session)))
     }
 
     /// Returns whether the caller is in this runtime, which includes its threads for blocking work.
@@ -166,7 +167,10 @@ impl Runtime {
     /// if they may have stopped, or if the runtime may be idle while the caller waits.
     pub(super) fn with_timers<T>(&self, poll: impl FnOnce() -> T) -> Option<T> {
         let live_tasks = self.0.live_tasks.read().unwrap_or_else(PoisonError::into_inner);
-        (self.0.thread.is_some() || *live_tasks > 0 && self.is_current()).then(poll)
+        // The client's own thread runs as long as `self` exists. Another runtime has timers while
+        // it has a live task, whose drop waits for this lock.
+        let timers_work = self.0.thread.is_some() || (*live_tasks > 0 && self.is_current());
+        if timers_work { Some(poll()) } else { None }
     }
 
     /// Returns a clone of this runtime.
@@ -192,7 +196,7 @@ impl Drop for LiveTask {
 }
 
 /// Waits for `work` until `timer` fires.
-fn limited<F: Future>(
+fn with_timer<F: Future>(
     work: F,
     mut timer: Timer,
 ) -> impl Future<Output = Result<F::Output, Elapsed>> {

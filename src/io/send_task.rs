@@ -20,7 +20,7 @@ use super::liveness_probes::Questions;
 use super::logins::Logins;
 use super::lookups::Lookups;
 use super::observer::{Observer, PendingRequest};
-use super::peak_usage::RecentNeed;
+use super::peak_usage::PeakUsage;
 use super::probe::ProbeResult;
 use super::reconnect_jitter::ReconnectJitter;
 use super::shared::Shared;
@@ -39,7 +39,7 @@ const LAST_READS_MAX: usize = 1000;
 
 /// A delay of the task counts as a pause of the process if it is at least the session timeout
 /// divided by this number. A ping that is a third of the timeout late cannot save the connection.
-const PAUSE_PART: u32 = 4;
+const PAUSE_DIVISOR: u32 = 4;
 /// The shortest delay that counts as a pause. While the client connects, it only knows the session
 /// timeout that the user has requested, which may be much shorter than what servers grant.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -53,11 +53,11 @@ enum Event {
     /// A lookup has ended, and has found this number of addresses.
     LookedUp(HostPort, io::Result<usize>),
     Probed(ProbeResult),
-    /// A server has answered a question, and has said whether it leads.
-    Answered(HostPort, bool),
+    /// A server has replied to a liveness probe, and has said whether it is the leader.
+    LivenessReply(HostPort, bool),
     SaslReturned(SaslResult),
     /// New submissions, or a timer. Each turn of the task handles both in any case.
-    None,
+    Wakeup,
 }
 
 /// The task of a session. It owns the state machine, the connection and the watchers.
@@ -71,19 +71,19 @@ pub(crate) struct SendTask {
     lookups: Lookups,
     logins: Logins,
     watchers: Watchers,
-    /// The submissions of the present turn. It is empty between turns, and exchanged with the queue
+    /// The submissions of the current turn. It is empty between turns, and exchanged with the queue
     /// of the client handles.
     batch: Batch,
-    /// How much memory the batch, the outbox and the link need.
-    need: RecentNeed,
+    /// How much memory the batch, the outbox and the link have used recently.
+    buffer_usage: PeakUsage,
     /// The running probe of another server.
     probe: Option<Probe>,
-    questions: Questions,
+    liveness_probes: Questions,
     shared: Arc<Shared>,
     clock: Clock,
     timer: Pin<Box<Sleep>>,
     /// The time to which the timer is set. It may be too early, but never too late.
-    armed: Moment,
+    timer_deadline: Moment,
     /// Gets the connection if the runtime stops.
     last_step: Arc<LastStep>,
 }
@@ -101,6 +101,7 @@ impl SendTask {
         if shared.fail_fast {
             session.fail_fast();
         }
+
         Self {
             session,
             out: Outbox::default(),
@@ -112,14 +113,14 @@ impl SendTask {
             logins: Logins::default(),
             watchers: Watchers::default(),
             batch: Batch::default(),
-            need: RecentNeed::default(),
+            buffer_usage: PeakUsage::default(),
             probe: None,
-            questions: Questions::default(),
+            liveness_probes: Questions::default(),
             last_step: shared.new_last_step(),
             shared,
             clock,
             timer: Box::pin(tokio::time::sleep_until(clock.instant(Moment::START))),
-            armed: Moment::START,
+            timer_deadline: Moment::START,
         }
     }
 
@@ -128,7 +129,7 @@ impl SendTask {
         self.session.leave_silent_server(hosts);
     }
 
-    /// Runs until the session has ended. Every request gets an answer or an error.
+    /// Runs until the session has ended. Every request gets a reply or an error.
     pub(crate) async fn run(mut self) {
         loop {
             let replies = self.turn();
@@ -136,22 +137,29 @@ impl SendTask {
                 return;
             }
             yield_to_callers(replies).await;
-            // The order of the arms is fixed, so that a simulated run replays. No arm can starve
-            // the others, because each turn takes submissions and checks the time, whatever has
-            // woken the task.
+
+            // The order of the arms is fixed, so that a simulation is deterministic. No arm can
+            // starve the others, because each turn takes submissions and checks the time, whatever
+            // has woken the task.
             let is_preparing =
                 !self.lookups.is_empty() || !self.logins.is_empty() || self.probe.is_some();
+            let is_probing_liveness = !self.liveness_probes.is_empty();
             let event = tokio::select! {
                 biased;
                 event = self.link.next() => Event::Link(event),
-                () = self.shared.submissions.some() => Event::None,
-                () = &mut self.timer => Event::None,
-                event = prepared(&mut self.lookups, &mut self.logins, &mut self.probe, self.clock),
-                    if is_preparing => event,
-                (host, leads) = self.questions.next(), if !self.questions.is_empty() => {
-                    Event::Answered(host, leads)
+                () = self.shared.submissions.until_non_empty() => Event::Wakeup,
+                () = &mut self.timer => Event::Wakeup,
+                event = next_preparation_event(
+                    &mut self.lookups,
+                    &mut self.logins,
+                    &mut self.probe,
+                    self.clock,
+                ), if is_preparing => event,
+                (host, is_leader) = self.liveness_probes.next(), if is_probing_liveness => {
+                    Event::LivenessReply(host, is_leader)
                 }
             };
+
             match event {
                 Event::Link(event) => self.feed_link(event),
                 Event::LookedUp(host, Ok(addresses)) => {
@@ -161,6 +169,7 @@ impl SendTask {
                 Event::LookedUp(host, Err(error)) => {
                     tracing::debug!(server = %host, %error, "cannot resolve a server's name");
                     let now = self.clock.now();
+                    // After a timeout, the next lookup may succeed.
                     if error.kind() != io::ErrorKind::TimedOut {
                         self.session.step(now, Input::RuledOut(host.clone()), &mut self.out);
                     }
@@ -175,44 +184,52 @@ impl SendTask {
                     }
                     self.session.step(now, Input::Probed(host, found), &mut self.out);
                 }
-                Event::Answered(host, leads) => {
-                    self.session.question_answered(self.clock.now(), &host, leads);
+                Event::LivenessReply(host, is_leader) => {
+                    self.session.question_answered(self.clock.now(), &host, is_leader);
                 }
                 Event::SaslReturned(result) => {
                     let input = Input::SaslReturned(result);
                     self.session.step(self.clock.now(), input, &mut self.out);
                 }
-                Event::None => {}
+                Event::Wakeup => {}
             }
         }
     }
 
-    /// Passes new submissions and the present time to the session, and executes the session's
+    /// Passes new submissions and the current time to the session, and executes the session's
     /// output. Returns the number of replies that callers have got.
     fn turn(&mut self) -> usize {
         let now = self.clock.now();
-        if now > self.armed {
-            self.note_delay(now);
+        if now > self.timer_deadline {
+            self.detect_pause(now);
         }
+
         self.publish_lifetime(now);
         self.feed_submissions(now);
+
         let mut deadline = self.session.next_deadline();
         if now >= deadline {
             self.session.step(now, Input::Tick, &mut self.out);
             self.publish_lifetime(now);
-            self.need.end_period();
+            // This lets the buffers of an idle session shrink, too.
+            self.buffer_usage.end_period();
             deadline = self.session.next_deadline();
         }
-        let replies = self.perform(now);
-        self.arm(deadline);
+
+        let replies = self.execute_outputs(now);
+        self.arm_timer(deadline);
         replies
     }
 
     /// Tells the handles until when the session lives. Ends the session if one of them has already
     /// reported it as expired.
     fn publish_lifetime(&mut self, now: Moment) {
-        let (session, lifetime) = (&self.session, &self.shared.lifetime);
-        if !lifetime.update(session.answered_at(), session.live_until(), session.expires_at()) {
+        let is_alive = self.shared.lifetime.update(
+            self.session.answered_at(),
+            self.session.live_until(),
+            self.session.expires_at(),
+        );
+        if !is_alive {
             self.session.step(now, Input::Expired, &mut self.out);
         }
     }
@@ -220,24 +237,26 @@ impl SendTask {
     /// Sets the timer to the next deadline of the session, unless it fires earlier anyway. It would
     /// cost more to move the timer for each packet that postpones the deadline than to wake up once
     /// without need.
-    fn arm(&mut self, deadline: Moment) {
-        if deadline < self.armed || self.timer.is_elapsed() {
+    fn arm_timer(&mut self, deadline: Moment) {
+        if deadline < self.timer_deadline || self.timer.is_elapsed() {
             self.timer.as_mut().reset(self.clock.instant(deadline));
-            self.armed = deadline;
+            self.timer_deadline = deadline;
         }
     }
 
     /// Informs the session, and logs a warning, if this task runs much later than planned.
     #[cold]
-    fn note_delay(&mut self, now: Moment) {
-        let late_by = now.since(self.armed);
+    fn detect_pause(&mut self, now: Moment) {
+        let late_by = now.since(self.timer_deadline);
         let Established { session_id, timeout, .. } = self.shared.established();
-        if late_by < (timeout / PAUSE_PART).max(PAUSE_MIN) {
+        if late_by < (timeout / PAUSE_DIVISOR).max(PAUSE_MIN) {
             return;
         }
+
         // Otherwise the next turn could report the same delay again.
         self.timer.as_mut().reset(self.clock.instant(now));
-        self.armed = now;
+        self.timer_deadline = now;
+
         tracing::warn!(
             %session_id,
             ?late_by,
@@ -261,44 +280,50 @@ impl SendTask {
                 Some(event) => self.feed_link(event),
             }
         }
+
         let now = self.clock.now();
         self.publish_lifetime(now);
         self.feed_submissions(now);
         self.session.step(now, Input::Shutdown, &mut self.out);
-        self.perform(now);
+        self.execute_outputs(now);
     }
 }
 
-/// Answers all waiting callers when the session has ended or its runtime stops.
+/// Fails the requests of all waiting callers when the session has ended or its runtime stops.
 impl Drop for SendTask {
     fn drop(&mut self) {
         let session_id = self.shared.established().session_id;
         if self.session.ending().is_none() {
             // The task may be dropped because a transport of the user's has panicked. If that
             // happens again while the thread unwinds, it would abort the process.
-            let last_step = AssertUnwindSafe(|| self.shut_down());
-            if catch_unwind(last_step).is_err() {
+            if catch_unwind(AssertUnwindSafe(|| self.shut_down())).is_err() {
                 tracing::error!(
                     %session_id,
                     "panic while closing the session; the servers will expire it"
                 );
             }
         }
+
         let ending = self.session.ending().unwrap_or(Ending::RuntimeEnded);
         if self.shared.ending().is_none() {
             self.shared.enter(ending.state(), Some(ending));
         }
         tracing::debug!(%session_id, ?ending, "the background task of the session has ended");
+
+        // The session has never seen these requests, so it has not failed them.
         for submission in self.shared.submissions.end(ending).items {
-            if let Submission::Request { reply, slot, note, .. } = submission {
+            if let Submission::Request { reply, slot, summary, .. } = submission {
                 let failed = Err(Failure { cause: Cause::Ended(ending), sent: false });
-                self.observer.answered(self.clock.now(), note.as_deref(), &failed);
-                drop(reply.send(failed));
+                self.observer.completed(self.clock.now(), summary.as_deref(), &failed);
+                // The caller may have stopped waiting.
+                let _ = reply.send(failed);
+                // Registered only so that the watcher learns of the end below.
                 if let Some((id, slot)) = slot {
                     self.watchers.insert(id, slot);
                 }
             }
         }
+
         self.watchers.end(ending);
         self.observer.publish(self.session.figures());
     }
@@ -306,7 +331,7 @@ impl Drop for SendTask {
 
 /// Waits until a lookup, a login or a probe has ended. Never returns if none is running, which is
 /// usual while the client is connected.
-async fn prepared(
+async fn next_preparation_event(
     lookups: &mut Lookups,
     logins: &mut Logins,
     probe: &mut Option<Probe>,
@@ -316,19 +341,15 @@ async fn prepared(
         biased;
         (host, found) = lookups.next(clock) => Event::LookedUp(host, found),
         result = logins.next() => Event::SaslReturned(result),
-        result = finished(probe) => Event::Probed(result),
+        result = probe_result(probe) => Event::Probed(result),
     }
 }
 
 /// Waits until the running probe has ended, and returns its result. Waits forever if no probe is
 /// running.
-async fn finished(probe: &mut Option<Probe>) -> ProbeResult {
-    match probe {
-        Some(under_way) => {
-            let found = under_way.await;
-            *probe = None;
-            found
-        }
-        None => std::future::pending().await,
-    }
+async fn probe_result(probe: &mut Option<Probe>) -> ProbeResult {
+    let Some(running) = probe else { return std::future::pending().await };
+    let result = running.await;
+    *probe = None;
+    result
 }

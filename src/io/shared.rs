@@ -20,7 +20,7 @@ use super::last_step::{LastStep, SessionHold};
 use super::lifetime::Lifetime;
 use super::locals::Locals;
 use super::own_thread::Owner;
-use super::stats::Published;
+use super::stats::SharedStats;
 use super::submissions::Submissions;
 use super::transport::{Connecting, Connector, Resolving};
 use crate::error::connect_attempt::ConnectAttempt;
@@ -37,8 +37,8 @@ use crate::types::random::Random;
 use crate::types::secret::Secret;
 use crate::types::state::{State, StateChange, StateListener};
 
-/// The time limit for one lookup of a server's addresses. The system's resolver usually gives up
-/// within 30 seconds; the resolver of a [`Connector`] may have no limit of its own.
+/// The timeout for one lookup of a server's addresses. The system's resolver usually gives up
+/// within 30 seconds; the resolver of a [`Connector`] may have no timeout.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The maximum number of servers that the error of a failed connect names.
@@ -50,7 +50,7 @@ pub(crate) struct Shared {
     pub(crate) submissions: Submissions,
     pub(super) connector: Arc<dyn Connector>,
     scheme: Scheme,
-    facts: Mutex<Facts>,
+    inner: Mutex<Inner>,
     /// The clock that measures the session's [`Moment`]s.
     pub(super) clock: Clock,
     /// The runtime in which that clock was started.
@@ -69,7 +69,7 @@ pub(crate) struct Shared {
     /// The statistics of the session. They are allocated separately, because the task of the
     /// session writes them all the time, and they must not share cache lines with data that handles
     /// read for each request.
-    pub(crate) stats: Box<Published>,
+    pub(crate) stats: Box<SharedStats>,
     /// The latency from which a request is reported as slow.
     pub(crate) slow_request: Option<Duration>,
     /// The maximum number of bytes that a request may have, including its header.
@@ -91,8 +91,9 @@ pub(crate) struct Shared {
     pub(crate) locals: Locals,
 }
 
+/// The part of [`Shared`] that is behind its lock.
 #[derive(Debug)]
-struct Facts {
+struct Inner {
     established: Established,
     /// The server that was the last to confirm the session.
     server: Option<HostPort>,
@@ -124,7 +125,7 @@ impl Shared {
             submissions: Submissions::default(),
             connector,
             scheme,
-            facts: Mutex::new(Facts {
+            inner: Mutex::new(Inner {
                 established: Established { session_id, password: Secret::default(), timeout },
                 server: None,
                 change: StateChange { state: State::Connecting, generation: 0 },
@@ -168,9 +169,15 @@ impl Shared {
         if !self.connector.supports(host.scheme()) {
             return Box::pin(ready(Err(TlsError::not_configured(host).into())));
         }
+
         let resolving = tokio::time::timeout(LOOKUP_TIMEOUT, self.connector.resolve(host));
         let host = host.clone();
-        Box::pin(async move { resolving.await.unwrap_or_else(|_| Err(lookup_timeout([&host]))) })
+        Box::pin(async move {
+            match resolving.await {
+                Ok(result) => result,
+                Err(_) => Err(lookup_timeout([&host])),
+            }
+        })
     }
 
     /// Connects to a host at one of the addresses that [`resolve`](Self::resolve) has found.
@@ -189,25 +196,25 @@ impl Shared {
     }
 
     pub(crate) fn established(&self) -> Established {
-        self.facts().established.clone()
+        self.lock().established.clone()
     }
 
     pub(crate) fn change(&self) -> StateChange {
-        self.facts().change
+        self.lock().change
     }
 
     pub(crate) fn ending(&self) -> Option<Ending> {
-        self.facts().ending
+        self.lock().ending
     }
 
     pub(crate) fn last_error(&self) -> Option<Arc<io::Error>> {
-        self.facts().last_error.clone()
+        self.lock().last_error.clone()
     }
 
     /// Returns the servers that were tried before one has confirmed the session, with the newest
     /// failure of each.
     pub(crate) fn attempts(&self) -> Vec<ConnectAttempt> {
-        self.facts().attempts.clone().unwrap_or_default()
+        self.lock().attempts.clone().unwrap_or_default()
     }
 
     /// Replaces the list of servers by `hosts`. `names` are the same servers before any lookup.
@@ -215,11 +222,11 @@ impl Shared {
     pub(crate) fn update_hosts(&self, hosts: Vec<HostPort>, names: Vec<HostPort>) {
         // The lock is held until the list is also queued for the session. Otherwise, two concurrent
         // calls could leave different lists here and there.
-        let mut facts = self.facts();
-        let has_changed = facts.hosts.as_ref() != Some(&names);
-        facts.hosts = Some(names);
+        let mut inner = self.lock();
+        let has_changed = inner.hosts.as_ref() != Some(&names);
+        inner.hosts = Some(names);
         self.submissions.update_hosts(hosts);
-        drop(facts);
+        drop(inner);
 
         if has_changed {
             self.handover.replaced.notify_waiters();
@@ -229,7 +236,7 @@ impl Shared {
     /// Returns the newest list of servers, before any lookup, or `None` if the list of the connect
     /// string was never replaced.
     pub(crate) fn hosts(&self) -> Option<Vec<HostPort>> {
-        self.facts().hosts.clone()
+        self.lock().hosts.clone()
     }
 
     pub(crate) fn last_zxid(&self) -> Zxid {
@@ -241,13 +248,13 @@ impl Shared {
         self.clock.instant(Moment::from_nanos(self.valid_until.load(Ordering::Acquire)))
     }
 
-    /// Returns the time until which the present connection counts as alive, even if no further
-    /// answer arrives.
+    /// Returns the time until which the current connection counts as alive, even if no further
+    /// reply arrives.
     pub(crate) fn live_until(&self) -> Instant {
         self.clock.instant(self.lifetime.live_until())
     }
 
-    /// Returns when the newest request was sent that a server has answered.
+    /// Returns the send time of the newest request that has a reply.
     pub(crate) fn answered_at(&self) -> Instant {
         self.clock.instant(self.lifetime.answered_at())
     }
@@ -255,7 +262,8 @@ impl Shared {
     /// Returns the state of the session by the clock. The task of the session may not have run for
     /// a long time, so this can be worse than the last state that it has reported.
     pub(crate) fn state(&self) -> State {
-        let (reported, now) = (self.change().state, self.now());
+        let reported = self.change().state;
+        let now = self.now();
         if reported.is_terminal() {
             reported
         } else if self.lifetime.has_expired(now) {
@@ -270,13 +278,13 @@ impl Shared {
     /// Creates the last step of the session, for its task.
     pub(super) fn new_last_step(&self) -> Arc<LastStep> {
         let last_step = Arc::default();
-        self.facts().last_step = Arc::downgrade(&last_step);
+        self.lock().last_step = Arc::downgrade(&last_step);
         last_step
     }
 
     pub(crate) fn hold(&self, owner: Option<Arc<Owner>>) -> SessionHold {
         SessionHold {
-            _last_step: self.facts().last_step.upgrade(),
+            _last_step: self.lock().last_step.upgrade(),
             _counted: self.holds.subscribe(),
             _owner: owner,
         }
@@ -289,17 +297,19 @@ impl Shared {
 
     /// Informs the listeners that the session is about to be closed, while it still exists.
     pub(crate) fn announce_close(&self) {
-        let mut facts = self.facts();
-        facts.is_closing = true;
-        let listeners: Vec<_> = facts.state_listeners.iter().filter_map(Weak::upgrade).collect();
-        drop(facts);
+        let mut inner = self.lock();
+        inner.is_closing = true;
+        let listeners: Vec<_> = inner.state_listeners.iter().filter_map(Weak::upgrade).collect();
+
+        // Listeners may read the state, so they run without the lock.
+        drop(inner);
         for listener in listeners {
             listener.state_changed();
         }
     }
 
     pub(crate) fn is_closing(&self) -> bool {
-        self.facts().is_closing
+        self.lock().is_closing
     }
 
     pub(crate) fn next_watcher(&self) -> WatcherId {
@@ -310,42 +320,44 @@ impl Shared {
         self.random.lock().expect("nothing panics while it holds this lock").next_u64()
     }
 
-    /// Returns a stream of the present state of the session, and of every later change. If changes
+    /// Returns a stream of the current state of the session, and of every later change. If changes
     /// were dropped because the stream was not read, it yields `None` in their place. The
     /// `generation` of the next change shows how many were dropped.
     pub(crate) fn states(&self) -> EventReceiver<Option<StateChange>> {
         let (sender, changes) = event_queue(Keep::Newest, |_| None);
-        let mut facts = self.facts();
+        let mut inner = self.lock();
         // If the session has expired by the clock, its task reports this next.
-        if facts.ending.is_some() || !self.lifetime.has_expired(self.now()) {
-            sender.send(Some(facts.change));
+        if inner.ending.is_some() || !self.lifetime.has_expired(self.now()) {
+            sender.send(Some(inner.change));
         }
-        if facts.ending.is_none() {
-            add_listener(&mut facts.states, sender, EventSender::is_closed);
+        if inner.ending.is_none() {
+            add_listener(&mut inner.states, sender, EventSender::is_closed);
         }
         changes
     }
 
     /// Informs a listener of each later change of the session's state, until it is dropped.
     pub(crate) fn add_state_listener(&self, listener: Weak<dyn StateListener>) {
-        let mut facts = self.facts();
-        if facts.ending.is_none() {
-            add_listener(&mut facts.state_listeners, listener, |it| it.strong_count() == 0);
+        let mut inner = self.lock();
+        if inner.ending.is_none() {
+            add_listener(&mut inner.state_listeners, listener, |weak| weak.strong_count() == 0);
         }
     }
 
     /// Waits until the session has ended.
     pub(crate) async fn ended(&self) {
-        self.states().for_each(|_| ready(())).await;
+        // The stream ends with the session.
+        let mut states = self.states();
+        while states.next().await.is_some() {}
     }
 
     /// Returns a stream of the events of the default watcher from now on. It contains only events
     /// of nodes below `chroot`, and their paths are relative to `chroot`.
     pub(crate) fn events(&self, chroot: Chroot) -> EventReceiver<ClientEvent> {
         let (sender, events) = event_queue(Keep::Newest, ClientEvent::Lagged);
-        let mut facts = self.facts();
-        if facts.ending.is_none() {
-            add_listener(&mut facts.events, (chroot, sender), |(_, sender)| sender.is_closed());
+        let mut inner = self.lock();
+        if inner.ending.is_none() {
+            add_listener(&mut inner.events, (chroot, sender), |(_, sender)| sender.is_closed());
         }
         events
     }
@@ -353,41 +365,43 @@ impl Shared {
     /// Returns the server that the client is connected to, or `None` if the client is not
     /// connected.
     pub(crate) fn connected_server(&self) -> Option<HostPort> {
-        let facts = self.facts();
-        facts.server.clone().filter(|_| facts.change.state.is_connected())
+        let inner = self.lock();
+        if inner.change.state.is_connected() { inner.server.clone() } else { None }
     }
 
     pub(super) fn set_established(&self, established: Established, server: &HostPort) {
-        let mut facts = self.facts();
-        facts.established = established;
-        facts.server = Some(server.clone());
-        facts.attempts = None;
-        facts.last_error = None;
+        let mut inner = self.lock();
+        inner.established = established;
+        inner.server = Some(server.clone());
+        inner.attempts = None;
+        inner.last_error = None;
     }
 
     pub(super) fn set_last_error(&self, error: io::Error) {
-        self.facts().last_error = Some(Arc::new(error));
+        self.lock().last_error = Some(Arc::new(error));
     }
 
     /// Records the failure of an attempt to connect to `host`, as the newest error of the session
     /// and of this server.
     pub(super) fn attempt_failed(&self, host: &HostPort, error: impl Into<io::Error>) {
         let error = error.into();
-        let mut facts = self.facts();
-        facts.last_error = Some(facts.note_attempt(host, error));
+        let mut inner = self.lock();
+        inner.last_error = Some(inner.record_attempt(host, error));
     }
 
     /// Records that the lookups of these hosts were still running when the connect timeout passed.
     /// If the newest error of the session is not a timeout, it is kept, because it says more.
     pub(super) fn set_unresolved<'a>(&self, hosts: impl Iterator<Item = &'a HostPort>) {
         let hosts: Vec<_> = hosts.collect();
-        let mut facts = self.facts();
+        let mut inner = self.lock();
         for &host in &hosts {
-            facts.note_attempt(host, lookup_timeout([host]));
+            inner.record_attempt(host, lookup_timeout([host]));
         }
-        let tells_more = |last: &Arc<io::Error>| last.kind() != io::ErrorKind::TimedOut;
-        if !hosts.is_empty() && !facts.last_error.as_ref().is_some_and(tells_more) {
-            facts.last_error = Some(Arc::new(lookup_timeout(hosts)));
+
+        let has_better_error =
+            inner.last_error.as_ref().is_some_and(|last| last.kind() != io::ErrorKind::TimedOut);
+        if !hosts.is_empty() && !has_better_error {
+            inner.last_error = Some(Arc::new(lookup_timeout(hosts)));
         }
     }
 
@@ -402,23 +416,39 @@ impl Shared {
     /// Records a new state of the session, and informs all listeners. Listeners that were dropped
     /// are removed when others subscribe.
     pub(super) fn enter(&self, state: State, ending: Option<Ending>) {
-        let mut facts = self.facts();
-        facts.change = StateChange { state, generation: facts.change.generation + 1 };
-        facts.ending = ending;
-        let change = facts.change;
-        let states = facts.states.iter().filter_map(|listener| listener.push(Some(change)));
-        let change = ClientEvent::State(change);
-        let events = facts.events.iter().filter_map(|(_, listener)| listener.push(change.clone()));
-        let readers: Vec<Waker> = states.chain(events).collect();
-        let listeners: Vec<_> = facts.state_listeners.iter().filter_map(Weak::upgrade).collect();
-        // Dropping the listeners ends their streams.
-        let ended = ending.map(|_| (mem::take(&mut facts.states), mem::take(&mut facts.events)));
-        drop(facts);
+        let mut inner = self.lock();
+        let change = StateChange { state, generation: inner.change.generation + 1 };
+        inner.change = change;
+        inner.ending = ending;
+
+        let mut readers: Vec<Waker> = Vec::new();
+        for sender in &inner.states {
+            readers.extend(sender.push(Some(change)));
+        }
+        for (_, sender) in &inner.events {
+            readers.extend(sender.push(ClientEvent::State(change)));
+        }
+        let listeners: Vec<_> = inner.state_listeners.iter().filter_map(Weak::upgrade).collect();
+
+        let mut ended_states = Vec::new();
+        let mut ended_events = Vec::new();
+        if ending.is_some() {
+            ended_states = mem::take(&mut inner.states);
+            ended_events = mem::take(&mut inner.events);
+        }
+
+        // Listeners and wakers may read the state, so they run without the lock.
+        drop(inner);
         for listener in listeners {
             listener.state_changed();
         }
-        readers.into_iter().for_each(Waker::wake);
-        drop(ended);
+        for reader in readers {
+            reader.wake();
+        }
+
+        // Dropping the senders ends their streams.
+        drop(ended_states);
+        drop(ended_events);
     }
 
     /// Informs the listeners of the default watcher that a server has authenticated the client by
@@ -436,37 +466,51 @@ impl Shared {
         });
     }
 
-    /// Passes an event to the listeners of the default watcher. `event` gets the chroot of each
+    /// Passes an event to the listeners of the default watcher. `event_for` gets the chroot of each
     /// client, and returns `None` if this client gets no event.
-    fn notify_listeners(&self, event: impl Fn(&Chroot) -> Option<ClientEvent>) {
-        let facts = self.facts();
-        let notify = |(chroot, listener): &(Chroot, EventSender<_>)| listener.push(event(chroot)?);
-        let readers: Vec<Waker> = facts.events.iter().filter_map(notify).collect();
-        drop(facts);
-        readers.into_iter().for_each(Waker::wake);
+    fn notify_listeners(&self, event_for: impl Fn(&Chroot) -> Option<ClientEvent>) {
+        let inner = self.lock();
+        let mut readers: Vec<Waker> = Vec::new();
+        for (chroot, sender) in &inner.events {
+            if let Some(event) = event_for(chroot) {
+                readers.extend(sender.push(event));
+            }
+        }
+
+        // Wakers may read the state, so they run without the lock.
+        drop(inner);
+        for reader in readers {
+            reader.wake();
+        }
     }
 
+    /// Returns the time of the session's clock, on any thread.
     fn now(&self) -> Moment {
-        self.runtime.as_ref().map_or_else(|| self.clock.now(), |it| self.clock.moment(now_in(it)))
+        match &self.runtime {
+            Some(runtime) => self.clock.moment(now_in(runtime)),
+            None => self.clock.now(),
+        }
     }
 
-    fn facts(&self) -> MutexGuard<'_, Facts> {
-        self.facts.lock().expect("nothing panics while it holds this lock")
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().expect("nothing panics while it holds this lock")
     }
 }
 
-impl Facts {
-    /// Records the newest failure of a server, for as many servers as one error names, and
-    /// returns it. Until the first connection, a timeout does not replace an error of TLS at the
-    /// same server: the last attempts before the connect timeout have little time, and the earlier
-    /// error says what is wrong.
-    fn note_attempt(&mut self, host: &HostPort, error: io::Error) -> Arc<io::Error> {
+impl Inner {
+    /// Records the newest failure of a server, for as many servers as one error names, and returns
+    /// it. Until the first connection, a timeout does not replace a TLS error at the same server:
+    /// the last attempts before the connect timeout have little time, and the earlier error says
+    /// what is wrong.
+    fn record_attempt(&mut self, host: &HostPort, error: io::Error) -> Arc<io::Error> {
         let Some(attempts) = &mut self.attempts else { return Arc::new(error) };
+
         let earlier = attempts.iter().find(|attempt| attempt.host() == host);
         let failure = match earlier.and_then(ConnectAttempt::tls_failure) {
             Some(tls) if error.kind() == io::ErrorKind::TimedOut => tls,
             _ => Arc::new(error),
         };
+
         attempts.retain(|attempt| attempt.host() != host);
         if attempts.len() < ATTEMPTS_MAX {
             attempts.push(ConnectAttempt::new(host.clone(), Arc::clone(&failure)));
@@ -478,19 +522,19 @@ impl Facts {
 /// Adds a listener to the list. If the list is full, first removes the listeners that were dropped,
 /// and makes room for twice as many as are left. So the average time for a subscription does not
 /// depend on the number of listeners.
-fn add_listener<T>(listeners: &mut Vec<T>, added: T, is_closed: impl Fn(&T) -> bool) {
+fn add_listener<T>(listeners: &mut Vec<T>, listener: T, is_closed: impl Fn(&T) -> bool) {
     if listeners.len() == listeners.capacity() {
         listeners.retain(|listener| !is_closed(listener));
         listeners.reserve(listeners.len() + 1);
     }
-    listeners.push(added);
+    listeners.push(listener);
 }
 
-/// Returns the error of lookups that were still running at the end of their time limit.
+/// Returns the error of lookups that were still running at their deadline.
 fn lookup_timeout<'a>(hosts: impl IntoIterator<Item = &'a HostPort>) -> io::Error {
     let hosts: Vec<_> = hosts.into_iter().map(HostPort::host).collect();
-    let what = format!("cannot resolve {}: no name server answered in time", hosts.join(", "));
-    io::Error::new(io::ErrorKind::TimedOut, what)
+    let message = format!("cannot resolve {}: no name server answered in time", hosts.join(", "));
+    io::Error::new(io::ErrorKind::TimedOut, message)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Runs several attempts side by side, and returns the first success.
+//! Runs several attempts concurrently, and returns the first success.
 
 use std::future::Future;
 use std::time::Duration;
@@ -22,7 +22,10 @@ where
     let mut running = FuturesUnordered::new();
     let mut last_error = None;
     loop {
-        running.extend(waiting.next());
+        if let Some(attempt) = waiting.next() {
+            running.push(attempt);
+        }
+
         let ended = tokio::select! {
             biased;
             ended = running.next() => ended,
@@ -31,6 +34,7 @@ where
         match ended {
             Some(Ok(success)) => return Some(Ok(success)),
             Some(Err(error)) => last_error = Some(Err(error)),
+            // No attempt is running, and none is left to start.
             None => return last_error,
         }
     }

@@ -9,20 +9,24 @@ use crate::session::{Ending, Established};
 use crate::types::purpose::Purpose;
 use crate::types::state::State;
 
-/// Logs that a session has entered a state. `server` is the server of its present or last
+/// Logs that a session has entered a state. `server` is the server of its current or last
 /// connection. If the session has ended, `ending` is the reason.
 pub(super) fn log_state(state: State, ending: Option<Ending>, shared: &Shared, server: &HostPort) {
     let Established { session_id, timeout: session_timeout, .. } = shared.established();
     let error = shared.last_error();
     let error = error.as_deref().map(tracing::field::display);
+
     let next_step = match shared.purpose {
         Purpose::Standalone => "the program must connect again, unless it uses znode::Supervisor",
         Purpose::Supervised => "the supervisor opens a new session",
         Purpose::Closing => {
-            let what = "the client that closes the previous session has a new state";
-            return tracing::debug!(%session_id, %server, %state, error, "{what}");
+            // The loss of this session was already logged, so nothing here is a warning.
+            let message = "the client that closes the previous session has a new state";
+            tracing::debug!(%session_id, %server, %state, error, "{message}");
+            return;
         }
     };
+
     if shared.established().ends_with_connection()
         && !shared.has_warned_of_keeper.swap(true, Ordering::Relaxed)
     {
@@ -33,6 +37,7 @@ pub(super) fn log_state(state: State, ending: Option<Ending>, shared: &Shared, s
              old, and each lost connection ends the session"
         );
     }
+
     match state {
         State::Connecting => tracing::debug!(%session_id, "connecting"),
         State::Connected => {
@@ -41,6 +46,7 @@ pub(super) fn log_state(state: State, ending: Option<Ending>, shared: &Shared, s
         State::ConnectedReadOnly => {
             tracing::warn!(%session_id, %server, "connected to a server that is read-only");
         }
+        // Without an error, the client itself has given up the connection.
         State::Suspect if error.is_none() => {
             tracing::info!(
                 %session_id,

@@ -22,6 +22,7 @@ macro_rules! stats {
         /// # }
         /// ```
         #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+        #[doc(alias = "metrics")]
         #[non_exhaustive]
         pub struct ClientStats {
             $($(#[$meta])* pub $name: u64,)*
@@ -30,11 +31,11 @@ macro_rules! stats {
         /// The statistics of a client, for one writer and many readers.
         #[derive(Debug, Default)]
         #[repr(align(128))]
-        pub(crate) struct Published {
-            $(pub(super) $name: Number,)*
+        pub(crate) struct SharedStats {
+            $(pub(super) $name: StatCell,)*
         }
 
-        impl Published {
+        impl SharedStats {
             pub(crate) fn read(&self) -> ClientStats {
                 ClientStats { $($name: self.$name.get(),)* }
             }
@@ -42,11 +43,11 @@ macro_rules! stats {
     };
 }
 
-/// A number that all handles can read. Only the task of the session changes it.
+/// A statistic that all handles can read. Only the task of the session changes it.
 #[derive(Debug, Default)]
-pub(super) struct Number(AtomicU64);
+pub(super) struct StatCell(AtomicU64);
 
-impl Number {
+impl StatCell {
     pub(super) fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -71,7 +72,7 @@ stats! {
     requests_not_sent,
     /// Requests that failed after they were sent: they may have taken effect.
     requests_unknown,
-    /// Requests that were sent and have no answer yet.
+    /// Requests that were sent and have no reply yet.
     in_flight,
     /// Requests that are queued and were not sent yet.
     waiting,
@@ -93,11 +94,10 @@ stats! {
     expiries,
     /// Pings that were sent.
     pings,
-    /// The time from a ping to its answer, for the newest answered ping, in microseconds.
+    /// The time from a ping to its reply, for the newest ping that has a reply, in microseconds.
     last_ping_us,
-    /// The time from the sending of a request to its answer, for the newest answer, in
-    /// microseconds.
+    /// The time from sending a request to its reply, for the newest reply, in microseconds.
     last_latency_us,
-    /// The longest time from the sending of a request to its answer so far, in microseconds.
+    /// The longest time from sending a request to its reply so far, in microseconds.
     max_latency_us,
 }

@@ -13,17 +13,17 @@ use crate::hosts::connect_string::HostPort;
 use crate::proto::OpCode;
 use crate::session::{Answer, Ending, Failure, WatchEffect, WatcherId};
 
-/// The channel to the caller that waits for an answer.
+/// The channel to the caller that waits for a reply.
 pub(crate) type Responder = oneshot::Sender<Result<Answer, Failure>>;
 
 /// The queue through which any number of client handles pass requests to the task of their session.
 ///
-/// A caller encodes its request straight into memory that is used again and again, under one short
-/// lock. The position in this memory is also the position in the queue.
+/// A caller encodes its request straight into a reused buffer, under one short lock. The position
+/// in this buffer is also the position in the queue.
 #[derive(Debug, Default)]
 pub(crate) struct Submissions {
     queue: Mutex<Queue>,
-    taker: AtomicWaker,
+    task_waker: AtomicWaker,
 }
 
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ pub(super) enum Submission {
         /// The watcher that the request sets, if any.
         slot: Option<(WatcherId, WatcherSlot)>,
         reply: Responder,
-        note: Option<Box<RequestSummary>>,
+        summary: Option<Box<RequestSummary>>,
     },
     Unwatch(WatcherId, Option<Responder>),
     Detach,
@@ -89,24 +89,28 @@ impl Submissions {
         watch: WatchEffect,
         slot: Option<(WatcherId, WatcherSlot)>,
         len_max: usize,
-        note: Option<Box<RequestSummary>>,
+        summary: Option<Box<RequestSummary>>,
         encode: impl FnOnce(&mut Vec<u8>),
     ) -> Result<oneshot::Receiver<Result<Answer, Failure>>, NotQueued> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         let mut queue = self.lock();
         if let Some(ending) = queue.ended {
             return Err(NotQueued::Ended(ending));
         }
+
+        // The length of the record is known only after it is encoded.
         let start = queue.batch.bytes.len();
         encode(&mut queue.batch.bytes);
         let len = queue.batch.bytes.len() - start;
         if len > len_max {
+            // Also releases the memory, because the record may be huge.
             queue.batch.bytes.truncate(start);
             queue.batch.bytes.shrink_to(start);
             return Err(NotQueued::TooLarge(len));
         }
-        self.append(queue, Submission::Request { op, len, watch, slot, reply, note });
-        Ok(answer)
+
+        self.append(queue, Submission::Request { op, len, watch, slot, reply, summary });
+        Ok(receiver)
     }
 
     /// Removes a watcher, without waiting until the server has removed its watch.
@@ -114,18 +118,19 @@ impl Submissions {
         self.append_unless_ended(Submission::Unwatch(watcher, None));
     }
 
-    /// Removes a watcher, and returns a channel for the server's answer. If the session has ended,
+    /// Removes a watcher, and returns a channel for the server's reply. If the session has ended,
     /// the watch has ended with it, and the channel is closed.
     pub(crate) fn remove(&self, watcher: WatcherId) -> oneshot::Receiver<Result<Answer, Failure>> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         self.append_unless_ended(Submission::Unwatch(watcher, Some(reply)));
-        answer
+        receiver
     }
 
-    /// Queues the request that closes the session. No caller waits for its answer, because the
-    /// state of the session shows when it has ended.
+    /// Queues the request that closes the session. No caller waits for its reply, because the state
+    /// of the session shows when it has ended.
     pub(crate) fn close(&self) {
-        drop(self.request(OpCode::CloseSession, WatchEffect::None, None, 0, None, |_| {}));
+        // The request has no record, so it fails only if the session has already ended.
+        let _ = self.request(OpCode::CloseSession, WatchEffect::None, None, 0, None, |_| {});
     }
 
     /// Detaches the client from its session, which stays alive.
@@ -161,26 +166,26 @@ impl Submissions {
         queue.batch.items.push(submission);
         drop(queue);
         if was_empty {
-            self.taker.wake();
+            self.task_waker.wake();
         }
     }
 
     /// Moves all submissions out of the queue into `batch`, which must be empty. The queue gets the
-    /// memory of `batch`, but at most `kept` bytes for each of its two lists.
-    pub(super) fn take(&self, batch: &mut Batch, kept: usize) {
+    /// memory of `batch`, but at most `retained_capacity` bytes for each of its two lists.
+    pub(super) fn take(&self, batch: &mut Batch, retained_capacity: usize) {
         batch.bytes.clear();
-        batch.bytes.shrink_to(kept);
-        batch.items.shrink_to(kept / size_of::<Submission>());
+        batch.bytes.shrink_to(retained_capacity);
+        batch.items.shrink_to(retained_capacity / size_of::<Submission>());
         std::mem::swap(&mut self.lock().batch, batch);
     }
 
     /// Waits until there are submissions in the queue.
-    pub(super) async fn some(&self) {
-        std::future::poll_fn(|cx| self.poll_some(cx)).await;
+    pub(super) async fn until_non_empty(&self) {
+        std::future::poll_fn(|cx| self.poll_non_empty(cx)).await;
     }
 
-    fn poll_some(&self, cx: &mut Context<'_>) -> Poll<()> {
-        self.taker.register(cx.waker());
+    fn poll_non_empty(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.task_waker.register(cx.waker());
         if self.lock().batch.items.is_empty() { Poll::Pending } else { Poll::Ready(()) }
     }
 

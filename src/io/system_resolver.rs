@@ -21,23 +21,28 @@ pub(super) async fn resolve(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = host.host().parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(address, port)]);
     }
+
     let name = host.host().to_owned();
     if name.ends_with(SIMULATED_DOMAIN) {
-        let what = format!(
+        let message = format!(
             "{name} is a simulated server: a client reaches it only on the thread of its \
              simulation, and without a connector of its own"
         );
-        return Err(io::Error::new(io::ErrorKind::NotFound, what));
+        return Err(io::Error::new(io::ErrorKind::NotFound, message));
     }
+
     let lookup = move || (name, port).to_socket_addrs().map(Vec::from_iter);
-    let explain = |error: io::Error| {
-        let what = format!("cannot resolve the host name {}: {error}", host.host());
-        io::Error::new(error.kind(), what)
+    let found = match THREADS.run(lookup).await {
+        Ok(Ok(found)) => found,
+        // The lookup has failed, or its thread.
+        Ok(Err(error)) | Err(error) => {
+            let message = format!("cannot resolve the host name {}: {error}", host.host());
+            return Err(io::Error::new(error.kind(), message));
+        }
     };
-    let found = THREADS.run(lookup).await.map_err(explain)?.map_err(explain)?;
     if found.is_empty() {
-        let what = format!("cannot resolve the host name {}: it has no address", host.host());
-        return Err(io::Error::new(io::ErrorKind::NotFound, what));
+        let message = format!("cannot resolve the host name {}: it has no address", host.host());
+        return Err(io::Error::new(io::ErrorKind::NotFound, message));
     }
     Ok(found)
 }

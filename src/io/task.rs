@@ -1,6 +1,6 @@
 //! Prepares futures to be spawned. Each task of the client and of the recipes passes through here,
-//! so that a simulation can pause all tasks of one program. A simulation also replaces the wall
-//! clock of these tasks.
+//! so that a simulation can pause all tasks of one simulated process. A simulation also replaces
+//! the wall clock of these tasks.
 
 use std::cell::Cell;
 use std::time::SystemTime;
@@ -35,21 +35,29 @@ pub fn replace_wall_clock(clock: Option<VirtualClock>) -> Option<VirtualClock> {
 /// Returns the time of this thread's wall clock.
 #[expect(clippy::disallowed_methods, reason = "the wall clock of the recipes enters here")]
 pub fn wall_clock() -> SystemTime {
-    WALL_CLOCK.get().map_or_else(SystemTime::now, |(time, at)| time + at.elapsed())
+    match WALL_CLOCK.get() {
+        Some((time, instant)) => time + instant.elapsed(),
+        None => SystemTime::now(),
+    }
 }
 
 /// Boxes the future of a task. The compiler generates the runtime's code for tasks once for each
-/// type of future, which adds to the time of every build of a program that uses this crate.
+/// type of future, which adds to the time of every build of an application that uses this crate.
 pub fn boxed_task<T: Send + 'static>(
     task: impl Future<Output = T> + Send + 'static,
 ) -> BoxFuture<'static, T> {
-    wrapped(Box::pin(task))
+    apply_hook(Box::pin(task))
 }
 
-fn wrapped<T: Send + 'static>(task: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
+/// Lets the simulation of this thread wrap a task, if there is one.
+fn apply_hook<T: Send + 'static>(task: BoxFuture<'static, T>) -> BoxFuture<'static, T> {
     let Some(wrap) = WRAP_TASK.get() else { return task };
+
+    // The hook is not generic, so the task's output bypasses it in a channel.
     let (sender, mut output) = oneshot::channel();
-    let task = wrap(Box::pin(async move { drop(sender.send(task.await)) }));
+    let task = wrap(Box::pin(async move {
+        let _ = sender.send(task.await);
+    }));
     Box::pin(async move {
         task.await;
         output.try_recv().expect("a wrapper completes its task")

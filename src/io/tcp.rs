@@ -40,7 +40,8 @@ pub struct TcpConnector;
 
 impl Connector for TcpConnector {
     fn connect(&self, host: &HostPort) -> Connecting {
-        let (host, resolving) = (host.clone(), self.resolve(host));
+        let resolving = self.resolve(host);
+        let host = host.clone();
         Box::pin(async move { TcpConnector.connect_to(&host, resolving.await?).await })
     }
 
@@ -51,19 +52,21 @@ impl Connector for TcpConnector {
 
     fn connect_to(&self, _: &HostPort, addresses: Vec<SocketAddr>) -> Connecting {
         Box::pin(async move {
-            let stream = first_success(addresses.into_iter().map(TcpStream::connect)).await;
-            let stream = stream.ok_or_else(|| {
-                io::Error::new(io::ErrorKind::NotFound, "the server's name has no address")
-            })?;
-            let stream = stream.map_err(explained)?;
+            let attempts = addresses.into_iter().map(TcpStream::connect);
+            let Some(connected) = first_success(attempts).await else {
+                let message = "the server's name has no address";
+                return Err(io::Error::new(io::ErrorKind::NotFound, message));
+            };
+
+            let stream = connected.map_err(explain_connect_error)?;
             stream.set_nodelay(true)?;
-            Ok(Box::new(Socket { in_runtime: Some(stream), alone: None }) as Box<dyn Transport>)
+            Ok(Box::new(Socket { in_runtime: Some(stream), detached: None }) as Box<dyn Transport>)
         })
     }
 }
 
 /// Adds an explanation to the error "No space left on device", which is not about a disk here.
-fn explained(error: io::Error) -> io::Error {
+fn explain_connect_error(error: io::Error) -> io::Error {
     match error.kind() {
         io::ErrorKind::StorageFull => io::Error::new(
             error.kind(),
@@ -81,17 +84,19 @@ thread_local! {
 }
 
 /// Runs `work`, in which the sockets of a [`TcpConnector`] do not need their runtime: they block
-/// instead, for at most `limit` together. A socket that was used in this way cannot return to its
+/// instead, for at most `timeout` in total. A socket that was used in this way cannot return to its
 /// runtime. The setting belongs to the thread, because the socket may lie beneath TLS, or beneath
 /// a transport of the user's.
-pub(super) fn without_runtime<T>(limit: Duration, work: impl FnOnce() -> T) -> T {
+pub(super) fn without_runtime<T>(timeout: Duration, work: impl FnOnce() -> T) -> T {
     struct Restore(Option<Instant>);
     impl Drop for Restore {
         fn drop(&mut self) {
             BLOCK_UNTIL.set(self.0);
         }
     }
-    let _restore = Restore(BLOCK_UNTIL.replace(Some(real_time() + limit)));
+
+    let previous = BLOCK_UNTIL.replace(Some(real_time() + timeout));
+    let _restore = Restore(previous);
     work()
 }
 
@@ -109,32 +114,36 @@ struct Socket {
     /// The stream, until it is taken out of its runtime.
     in_runtime: Option<TcpStream>,
     /// The stream after that.
-    alone: Option<std::net::TcpStream>,
+    detached: Option<std::net::TcpStream>,
 }
 
 impl Socket {
     /// Returns the stream, unless the socket is used [without its runtime](without_runtime).
     #[inline]
     fn in_runtime(&mut self) -> Option<Pin<&mut TcpStream>> {
-        self.in_runtime.as_mut().filter(|_| BLOCK_UNTIL.get().is_none()).map(Pin::new)
+        let stream = self.in_runtime.as_mut()?;
+        if BLOCK_UNTIL.get().is_some() { None } else { Some(Pin::new(stream)) }
     }
 
     /// Takes the socket out of its runtime, and reads or writes once. Returns `Pending` if that is
     /// not possible in the time that is left.
     #[cold]
-    fn alone(
+    fn transfer_detached<T>(
         &mut self,
-        transfer: impl FnOnce(&mut std::net::TcpStream) -> io::Result<usize>,
-    ) -> Poll<io::Result<usize>> {
+        transfer: impl FnOnce(&mut std::net::TcpStream) -> io::Result<T>,
+    ) -> Poll<io::Result<T>> {
         if let Some(stream) = self.in_runtime.take() {
-            self.alone = Some(stream.into_std()?);
+            self.detached = Some(stream.into_std()?);
         }
-        let stream = self.alone.as_mut().ok_or(io::ErrorKind::NotConnected)?;
-        let left = BLOCK_UNTIL.get().map(|until| until.saturating_duration_since(real_time()));
-        let left = left.filter(|left| !left.is_zero());
-        stream.set_nonblocking(left.is_none())?;
-        stream.set_read_timeout(left)?;
-        stream.set_write_timeout(left)?;
+        let stream = self.detached.as_mut().ok_or(io::ErrorKind::NotConnected)?;
+
+        // A socket refuses a timeout of zero. So without time left, it becomes non-blocking.
+        let time_left = BLOCK_UNTIL.get().map(|until| until.saturating_duration_since(real_time()));
+        let timeout = time_left.filter(|time_left| !time_left.is_zero());
+        stream.set_nonblocking(timeout.is_none())?;
+        stream.set_read_timeout(timeout)?;
+        stream.set_write_timeout(timeout)?;
+
         match transfer(stream) {
             Err(error) if is_timeout(&error) => Poll::Pending,
             done => Poll::Ready(done),
@@ -153,7 +162,8 @@ impl Drop for Socket {
         let mut bytes = [0; LAST_READ_LEN];
         without_runtime(Duration::ZERO, || {
             for _ in 0..LAST_READS_MAX {
-                if !matches!(self.alone(|stream| stream.read(&mut bytes)), Poll::Ready(Ok(1..))) {
+                let read = self.transfer_detached(|stream| stream.read(&mut bytes));
+                if !matches!(read, Poll::Ready(Ok(1..))) {
                     return;
                 }
             }
@@ -165,13 +175,13 @@ impl AsyncRead for Socket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        to: &mut ReadBuf<'_>,
+        buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if let Some(stream) = self.in_runtime() {
-            return stream.poll_read(cx, to);
+            return stream.poll_read(cx, buf);
         }
-        let len = ready!(self.alone(|stream| stream.read(to.initialize_unfilled())))?;
-        to.advance(len);
+        let len = ready!(self.transfer_detached(|stream| stream.read(buf.initialize_unfilled())))?;
+        buf.advance(len);
         Poll::Ready(Ok(()))
     }
 }
@@ -180,22 +190,22 @@ impl AsyncWrite for Socket {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[u8],
+        buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         match self.in_runtime() {
-            Some(stream) => stream.poll_write(cx, from),
-            None => self.alone(|stream| stream.write(from)),
+            Some(stream) => stream.poll_write(cx, buf),
+            None => self.transfer_detached(|stream| stream.write(buf)),
         }
     }
 
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        from: &[io::IoSlice<'_>],
+        bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.in_runtime() {
-            Some(stream) => stream.poll_write_vectored(cx, from),
-            None => self.alone(|stream| stream.write_vectored(from)),
+            Some(stream) => stream.poll_write_vectored(cx, bufs),
+            None => self.transfer_detached(|stream| stream.write_vectored(bufs)),
         }
     }
 
@@ -211,7 +221,7 @@ impl AsyncWrite for Socket {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.in_runtime() {
             Some(stream) => stream.poll_shutdown(cx),
-            None => self.alone(|stream| stream.shutdown(Shutdown::Write).map(|()| 0)).map_ok(drop),
+            None => self.transfer_detached(|stream| stream.shutdown(Shutdown::Write)),
         }
     }
 }

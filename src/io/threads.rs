@@ -1,4 +1,4 @@
-//! Runs blocking functions on threads of their own.
+//! Runs blocking functions on dedicated threads.
 //!
 //! This module exists because a tokio runtime that stops waits for the blocking functions that
 //! tokio runs. A lookup, or a request to a Kerberos server, can take half a minute, and the end of
@@ -23,12 +23,12 @@ impl Threads {
         Self { name, permits: Semaphore::const_new(max) }
     }
 
-    /// Runs a function on a thread of its own. Dropping the future does not stop the function, but
+    /// Runs a function on its own thread. Dropping the future does not stop the function, but
     /// nothing waits for it.
     ///
     /// # Errors
-    /// The error of the operating system if no thread can be started, and an error of the kind
-    /// `Other` if the function has panicked.
+    /// The error of the operating system if no thread can be started, and an `Other` error if the
+    /// function has panicked.
     pub(super) async fn run<T: Send + 'static>(
         &'static self,
         function: impl FnOnce() -> T + Send + 'static,
@@ -40,6 +40,8 @@ impl Threads {
             let _ = sender.send(function());
             drop(permit);
         })?;
+
+        // The thread drops the sender without a result only if the function panics.
         receiver.await.map_err(|_| io::Error::other(format!("a {} thread has panicked", self.name)))
     }
 }

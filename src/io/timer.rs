@@ -25,7 +25,9 @@ pub(crate) struct Timer {
 enum State {
     Never,
     Unpolled(Instant),
+    /// The caller polls a timer of the client's runtime.
     Direct(Pin<Box<Sleep>>),
+    /// The caller waits in [`wait_indirectly`].
     Indirect(Pin<Box<dyn Future<Output = ()> + Send + Sync>>),
     Elapsed,
 }
@@ -47,7 +49,10 @@ impl Timer {
 
     /// Makes the timer fire after `duration` from now, or never if that is too long for the clock.
     pub(crate) fn reset(&mut self, duration: Duration) {
-        self.state = self.runtime.now().checked_add(duration).map_or(State::Never, State::Unpolled);
+        self.state = match self.runtime.now().checked_add(duration) {
+            Some(deadline) => State::Unpolled(deadline),
+            None => State::Never,
+        };
     }
 }
 
@@ -60,13 +65,17 @@ impl Future for Timer {
             *state = match state {
                 State::Never => return Poll::Pending,
                 State::Unpolled(at) => {
+                    // A `Sleep` belongs to the runtime in which it is created.
                     let _entered = runtime.enter();
                     State::Direct(Box::pin(sleep_until(*at)))
                 }
                 // A runtime that stops wakes the callers of all its timers.
                 State::Direct(timer) => match runtime.with_timers(|| timer.as_mut().poll(cx)) {
                     Some(polled) => return polled,
-                    None => State::Indirect(Box::pin(indirect(runtime.clone(), timer.deadline()))),
+                    None => {
+                        let waiting = wait_indirectly(runtime.clone(), timer.deadline());
+                        State::Indirect(Box::pin(waiting))
+                    }
                 },
                 State::Indirect(waiting) => {
                     ready!(waiting.as_mut().poll(cx));
@@ -78,19 +87,30 @@ impl Future for Timer {
     }
 }
 
-/// Waits until `at`, without polling a timer of the client's runtime.
-async fn indirect(runtime: Runtime, at: Instant) {
-    let left = || at.saturating_duration_since(runtime.now());
+/// Waits until `deadline`, without polling a timer of the client's runtime.
+async fn wait_indirectly(runtime: Runtime, deadline: Instant) {
+    let time_left = || deadline.saturating_duration_since(runtime.now());
+
     // Only a task notices that a paused clock has advanced.
-    let mut task = runtime.spawn_owned(async move { sleep_until(at).await });
-    let by_thread = async { while sleep_in_real_time(left()).await && !left().is_zero() {} };
-    let has_stopped = tokio::select! {
+    let mut task = runtime.spawn_owned(async move { sleep_until(deadline).await });
+    // The task does not run while its runtime is idle or blocked.
+    let on_shared_thread = async {
+        loop {
+            let has_slept = sleep_in_real_time(time_left()).await;
+            // Time may be left if the runtime's clock is paused.
+            if !has_slept || time_left().is_zero() {
+                break;
+            }
+        }
+    };
+
+    let has_runtime_stopped = tokio::select! {
         biased;
         ended = &mut task => ended.is_err(),
-        () = by_thread, if !runtime.is_current() => false,
+        () = on_shared_thread, if !runtime.is_current() => false,
     };
-    if has_stopped {
-        sleep_in_real_time(left()).await;
+    if has_runtime_stopped {
+        sleep_in_real_time(time_left()).await;
     }
 }
 
@@ -99,13 +119,18 @@ async fn indirect(runtime: Runtime, at: Instant) {
 async fn sleep_in_real_time(duration: Duration) -> bool {
     static SHARED: OnceLock<Arc<OwnThread>> = OnceLock::new();
 
-    let thread = match SHARED.get().cloned().map_or_else(|| OwnThread::start("znode-timers"), Ok) {
-        Ok(thread) => SHARED.get_or_init(|| thread),
-        Err(error) => {
-            tracing::error!(%error, "cannot start a thread for the timers of this caller");
-            return false;
-        }
+    let thread = match SHARED.get() {
+        Some(thread) => thread,
+        None => match OwnThread::start("znode-timers") {
+            // If another caller was faster, this thread is dropped, and ends.
+            Ok(thread) => SHARED.get_or_init(|| thread),
+            Err(error) => {
+                tracing::error!(%error, "cannot start a thread for the timers of this caller");
+                return false;
+            }
+        },
     };
+
     let timer = {
         let _entered = thread.handle.enter();
         sleep(duration)

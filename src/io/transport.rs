@@ -1,4 +1,4 @@
-//! Connections to servers as byte streams, and the trait [`Connector`], which establishes them.
+//! Connections to servers as byte streams, and the [`Connector`] trait, which establishes them.
 
 use std::fmt;
 use std::future::Future;
@@ -50,8 +50,8 @@ pub type Resolving = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + 
 /// For each attempt to connect, the client calls [`resolve`](Self::resolve) and then
 /// [`connect_to`](Self::connect_to). By default, `resolve` returns no addresses, and `connect_to`
 /// calls [`connect`](Self::connect). So a simple connector implements only `connect`. If an attempt
-/// takes too long, the client drops the returned future. So an implementation needs no timeout of
-/// its own. It has 4 seconds at most to reach a server, or a third of the
+/// takes too long, the client drops the returned future. So an implementation needs no timeout. It
+/// has 4 seconds at most to reach a server, or a third of the
 /// [connect timeout](crate::ConnectOptions::connect_timeout) if that is longer.
 ///
 /// A connector for `tls://` servers should be a `TlsConnector` over a plain connector. Otherwise
@@ -100,6 +100,7 @@ pub type Resolving = Pin<Box<dyn Future<Output = io::Result<Vec<SocketAddr>>> + 
 ///     }
 /// }
 /// ```
+#[doc(alias = "ClientCnxnSocket", alias = "dialer")]
 pub trait Connector: Send + Sync + fmt::Debug + 'static {
     /// Starts to connect to `host`.
     ///
@@ -116,7 +117,7 @@ pub trait Connector: Send + Sync + fmt::Debug + 'static {
     /// Starts to look up the addresses of `host`. The client passes them to
     /// [`connect_to`](Self::connect_to). The default implementation returns no addresses.
     ///
-    /// The time limit for an attempt to connect does not include the lookup. During a slow lookup
+    /// The timeout of an attempt to connect does not include the lookup. During a slow lookup
     /// the client also looks up other servers, and connects to the first whose addresses are found.
     ///
     /// # Errors
@@ -155,8 +156,8 @@ pub trait Connector: Send + Sync + fmt::Debug + 'static {
     }
 
     /// Does what [`connect_to`](Self::connect_to) does, and signals `accepted` before a TLS
-    /// handshake. So the client can tell a dead network from an overloaded server. This method is no
-    /// part of the interface.
+    /// handshake. So the client can tell a dead network from an overloaded server. This method is
+    /// no part of the interface.
     ///
     /// The default cannot see the handshake, so all of its time counts as a wait for the server.
     #[doc(hidden)]

@@ -46,16 +46,19 @@ impl Watchers {
     /// Passes a notice to a watcher. Removes the watcher if it gets no more events after this one.
     pub(super) fn notify(&mut self, id: WatcherId, notice: Notice, shared: &Shared) {
         if id == WatcherId::DEFAULT {
+            // Its listeners learn of the end of the session from the state changes.
             if let Notice::Event { kind, path, zxid } = notice {
                 shared.notify_default(kind, &path, zxid);
             }
             return;
         }
+
+        // The watcher may have been dropped in the meantime.
         let Some(slot) = self.slots.remove(&id) else {
             return;
         };
-        if let Some(stays) = slot.notify(notice) {
-            self.slots.insert(id, stays);
+        if let Some(slot) = slot.notify(notice) {
+            self.slots.insert(id, slot);
         }
     }
 
@@ -87,6 +90,7 @@ impl WatcherSlot {
                         return Some(Self { chroot, kind: SlotKind::Oneshot(watcher) });
                     }
                 };
+
                 // The watcher may have been dropped; the event is lost then.
                 let _ = watcher.send(event);
                 None
@@ -108,6 +112,7 @@ impl WatcherSlot {
                         updates.end_with(WatchUpdate::Unsupported);
                         return None;
                     }
+                    // Dropping the sender ends the stream.
                     Notice::Over(_) => return None,
                 }
                 Some(Self { chroot, kind: SlotKind::Persistent(updates) })

@@ -3,7 +3,7 @@
 use std::io;
 
 use super::SendTask;
-use crate::io::attempt::{explained, is_permanent};
+use crate::io::attempt::{explain_connection_error, is_permanent};
 use crate::io::link::{Link, LinkEvent};
 use crate::io::observer::PendingRequest;
 use crate::io::submissions::Submission;
@@ -11,34 +11,40 @@ use crate::session::{Figures, Input, Request};
 use crate::types::moment::Moment;
 
 impl SendTask {
+    /// Passes everything that the handles have queued to the session, in order.
     pub(super) fn feed_submissions(&mut self, now: Moment) {
         let mut batch = std::mem::take(&mut self.batch);
-        self.shared.submissions.take(&mut batch, self.need.kept());
+        self.shared.submissions.take(&mut batch, self.buffer_usage.retained_capacity());
         if !batch.items.is_empty() {
-            self.need.record(batch.bytes.len().max(size_of_val(batch.items.as_slice())));
+            let items_size = size_of_val(batch.items.as_slice());
+            self.buffer_usage.record(batch.bytes.len().max(items_size));
         }
+
         let mut bytes = batch.bytes.as_slice();
         for submission in batch.items.drain(..) {
             let input = match submission {
-                Submission::Request { op, len, watch, slot, reply, mut note } => {
-                    if let Some(note) = &mut note {
-                        note.taken = now;
+                Submission::Request { op, len, watch, slot, reply, mut summary } => {
+                    if let Some(summary) = &mut summary {
+                        summary.dequeued_at = now;
                     }
                     if let Some((id, slot)) = slot {
                         self.watchers.insert(id, slot);
                     }
+
+                    // The records of the requests follow each other in the batch.
                     let (body, rest) = bytes.split_at(len);
                     bytes = rest;
                     Input::Submit(Request {
                         op,
                         body,
                         watch,
-                        reply: PendingRequest { reply, note },
+                        reply: PendingRequest { reply, summary },
                     })
                 }
                 Submission::Unwatch(watcher, reply) => {
                     self.watchers.remove(watcher);
-                    Input::Unwatch(watcher, reply.map(|reply| PendingRequest { reply, note: None }))
+                    let pending = reply.map(|reply| PendingRequest { reply, summary: None });
+                    Input::Unwatch(watcher, pending)
                 }
                 Submission::Detach => Input::Detach,
                 Submission::Urgent(is_urgent) => Input::Urgent(is_urgent),
@@ -47,15 +53,18 @@ impl SendTask {
             };
             self.session.step(now, input, &mut self.out);
         }
+
+        // The empty batch keeps its memory for the next turn.
         self.batch = batch;
     }
 
+    /// Passes an event of the connection to the session.
     pub(super) fn feed_link(&mut self, event: LinkEvent) {
         let now = self.clock.now();
         match event {
             LinkEvent::Accepted => self.session.accepted(now),
             LinkEvent::Connected => self.session.step(now, Input::Connected, &mut self.out),
-            LinkEvent::Broken(error) => self.broken(now, error),
+            LinkEvent::Broken(error) => self.connection_broken(now, error),
             LinkEvent::Readable => loop {
                 match self.link.next_frame() {
                     Ok(Some(frame)) => {
@@ -65,11 +74,16 @@ impl SendTask {
                         }
                         self.session.step(now, Input::Received(frame), &mut self.out);
                     }
-                    Ok(None) => break self.arriving(now),
+                    Ok(None) => {
+                        self.feed_partial_frame(now);
+                        break;
+                    }
                     Err(error) => {
-                        self.arriving(now);
+                        // The session needs the xid to recognise a reply that is too large.
+                        self.feed_partial_frame(now);
                         self.link = Link::Down;
-                        break self.broken(now, error);
+                        self.connection_broken(now, error);
+                        break;
                     }
                 }
             },
@@ -78,23 +92,26 @@ impl SendTask {
 
     /// Informs the session that a frame has begun to arrive.
     #[inline]
-    fn arriving(&mut self, now: Moment) {
-        if let Some(xid) = self.link.arriving() {
+    fn feed_partial_frame(&mut self, now: Moment) {
+        if let Some(xid) = self.link.arriving_xid() {
             self.session.step(now, Input::Arriving(xid), &mut self.out);
         }
     }
 
-    fn broken(&mut self, now: Moment, error: io::Error) {
+    /// Records why the connection has failed, and informs the session.
+    fn connection_broken(&mut self, now: Moment, error: io::Error) {
         let host = self.session.host().clone();
         let session_id = self.shared.established().session_id;
         let was_connected = self.shared.change().state.is_connected();
-        let what = if was_connected { "connection lost" } else { "cannot connect" };
-        tracing::debug!(%session_id, server = %host, %error, "{what}");
-        let error = explained(error, &self.session, session_id);
+        let message = if was_connected { "connection lost" } else { "cannot connect" };
+        tracing::debug!(%session_id, server = %host, %error, "{message}");
+
+        let error = explain_connection_error(error, &self.session, session_id);
         if is_permanent(&error) {
             self.session.step(now, Input::RuledOut(host.clone()), &mut self.out);
         }
         self.shared.attempt_failed(&host, error);
+
         // Queued requests were made before their callers could know of the lost connection. If an
         // earlier request fails, they fail, too; otherwise they wait for the next connection.
         let Figures { in_flight, waiting, .. } = self.session.figures();
@@ -102,8 +119,9 @@ impl SendTask {
             self.session.step(now, Input::Breaking, &mut self.out);
             self.feed_submissions(now);
         }
-        let pause = self.reconnect_jitter.next(self.shared.established().timeout);
-        self.session.step(now, Input::ReconnectAfter(pause), &mut self.out);
+
+        let delay = self.reconnect_jitter.next(self.shared.established().timeout);
+        self.session.step(now, Input::ReconnectAfter(delay), &mut self.out);
         self.session.step(now, Input::Broken, &mut self.out);
     }
 }

@@ -20,17 +20,21 @@ use crate::types::state::State;
 
 impl SendTask {
     /// Executes the output of the session, in order. Returns the number of replies in it.
-    pub(super) fn perform(&mut self, now: Moment) -> usize {
+    pub(super) fn execute_outputs(&mut self, now: Moment) -> usize {
         if self.out.is_empty() {
             return 0;
         }
-        let mut replies = 0;
+
+        // These come first, so that a caller sees them as soon as it has its reply.
         self.shared.set_last_zxid(self.session.last_zxid());
         self.shared.set_valid_until(self.session.valid_until());
         self.shared.silent_at.store(self.session.last_silence().as_nanos(), Ordering::Release);
+
         let ending = self.session.ending();
         let (outputs, mut bytes) = self.out.drain();
-        self.need.record(bytes.len().max(size_of_val(outputs.as_slice())));
+        self.buffer_usage.record(bytes.len().max(size_of_val(outputs.as_slice())));
+
+        let mut replies = 0;
         for output in outputs {
             match output {
                 // The session has ended in the same turn. This moves `host`, as the other arms do:
@@ -50,7 +54,7 @@ impl SendTask {
                         tap.connecting(&host);
                     }
                     let addresses = self.lookups.take(&host);
-                    self.questions.connecting(&host, &addresses);
+                    self.liveness_probes.connecting(&host, &addresses);
                     self.link = Link::connect(&*self.shared.connector, &host, addresses);
                 }
                 Output::Probe(host) => {
@@ -66,26 +70,33 @@ impl SendTask {
                     }
                 }
                 Output::Leave { close, awaits_replies } => {
+                    // The runtime stops, so the last step closes the session.
                     let link = std::mem::replace(&mut self.link, Link::Down);
                     let session_id = self.shared.established().session_id;
                     self.last_step.take_over(Leaving { link, session_id, close, awaits_replies });
                 }
                 Output::Disconnect => self.link = Link::Down,
-                Output::Unconfirmed(why) => self.shared.attempt_failed(self.session.host(), why),
-                Output::Established(new) => self.shared.set_established(new, self.session.host()),
+                Output::Unconfirmed(reason) => {
+                    self.shared.attempt_failed(self.session.host(), reason);
+                }
+                Output::Established(established) => {
+                    self.shared.set_established(established, self.session.host());
+                }
                 Output::SaslAuthenticated => self.shared.notify_sasl_authenticated(),
                 Output::SaslFailed(error) => self.shared.set_last_error(io::Error::other(error)),
-                Output::SaslPostponed(error) => postpone(&self.shared, self.session.host(), error),
+                Output::SaslPostponed(error) => {
+                    record_postponed_login(&self.shared, self.session.host(), error);
+                }
                 Output::RunSasl(work) => self.logins.start(work),
                 Output::State(state) => {
                     self.observer.entered(state);
                     self.shared.handover.set_history(self.session.history(now));
-                    enter(state, ending, &self.shared, &self.session, &self.lookups);
+                    enter_state(state, ending, &self.shared, &self.session, &self.lookups);
                 }
-                Output::Reply(asked, outcome) => {
-                    self.observer.answered(now, asked.note.as_deref(), &outcome);
+                Output::Reply(request, outcome) => {
+                    self.observer.completed(now, request.summary.as_deref(), &outcome);
                     // The caller may have stopped waiting.
-                    drop(asked.reply.send(outcome));
+                    let _ = request.reply.send(outcome);
                     replies += 1;
                 }
                 Output::Notify(watcher, notice) => {
@@ -94,9 +105,13 @@ impl SendTask {
                 }
             }
         }
-        for host in self.out.questions.drain(..).filter(|_| ending.is_none()) {
-            self.questions.start(&self.shared, host);
+
+        for host in self.out.questions.drain(..) {
+            if ending.is_none() {
+                self.liveness_probes.start(&self.shared, host);
+            }
         }
+
         self.release_memory();
         self.observer.publish(self.session.figures());
         replies
@@ -104,15 +119,15 @@ impl SendTask {
 
     /// Releases memory that the last batches of requests have not needed.
     fn release_memory(&mut self) {
-        let kept = self.need.kept();
-        self.out.clear(kept);
-        self.link.keep(kept);
+        let capacity = self.buffer_usage.retained_capacity();
+        self.out.clear(capacity);
+        self.link.set_retained_capacity(capacity);
     }
 }
 
 /// Records why the client has no token for a SASL login at a server at the moment.
 #[cold]
-fn postpone(shared: &Shared, host: &HostPort, error: SaslError) {
+fn record_postponed_login(shared: &Shared, host: &HostPort, error: SaslError) {
     tracing::debug!(server = %host, %error, "cannot log in at the moment");
     shared.attempt_failed(host, io::Error::other(error));
 }
@@ -121,13 +136,14 @@ fn postpone(shared: &Shared, host: &HostPort, error: SaslError) {
 /// stores data that the caller and the next session of a supervisor need: which servers could not
 /// be looked up in time, and which identities were accepted.
 #[cold]
-fn enter(
+fn enter_state(
     state: State,
     ending: Option<Ending>,
     shared: &Shared,
     session: &Session<PendingRequest>,
     lookups: &Lookups,
 ) {
+    // The session may have entered other states in the turn in which it has ended.
     let ending = if state.is_terminal() { ending } else { None };
     if let Some(ending) = ending {
         if matches!(ending, Ending::ConnectTimeout | Ending::Unreachable) {
@@ -135,6 +151,7 @@ fn enter(
         }
         shared.handover.record(session);
     }
+
     log_state(state, ending, shared, session.host());
     shared.enter(state, ending);
 }
