@@ -11,8 +11,8 @@ use super::task;
 use crate::error::RecipeError;
 use crate::support::sessions::Sessions;
 
-/// The default for the longest pause between a reconnect and the reads that follow. Without a
-/// pause, a thousand caches would send their reads at the same time.
+/// The default for the longest delay between a reconnect and the reads that follow. Without a
+/// delay, a thousand caches would send their reads at the same time.
 const JITTER: Duration = Duration::from_millis(500);
 
 /// A builder that sets the options of a new [`Cache`], and starts it.
@@ -52,6 +52,7 @@ const JITTER: Duration = Duration::from_millis(500);
 /// ```
 #[derive(Debug, Clone)]
 #[must_use = "it does nothing until it is started"]
+#[doc(alias = "CuratorCacheBuilder")]
 pub struct CacheBuilder {
     sessions: Sessions,
     path: String,
@@ -76,6 +77,7 @@ impl CacheBuilder {
     /// Sets the maximum depth of a cache for a [tree](Cache::tree). With depth 0, the cache
     /// contains only the node at its path. With depth 1, it also contains the children of this
     /// node. By default there is no limit. (Curator: `setMaxDepth`.)
+    #[doc(alias = "setMaxDepth")]
     pub fn depth_max(mut self, levels: usize) -> Self {
         self.reach.limit_depth(levels);
         self
@@ -88,6 +90,7 @@ impl CacheBuilder {
     /// The cache calls `accept` for each node that it finds and for each event. The cache is locked
     /// during each call. So `accept` must be fast, must not use this cache, and must not panic. It
     /// must always return the same result for the same path.
+    #[doc(alias = "acceptChild", alias = "TreeCacheSelector")]
     pub fn accept_child(mut self, accept: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
         self.reach.accept(PathFilter::new(accept));
         self
@@ -99,6 +102,7 @@ impl CacheBuilder {
     ///
     /// [`accept_child`](Self::accept_child) lists requirements for its function. `traverse` must
     /// meet the same requirements.
+    #[doc(alias = "traverseChildren")]
     pub fn traverse_children(
         mut self,
         traverse: impl Fn(&str) -> bool + Send + Sync + 'static,
@@ -114,14 +118,16 @@ impl CacheBuilder {
     ///
     /// Servers before 3.9.2 return the metadata of a node even if the session has no permission to
     /// read the node. With such servers, the cache also contains these nodes.
+    #[doc(alias = "setCacheData")]
     pub fn without_data(mut self) -> Self {
         self.reach.exclude_data();
         self
     }
 
-    /// Sets the maximum length of a random pause. After a reconnect, and at the beginning of a new
-    /// session, the cache makes this pause before it compares all nodes with its copies. This keeps
-    /// many caches from sending their reads at the same time. The default is half a second.
+    /// Sets the maximum jitter. After a reconnect, and at the beginning of a new session, the cache
+    /// waits for a random delay of up to `time` before it compares all nodes with its copies. This
+    /// avoids a thundering herd of caches that send their reads at the same time. The default is
+    /// half a second.
     pub fn jitter(mut self, time: Duration) -> Self {
         self.jitter = time;
         self
@@ -142,22 +148,26 @@ impl CacheBuilder {
     ///   supervisor was closed.
     ///
     /// A supervised cache that this method has returned does not end with errors like `NoAuth`: it
-    /// tries again.
+    /// retries.
     ///
     /// # Cancel safety
     /// Cancel safe: if the future is dropped, the cache ends and its watch is removed.
     pub async fn start(self) -> Result<Cache, RecipeError> {
         let Self { sessions, path, reach, nodes_max, jitter } = self;
         znode::path::validate(&path).map_err(RecipeError::invalid_path)?;
+
         let sessions = sessions.at_current_session();
         let is_supervised = sessions.is_supervised();
-        let session = Session::present(&sessions);
+        let session = Session::current(&sessions);
         let shared = Shared::new(session, is_supervised, path, reach, nodes_max, jitter);
         let shared = Arc::new(shared);
+
         let runtime = sessions.client().runtime().clone();
         let task = runtime.spawn_owned(task::follow(Arc::clone(&shared), sessions));
         let task = Task { shared: Arc::clone(&shared), _task: task };
         let cache = Cache { shared, _task: Arc::new(task) };
+
+        // The handle exists before the wait, so dropping this future ends the task.
         cache.shared.until(|state| state.mirror.is_filled().then_some(())).await?;
         Ok(cache)
     }

@@ -14,6 +14,7 @@ use znode::Stat;
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "ChildData")]
 pub struct CachedNode {
     /// The path of the node.
     pub path: Arc<str>,

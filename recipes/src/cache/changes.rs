@@ -16,11 +16,11 @@ use crate::error::RecipeError;
 /// the same nodes as the cache.
 ///
 /// The changes of one node are reported in order. If a node changes several times in a short time,
-/// the cache can combine these changes. The changes of different nodes can come in another order
-/// than they were made, because the cache reads each node separately. For example, a program may
-/// write several nodes, and then a last one that says that they are complete. A reader of the last
-/// node gets the others with [`get_at_least`](crate::Cache::get_at_least) and the `mzxid` of the
-/// last node.
+/// the cache can combine these changes. The changes of different nodes can be reported out of
+/// order, because the cache reads each node separately. For example, an application may write
+/// several nodes, and then a last one that says that they are complete. A reader of the last node
+/// gets the others with [`get_at_least`](crate::Cache::get_at_least) and the `mzxid` of the last
+/// node.
 ///
 /// ```
 /// use znode_recipes::CacheChange;
@@ -41,6 +41,7 @@ use crate::error::RecipeError;
 /// ```
 #[derive(Debug, Clone)]
 #[non_exhaustive]
+#[doc(alias = "TreeCacheEvent", alias = "PathChildrenCacheEvent")]
 pub enum CacheChange {
     /// A node was created.
     Created(Arc<CachedNode>),
@@ -61,8 +62,8 @@ pub enum CacheChange {
     Lagged,
     /// The cache is not updated for now, because its session has ended or a request was refused. It
     /// still returns nodes from memory. Because it is [supervised](crate::Cache::supervised_tree),
-    /// the cache tries again: in the next session, or, after a refusal, after growing pauses of up
-    /// to a minute. Then it reports the changes that it has missed, and `Resynced`. Until then,
+    /// the cache retries: in the next session or, after a refusal, with an exponential backoff of
+    /// up to a minute. Then it reports the changes that it has missed, and `Resynced`. Until then,
     /// each kind of error is reported only once.
     #[non_exhaustive]
     Interrupted {
@@ -114,6 +115,7 @@ impl CacheChange {
 /// ```
 #[must_use = "streams do nothing unless polled"]
 #[derive(Debug)]
+#[doc(alias = "CuratorCacheListener")]
 pub struct CacheChanges(EventReceiver<Result<CacheChange, RecipeError>>);
 
 /// The sender of a [`CacheChanges`] stream.
@@ -183,7 +185,7 @@ mod tests {
 
     use super::*;
 
-    /// A program can hold a stream for weeks without reading it, while another client writes a
+    /// An application can hold a stream for weeks without reading it, while another client writes a
     /// large node every minute.
     #[test]
     fn unread_changes_keep_a_limited_amount_of_data_in_memory() {

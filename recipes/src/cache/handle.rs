@@ -1,4 +1,4 @@
-//! `Cache`: the handle through which a program reads a cache.
+//! `Cache`: the handle through which an application reads a cache.
 
 use std::fmt;
 use std::sync::Arc;
@@ -98,14 +98,15 @@ pub struct Current {
 /// watch, and after each reconnect. Data that cannot be decompressed hides only its own node, and
 /// not the nodes below.
 ///
-/// A change of an access control list alone causes no event. Besides, servers since 3.9.2 send no
-/// events for a node that the session has no permission to read. So the cache finds a node that has
-/// become readable, and new nodes below it, only after the next reconnect.
+/// A change of an ACL alone causes no event. Besides, servers since 3.9.2 send no events for a node
+/// that the session has no permission to read. So the cache finds a node that has become readable,
+/// and new nodes below it, only after the next reconnect.
 ///
 /// With servers since 3.9.2, the cache also keeps its copy of a node that has become unreadable,
 /// even if another client then writes or deletes the node. Until the next reconnect, all methods
 /// return this old copy, also [`current`](Self::current) and [`get_at_least`](Self::get_at_least).
 #[derive(Clone)]
+#[doc(alias = "CuratorCache")]
 pub struct Cache {
     pub(super) shared: Arc<Shared>,
     pub(super) _task: Arc<Task>,
@@ -138,6 +139,7 @@ impl Cache {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "NodeCache")]
     pub fn node(client: &Client, path: impl Into<String>) -> CacheBuilder {
         CacheBuilder::new(Sessions::of_client(client), path.into(), Scope::Node)
     }
@@ -154,12 +156,14 @@ impl Cache {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "PathChildrenCache")]
     pub fn children(client: &Client, path: impl Into<String>) -> CacheBuilder {
         CacheBuilder::new(Sessions::of_client(client), path.into(), Scope::Children)
     }
 
     /// Returns a builder for a new cache of a node and everything below it. [`CacheBuilder::start`]
     /// starts the cache.
+    #[doc(alias = "TreeCache")]
     pub fn tree(client: &Client, path: impl Into<String>) -> CacheBuilder {
         CacheBuilder::new(Sessions::of_client(client), path.into(), Scope::Tree)
     }
@@ -208,7 +212,7 @@ impl Cache {
     /// with the reason, [`Resumed`](crate::CacheChange::Resumed) with the number of the new
     /// session, each change that was missed, and [`Resynced`](crate::CacheChange::Resynced). A
     /// refusal, such as `NoAuth` at the path of the cache, is reported in the same way, and the
-    /// cache tries again after growing pauses of up to a minute.
+    /// cache retries with an exponential backoff of up to a minute.
     ///
     /// The cache ends when the supervisor is closed, or when there are more nodes than
     /// [`nodes_max`](CacheBuilder::nodes_max). As long as the cache exists, it keeps the supervisor
@@ -237,6 +241,7 @@ impl Cache {
 
     /// Returns a node in the state in which the cache has last seen it. Returns `None` if the node
     /// does not exist, or if the path does not belong to the cache.
+    #[doc(alias = "getCurrentData")]
     pub fn get(&self, path: &str) -> Option<Arc<CachedNode>> {
         self.shared.lock().mirror.get(path)
     }
@@ -259,7 +264,7 @@ impl Cache {
     /// # }
     /// ```
     pub fn unreadable_paths(&self) -> Vec<Arc<str>> {
-        self.shared.lock().mirror.hidden().cloned().collect()
+        self.shared.lock().mirror.unreadable_paths().cloned().collect()
     }
 
     /// The former name of [`unreadable_paths`](Self::unreadable_paths).
@@ -269,8 +274,10 @@ impl Cache {
     }
 
     /// Returns a stream of all changes of the cache after this call.
+    #[doc(alias = "listenable", alias = "getListenable")]
     pub fn changes(&self) -> CacheChanges {
-        self.nodes_and_changes().1
+        let (_, changes) = self.nodes_and_changes();
+        changes
     }
 
     /// Returns all nodes that the cache contains now, and a stream of all later changes.
@@ -290,25 +297,25 @@ impl Cache {
     /// ```
     pub fn nodes_and_changes(&self) -> (Vec<Arc<CachedNode>>, CacheChanges) {
         let (subscriber, changes) = CacheChanges::new();
+
+        // One lock covers both steps, so that no change falls between the nodes and the stream.
         let mut state = self.shared.lock();
-        match state.failure.clone() {
-            Some(failure) => subscriber.end_with(Err(failure)),
-            None => {
-                let nodes = state.mirror.nodes().collect();
-                state.subscribers.retain(|other| !other.is_closed());
-                state.subscribers.push(subscriber);
-                return (nodes, changes);
-            }
+        let nodes = state.mirror.nodes().collect();
+        if let Some(failure) = &state.failure {
+            subscriber.end_with(Err(failure.clone()));
+        } else {
+            state.subscribers.retain(|other| !other.is_closed());
+            state.subscribers.push(subscriber);
         }
-        (state.mirror.nodes().collect(), changes)
+        (nodes, changes)
     }
 
     /// Returns whether the cache is up to date with the server that the client is connected to.
     /// Sends no request.
     ///
     /// The result is `false` while the client is not connected to a server with a quorum, or if no
-    /// server has answered for two thirds of the [session timeout](Client::session_timeout). After
-    /// a reconnect, and in a new session, the result stays `false` until the cache has reported
+    /// server has replied for two thirds of the [session timeout](Client::session_timeout). After a
+    /// reconnect, and in a new session, the result stays `false` until the cache has reported
     /// [`Resynced`](crate::CacheChange::Resynced). During this time, [`current`](Self::current)
     /// returns `None` for every node.
     ///
@@ -321,9 +328,8 @@ impl Cache {
     /// ```
     pub fn is_current(&self) -> bool {
         let mut state = self.shared.lock();
-        let connection = state.live_connection();
-        let is_followed = connection.is_some_and(|live| state.mirror.is_followed(live));
-        is_followed && state.failure.is_none()
+        let Some(connection) = state.live_connection() else { return false };
+        state.mirror.is_complete_on(connection) && state.failure.is_none()
     }
 
     /// Returns the state of a node, if the cache is certain that this session has not seen a newer
@@ -339,7 +345,7 @@ impl Cache {
     ///
     /// The cache is not certain, and this method returns `None`, in these cases:
     /// - The client is not connected to a server with a quorum.
-    /// - No server has answered a request that the client sent within the last two thirds of the
+    /// - No server has replied to a request that the client sent within the last two thirds of the
     ///   [session timeout](Client::session_timeout).
     /// - The client has reconnected, or has a new session, and the cache has not reported
     ///   [`Resynced`](crate::CacheChange::Resynced) yet.
@@ -355,18 +361,20 @@ impl Cache {
     /// - `InvalidArgument` if the path is not part of the cache;
     /// - the [failure](Self::failure) of the cache, if it has ended.
     pub fn current(&self, path: &str) -> Result<Option<Current>, RecipeError> {
-        self.shared.check(path)?;
+        self.shared.check_path(path)?;
+
         let mut state = self.shared.lock();
         let connection = state.live_connection();
         if let Some(failure) = &state.failure {
             return Err(failure.clone());
         }
-        let zxid = connection.and_then(|live| state.mirror.settled(path, live));
+
+        let zxid = connection.and_then(|connection| state.mirror.settled_as_of(path, connection));
         Ok(zxid.map(|zxid| Current { node: state.mirror.get(path), zxid }))
     }
 
     /// Returns a node in the state after the transaction `zxid` or a later transaction. Use this
-    /// method if another client has changed the node and has told this program the zxid of the
+    /// method if another client has changed the node and has told this process the zxid of the
     /// change. The result says nothing about other nodes.
     ///
     /// Returns at once if the cache already knows such a state, even from an earlier session.
@@ -399,44 +407,44 @@ impl Cache {
         zxid: Zxid,
     ) -> Result<Option<Arc<CachedNode>>, RecipeError> {
         let shared = &self.shared;
-        shared.check(path)?;
-        let known = |state: &SharedState| {
-            let node = || match state.mirror.refusal(path) {
-                Some(error) => Err(RecipeError::client(path, error.clone())),
-                None => Ok(state.mirror.get(path)),
-            };
-            (state.mirror.as_of(path) >= zxid).then(node)
-        };
+        shared.check_path(path)?;
+
         loop {
             let session = {
                 let state = shared.lock();
-                if let Some(node) = known(&state) {
-                    return node;
+                if let Some(result) = cached_at_least(&state, path, zxid) {
+                    return result;
                 }
                 state.session.clone()
             };
-            let client = &session.client;
+
             // After the `sync`, the server has the transaction, if it exists. The events of all
-            // earlier transactions arrive with the next answer at the latest.
+            // earlier transactions arrive before the reply to the next request, the probe.
+            let client = &session.client;
             match client.retry_idempotent(|| client.sync(&shared.path)).await {
                 Ok(()) if client.last_zxid() < zxid => {
                     let last = client.last_zxid();
-                    let what = format!(
+                    let message = format!(
                         "transaction {zxid} does not exist yet; the newest transaction is {last}"
                     );
-                    return Err(RecipeError::invalid_argument(&shared.path, what));
+                    return Err(RecipeError::invalid_argument(&shared.path, message));
                 }
-                Ok(()) => shared.asked.notify_one(),
+                Ok(()) => shared.probe_requested.notify_one(),
+                // The wait below ends when the next session begins.
                 Err(error) if error.is_session_over() && shared.is_supervised => {}
                 Err(error) => return Err(RecipeError::client(&shared.path, error)),
             }
-            let is_over = |state: &SharedState| state.session.generation != session.generation;
-            let next = |state: &SharedState| match known(state) {
-                Some(node) => Some(Some(node)),
-                None => is_over(state).then_some(None),
-            };
-            if let Some(node) = shared.until(next).await? {
-                return node;
+
+            // A probe ends with its session, so a new session needs another `sync` and probe.
+            let cached = shared
+                .until(|state| {
+                    let cached = cached_at_least(state, path, zxid);
+                    let is_new_session = state.session.generation != session.generation;
+                    (cached.is_some() || is_new_session).then_some(cached)
+                })
+                .await?;
+            if let Some(result) = cached {
+                return result;
             }
         }
     }
@@ -472,5 +480,20 @@ impl fmt::Debug for Cache {
         let nodes = self.shared.lock().mirror.len();
         let path = &self.shared.path;
         f.debug_struct("Cache").field("path", path).field("nodes", &nodes).finish_non_exhaustive()
+    }
+}
+
+/// Returns the result of [`Cache::get_at_least`], or `None` if the copy may be older than `zxid`.
+fn cached_at_least(
+    state: &SharedState,
+    path: &str,
+    zxid: Zxid,
+) -> Option<Result<Option<Arc<CachedNode>>, RecipeError>> {
+    if state.mirror.as_of(path) < zxid {
+        return None;
+    }
+    match state.mirror.refusal(path) {
+        Some(error) => Some(Err(RecipeError::client(path, error.clone()))),
+        None => Some(Ok(state.mirror.get(path))),
     }
 }

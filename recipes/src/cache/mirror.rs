@@ -1,12 +1,12 @@
 //! `Mirror`: the copies of a cache's nodes. It processes watch events and the results of reads, and
 //! decides which node is read next.
 //!
-//! This file does no I/O. A watch event says that a node has changed, but does not contain the new
+//! The mirror is sans-IO. A watch event says that a node has changed, but does not contain the new
 //! data, so the node is read after each event. If another event arrives during the read, the node
 //! is read once more.
 //!
 //! The mirror is complete once each node was read after the most recent moment at which events may
-//! have been missed. The mirror can be complete while reads are under way, because nodes that
+//! have been missed. The mirror can be complete while reads are in flight, because nodes that
 //! change all the time are always being read.
 
 mod children;
@@ -25,16 +25,16 @@ use znode::{Error, EventType, Stat, Version, WatchedEvent, Zxid};
 
 use self::interruption::SessionHistory;
 pub(super) use self::interruption::{AfterError, Cause, Interruption};
-pub(super) use self::node_read::{Answer, Ask, Job, ReadOutcome};
+pub(super) use self::node_read::{ReadJob, ReadKind, ReadOutcome, ReadReply};
 pub(super) use self::read_scheduler::{FinishedRead, ReadScheduler, Request, ScheduledRead};
 pub(super) use self::scope::{PathFilter, Reach, Scope};
 use self::slot::{ReadState, Slot};
 use super::cached_node::CachedNode;
 use super::changes::CacheChange;
 
-/// The number of paths for which the queue of reads keeps memory when it is empty. The queue can
-/// become much larger, because it contains the paths of all nodes while the mirror is filled.
-const WAITING_KEPT: usize = 1024;
+/// The number of paths for which the read queue keeps memory when it is empty. The queue can become
+/// much larger, because it contains the paths of all nodes while the mirror is filled.
+const READ_QUEUE_CAPACITY_KEPT: usize = 1024;
 
 /// The copies of all nodes that belong to a cache, and what is known about how old they are.
 #[derive(Debug)]
@@ -42,17 +42,17 @@ pub(super) struct Mirror {
     reach: Arc<Reach>,
     slots: BTreeMap<Arc<str>, Slot>,
     /// The paths of the nodes that have to be read, in order.
-    waiting: VecDeque<Arc<str>>,
-    /// How often events may have been missed so far.
+    read_queue: VecDeque<Arc<str>>,
+    /// The number of times that the mirror was invalidated, because events may have been missed.
     round: u64,
-    /// The number of nodes that must be seen before the mirror is complete.
+    /// The number of nodes that must be read before the mirror is complete.
     stale_count: usize,
     phase: Phase,
-    /// The newest state of the session that an answer has shown. All events up to the transaction
-    /// of this state were processed.
+    /// The newest state of the session that a reply has confirmed. All events up to its zxid were
+    /// processed.
     processed: SessionAtRequest,
-    /// While the mirror is not complete, a path without a slot had no node after this transaction,
-    /// or after a later one.
+    /// Paths without a slot had no node as of this zxid or a later one. It does not advance while
+    /// the mirror is incomplete.
     absent_at: Zxid,
     sessions: SessionHistory,
 }
@@ -60,7 +60,7 @@ pub(super) struct Mirror {
 /// The state of a session at the time when it sent a request.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SessionAtRequest {
-    /// The newest transaction that the session had seen.
+    /// The newest zxid that the session had seen.
     pub(super) zxid: Zxid,
     pub(super) connection: Connection,
 }
@@ -71,7 +71,8 @@ pub(super) struct SessionAtRequest {
 pub(super) struct Connection {
     /// The generation of the session: the number of sessions that the supervisor had before it.
     pub(super) session: u64,
-    /// The number of states that the session had before. Each connection has a state of its own.
+    /// The generation of the client's state: the number of states that the session had before. Each
+    /// connection has its own generation.
     pub(super) state: u64,
 }
 
@@ -80,10 +81,10 @@ enum Phase {
     /// The mirror has never been complete.
     Filling,
     /// Events may have been missed since the mirror was complete.
-    Checking,
+    Resyncing,
     /// The mirror is complete: each node was read after the most recent moment at which events may
     /// have been missed.
-    Whole,
+    Complete,
 }
 
 impl Mirror {
@@ -92,7 +93,7 @@ impl Mirror {
         let mut mirror = Self {
             reach,
             slots: BTreeMap::new(),
-            waiting: VecDeque::new(),
+            read_queue: VecDeque::new(),
             round: 0,
             stale_count: 0,
             phase: Phase::Filling,
@@ -105,185 +106,217 @@ impl Mirror {
     }
 
     /// Processes a watch event. Appends the resulting changes to `out`.
-    pub(super) fn event(&mut self, event: &WatchedEvent, out: &mut Vec<CacheChange>) {
-        let is_gone = event.kind == EventType::NodeDeleted;
-        let is_of_children = event.kind == EventType::NodeChildrenChanged;
-        if is_of_children || !self.reach.reads(&event.path) {
+    pub(super) fn handle_event(&mut self, event: &WatchedEvent, out: &mut Vec<CacheChange>) {
+        // Each child that belongs to the cache has its own events.
+        if event.kind == EventType::NodeChildrenChanged || !self.reach.reads(&event.path) {
             return;
         }
+        let is_deletion = event.kind == EventType::NodeDeleted;
         let path: Arc<str> = event.path.as_str().into();
-        if is_gone && !self.slots.contains_key(&path) {
+        if is_deletion && !self.slots.contains_key(&path) {
             return;
         }
-        // Until this event, the node was as the copy holds it.
+
+        // The copy was accurate until this event.
         let as_of = self.as_of(&path);
         let slot = self.slot(&path);
         slot.confirm_at(as_of);
-        // The event may be older than the copy. It deletes the node only if the node was created
-        // before.
-        let gone = event.zxid.filter(|_| is_gone);
-        let was_it = |stat: Stat| gone.is_some_and(|zxid| stat.czxid < zxid);
-        if slot.held.stat().is_some_and(was_it)
+
+        // The event may be older than the copy, so it only deletes a node that was created before
+        // it.
+        if is_deletion
+            && let Some(deleted_at) = event.zxid
+            && slot.entry.stat().is_some_and(|stat| stat.czxid < deleted_at)
             && let Some(node) = slot.clear(&path)
         {
-            // If the node must be seen before the copy is whole, it is read in any case.
-            let is_settled = slot.reading == ReadState::Not && !slot.is_stale;
+            // A stale node is read in any case, because the mirror is incomplete until then.
+            let is_settled = slot.read_state == ReadState::Idle && !slot.is_stale;
             self.report(CacheChange::Deleted(node), out);
             if is_settled {
-                return self.forget(&path);
+                self.remove_slot(&path);
+                return;
             }
         }
+
         // An unknown node may have children that no event reports. This is also true after
         // `NodeCreated`: a server sends this event for a restored `exists` watch of the same
         // session, however long ago the node was created.
-        let is_unknown = !is_gone && !self.slot(&path).held.is_node();
-        if is_unknown && event.kind == EventType::NodeDataChanged && self.phase != Phase::Whole {
+        let is_unknown = !is_deletion && !self.slot(&path).entry.is_node();
+        if is_unknown && event.kind == EventType::NodeDataChanged && self.phase != Phase::Complete {
+            // The write shows that the node already existed, so the mirror is incomplete without
+            // it.
             self.mark_stale(&path);
         }
-        let deleted_at = if is_gone { event.zxid.unwrap_or(Zxid(i64::MAX)) } else { Zxid::ZERO };
+
+        // A deletion without a zxid may concern any node that a read in flight returns.
+        let deleted_at =
+            if is_deletion { event.zxid.unwrap_or(Zxid(i64::MAX)) } else { Zxid::ZERO };
         self.schedule_read(&path, is_unknown, deleted_at);
     }
 
-    /// Records that events may have been missed, so each known node must be seen again.
-    /// [`reread_stale`](Self::reread_stale) starts the reads.
+    /// Records that events may have been missed, so each known node is stale until it is read
+    /// again. [`reread_stale`](Self::reread_stale) starts the reads.
     pub(super) fn invalidate(&mut self) {
-        if self.phase == Phase::Whole {
+        if self.phase == Phase::Complete {
             self.absent_at = self.absent_at.max(self.processed.zxid);
-            self.phase = Phase::Checking;
+            self.phase = Phase::Resyncing;
         }
         self.round += 1;
+
+        // The root needs a slot even if it did not exist, because it may have been created.
         let root = Arc::clone(self.reach.root());
         self.slot(&root);
+
         for slot in self.slots.values_mut() {
             slot.confirm_at(slot.as_of(self.processed.zxid));
             slot.is_stale = true;
-            // A read that is under way was sent before the events were missed.
-            if slot.reading.is_under_way() {
+            // A read that is in flight was sent before the events were missed.
+            if slot.read_state.is_in_flight() {
                 slot.schedule_read(true, Zxid::ZERO);
             }
         }
         self.stale_count = self.slots.len();
     }
 
-    /// Queues reads of all nodes that were not seen since [`invalidate`](Self::invalidate) was called.
+    /// Queues reads of all nodes that were not read since the last
+    /// [`invalidate`](Self::invalidate).
     pub(super) fn reread_stale(&mut self) {
-        let stale_count = self.slots.iter().filter(|(_, slot)| slot.is_stale);
-        for path in stale_count.map(|(path, _)| Arc::clone(path)).collect::<Vec<_>>() {
-            if self.slot(&path).reading == ReadState::Not {
+        let stale_slots = self.slots.iter().filter(|(_, slot)| slot.is_stale);
+        let stale_paths: Vec<_> = stale_slots.map(|(path, _)| Arc::clone(path)).collect();
+        for path in stale_paths {
+            if self.slot(&path).read_state == ReadState::Idle {
                 self.schedule_read(&path, true, Zxid::ZERO);
             }
         }
     }
 
-    /// Returns the next node to read. [`answered`](Self::answered) must be called with the result
-    /// of each read, unless the mirror is [interrupted](Self::interrupt).
-    fn next_job(&mut self) -> Option<Job> {
-        let path = self.waiting.pop_front()?;
-        if self.waiting.is_empty() {
-            self.waiting.shrink_to(WAITING_KEPT);
+    /// Returns the next node to read. [`handle_read`](Self::handle_read) must be called with the
+    /// outcome of each read, unless the mirror is [interrupted](Self::interrupt).
+    fn next_job(&mut self) -> Option<ReadJob> {
+        let path = self.read_queue.pop_front()?;
+        if self.read_queue.is_empty() {
+            self.read_queue.shrink_to(READ_QUEUE_CAPACITY_KEPT);
         }
-        let round = self.round;
+
         let slot = self.slot(&path);
-        let with_children = slot.reading.ask() || slot.is_stale;
-        let known = slot.known();
-        let with_children = with_children && self.reach.reads_children(&path);
-        Some(Job { path, known, with_data: self.reach.reads_data(), with_children, round })
+        let children_requested = slot.read_state.begin();
+        // The missed events of a stale node may include the creation of children.
+        let needs_children = children_requested || slot.is_stale;
+        let cached_stat = slot.trusted_stat();
+
+        let with_children = needs_children && self.reach.reads_children(&path);
+        let with_data = self.reach.reads_data();
+        Some(ReadJob { path, cached_stat, with_data, with_children, round: self.round })
     }
 
-    /// Processes the result of reading a node. `asked` is the state of the session when the read
-    /// began. Events that have arrived before the answer must have been processed before.
-    pub(super) fn answered(
+    /// Processes the outcome of reading a node. `sent_at` is the state of the session when the read
+    /// began. The caller must first process all events that arrived before the reply.
+    pub(super) fn handle_read(
         &mut self,
-        job: &Job,
-        seen: ReadOutcome,
-        asked: SessionAtRequest,
+        job: &ReadJob,
+        outcome: ReadOutcome,
+        sent_at: SessionAtRequest,
         out: &mut Vec<CacheChange>,
     ) {
-        let path = Arc::clone(&job.path);
-        let is_of_round = job.round == self.round;
-        let confirmed_at = asked.zxid.max(seen.newest());
-        self.note_answer(SessionAtRequest { zxid: confirmed_at, ..asked });
-        let slot = self.slot(&path);
-        let is_paid = is_of_round && std::mem::take(&mut slot.is_stale);
-        let again = slot.done();
-        self.stale_count -= usize::from(is_paid);
-        match seen {
-            ReadOutcome::Same => self.slot(&path).confirm_at(confirmed_at),
+        let path = &job.path;
+        let confirmed_at = sent_at.zxid.max(outcome.newest_zxid());
+        self.record_reply(SessionAtRequest { zxid: confirmed_at, ..sent_at });
+
+        // A read that began before the last invalidation leaves the node stale.
+        if job.round == self.round {
+            self.clear_stale(path);
+        }
+
+        let slot = self.slot(path);
+        let reread = slot.finish_read();
+        match outcome {
+            ReadOutcome::Unchanged => slot.confirm_at(confirmed_at),
             ReadOutcome::Missing => {
-                self.slot(&path).confirm_at(confirmed_at);
-                match again {
-                    Some(_) => self.remove_old(&path, out),
-                    None => self.remove(&path, out),
+                slot.confirm_at(confirmed_at);
+                if reread.is_some() {
+                    // The node may have been recreated since, with new nodes below it.
+                    self.remove_and_reread_descendants(path, out);
+                } else {
+                    self.remove_subtree(path, out);
                 }
             }
             ReadOutcome::Refused { error, children } => {
-                let slot = self.slot(&path);
                 slot.confirm_at(confirmed_at);
-                if let Some(node) = slot.refuse(&path, error) {
+                if let Some(node) = slot.mark_refused(path, error) {
                     self.report(CacheChange::Deleted(node), out);
                 }
                 if let Some(children) = children {
-                    self.compare_children(&path, &children);
+                    self.compare_children(path, &children);
                 }
             }
             ReadOutcome::Node { stat, data, children } => {
-                let slot = self.slot(&path);
-                if again.is_none_or(|again| slot.is_newer(&stat, data.is_some(), again.deleted_at))
-                {
+                let should_store = match reread {
+                    None => true,
+                    // The node has changed again. The outcome is still stored if it is progress:
+                    // otherwise a node that changes all the time would never be updated.
+                    Some(reread) => slot.is_superseded_by(&stat, data.is_some(), reread.deleted_at),
+                };
+                if should_store {
                     slot.confirm_at(confirmed_at);
-                    self.update(&path, stat, data, out);
-                } else if slot.has(&stat) {
+                    self.update(path, stat, data, out);
+                } else if slot.has_data_of(&stat) {
                     slot.confirm_at(confirmed_at);
                 }
                 if let Some(children) = children {
-                    self.compare_children(&path, &children);
+                    self.compare_children(path, &children);
                 }
             }
         }
-        if let Some(again) = again {
-            self.schedule_read(&path, again.with_children, Zxid::ZERO);
+
+        if let Some(reread) = reread {
+            self.schedule_read(path, reread.with_children, Zxid::ZERO);
         }
-        self.settle(out);
+        self.check_complete(out);
     }
 
-    /// Records that a request was answered, so the mirror is up to date with what the session had
-    /// seen when it sent the request; `asked` is the state of the session at that time. Events that
-    /// have arrived before the answer must have been processed before. They include the events of
-    /// all transactions up to that state, and the gap at the start of the connection.
-    pub(super) fn note_answer(&mut self, asked: SessionAtRequest) {
-        self.processed.zxid = self.processed.zxid.max(asked.zxid);
-        self.processed.connection = self.processed.connection.max(asked.connection);
+    /// Records a reply to a request that the session sent in the state `sent_at`. The mirror is
+    /// then up to date with what the session had seen in that state.
+    ///
+    /// The caller must first process all events that arrived before the reply. They include the
+    /// events of all transactions up to that state, and the gap at the start of the connection.
+    pub(super) fn record_reply(&mut self, sent_at: SessionAtRequest) {
+        self.processed.zxid = self.processed.zxid.max(sent_at.zxid);
+        self.processed.connection = self.processed.connection.max(sent_at.connection);
     }
 
     /// Returns the copy of a node, if there is one.
     pub(super) fn get(&self, path: &str) -> Option<Arc<CachedNode>> {
-        let (path, slot) = self.slots.get_key_value(path).filter(|_| self.reach.covers(path))?;
-        slot.held.node(path)
+        let (path, slot) = self.slots.get_key_value(path)?;
+        if !self.reach.covers(path) {
+            return None;
+        }
+        slot.entry.node(path)
     }
 
     /// Returns why a node cannot be read, if it exists and cannot be read.
     pub(super) fn refusal(&self, path: &str) -> Option<&Error> {
-        self.slots.get(path)?.held.refusal()
+        self.slots.get(path)?.entry.refusal()
     }
 
     /// Returns the paths of nodes that exist but cannot be read.
-    pub(super) fn hidden(&self) -> impl Iterator<Item = &Arc<str>> {
-        let hidden = self.slots.iter().filter(|(_, slot)| slot.held.refusal().is_some());
-        hidden.map(|(path, _)| path).filter(|path| self.reach.covers(path))
+    pub(super) fn unreadable_paths(&self) -> impl Iterator<Item = &Arc<str>> {
+        let unreadable = self.slots.iter().filter(|(_, slot)| slot.entry.refusal().is_some());
+        unreadable.map(|(path, _)| path).filter(|path| self.reach.covers(path))
     }
 
     /// Returns the copies of all nodes, parents before children.
     pub(super) fn nodes(&self) -> impl Iterator<Item = Arc<CachedNode>> {
-        let held = self.slots.iter().filter(|(path, _)| self.reach.covers(path));
-        held.filter_map(|(path, slot)| slot.held.node(path))
+        let covered = self.slots.iter().filter(|(path, _)| self.reach.covers(path));
+        covered.filter_map(|(path, slot)| slot.entry.node(path))
     }
 
     /// Returns the number of nodes in the mirror, including those that are being read for the first
     /// time.
     pub(super) fn len(&self) -> usize {
+        // A cache of children has a slot for their parent, which does not belong to the cache.
         let root = self.reach.root();
-        let is_beside = !self.reach.covers(root) && self.slots.contains_key(root);
-        self.slots.len() - usize::from(is_beside)
+        let has_extra_slot = !self.reach.covers(root) && self.slots.contains_key(root);
+        self.slots.len() - usize::from(has_extra_slot)
     }
 
     /// Returns whether the mirror has ever been complete.
@@ -291,8 +324,8 @@ impl Mirror {
         self.phase != Phase::Filling
     }
 
-    /// Returns a transaction that shows how old the copy of a path is: after this transaction, or
-    /// after a later one, the node was in the state of the copy.
+    /// Returns how recent the copy of a path is: the node matched the copy as of this zxid or a
+    /// later one.
     pub(super) fn as_of(&self, path: &str) -> Zxid {
         match self.slots.get(path) {
             Some(slot) => slot.as_of(self.processed.zxid),
@@ -300,54 +333,65 @@ impl Mirror {
         }
     }
 
-    /// Returns whether the mirror is complete and follows all changes, if `connection` is the
-    /// present one.
-    pub(super) fn is_followed(&self, connection: Connection) -> bool {
-        self.followed_on() == Some(connection)
+    /// Returns whether the mirror is complete and follows all changes, given that `connection` is
+    /// the current one.
+    pub(super) fn is_complete_on(&self, connection: Connection) -> bool {
+        self.complete_on() == Some(connection)
     }
 
     /// Returns the connection on which the mirror is complete, if it is.
-    pub(super) fn followed_on(&self) -> Option<Connection> {
-        (self.phase == Phase::Whole).then_some(self.processed.connection)
+    pub(super) fn complete_on(&self) -> Option<Connection> {
+        (self.phase == Phase::Complete).then_some(self.processed.connection)
     }
 
     /// Returns the same as [`as_of`](Self::as_of), if the copy of this node is certainly up to
-    /// date: the mirror [follows](Self::is_followed) all changes, and the node is not being read.
-    pub(super) fn settled(&self, path: &str, connection: Connection) -> Option<Zxid> {
-        let is_unsure =
-            |slot: &Slot| slot.reading != ReadState::Not || slot.held.refusal().is_some();
-        let is_unsure = self.slots.get(path).is_some_and(is_unsure);
-        (self.is_followed(connection) && !is_unsure).then(|| self.as_of(path))
+    /// date: the mirror is [complete](Self::is_complete_on), and the node is neither being read nor
+    /// unreadable.
+    pub(super) fn settled_as_of(&self, path: &str, connection: Connection) -> Option<Zxid> {
+        if !self.is_complete_on(connection) {
+            return None;
+        }
+        if let Some(slot) = self.slots.get(path)
+            && (slot.read_state != ReadState::Idle || slot.entry.refusal().is_some())
+        {
+            return None;
+        }
+        Some(self.as_of(path))
     }
 
-    /// Returns the number of copies, if the mirror follows all changes and no node is being read.
+    /// Returns the number of copies, if the mirror is complete and no node is being read.
     pub(super) fn settled_len(&self, connection: Connection) -> Option<usize> {
-        let is_idle = self.slots.values().all(|slot| slot.reading == ReadState::Not);
-        (is_idle && self.is_followed(connection)).then(|| self.len() - self.hidden().count())
+        let is_idle = self.slots.values().all(|slot| slot.read_state == ReadState::Idle);
+        if !is_idle || !self.is_complete_on(connection) {
+            return None;
+        }
+        Some(self.len() - self.unreadable_paths().count())
     }
 
     /// Returns the same as [`as_of`](Self::as_of) for all paths without a slot.
     fn absent_as_of(&self) -> Zxid {
         match self.phase {
-            Phase::Whole => self.absent_at.max(self.processed.zxid),
-            Phase::Filling | Phase::Checking => self.absent_at,
+            Phase::Complete => self.absent_at.max(self.processed.zxid),
+            Phase::Filling | Phase::Resyncing => self.absent_at,
         }
     }
 
-    fn settle(&mut self, out: &mut Vec<CacheChange>) {
+    /// Marks the mirror as complete if no stale node is left, and reports the transition.
+    fn check_complete(&mut self, out: &mut Vec<CacheChange>) {
         if self.stale_count > 0 {
             return;
         }
-        self.sessions.recover();
-        match std::mem::replace(&mut self.phase, Phase::Whole) {
+
+        self.sessions.reset_errors();
+        match self.phase {
             Phase::Filling => out.push(CacheChange::Filled),
-            Phase::Checking => out.push(CacheChange::Resynced),
-            Phase::Whole => {}
+            Phase::Resyncing => out.push(CacheChange::Resynced),
+            Phase::Complete => {}
         }
+        self.phase = Phase::Complete;
     }
 
-    /// Returns the slot of a path, with the copy of its node. Creates an empty slot if there is
-    /// none.
+    /// Returns the slot of a path. Creates an empty slot if there is none.
     fn slot(&mut self, path: &Arc<str>) -> &mut Slot {
         let confirmed_at = self.absent_as_of();
         self.slots
@@ -356,30 +400,43 @@ impl Mirror {
     }
 
     /// Removes the slot of a path, with the copy of its node.
-    fn forget(&mut self, path: &str) {
-        if self.slots.remove(path).is_some_and(|slot| slot.is_stale) {
+    fn remove_slot(&mut self, path: &str) {
+        let Some(slot) = self.slots.remove(path) else { return };
+        if slot.is_stale {
             self.stale_count -= 1;
         }
     }
 
-    /// Makes the mirror incomplete until this node was seen.
+    /// Keeps the mirror incomplete until this node was read.
     fn mark_stale(&mut self, path: &Arc<str>) {
         let slot = self.slot(path);
-        if !std::mem::replace(&mut slot.is_stale, true) {
+        if !slot.is_stale {
+            slot.is_stale = true;
             self.stale_count += 1;
         }
     }
 
-    /// Queues a read of a node. If the node is already being read, it is read again afterwards.
-    fn schedule_read(&mut self, path: &Arc<str>, with_children: bool, deleted_at: Zxid) {
+    /// Records that the mirror no longer needs this node to become complete.
+    fn clear_stale(&mut self, path: &Arc<str>) {
         let slot = self.slot(path);
-        let is_new = slot.reading == ReadState::Not;
-        slot.schedule_read(with_children, deleted_at);
-        if is_new {
-            self.waiting.push_back(Arc::clone(path));
+        if slot.is_stale {
+            slot.is_stale = false;
+            self.stale_count -= 1;
         }
     }
 
+    /// Queues a read of a node. If a read is already in flight, the node is read again afterwards.
+    fn schedule_read(&mut self, path: &Arc<str>, with_children: bool, deleted_at: Zxid) {
+        let slot = self.slot(path);
+        let was_idle = slot.read_state == ReadState::Idle;
+        slot.schedule_read(with_children, deleted_at);
+        if was_idle {
+            self.read_queue.push_back(Arc::clone(path));
+        }
+    }
+
+    /// Stores a new copy of a node, and reports how it differs from the previous one. `data` is
+    /// `None` if it has not changed.
     fn update(
         &mut self,
         path: &Arc<str>,
@@ -388,56 +445,61 @@ impl Mirror {
         out: &mut Vec<CacheChange>,
     ) {
         let slot = self.slot(path);
-        let before = slot.held.node(path);
+        let before = slot.entry.node(path);
         let data = match (data, &before) {
             (Some(data), _) => data,
             (None, Some(before)) => before.data.clone(),
-            // The node was removed from the copy after the read was sent. If it exists again, its
-            // data is needed.
-            (None, None) => return self.schedule_read(path, true, Zxid::ZERO),
+            (None, None) => {
+                // The copy was removed after the read was sent. If the node exists again, its data
+                // is needed.
+                self.schedule_read(path, true, Zxid::ZERO);
+                return;
+            }
         };
         let after = Arc::new(CachedNode { path: Arc::clone(path), stat, data });
-        slot.hold(&after);
-        match before {
-            None => self.report(CacheChange::Created(after), out),
-            // A recreated node may have the same version (CURATOR-391). If the ensemble has lost
-            // transactions, the same transaction id may belong to another change.
-            Some(before) if created(&before.stat) != created(&after.stat) => {
-                self.report(CacheChange::Deleted(before), out);
-                self.report(CacheChange::Created(after), out);
-            }
-            Some(before)
-                if written(&before.stat) != written(&after.stat) || before.data != after.data =>
-            {
-                self.report(CacheChange::Changed { before, after }, out);
-            }
-            Some(_) => {}
+        slot.store(&after);
+
+        let Some(before) = before else {
+            self.report(CacheChange::Created(after), out);
+            return;
+        };
+        // A recreated node may have the same version (CURATOR-391). If the ensemble has lost
+        // transactions, the same zxid may belong to another change.
+        if creation_id(&before.stat) != creation_id(&after.stat) {
+            self.report(CacheChange::Deleted(before), out);
+            self.report(CacheChange::Created(after), out);
+        } else if write_id(&before.stat) != write_id(&after.stat) || before.data != after.data {
+            self.report(CacheChange::Changed { before, after }, out);
         }
     }
 
-    /// Removes the copy of a node that has been deleted at some time before its last event. Nodes
-    /// below it may have been created since, so they are read.
-    fn remove_old(&mut self, path: &Arc<str>, out: &mut Vec<CacheChange>) {
-        for below in self.below(path).cloned().collect::<Vec<_>>() {
-            self.schedule_read(&below, true, Zxid::ZERO);
+    /// Removes the copy of a node that was deleted at some time before its last event. Nodes below
+    /// it may have been created since, so they are read.
+    fn remove_and_reread_descendants(&mut self, path: &Arc<str>, out: &mut Vec<CacheChange>) {
+        let descendants: Vec<Arc<str>> = self.descendants(path).cloned().collect();
+        for descendant in descendants {
+            self.schedule_read(&descendant, true, Zxid::ZERO);
         }
+
         if let Some(node) = self.slot(path).clear(path) {
             self.report(CacheChange::Deleted(node), out);
         }
     }
 
-    /// Removes the copies of a node and of everything below it. Appends the changes to `out`.
-    fn remove(&mut self, path: &Arc<str>, out: &mut Vec<CacheChange>) {
-        let gone: Vec<Arc<str>> = self.below(path).cloned().collect();
-        for path in gone.iter().rev().chain([path]) {
+    /// Removes the copies of a node and of everything below it, children before their parents.
+    /// Appends the changes to `out`.
+    fn remove_subtree(&mut self, path: &Arc<str>, out: &mut Vec<CacheChange>) {
+        let descendants: Vec<Arc<str>> = self.descendants(path).cloned().collect();
+        for path in descendants.iter().rev().chain([path]) {
             let slot = self.slot(path);
             let node = slot.clear(path);
-            if slot.reading.is_under_way() {
-                // The answer may still show the deleted node.
+            if slot.read_state.is_in_flight() {
+                // The reply may still show the deleted node.
                 slot.schedule_read(true, Zxid(i64::MAX));
-            } else if slot.reading == ReadState::Not {
-                self.forget(path);
+            } else if slot.read_state == ReadState::Idle {
+                self.remove_slot(path);
             }
+
             if let Some(node) = node {
                 self.report(CacheChange::Deleted(node), out);
             }
@@ -445,13 +507,14 @@ impl Mirror {
     }
 
     /// Returns the known paths below a path, in sorted order.
-    fn below<'a>(&'a self, path: &str) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
-        let below = format!("{}/", path.trim_end_matches('/'));
-        let from = (Bound::Included(below.as_str()), Bound::Unbounded);
-        let paths = self.slots.range::<str, _>(from).map(|(path, _)| path);
-        paths.take_while(move |path| path.starts_with(&below))
+    fn descendants<'a>(&'a self, path: &str) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
+        let prefix = format!("{}/", path.trim_end_matches('/'));
+        let range = (Bound::Included(prefix.as_str()), Bound::Unbounded);
+        let paths = self.slots.range::<str, _>(range).map(|(path, _)| path);
+        paths.take_while(move |path| path.starts_with(&prefix))
     }
 
+    /// Appends a change to `out`, unless its node does not belong to the cache.
     fn report(&self, change: CacheChange, out: &mut Vec<CacheChange>) {
         if change.node().is_none_or(|node| self.reach.covers(&node.path)) {
             out.push(change);
@@ -459,14 +522,14 @@ impl Mirror {
     }
 }
 
-/// Returns when a node was created. This distinguishes it from other nodes at the same path. The
-/// transaction alone does not: servers that were restored or wiped use its id for other changes.
-fn created(stat: &Stat) -> (Zxid, i64) {
+/// Returns what distinguishes a node from other nodes at the same path. The `czxid` alone does not,
+/// because servers that were restored or wiped use it again for other changes.
+fn creation_id(stat: &Stat) -> (Zxid, i64) {
     (stat.czxid, stat.ctime)
 }
 
 /// Returns what distinguishes the most recent write of a node's data from all others.
-fn written(stat: &Stat) -> (Zxid, i64, Version, i32) {
+fn write_id(stat: &Stat) -> (Zxid, i64, Version, i32) {
     (stat.mzxid, stat.mtime, stat.version, stat.data_length)
 }
 

@@ -15,19 +15,20 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn present(sessions: &Sessions) -> Self {
+    pub(super) fn current(sessions: &Sessions) -> Self {
         let client = sessions.client().without_deadline();
         Self { client, generation: sessions.generation() }
     }
 
-    /// Returns the present state of the session, for a request that is sent now.
-    pub(super) fn asked(&self) -> SessionAtRequest {
-        let connection = self.connection(self.client.liveness().0.generation);
+    /// Returns the current state of the session, for a request that is sent now.
+    pub(super) fn snapshot(&self) -> SessionAtRequest {
+        let (change, _) = self.client.liveness();
+        let connection = self.connection(change.generation);
         SessionAtRequest { zxid: self.client.last_zxid(), connection }
     }
 
-    /// Returns the present connection, if the client is connected to a server with a quorum that
-    /// has answered recently.
+    /// Returns the current connection, if the client is connected to a server with a quorum that
+    /// has replied recently.
     pub(super) fn live_connection(&self) -> Option<Connection> {
         let (change, live_until) = self.client.liveness();
         let is_live = change.state == State::Connected && self.client.runtime().now() < live_until;

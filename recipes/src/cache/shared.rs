@@ -26,10 +26,10 @@ pub(super) struct Shared {
     pub(super) reach: Arc<Reach>,
     pub(super) nodes_max: usize,
     pub(super) jitter: Duration,
-    copied: Observed<SharedState>,
-    /// Notified when a handle wants the task to send a request, which shows the present state of
-    /// the server.
-    pub(super) asked: Notify,
+    state: Observed<SharedState>,
+    /// Notified when a handle wants the task to send a probe, whose reply shows how recent the
+    /// copies are.
+    pub(super) probe_requested: Notify,
 }
 
 /// The copies of the nodes, and everything that must change together with them.
@@ -45,28 +45,29 @@ pub(super) struct SharedState {
     /// that no reader sees copies without the events that the watch has already yielded.
     watcher: Option<PersistentWatcher>,
     /// Wakes the task after a reader has processed events that cause work for the task.
-    task: Option<Waker>,
+    task_waker: Option<Waker>,
     pending_work: PendingWork,
     freshness: Freshness,
     /// The connection on which the copies are current, as `freshness` knows it.
-    followed_on: Option<Connection>,
+    complete_on: Option<Connection>,
 }
 
 /// What the task of a cache has to do after events of its watch.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct PendingWork {
-    is_any: bool,
-    /// The watch does not exist any more.
-    pub(super) is_unwatched: bool,
+    /// The watch has yielded an update, or has to be set.
+    has_work: bool,
+    /// The watch was not set yet, or does not exist any more.
+    pub(super) needs_watch: bool,
     /// The connection was down, so events may be missing.
-    pub(super) is_gap: bool,
+    pub(super) has_gap: bool,
     /// Events were dropped although the connection was never down.
     pub(super) is_lagging: bool,
 }
 
 impl PendingWork {
-    const UNWATCHED: Self =
-        Self { is_any: true, is_unwatched: true, is_gap: false, is_lagging: false };
+    const NEEDS_WATCH: Self =
+        Self { has_work: true, needs_watch: true, has_gap: false, is_lagging: false };
 }
 
 impl Shared {
@@ -80,79 +81,87 @@ impl Shared {
     ) -> Self {
         let reach = Arc::new(reach);
         let messages = ["the cache is no longer current", "the cache is current again"];
-        let copied = SharedState {
+        let state = SharedState {
             freshness: Freshness::new(&session.client, &path, messages),
             mirror: Mirror::new(Arc::clone(&reach)),
             subscribers: Vec::new(),
             failure: None,
             session,
             watcher: None,
-            task: None,
-            pending_work: PendingWork::UNWATCHED,
-            followed_on: None,
+            task_waker: None,
+            pending_work: PendingWork::NEEDS_WATCH,
+            complete_on: None,
         };
-        let (copied, asked) = (Observed::new(copied), Notify::new());
-        Self { is_supervised, path, reach, nodes_max, jitter, copied, asked }
+
+        Self {
+            is_supervised,
+            path,
+            reach,
+            nodes_max,
+            jitter,
+            state: Observed::new(state),
+            probe_requested: Notify::new(),
+        }
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, SharedState> {
-        self.copied.lock()
+        self.state.lock()
     }
 
     /// Changes the state of the cache, and wakes all readers that wait for a change.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut SharedState) -> T) -> T {
-        self.copied.change(change)
+        self.state.change(change)
     }
 
-    /// Waits until `look` returns something for the state of the cache. Calls it now and after each
+    /// Waits until `check` returns `Some` for the state of the cache. Calls it now and after each
     /// change.
     ///
     /// # Errors
     /// The reason why the cache has ended.
     pub(super) async fn until<T>(
         &self,
-        look: impl Fn(&SharedState) -> Option<T>,
+        check: impl Fn(&SharedState) -> Option<T>,
     ) -> Result<T, RecipeError> {
-        let look = |copied: &mut SharedState| {
-            let failed = || copied.failure.clone().map(Err);
-            look(copied).map(Ok).or_else(failed)
-        };
-        self.copied.until(look).await
+        self.state
+            .until(|state| match check(state) {
+                Some(value) => Some(Ok(value)),
+                None => state.failure.clone().map(Err),
+            })
+            .await
     }
 
     /// Waits until the watch has yielded events, processes them, and returns the work that they
     /// cause. Only the task of the cache calls this.
     pub(super) async fn pending_work(&self) -> PendingWork {
         poll_fn(|cx| {
-            let pending_work = self.change_if_any(|copied| {
-                copied.task = Some(cx.waker().clone());
-                copied.process_events();
-                std::mem::take(&mut copied.pending_work)
+            let pending_work = self.change_and_notify_on_work(|state| {
+                state.task_waker = Some(cx.waker().clone());
+                state.process_events();
+                std::mem::take(&mut state.pending_work)
             });
-            if pending_work.is_any { Poll::Ready(pending_work) } else { Poll::Pending }
+            if pending_work.has_work { Poll::Ready(pending_work) } else { Poll::Pending }
         })
         .await
     }
 
-    /// Processes all events that the watch has yielded. [`pending_work`](Self::pending_work) then returns the work
-    /// that they cause.
+    /// Processes all events that the watch has yielded. [`pending_work`](Self::pending_work) then
+    /// returns the resulting work.
     pub(super) fn process_events(&self) {
-        self.change_if_any(|copied| {
-            copied.process_events();
-            copied.pending_work
+        self.change_and_notify_on_work(|state| {
+            state.process_events();
+            state.pending_work
         });
     }
 
-    /// Records that the nodes are watched by a new watch. Returns `true` if the caller has to pause
-    /// before it reads the nodes, because many caches begin a new session at the same time.
-    /// Otherwise queues the reads now.
-    pub(super) fn watched(&self, watcher: PersistentWatcher) -> bool {
-        self.change(|copied| {
-            copied.watcher = Some(watcher);
-            let session = copied.session.generation;
-            let is_resumed = copied.step(|mirror, out| mirror.watched_in(session, out));
+    /// Stores a new watch on the nodes. Returns `true` if the caller has to delay the reads,
+    /// because many caches begin a new session at the same time. Otherwise queues the reads now.
+    pub(super) fn set_watcher(&self, watcher: PersistentWatcher) -> bool {
+        self.change(|state| {
+            state.watcher = Some(watcher);
+            let generation = state.session.generation;
+            let is_resumed = state.step(|mirror, out| mirror.record_watch(generation, out));
             if !is_resumed {
-                copied.mirror.reread_stale();
+                state.mirror.reread_stale();
             }
             is_resumed
         })
@@ -161,117 +170,138 @@ impl Shared {
     /// Stops following the nodes because of an error, and returns how the cache continues. A
     /// supervised cache may follow them again later.
     pub(super) fn interrupt(&self, error: &RecipeError) -> Interruption {
-        let (interruption, watcher) = self.change(|copied| {
-            copied.process_events();
-            copied.pending_work = PendingWork::UNWATCHED;
-            let seen = copied.session.client.last_zxid();
-            let (cause, random) = (Cause::of(error), copied.session.client.random());
+        let (interruption, watcher) = self.change(|state| {
+            state.process_events();
+            state.pending_work = PendingWork::NEEDS_WATCH;
+
+            let last_zxid = state.session.client.last_zxid();
+            let cause = Cause::of(error);
+            let random = state.session.client.random();
             let interruption =
-                copied.step(|mirror, out| mirror.interrupt(cause, error, seen, random, out));
-            (interruption, copied.watcher.take())
+                state.step(|mirror, out| mirror.interrupt(cause, error, last_zxid, random, out));
+            (interruption, state.watcher.take())
         });
+        // Dropping the watcher removes the watch, which does not need the lock.
         drop(watcher);
         interruption
     }
 
-    /// Reports that the copies are no longer followed, although the program may still read them.
+    /// Reports that the copies are no longer followed, although the application may still read
+    /// them.
     pub(super) fn report_end(&self) {
         self.lock().freshness.confirm(None);
     }
 
     /// Ends the streams of all readers, without an error.
     pub(super) fn close(&self) {
-        self.change(|copied| copied.subscribers.clear());
+        self.change(|state| state.subscribers.clear());
     }
 
     /// Ends the cache with this error. If the cache has already ended, the first error is kept.
     pub(super) fn end(&self, error: RecipeError) {
-        let watcher = self.change(|copied| {
-            for subscriber in copied.subscribers.drain(..) {
+        let watcher = self.change(|state| {
+            for subscriber in state.subscribers.drain(..) {
                 subscriber.end_with(Err(error.clone()));
             }
-            copied.failure.get_or_insert(error);
-            copied.watcher.take()
+            if state.failure.is_none() {
+                state.failure = Some(error);
+            }
+            state.watcher.take()
         });
+        // Dropping the watcher removes the watch, which does not need the lock.
         drop(watcher);
     }
 
     /// Returns an error if a path is invalid, or does not belong to the cache.
-    pub(super) fn check(&self, path: &str) -> Result<(), RecipeError> {
+    pub(super) fn check_path(&self, path: &str) -> Result<(), RecipeError> {
         znode::path::validate(path).map_err(RecipeError::invalid_path)?;
-        if !self.reach.holds(path) {
+        if !self.reach.contains(path) {
             let reach = &self.reach;
-            let what = format!("the path is not in this cache; the cache covers only {reach}");
-            return Err(RecipeError::invalid_argument(path, what));
+            let message = format!("the path is not in this cache; the cache covers only {reach}");
+            return Err(RecipeError::invalid_argument(path, message));
         }
         Ok(())
     }
 
-    fn change_if_any(&self, change: impl FnOnce(&mut SharedState) -> PendingWork) -> PendingWork {
+    /// Changes the state. Wakes the waiting readers only if `change` returns work for the task.
+    fn change_and_notify_on_work(
+        &self,
+        change: impl FnOnce(&mut SharedState) -> PendingWork,
+    ) -> PendingWork {
         let mut pending_work = PendingWork::default();
-        self.copied.change_if(|copied| {
-            pending_work = change(copied);
-            pending_work.is_any
+        self.state.change_if(|state| {
+            pending_work = change(state);
+            pending_work.has_work
         });
         pending_work
     }
 }
 
 impl SharedState {
-    /// Passes something to the mirror, and reports the resulting changes to all readers.
+    /// Passes an input to the mirror, and reports the resulting changes to all readers.
     pub(super) fn step<T>(
         &mut self,
-        take: impl FnOnce(&mut Mirror, &mut Vec<CacheChange>) -> T,
+        apply: impl FnOnce(&mut Mirror, &mut Vec<CacheChange>) -> T,
     ) -> T {
         let mut out = Vec::new();
-        let taken = take(&mut self.mirror, &mut out);
+        let result = apply(&mut self.mirror, &mut out);
+
         for change in &out {
+            // A subscriber whose stream was dropped is removed.
             self.subscribers.retain(|subscriber| subscriber.send(Ok(change.clone())));
         }
         self.report_freshness();
-        taken
+        result
     }
 
-    /// Processes all events that the watch has yielded. Then returns the present connection, if the
-    /// server has answered on it recently. Handles call this, and it wakes the task if the events
+    /// Processes all events that the watch has yielded. Then returns the current connection, if the
+    /// server has replied on it recently. Handles call this, and it wakes the task if the events
     /// cause work for it.
     pub(super) fn live_connection(&mut self) -> Option<Connection> {
         // The connection is read before the events: if the client reconnects between the two, the
         // gap in the events shows that the copy may be out of date.
         let connection = self.session.live_connection();
         self.process_events();
-        if let Some(task) = self.task.as_ref().filter(|_| self.pending_work.is_any) {
-            task.wake_by_ref();
+
+        if self.pending_work.has_work
+            && let Some(waker) = &self.task_waker
+        {
+            waker.wake_by_ref();
         }
         connection
     }
 
     /// Reports whether the copies are current, if that has changed.
     fn report_freshness(&mut self) {
-        let followed_on = self.mirror.followed_on();
-        if std::mem::replace(&mut self.followed_on, followed_on) != followed_on {
-            match followed_on {
-                Some(on) => self.freshness.confirm_in(&self.session.client, on.state),
-                None => self.freshness.confirm(None),
-            }
+        let complete_on = self.mirror.complete_on();
+        if complete_on == self.complete_on {
+            return;
+        }
+
+        self.complete_on = complete_on;
+        match complete_on {
+            Some(connection) => self.freshness.confirm_in(&self.session.client, connection.state),
+            None => self.freshness.confirm(None),
         }
     }
 
+    /// Passes all updates that the watch has yielded to the mirror, and records the resulting work.
     fn process_events(&mut self) {
         // Without the waker of the task, the next event would not wake the task.
-        let Some(task) = self.task.clone() else { return };
-        let mut cx = Context::from_waker(&task);
+        let Some(waker) = self.task_waker.clone() else { return };
+        let mut cx = Context::from_waker(&waker);
+
         while let Some(watcher) = &mut self.watcher
             && let Poll::Ready(update) = watcher.poll_next_unpin(&mut cx)
         {
-            self.pending_work.is_any = true;
+            self.pending_work.has_work = true;
             match update {
                 Some(WatchUpdate::Event(event)) => {
-                    self.step(|mirror, out| mirror.event(&event, out));
+                    self.step(|mirror, out| mirror.handle_event(&event, out));
                 }
                 Some(WatchUpdate::Gap) => {
                     self.mirror.invalidate();
-                    self.pending_work.is_gap = true;
+                    self.pending_work.has_gap = true;
                 }
                 Some(WatchUpdate::Lagged(_)) => {
                     self.mirror.invalidate();
@@ -282,10 +312,11 @@ impl SharedState {
                 Some(_) | None => {
                     self.mirror.invalidate();
                     self.watcher = None;
-                    self.pending_work.is_unwatched = true;
+                    self.pending_work.needs_watch = true;
                 }
             }
         }
+
         self.report_freshness();
     }
 }

@@ -1,4 +1,4 @@
-//! The background task of a cache: it passes events and answers to the mirror, and sends the reads
+//! The background task of a cache: it passes events and replies to the mirror, and sends the reads
 //! that the mirror requests.
 
 use std::convert::Infallible;
@@ -12,8 +12,8 @@ use znode::refusals::Refusals;
 use znode::{AddWatchMode, Client, Error, ErrorKind, PersistentWatcher, ReadOp, ReadResult, Stat};
 
 use super::mirror::{
-    AfterError, Answer, Ask, FinishedRead, Job, ReadOutcome, ReadScheduler, Request, ScheduledRead,
-    SessionAtRequest,
+    AfterError, FinishedRead, ReadKind, ReadOutcome, ReadReply, ReadScheduler, Request,
+    ScheduledRead, SessionAtRequest,
 };
 use super::session::Session;
 use super::shared::Shared;
@@ -24,24 +24,26 @@ use crate::support::sessions::Sessions;
 
 /// Keeps the copies of a cache up to date, until the cache ends.
 pub(super) fn follow(shared: Arc<Shared>, sessions: Sessions) -> impl Future<Output = ()> + Send {
-    // This is dropped even if the task has never run.
-    let over = EndOnDrop(shared);
+    // Created outside the future, so that it is dropped even if the task never runs.
+    let guard = EndOnDrop(shared);
     async move {
-        let error = follow_sessions(&over.0, sessions).await;
-        log_end(&over.0, &error);
-        over.0.report_end();
-        over.0.end(error);
+        let shared = &guard.0;
+        let error = follow_sessions(shared, sessions).await;
+        log_end(shared, &error);
+        shared.report_end();
+        shared.end(error);
     }
 }
 
-/// Logs why a cache has ended, because a program that only reads nodes gets no error. Before the
-/// cache is filled, its builder returns the error. If the session has ended, the client has already
-/// logged that.
+/// Logs why a cache has ended, because an application that only reads nodes gets no error. Before
+/// the cache is filled, its builder returns the error. If the session has ended, the client has
+/// already logged that.
 fn log_end(shared: &Shared, error: &RecipeError) {
-    let (is_filled, session) = {
-        let copied = shared.lock();
-        (copied.mirror.is_filled(), copied.session.clone())
-    };
+    let state = shared.lock();
+    let is_filled = state.mirror.is_filled();
+    let session = state.session.clone();
+    drop(state);
+
     if is_filled && !error.is_session_over() {
         tracing::warn!(
             session_id = %session.client.session_id(),
@@ -66,16 +68,18 @@ impl Drop for EndOnDrop {
 /// Keeps the copies up to date in one session or, with a supervisor, in each session. Returns why
 /// the cache has ended.
 async fn follow_sessions(shared: &Shared, mut sessions: Sessions) -> RecipeError {
-    let mut fatal_watches = Refusals::<()>::of_recipe();
-    fatal_watches.mark_disruptive();
+    let mut watch_backoff = Refusals::<()>::of_recipe();
+    watch_backoff.mark_disruptive();
+
     loop {
         let session = shared.lock().session.clone();
         let Err(error) = follow_session(shared, &session).await;
         if !shared.is_supervised {
             return error;
         }
+
         let interruption = shared.interrupt(&error);
-        // A program that closes its supervisor expects this.
+        // An application that closes its supervisor expects this.
         if interruption.is_reported && !session.client.is_closing() {
             tracing::warn!(
                 session_id = %session.client.session_id(),
@@ -84,22 +88,25 @@ async fn follow_sessions(shared: &Shared, mut sessions: Sessions) -> RecipeError
                 "cannot update the cache, so its data may be out of date; retrying"
             );
         }
-        match interruption.then {
+
+        match interruption.action {
             AfterError::End => return error,
             AfterError::NextSession => {
                 // A server that does not know the watch may have ended the session because of it.
-                // Other recipes can use the next session during the pause.
+                // Other recipes can use the next session during the backoff.
                 let client = &session.client;
                 let op = error.client_error().map(Error::op);
                 if client.ends_with_connection() && op == Some("add_watch") {
-                    client.runtime().sleep(fatal_watches.next_delay(client.random())).await;
+                    let delay = watch_backoff.next_delay(client.random());
+                    client.runtime().sleep(delay).await;
                 }
+
                 if let Err(error) = sessions.next_after(error).await {
                     return error;
                 }
-                shared.change(|copied| copied.session = Session::present(&sessions));
+                shared.change(|state| state.session = Session::current(&sessions));
             }
-            AfterError::Retry(pause) => session.client.runtime().sleep(pause).await,
+            AfterError::Retry(delay) => session.client.runtime().sleep(delay).await,
         }
     }
 }
@@ -107,48 +114,56 @@ async fn follow_sessions(shared: &Shared, mut sessions: Sessions) -> RecipeError
 /// Keeps the copies up to date in one session, until the session ends or a request is refused.
 async fn follow_session(shared: &Shared, session: &Session) -> Result<Infallible, RecipeError> {
     catch_up(shared, session).await?;
+
     let mut scheduler = ReadScheduler::new();
-    let mut requests: FuturesUnordered<BoxFuture<'static, TaskReply>> = FuturesUnordered::new();
-    // During this pause, no reads are started for changes that may have been missed. Everything
-    // else goes on.
-    let mut pause: Option<BoxFuture<'_, ()>> = None;
+    let mut in_flight: FuturesUnordered<BoxFuture<'static, TaskReply>> = FuturesUnordered::new();
+    // Until this timer fires, no reads are started for changes that may have been missed.
+    // Everything else goes on.
+    let mut resync_timer: Option<BoxFuture<'_, ()>> = None;
+
     loop {
-        let asked = session.asked();
-        while let Some(request) = next(shared, &mut scheduler, asked) {
-            requests.push(send(session.client.clone(), request).boxed());
+        let sent_at = session.snapshot();
+        while let Some(request) = next_request(shared, &mut scheduler, sent_at) {
+            in_flight.push(send(session.client.clone(), request).boxed());
         }
+
         tokio::select! {
             biased;
-            pending_work = shared.pending_work() => {
-                let is_to_pause = if pending_work.is_unwatched {
-                    shared.watched(watch(shared, &session.client).await?)
-                } else if pending_work.is_lagging {
+            work = shared.pending_work() => {
+                // After a reconnect or in a new session, many caches would read at the same time.
+                // Lag concerns only this cache, so it reads at once.
+                let needs_jitter = if work.needs_watch {
+                    let watcher = add_watch(shared, &session.client).await?;
+                    shared.set_watcher(watcher)
+                } else if work.is_lagging {
                     shared.lock().mirror.reread_stale();
                     false
                 } else {
-                    pending_work.is_gap
+                    work.has_gap
                 };
-                if is_to_pause {
-                    // If there is another gap in the meantime, the same reads cover it.
-                    let time = random_fraction(shared.jitter, &session.client);
-                    pause.get_or_insert_with(|| session.client.runtime().sleep(time).boxed());
+                if needs_jitter {
+                    let delay = random_fraction(shared.jitter, &session.client);
+                    // If the timer is already running, its reads also cover this gap.
+                    if resync_timer.is_none() {
+                        resync_timer = Some(session.client.runtime().sleep(delay).boxed());
+                    }
                 }
             }
-            Some(returned) = requests.next() => {
-                // The events that came before the answer are queued by now, and must be processed
+            Some(reply) = in_flight.next() => {
+                // The events that came before the reply are queued by now, and must be processed
                 // first.
                 shared.process_events();
-                returned.apply(shared, &mut scheduler)?;
+                reply.apply(shared, &mut scheduler)?;
             }
-            () = shared.asked.notified() => {
-                // A caller of `get_at_least` waits for an answer, so the pause ends now.
-                if pause.take().is_some() {
+            () = shared.probe_requested.notified() => {
+                // A caller of `get_at_least` is waiting, so the reads are not delayed any longer.
+                if resync_timer.take().is_some() {
                     shared.lock().mirror.reread_stale();
                 }
-                requests.push(probe(session.clone(), shared.path.clone()).boxed());
+                in_flight.push(probe(session.clone(), shared.path.clone()).boxed());
             }
-            () = pause_elapsed(&mut pause) => {
-                pause = None;
+            () = timer_elapsed(&mut resync_timer) => {
+                resync_timer = None;
                 shared.lock().mirror.reread_stale();
             }
         }
@@ -158,14 +173,19 @@ async fn follow_session(shared: &Shared, session: &Session) -> Result<Infallible
 /// Waits until the server has all transactions that earlier sessions have seen. Without this, the
 /// copies would return to older states.
 async fn catch_up(shared: &Shared, session: &Session) -> Result<(), RecipeError> {
-    let Some(seen) = shared.lock().mirror.seen_before(session.generation) else { return Ok(()) };
+    let Some(cache_zxid) = shared.lock().mirror.zxid_to_catch_up(session.generation) else {
+        return Ok(());
+    };
+
     let client = &session.client;
-    let has_all = has_caught_up(client, &shared.path, seen).await;
-    if !has_all.map_err(|error| RecipeError::client(&shared.path, error))? {
+    let is_caught_up = has_caught_up(client, &shared.path, cache_zxid)
+        .await
+        .map_err(|error| RecipeError::client(&shared.path, error))?;
+    if !is_caught_up {
         tracing::warn!(
             session_id = %client.session_id(),
             path = shared.path,
-            cache_zxid = %seen,
+            %cache_zxid,
             ensemble_zxid = %client.last_zxid(),
             "the servers have older data than this cache, for example after a backup was \
              restored; replacing the cached data with the older data; check the servers for \
@@ -179,166 +199,186 @@ async fn catch_up(shared: &Shared, session: &Session) -> Result<(), RecipeError>
 /// The result of a request that the task of a cache has sent.
 enum TaskReply {
     /// The result of [`probe`].
-    Probed(Result<SessionAtRequest, Error>),
-    /// The answers to all reads of a request, or the error of the request.
-    Answers(Request, Result<Vec<Answer>, Error>),
+    Probe(Result<SessionAtRequest, Error>),
+    /// The replies to all reads of a request, or the error of the request.
+    Reads(Request, Result<Vec<ReadReply>, Error>),
 }
 
 impl TaskReply {
+    /// Passes the result to the scheduler and the mirror. An error interrupts or ends the cache.
     fn apply(self, shared: &Shared, scheduler: &mut ReadScheduler) -> Result<(), RecipeError> {
         match self {
-            Self::Probed(asked) => {
-                let asked = asked.map_err(|error| RecipeError::client(&shared.path, error))?;
-                shared.change(|copied| copied.mirror.note_answer(asked));
+            Self::Probe(Ok(sent_at)) => {
+                shared.change(|state| state.mirror.record_reply(sent_at));
                 Ok(())
             }
-            Self::Answers(request, Ok(answers)) => {
-                apply_reads(shared, scheduler.answered(request, answers))
+            Self::Reads(request, Ok(replies)) => {
+                let finished = scheduler.handle_replies(request, replies);
+                apply_reads(shared, finished)
             }
             // Each read is sent again separately, and then fails with its own error.
-            Self::Answers(request, Err(error)) if request.reads.len() > 1 => {
+            Self::Reads(request, Err(error)) if request.reads.len() > 1 => {
                 tracing::debug!(
                     path = %shared.path,
                     %error,
                     "a read of several nodes failed; reading each node separately"
                 );
                 match error.kind() {
-                    ErrorKind::Unimplemented => scheduler.refused(request),
-                    _ => scheduler.lost(request),
+                    ErrorKind::Unimplemented => scheduler.handle_unsupported(request),
+                    _ => scheduler.handle_loss(request),
                 }
                 Ok(())
             }
-            Self::Answers(_, Err(error)) => Err(RecipeError::client(&shared.path, error)),
+            Self::Probe(Err(error)) | Self::Reads(_, Err(error)) => {
+                Err(RecipeError::client(&shared.path, error))
+            }
         }
     }
 }
 
-fn next(
+/// Returns the scheduler's next request. As a function, it releases the lock before the body of the
+/// caller's `while let` runs.
+fn next_request(
     shared: &Shared,
     scheduler: &mut ReadScheduler,
-    asked: SessionAtRequest,
+    sent_at: SessionAtRequest,
 ) -> Option<Request> {
-    scheduler.next(&mut shared.lock().mirror, asked)
+    scheduler.next_request(&mut shared.lock().mirror, sent_at)
 }
 
-fn apply_reads(shared: &Shared, looked: Vec<FinishedRead>) -> Result<(), RecipeError> {
-    for FinishedRead { job: Job { path, .. }, seen, .. } in &looked {
-        let ReadOutcome::Refused { error, .. } = seen else { continue };
-        if **path == *shared.path {
+/// Passes finished reads to the mirror. Fails if the root is unreadable, or if there are too many
+/// nodes.
+fn apply_reads(shared: &Shared, finished: Vec<FinishedRead>) -> Result<(), RecipeError> {
+    for read in &finished {
+        let ReadOutcome::Refused { error, .. } = &read.outcome else { continue };
+        let path = &*read.job.path;
+        if path == shared.path {
             return Err(RecipeError::client(path, error.clone()));
         }
+        // An unreadable node is read again after each event and reconnect, but logged only once.
         if shared.lock().mirror.refusal(path).is_none() {
             tracing::warn!(
-                path = &**path,
+                path,
                 %error,
                 "cannot read a node; leaving this node out of the cache"
             );
         }
     }
-    let len = shared.change(|copied| {
-        copied.step(|mirror, out| {
-            for FinishedRead { job, asked, seen } in looked {
-                mirror.answered(&job, seen, asked, out);
+
+    let node_count = shared.change(|state| {
+        state.step(|mirror, out| {
+            for FinishedRead { job, sent_at, outcome } in finished {
+                mirror.handle_read(&job, outcome, sent_at, out);
             }
         });
-        copied.mirror.len()
+        state.mirror.len()
     });
-    if len > shared.nodes_max {
+
+    if node_count > shared.nodes_max {
         let max = shared.nodes_max;
-        let what = format!("there are more than {max} nodes; raise CacheBuilder::nodes_max");
-        return Err(RecipeError::exhausted(&shared.path, what));
+        let message = format!("there are more than {max} nodes; raise CacheBuilder::nodes_max");
+        return Err(RecipeError::exhausted(&shared.path, message));
     }
     Ok(())
 }
 
-async fn watch(shared: &Shared, client: &Client) -> Result<PersistentWatcher, RecipeError> {
-    let mode = match shared.reach.is_root_only() {
-        true => AddWatchMode::Persistent,
-        false => AddWatchMode::PersistentRecursive,
+/// Sets the persistent watch of the cache.
+async fn add_watch(shared: &Shared, client: &Client) -> Result<PersistentWatcher, RecipeError> {
+    let mode = if shared.reach.is_root_only() {
+        AddWatchMode::Persistent
+    } else {
+        AddWatchMode::PersistentRecursive
     };
-    let watched = client.retry_idempotent(|| client.add_watch(&shared.path, mode)).await;
-    watched.map_err(|error| RecipeError::client(&shared.path, error))
+    let result = client.retry_idempotent(|| client.add_watch(&shared.path, mode)).await;
+    result.map_err(|error| RecipeError::client(&shared.path, error))
 }
 
-/// Waits until the pause is over. Waits forever if there is no pause.
-async fn pause_elapsed(pause: &mut Option<BoxFuture<'_, ()>>) {
-    match pause {
-        Some(pause) => pause.await,
+/// Waits until the timer fires. Waits forever if there is no timer.
+async fn timer_elapsed(timer: &mut Option<BoxFuture<'_, ()>>) {
+    match timer {
+        Some(timer) => timer.await,
         None => pending().await,
     }
 }
 
-/// Returns a random part of `time`.
-fn random_fraction(time: Duration, client: &Client) -> Duration {
-    let share = client.random() % 1_000;
-    time / 1_000 * u32::try_from(share).unwrap_or(0)
+/// Returns a random duration between zero and `max`.
+fn random_fraction(max: Duration, client: &Client) -> Duration {
+    let thousandths = client.random() % 1_000;
+    max / 1_000 * u32::try_from(thousandths).unwrap_or(0)
 }
 
-/// Sends a read whose answer shows how recent the copies are: it arrives after the events of all
+/// Sends a read whose reply shows how recent the copies are: it arrives after the events of all
 /// transactions that the server had applied.
 async fn probe(session: Session, path: String) -> TaskReply {
-    let (asked, client) = (session.asked(), session.client);
-    let looked = client.retry_idempotent(|| client.exists(&path)).await;
-    TaskReply::Probed(looked.map(|_| asked))
+    let sent_at = session.snapshot();
+    let client = session.client;
+    let result = client.retry_idempotent(|| client.exists(&path)).await;
+    TaskReply::Probe(result.map(|_| sent_at))
 }
 
-/// Sends a request of the scheduler, and returns the answers.
+/// Sends a request of the scheduler, and returns the replies.
 async fn send(client: Client, request: Request) -> TaskReply {
-    let answers = match &request.reads[..] {
-        [read] => answer(&client, read).await.map(|answer| vec![answer]),
-        reads => answers(&client, reads).await,
+    let replies = match &request.reads[..] {
+        [read] => read_single(&client, read).await.map(|reply| vec![reply]),
+        reads => read_batch(&client, reads).await,
     };
-    TaskReply::Answers(request, answers)
+    TaskReply::Reads(request, replies)
 }
 
-/// Sends one read as a separate operation, and repeats it until a server answers.
-async fn answer(client: &Client, read: &ScheduledRead) -> Result<Answer, Error> {
+/// Sends one read as its own operation, and retries it until a server replies.
+async fn read_single(client: &Client, read: &ScheduledRead) -> Result<ReadReply, Error> {
     let path = &*read.job.path;
-    let answer = match read.ask {
-        Ask::Exists => {
-            let stat = client.retry_idempotent(|| client.exists(path)).await;
-            stat.map(|stat| stat.map_or(Answer::Missing, Answer::Exists))
+    let reply = match read.kind {
+        ReadKind::Exists => {
+            let result = client.retry_idempotent(|| client.exists(path)).await;
+            result.map(|stat| stat.map_or(ReadReply::Missing, ReadReply::Exists))
         }
-        Ask::Data => {
-            let read = client.retry_idempotent(|| client.get_data(path)).await;
-            read.map(|(data, stat)| of_data(&data, stat))
+        ReadKind::Data => {
+            let result = client.retry_idempotent(|| client.get_data(path)).await;
+            result.map(|(data, stat)| data_reply(&data, stat))
         }
-        Ask::Children => {
-            client.retry_idempotent(|| client.get_children(path)).await.map(Answer::Children)
+        ReadKind::Children => {
+            let result = client.retry_idempotent(|| client.get_children(path)).await;
+            result.map(ReadReply::Children)
         }
     };
-    answer.or_else(of_error)
+    reply.or_else(error_reply)
 }
 
-/// Sends several reads together as one operation, only once.
-async fn answers(client: &Client, reads: &[ScheduledRead]) -> Result<Vec<Answer>, Error> {
-    let ops = reads.iter().map(|read| match read.ask {
-        Ask::Children => ReadOp::get_children(&*read.job.path),
-        Ask::Data | Ask::Exists => ReadOp::get_data(&*read.job.path),
+/// Sends several reads as one `multiRead`, without retries.
+async fn read_batch(client: &Client, reads: &[ScheduledRead]) -> Result<Vec<ReadReply>, Error> {
+    let ops = reads.iter().map(|read| match read.kind {
+        ReadKind::Children => ReadOp::get_children(&*read.job.path),
+        ReadKind::Data | ReadKind::Exists => ReadOp::get_data(&*read.job.path),
     });
     let results = client.multi_read(ops).await?;
-    let mut answers = Vec::with_capacity(reads.len());
+
+    let mut replies = Vec::with_capacity(reads.len());
     for (read, result) in reads.iter().zip(results) {
-        answers.push(match (read.ask, result) {
-            (Ask::Data, Ok(ReadResult::Data(data, stat))) => of_data(&data, stat),
-            (Ask::Children, Ok(ReadResult::Children(names))) => Answer::Children(names),
-            (_, Err(error)) => of_error(error)?,
+        let reply = match (read.kind, result) {
+            (ReadKind::Data, Ok(ReadResult::Data(data, stat))) => data_reply(&data, stat),
+            (ReadKind::Children, Ok(ReadResult::Children(names))) => ReadReply::Children(names),
+            (_, Err(error)) => error_reply(error)?,
             // The type of the result does not match the read.
-            (_, Ok(_)) => answer(client, read).await?,
-        });
+            (_, Ok(_)) => read_single(client, read).await?,
+        };
+        replies.push(reply);
     }
-    Ok(answers)
+    Ok(replies)
 }
 
-fn of_data(data: &[u8], stat: Stat) -> Answer {
+fn data_reply(data: &[u8], stat: Stat) -> ReadReply {
     // Copied, because the bytes may share a buffer with the whole reply.
-    Answer::Data(Box::from(data), stat)
+    ReadReply::Data(Box::from(data), stat)
 }
 
-fn of_error(error: Error) -> Result<Answer, Error> {
-    match error.kind() {
-        ErrorKind::NoNode => Ok(Answer::Missing),
-        _ if is_unreadable(&error) => Ok(Answer::Refused(error)),
-        _ => Err(error),
+/// Converts an error that concerns only one node to a reply. Returns other errors unchanged.
+fn error_reply(error: Error) -> Result<ReadReply, Error> {
+    if error.kind() == ErrorKind::NoNode {
+        Ok(ReadReply::Missing)
+    } else if is_unreadable(&error) {
+        Ok(ReadReply::Refused(error))
+    } else {
+        Err(error)
     }
 }

@@ -14,34 +14,51 @@ impl Mirror {
     /// A long list blocks the thread until the comparison ends. To keep this time short, each new
     /// child gets a complete slot at once, which saves several searches in the map of slots.
     pub(super) fn compare_children(&mut self, path: &Arc<str>, children: &[String]) {
-        let listed = children.iter().map(|name| Arc::<str>::from(znode::path::join(path, name)));
-        let mut listed: Vec<Arc<str>> = listed.filter(|child| self.reach.reads(child)).collect();
+        let mut listed: Vec<Arc<str>> = children
+            .iter()
+            .map(|name| Arc::<str>::from(znode::path::join(path, name)))
+            .filter(|child| self.reach.reads(child))
+            .collect();
         listed.sort_unstable();
         listed.dedup();
-        let is_child = |below: &&Arc<str>| znode::path::parent(below) == Some(&**path);
-        let is_unlisted = |known: &&Arc<str>| listed.binary_search(known).is_err();
-        let unlisted = self.below(path).filter(is_child).filter(is_unlisted);
-        for child in unlisted.cloned().collect::<Vec<_>>() {
+
+        // A known child that is not listed may be newer than the list. Only a read shows whether it
+        // was deleted.
+        let unlisted: Vec<Arc<str>> = self
+            .descendants(path)
+            .filter(|known| znode::path::parent(known) == Some(&**path))
+            .filter(|known| listed.binary_search(known).is_err())
+            .cloned()
+            .collect();
+        for child in unlisted {
             self.schedule_read(&child, false, Zxid::ZERO);
         }
-        let is_stale = self.phase != Phase::Whole;
-        let mut new = Vec::new();
+
+        // An incomplete mirror stays incomplete until it has read each listed child. That includes
+        // those whose first read an event has already scheduled.
+        let is_stale = self.phase != Phase::Complete;
+        let mut new_children = Vec::new();
         for child in listed {
-            let is_unseen = |slot: &Slot| !slot.held.is_node() && slot.reading != ReadState::Not;
-            match self.slots.get(&child) {
-                Some(slot) if is_stale && is_unseen(slot) => self.mark_stale(&child),
-                Some(_) => {}
-                None => new.push(child),
+            let Some(slot) = self.slots.get(&child) else {
+                new_children.push(child);
+                continue;
+            };
+            let awaits_first_read = !slot.entry.is_node() && slot.read_state != ReadState::Idle;
+            if is_stale && awaits_first_read {
+                self.mark_stale(&child);
             }
         }
-        let (confirmed_at, reading) =
-            (self.absent_as_of(), ReadState::Waiting { with_children: true });
-        for child in interleave(&new) {
-            let slot = Slot { reading, is_stale, confirmed_at, ..Slot::default() };
+
+        let confirmed_at = self.absent_as_of();
+        let read_state = ReadState::Queued { with_children: true };
+        for child in interleave(&new_children) {
+            let slot = Slot { read_state, is_stale, confirmed_at, ..Slot::default() };
             self.slots.insert(Arc::clone(child), slot);
         }
-        self.stale_count += if is_stale { new.len() } else { 0 };
-        self.waiting.extend(new);
+        if is_stale {
+            self.stale_count += new_children.len();
+        }
+        self.read_queue.extend(new_children);
     }
 }
 
@@ -50,7 +67,7 @@ impl Mirror {
 /// the paths that belong into those halves come last. (A leaf of the standard library has 11
 /// entries and is split at the 7th.)
 fn interleave(paths: &[Arc<str>]) -> impl Iterator<Item = &Arc<str>> {
-    let (first, last) = (paths.iter().enumerate(), paths.iter().enumerate());
-    let first = first.filter(|(number, _)| number % 12 < 7);
-    first.chain(last.filter(|(number, _)| number % 12 >= 7)).map(|(_, path)| path)
+    let early = paths.iter().enumerate().filter(|(index, _)| index % 12 < 7);
+    let late = paths.iter().enumerate().filter(|(index, _)| index % 12 >= 7);
+    early.chain(late).map(|(_, path)| path)
 }

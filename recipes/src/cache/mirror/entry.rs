@@ -9,31 +9,31 @@ use crate::cache::cached_node::CachedNode;
 /// Nodes with at least this many bytes of data are stored in the form in which callers get them.
 /// Nodes with less data are packed, which halves their memory. They are copied for each caller,
 /// which takes no longer than finding them.
-const WHOLE_LEN_MIN: usize = 1024;
+const UNPACKED_LEN_MIN: usize = 1024;
 
 /// What a cache knows about the node at a path.
 #[derive(Debug, Default)]
 pub(super) enum CacheEntry {
     #[default]
-    Nothing,
+    Empty,
     Packed(Packed),
-    Whole(Arc<CachedNode>),
+    Unpacked(Arc<CachedNode>),
     /// The node exists, but cannot be read for this reason.
     Refused(Box<Error>),
 }
 
 /// A packed copy of a node without its path: its metadata, followed by its data. For numbers that
-/// are close to each other, only the differences are stored. Each number takes as few bytes as
-/// possible.
+/// are close to each other, only the differences are stored. Each number is a varint.
 #[derive(Debug)]
 pub(super) struct Packed(Box<[u8]>);
 
 impl CacheEntry {
     /// Creates the copy of a node.
     pub(super) fn new(node: &Arc<CachedNode>) -> Self {
-        match node.data.len() < WHOLE_LEN_MIN {
-            true => Self::Packed(Packed::new(&node.stat, &node.data)),
-            false => Self::Whole(Arc::clone(node)),
+        if node.data.len() < UNPACKED_LEN_MIN {
+            Self::Packed(Packed::new(&node.stat, &node.data))
+        } else {
+            Self::Unpacked(Arc::clone(node))
         }
     }
 
@@ -41,26 +41,25 @@ impl CacheEntry {
     pub(super) fn node(&self, path: &Arc<str>) -> Option<Arc<CachedNode>> {
         match self {
             Self::Packed(packed) => {
-                let (stat, data) = packed.open();
-                let (path, data) = (Arc::clone(path), Box::from(data));
-                Some(Arc::new(CachedNode { path, stat, data }))
+                let (stat, data) = packed.unpack();
+                Some(Arc::new(CachedNode { path: Arc::clone(path), stat, data: Box::from(data) }))
             }
-            Self::Whole(node) => Some(Arc::clone(node)),
-            Self::Nothing | Self::Refused(_) => None,
+            Self::Unpacked(node) => Some(Arc::clone(node)),
+            Self::Empty | Self::Refused(_) => None,
         }
     }
 
     /// Returns the metadata of the node, or `None` if there is no copy.
     pub(super) fn stat(&self) -> Option<Stat> {
         match self {
-            Self::Packed(packed) => Some(packed.open().0),
-            Self::Whole(node) => Some(node.stat),
-            Self::Nothing | Self::Refused(_) => None,
+            Self::Packed(packed) => Some(packed.unpack().0),
+            Self::Unpacked(node) => Some(node.stat),
+            Self::Empty | Self::Refused(_) => None,
         }
     }
 
     pub(super) fn is_node(&self) -> bool {
-        matches!(self, Self::Packed(_) | Self::Whole(_))
+        matches!(self, Self::Packed(_) | Self::Unpacked(_))
     }
 
     /// Returns why the node cannot be read, if it exists and cannot be read.
@@ -74,7 +73,8 @@ impl CacheEntry {
 
 impl Packed {
     fn new(stat: &Stat, data: &[u8]) -> Self {
-        let (czxid, len) = (stat.czxid.0, i64::try_from(data.len()).unwrap_or(i64::MAX));
+        let czxid = stat.czxid.0;
+        let stored_len = i64::try_from(data.len()).unwrap_or(i64::MAX);
         let numbers = [
             czxid,
             stat.mzxid.0.wrapping_sub(czxid),
@@ -86,25 +86,34 @@ impl Packed {
             stat.aversion.0.into(),
             stat.ephemeral_owner.0,
             // Not zero if the client has decompressed the data, or the cache has not read it.
-            i64::from(stat.data_length).wrapping_sub(len),
+            i64::from(stat.data_length).wrapping_sub(stored_len),
             stat.num_children.into(),
         ];
-        let mut head = Vec::with_capacity(numbers.len() * NUMBER_LEN_MAX);
-        numbers.into_iter().for_each(|number| put(&mut head, number));
-        Self([&head, data].concat().into_boxed_slice())
+
+        let mut header = Vec::with_capacity(numbers.len() * VARINT_LEN_MAX);
+        for number in numbers {
+            write_varint(&mut header, number);
+        }
+        Self([&header, data].concat().into_boxed_slice())
     }
 
-    fn open(&self) -> (Stat, &[u8]) {
+    /// Returns the metadata and the data. Reads the numbers in the order in which `new` wrote them.
+    fn unpack(&self) -> (Stat, &[u8]) {
         let mut rest = &*self.0;
-        let mut next = || take(&mut rest);
-        let czxid = next();
-        let mzxid = next().wrapping_add(czxid);
-        let pzxid = next().wrapping_add(czxid);
-        let ctime = next();
-        let mtime = next().wrapping_add(ctime);
-        let [version, cversion, aversion] = [next(), next(), next()].map(narrow);
-        let (owner, beyond, num_children) = (next(), next(), narrow(next()));
-        let len = i64::try_from(rest.len()).unwrap_or(i64::MAX);
+        let czxid = read_varint(&mut rest);
+        let mzxid = read_varint(&mut rest).wrapping_add(czxid);
+        let pzxid = read_varint(&mut rest).wrapping_add(czxid);
+        let ctime = read_varint(&mut rest);
+        let mtime = read_varint(&mut rest).wrapping_add(ctime);
+        let version = narrow(read_varint(&mut rest));
+        let cversion = narrow(read_varint(&mut rest));
+        let aversion = narrow(read_varint(&mut rest));
+        let owner = read_varint(&mut rest);
+        let len_difference = read_varint(&mut rest);
+        let num_children = narrow(read_varint(&mut rest));
+
+        // The data follows the last number.
+        let stored_len = i64::try_from(rest.len()).unwrap_or(i64::MAX);
         let stat = Stat {
             czxid: Zxid(czxid),
             mzxid: Zxid(mzxid),
@@ -114,7 +123,7 @@ impl Packed {
             cversion,
             aversion: Version(aversion),
             ephemeral_owner: SessionId(owner),
-            data_length: narrow(beyond.wrapping_add(len)),
+            data_length: narrow(len_difference.wrapping_add(stored_len)),
             num_children,
             pzxid: Zxid(pzxid),
         };
@@ -122,34 +131,35 @@ impl Packed {
     }
 }
 
-/// The maximum number of bytes of a packed number. Each byte contains 7 bits.
-const NUMBER_LEN_MAX: usize = 10;
+/// The maximum number of bytes of a varint. Each byte contains 7 bits.
+const VARINT_LEN_MAX: usize = 10;
 
-/// Appends a number in packed form. Numbers close to zero take one byte.
-fn put(out: &mut Vec<u8>, number: i64) {
-    let mut left = (number << 1 ^ number >> 63).cast_unsigned();
+/// Appends a number as a zigzag-encoded varint. Numbers close to zero take one byte.
+fn write_varint(out: &mut Vec<u8>, number: i64) {
+    let mut remaining = ((number << 1) ^ (number >> 63)).cast_unsigned();
     loop {
-        let [byte, ..] = left.to_le_bytes();
-        left >>= 7;
-        if left == 0 {
-            return out.push(byte);
+        let [byte, ..] = remaining.to_le_bytes();
+        remaining >>= 7;
+        if remaining == 0 {
+            out.push(byte);
+            return;
         }
         out.push(byte | 0x80);
     }
 }
 
-/// Removes the first packed number from `from`, and returns it.
-fn take(from: &mut &[u8]) -> i64 {
-    let mut taken = 0_u64;
-    for shift in (0..).step_by(7).take(NUMBER_LEN_MAX) {
-        let Some((byte, rest)) = from.split_first() else { break };
-        *from = rest;
-        taken |= u64::from(byte & 0x7f) << shift;
+/// Removes the first varint from `input`, and returns its number.
+fn read_varint(input: &mut &[u8]) -> i64 {
+    let mut zigzag = 0_u64;
+    for shift in (0..).step_by(7).take(VARINT_LEN_MAX) {
+        let Some((byte, rest)) = input.split_first() else { break };
+        *input = rest;
+        zigzag |= u64::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             break;
         }
     }
-    (taken >> 1).cast_signed() ^ -(taken & 1).cast_signed()
+    (zigzag >> 1).cast_signed() ^ -(zigzag & 1).cast_signed()
 }
 
 /// Converts a packed number back to the `i32` that it was created from.
@@ -173,7 +183,7 @@ mod tests {
             long: [i64; 6],
             near in prop::collection::vec(any_number(), 6),
             short: [i32; 5],
-            len in 0..WHOLE_LEN_MIN + 2,
+            len in 0..UNPACKED_LEN_MIN + 2,
         ) {
             for longs in [&long[..], &near] {
                 let [czxid, mzxid, pzxid, ctime, mtime, owner] = longs else { unreachable!() };
@@ -193,10 +203,10 @@ mod tests {
                 };
                 let data = vec![7; len].into_boxed_slice();
                 let node = Arc::new(CachedNode { path: "/r".into(), stat, data });
-                let held = CacheEntry::new(&node);
-                prop_assert_eq!(matches!(held, CacheEntry::Packed(_)), len < WHOLE_LEN_MIN);
-                prop_assert_eq!(held.stat(), Some(stat));
-                prop_assert_eq!(held.node(&node.path), Some(node));
+                let entry = CacheEntry::new(&node);
+                prop_assert_eq!(matches!(entry, CacheEntry::Packed(_)), len < UNPACKED_LEN_MIN);
+                prop_assert_eq!(entry.stat(), Some(stat));
+                prop_assert_eq!(entry.node(&node.path), Some(node));
             }
         }
     }

@@ -14,8 +14,8 @@ use crate::error::{RecipeError, RecipeErrorKind};
 /// What a mirror remembers of earlier sessions.
 #[derive(Debug)]
 pub(super) struct SessionHistory {
-    /// The newest transaction that an earlier session has seen.
-    seen: Zxid,
+    /// The newest zxid that an earlier session has seen.
+    last_zxid: Zxid,
     /// The generation of the most recent session in which the nodes were watched.
     watched_in: Option<u64>,
     /// The errors since the mirror was last complete.
@@ -26,10 +26,10 @@ pub(super) struct SessionHistory {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cache) enum Cause {
     SessionOver,
-    /// The servers cannot answer for now: they are overloaded or read-only.
+    /// The servers cannot serve the reads for now: they are overloaded or read-only.
     Busy,
-    /// A server has refused a request, and will do so until an operator changes an access control
-    /// list or replaces a server.
+    /// A server has refused a request, and will do so until an operator changes an ACL or replaces
+    /// a server.
     Refused,
     /// The cache can never contain these nodes.
     Invalid,
@@ -38,7 +38,7 @@ pub(in crate::cache) enum Cause {
 /// How a cache continues after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cache) struct Interruption {
-    pub(in crate::cache) then: AfterError,
+    pub(in crate::cache) action: AfterError,
     /// Whether this is the first error of its kind since the mirror was complete.
     pub(in crate::cache) is_reported: bool,
 }
@@ -50,14 +50,16 @@ pub(in crate::cache) enum AfterError {
     End,
     /// The cache waits for the next session.
     NextSession,
-    /// The cache tries again in the same session, after this pause.
+    /// The cache retries in the same session, after this backoff.
     Retry(Duration),
 }
 
 impl Cause {
     pub(in crate::cache) fn of(error: &RecipeError) -> Self {
+        if error.is_session_over() {
+            return Self::SessionOver;
+        }
         match error.client_error().map(ErrorClass::of) {
-            _ if error.is_session_over() => Self::SessionOver,
             Some(ErrorClass::Busy) => Self::Busy,
             Some(_) => Self::Refused,
             None => Self::Invalid,
@@ -66,78 +68,87 @@ impl Cause {
 }
 
 impl SessionHistory {
-    /// Forgets the errors, because the mirror is complete.
-    pub(super) fn recover(&mut self) {
+    /// Forgets the errors and resets the backoff, because the mirror is complete.
+    pub(super) fn reset_errors(&mut self) {
         self.refusals = Refusals::of_recipe();
     }
 }
 
 impl Default for SessionHistory {
     fn default() -> Self {
-        Self { seen: Zxid::ZERO, watched_in: None, refusals: Refusals::of_recipe() }
+        Self { last_zxid: Zxid::ZERO, watched_in: None, refusals: Refusals::of_recipe() }
     }
 }
 
 impl Mirror {
-    /// Processes an error that has ended the reading and watching of the nodes. `seen` is the
-    /// newest transaction that the session had seen. The copies are kept, but each node must be
-    /// seen again. The results of earlier reads must not be passed to the mirror any more. The
-    /// number `random` varies the pause.
+    /// Processes an error that has ended the reading and watching of the nodes. The copies are
+    /// kept, but each node must be read again. The outcomes of earlier reads must not be passed to
+    /// the mirror any more.
+    ///
+    /// `last_zxid` is the newest zxid that the session had seen. `random` adds jitter to the
+    /// backoff.
     pub(in crate::cache) fn interrupt(
         &mut self,
         cause: Cause,
         error: &RecipeError,
-        seen: Zxid,
+        last_zxid: Zxid,
         random: u64,
         out: &mut Vec<CacheChange>,
     ) -> Interruption {
-        let is_new = self.sessions.refusals.record(error.kind(), error.client_error());
-        let then = self.after(cause, random);
+        let is_first_of_kind = self.sessions.refusals.record(error.kind(), error.client_error());
+        let action = self.action_after(cause, random);
+
+        // No outcome will arrive for the reads that are queued or in flight.
         self.invalidate();
-        self.waiting.clear();
+        self.read_queue.clear();
         for slot in self.slots.values_mut() {
-            slot.reading = ReadState::Not;
+            slot.read_state = ReadState::Idle;
             slot.deleted_at = Zxid::ZERO;
         }
+
         let history = &mut self.sessions;
-        history.seen = history.seen.max(seen).max(self.processed.zxid);
-        let is_reported = is_new && then != AfterError::End;
+        history.last_zxid = history.last_zxid.max(last_zxid).max(self.processed.zxid);
+
+        // An error that ends the cache reaches the readers as the last item of their streams.
+        let is_reported = is_first_of_kind && action != AfterError::End;
         if is_reported {
             out.push(CacheChange::Interrupted { error: error.clone() });
         }
-        Interruption { then, is_reported }
+        Interruption { action, is_reported }
     }
 
-    /// Returns the newest transaction that earlier sessions have seen, if the nodes are not watched
-    /// yet in the session with the generation `session`. A server without that transaction would
-    /// show older states of the nodes.
-    pub(in crate::cache) fn seen_before(&self, session: u64) -> Option<Zxid> {
-        let SessionHistory { seen, watched_in, .. } = self.sessions;
-        (seen > Zxid::ZERO && watched_in != Some(session)).then_some(seen)
+    /// Returns the newest zxid that earlier sessions have seen, if the nodes are not watched yet in
+    /// the session with this generation. A server without that transaction would show older states
+    /// of the nodes.
+    pub(in crate::cache) fn zxid_to_catch_up(&self, generation: u64) -> Option<Zxid> {
+        let SessionHistory { last_zxid, watched_in, .. } = self.sessions;
+        (last_zxid > Zxid::ZERO && watched_in != Some(generation)).then_some(last_zxid)
     }
 
-    /// Records that the nodes are watched in the session with the generation `session`. Earlier
-    /// changes may have been missed. Returns whether this is a new session, and the mirror was
-    /// complete in an earlier one.
-    pub(in crate::cache) fn watched_in(
+    /// Records that the watch was set in the session with this generation. Earlier changes may have
+    /// been missed. Returns whether this is a new session, and the mirror was complete in an
+    /// earlier one.
+    pub(in crate::cache) fn record_watch(
         &mut self,
-        session: u64,
+        generation: u64,
         out: &mut Vec<CacheChange>,
     ) -> bool {
         self.invalidate();
-        let before = self.sessions.watched_in.replace(session);
-        let is_resumed = before.is_some_and(|before| before != session);
+
+        let previous = self.sessions.watched_in.replace(generation);
+        let is_resumed = previous.is_some_and(|previous| previous != generation);
         if is_resumed {
-            out.push(CacheChange::Resumed { generation: session });
+            out.push(CacheChange::Resumed { generation });
         }
         is_resumed && self.is_filled()
     }
 
     /// Records that the ensemble has lost transactions that earlier sessions have seen, for example
-    /// because it was restored from a backup. The ids of new transactions cannot be compared with
-    /// those in the copies, so each node must be read again, including its data.
+    /// because it was restored from a backup. New zxids cannot be compared with those in the
+    /// copies, so each node must be read again, including its data.
     pub(in crate::cache) fn distrust(&mut self) {
-        (self.sessions.seen, self.processed.zxid) = (Zxid::ZERO, Zxid::ZERO);
+        self.sessions.last_zxid = Zxid::ZERO;
+        self.processed.zxid = Zxid::ZERO;
         self.absent_at = Zxid::ZERO;
         for slot in self.slots.values_mut() {
             slot.confirmed_at = Zxid::ZERO;
@@ -145,7 +156,7 @@ impl Mirror {
         }
     }
 
-    fn after(&mut self, cause: Cause, random: u64) -> AfterError {
+    fn action_after(&mut self, cause: Cause, random: u64) -> AfterError {
         match cause {
             Cause::SessionOver => AfterError::NextSession,
             // `start` returns the error to its caller.

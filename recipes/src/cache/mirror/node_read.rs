@@ -5,33 +5,33 @@ use std::sync::Arc;
 
 use znode::{Error, ErrorKind, Stat, Zxid};
 
-use super::{created, written};
+use super::{creation_id, write_id};
 
 /// A node that has to be read, and what is needed of it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::cache) struct Job {
+pub(in crate::cache) struct ReadJob {
     pub(in crate::cache) path: Arc<str>,
-    /// The metadata of the present copy. Data that has not changed since is not read.
-    pub(in crate::cache) known: Option<Stat>,
+    /// The metadata of the cached copy. Data that has not changed since is not read.
+    pub(in crate::cache) cached_stat: Option<Stat>,
     /// Whether the data is needed. If not, it counts as empty.
     pub(in crate::cache) with_data: bool,
     /// Whether the names of the children are needed, too.
     pub(in crate::cache) with_children: bool,
-    /// How often events may have been missed before this read was requested.
+    /// The number of times that the mirror was invalidated before this read began.
     pub(super) round: u64,
 }
 
 /// One of the requests with which a node is read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::cache) enum Ask {
+pub(in crate::cache) enum ReadKind {
     Exists,
     Data,
     Children,
 }
 
-/// The answer to one of the requests with which a node is read.
+/// The reply to one of the requests with which a node is read.
 #[derive(Debug, Clone)]
-pub(in crate::cache) enum Answer {
+pub(in crate::cache) enum ReadReply {
     Missing,
     Refused(Error),
     Exists(Stat),
@@ -49,8 +49,8 @@ pub(in crate::cache) enum ReadOutcome {
         error: Error,
         children: Option<Vec<String>>,
     },
-    /// The node has not changed since the present copy.
-    Same,
+    /// The node has not changed since the cached copy.
+    Unchanged,
     /// The node exists, with this metadata. The data is `None` if it has not changed. The children
     /// are `None` if there are none, or if they were not requested.
     Node {
@@ -63,82 +63,98 @@ pub(in crate::cache) enum ReadOutcome {
 /// What has to be done next to read a node.
 #[derive(Debug, Clone)]
 pub(super) enum ReadStep {
-    Ask(Ask),
+    Send(ReadKind),
     Done(ReadOutcome),
 }
 
 /// A node that is being read.
 #[derive(Debug)]
 pub(super) struct NodeRead {
-    known: Option<Stat>,
+    cached_stat: Option<Stat>,
     with_data: bool,
     with_children: bool,
-    /// The metadata in the newest answer that has contained some.
+    /// The metadata in the newest reply that contained any.
     stat: Option<Stat>,
     data: Option<Box<[u8]>>,
-    /// Why the data cannot be decompressed. The nodes below may be readable all the same.
+    /// Why the data cannot be decompressed. The nodes below may still be readable.
     invalid_data: Option<Error>,
 }
 
 impl NodeRead {
     /// Begins to read a node. Returns the first request.
-    pub(super) fn new(job: &Job) -> (Self, Ask) {
-        let Job { known, with_data, with_children, .. } = *job;
-        let read =
-            Self { known, with_data, with_children, stat: None, data: None, invalid_data: None };
-        (read, if with_data && known.is_none() { Ask::Data } else { Ask::Exists })
+    pub(super) fn new(job: &ReadJob) -> (Self, ReadKind) {
+        let ReadJob { cached_stat, with_data, with_children, .. } = *job;
+        let read = Self {
+            cached_stat,
+            with_data,
+            with_children,
+            stat: None,
+            data: None,
+            invalid_data: None,
+        };
+
+        // If there is a copy, the metadata shows whether the data has to be transferred at all.
+        let first_request =
+            if with_data && cached_stat.is_none() { ReadKind::Data } else { ReadKind::Exists };
+        (read, first_request)
     }
 
-    /// Processes the answer to a request. Returns the next request, or the result.
-    pub(super) fn answered(&mut self, answer: Answer) -> ReadStep {
-        let stat = match answer {
-            Answer::Missing => return ReadStep::Done(ReadOutcome::Missing),
-            Answer::Refused(error) => return self.refused(error),
-            Answer::Children(children) => return ReadStep::Done(self.seen(Some(children))),
-            Answer::Exists(stat) => stat,
-            Answer::Data(data, stat) => {
+    /// Processes the reply to a request. Returns the next request, or the outcome.
+    pub(super) fn handle_reply(&mut self, reply: ReadReply) -> ReadStep {
+        let stat = match reply {
+            ReadReply::Missing => return ReadStep::Done(ReadOutcome::Missing),
+            ReadReply::Refused(error) => return self.handle_refusal(error),
+            ReadReply::Children(children) => return ReadStep::Done(self.finish(Some(children))),
+            ReadReply::Exists(stat) => stat,
+            ReadReply::Data(data, stat) => {
                 self.data = Some(data);
                 stat
             }
         };
-        // The node may change between two reads. The metadata that came with the data is the one
-        // that belongs to it.
+        // The node may change between two requests, so the metadata that came with the data
+        // replaces that of an earlier reply.
         self.stat = Some(stat);
-        let is_another = self.known.is_none_or(|known| created(&known) != created(&stat));
-        let is_written = self.known.is_none_or(|known| written(&known) != written(&stat));
-        if !is_another && !is_written {
+
+        let is_unchanged = self.cached_stat.is_some_and(|cached| {
+            creation_id(&cached) == creation_id(&stat) && write_id(&cached) == write_id(&stat)
+        });
+        if is_unchanged {
             self.data = None;
         } else if !self.with_data {
+            // `None` would mean unchanged, but a cache without data also reports each write.
             self.data = Some(Box::default());
         } else if self.data.is_none() {
-            return ReadStep::Ask(Ask::Data);
+            return ReadStep::Send(ReadKind::Data);
         }
+
         // Equal metadata does not show that the cache has all children: a backup can bring back a
         // state from before a deletion. Known children are read separately, so an empty list is not
         // needed.
         if self.with_children && stat.num_children > 0 {
-            return ReadStep::Ask(Ask::Children);
+            return ReadStep::Send(ReadKind::Children);
         }
-        ReadStep::Done(self.seen(None))
+        ReadStep::Done(self.finish(None))
     }
 
     /// Returns the newest metadata of the node, if any is known.
     pub(super) fn stat(&self) -> Option<Stat> {
-        self.stat.or(self.known)
+        self.stat.or(self.cached_stat)
     }
 
-    fn refused(&mut self, error: Error) -> ReadStep {
+    fn handle_refusal(&mut self, error: Error) -> ReadStep {
+        // Data that cannot be decompressed hides only its own node, so the children are listed.
         if self.with_children
             && error.kind() == ErrorKind::InvalidData
             && self.invalid_data.is_none()
         {
             self.invalid_data = Some(error);
-            return ReadStep::Ask(Ask::Children);
+            return ReadStep::Send(ReadKind::Children);
         }
         ReadStep::Done(ReadOutcome::Refused { error, children: None })
     }
 
-    fn seen(&mut self, children: Option<Vec<String>>) -> ReadOutcome {
+    /// Combines the replies to the outcome of the read.
+    fn finish(&mut self, children: Option<Vec<String>>) -> ReadOutcome {
         if let Some(error) = self.invalid_data.take() {
             return ReadOutcome::Refused { error, children };
         }
@@ -146,18 +162,18 @@ impl NodeRead {
             Some(stat) if self.data.is_some() || children.is_some() => {
                 ReadOutcome::Node { stat, data: self.data.take(), children }
             }
-            _ => ReadOutcome::Same,
+            _ => ReadOutcome::Unchanged,
         }
     }
 }
 
 impl ReadOutcome {
-    /// Returns the newest transaction in the result. The server had applied all transactions up to
-    /// this one.
-    pub(super) fn newest(&self) -> Zxid {
+    /// Returns the newest zxid in the outcome. The server had applied all transactions up to this
+    /// one.
+    pub(super) fn newest_zxid(&self) -> Zxid {
         match self {
             Self::Node { stat, .. } => stat.czxid.max(stat.mzxid).max(stat.pzxid),
-            Self::Missing | Self::Refused { .. } | Self::Same => Zxid::ZERO,
+            Self::Missing | Self::Refused { .. } | Self::Unchanged => Zxid::ZERO,
         }
     }
 }

@@ -2,7 +2,6 @@
 //! whether it reads their data.
 
 use std::fmt;
-use std::iter::successors;
 use std::sync::Arc;
 
 use znode::path::parent;
@@ -44,8 +43,14 @@ impl Reach {
             Scope::Children => 1,
             Scope::Tree => usize::MAX,
         };
-        let (accepted, traversed) = (None, None);
-        Self { root: root.into(), scope, depth_max, accepted, traversed, with_data: true }
+        Self {
+            root: root.into(),
+            scope,
+            depth_max,
+            accepted: None,
+            traversed: None,
+            with_data: true,
+        }
     }
 
     /// Excludes all nodes that are more than `depth_max` levels below the root.
@@ -79,21 +84,21 @@ impl Reach {
     }
 
     /// Returns whether a node belongs to the cache.
-    pub(in crate::cache) fn holds(&self, path: &str) -> bool {
+    pub(in crate::cache) fn contains(&self, path: &str) -> bool {
         self.covers(path) && self.is_selected(path)
     }
 
     /// Returns whether a node that the cache has read belongs to the cache. Since the cache has
     /// read it, no filter excludes it.
     pub(super) fn covers(&self, path: &str) -> bool {
-        let is_listed = self.scope != Scope::Children || *path != *self.root;
-        is_listed && self.depth(path).is_some_and(|depth| depth <= self.depth_max)
+        let is_excluded_root = self.scope == Scope::Children && *path == *self.root;
+        !is_excluded_root && self.depth(path).is_some_and(|depth| depth <= self.depth_max)
     }
 
     /// Returns whether the cache reads the node at `path`: it belongs to the cache, or is the root,
     /// which lists the others.
     pub(super) fn reads(&self, path: &str) -> bool {
-        *path == *self.root || self.holds(path)
+        *path == *self.root || self.contains(path)
     }
 
     pub(super) fn reads_data(&self) -> bool {
@@ -102,8 +107,8 @@ impl Reach {
 
     /// Returns whether the cache needs the names of the children of a node that it reads.
     pub(super) fn reads_children(&self, path: &str) -> bool {
-        let is_above_others = self.depth(path).is_some_and(|depth| depth < self.depth_max);
-        is_above_others && accepts(self.traversed.as_ref(), path)
+        let is_above_depth_max = self.depth(path).is_some_and(|depth| depth < self.depth_max);
+        is_above_depth_max && accepts(self.traversed.as_ref(), path)
     }
 
     /// Returns how many levels a node is below the root. Returns `None` if it is neither the root
@@ -112,8 +117,8 @@ impl Reach {
         if *path == *self.root {
             return Some(0);
         }
-        let below = path.strip_prefix(self.root.trim_end_matches('/'))?;
-        below.starts_with('/').then(|| below.matches('/').count())
+        let relative = path.strip_prefix(self.root.trim_end_matches('/'))?;
+        relative.starts_with('/').then(|| relative.matches('/').count())
     }
 
     /// Returns whether the filters accept the node at `path`, and all nodes between the root and
@@ -122,15 +127,23 @@ impl Reach {
         if self.accepted.is_none() && self.traversed.is_none() {
             return true;
         }
-        let nodes = successors(Some(path), |&path| parent(path));
-        nodes.take_while(|path| **path != *self.root).all(|path| {
-            let is_traversed =
-                parent(path).is_none_or(|above| accepts(self.traversed.as_ref(), above));
-            is_traversed && accepts(self.accepted.as_ref(), path)
-        })
+
+        let mut current = path;
+        while *current != *self.root {
+            let Some(parent_path) = parent(current) else {
+                return accepts(self.accepted.as_ref(), current);
+            };
+            let is_traversed = accepts(self.traversed.as_ref(), parent_path);
+            if !is_traversed || !accepts(self.accepted.as_ref(), current) {
+                return false;
+            }
+            current = parent_path;
+        }
+        true
     }
 }
 
+/// Returns whether a filter accepts a path. Without a filter, all paths are accepted.
 fn accepts(filter: Option<&PathFilter>, path: &str) -> bool {
     filter.is_none_or(|PathFilter(accepts)| accepts(path))
 }
@@ -170,19 +183,19 @@ mod tests {
 
     const PATHS: [&str; 6] = ["/", "/r", "/r/a", "/r/a/b", "/ra", "/q"];
 
-    fn held(reach: &Reach) -> Vec<&'static str> {
-        PATHS.into_iter().filter(|path| reach.holds(path)).collect()
+    fn contained(reach: &Reach) -> Vec<&'static str> {
+        PATHS.into_iter().filter(|path| reach.contains(path)).collect()
     }
 
     #[test]
     fn scope_determines_which_nodes_belong_to_a_cache() {
-        let held = |root, scope| held(&Reach::new(root, scope));
-        assert_eq!(held("/r", Scope::Node), ["/r"]);
-        assert_eq!(held("/r", Scope::Children), ["/r/a"]);
-        assert_eq!(held("/r", Scope::Tree), ["/r", "/r/a", "/r/a/b"]);
-        assert_eq!(held("/", Scope::Node), ["/"]);
-        assert_eq!(held("/", Scope::Children), ["/r", "/ra", "/q"]);
-        assert_eq!(held("/", Scope::Tree), PATHS);
+        let contained = |root, scope| contained(&Reach::new(root, scope));
+        assert_eq!(contained("/r", Scope::Node), ["/r"]);
+        assert_eq!(contained("/r", Scope::Children), ["/r/a"]);
+        assert_eq!(contained("/r", Scope::Tree), ["/r", "/r/a", "/r/a/b"]);
+        assert_eq!(contained("/", Scope::Node), ["/"]);
+        assert_eq!(contained("/", Scope::Children), ["/r", "/ra", "/q"]);
+        assert_eq!(contained("/", Scope::Tree), PATHS);
     }
 
     #[test]
@@ -196,7 +209,7 @@ mod tests {
         ] {
             let mut reach = Reach::new(root, Scope::Tree);
             reach.limit_depth(depth);
-            assert_eq!(held(&reach), expected, "{root} {depth}");
+            assert_eq!(contained(&reach), expected, "{root} {depth}");
             assert_eq!(reach.is_root_only(), depth == 0);
             for &path in expected {
                 let is_last = expected.iter().all(|other| parent(other) != Some(path));
@@ -205,7 +218,7 @@ mod tests {
         }
         let mut node = Reach::new("/r", Scope::Node);
         node.limit_depth(5);
-        assert_eq!(held(&node), ["/r"]);
+        assert_eq!(contained(&node), ["/r"]);
     }
 
     #[test]
@@ -213,11 +226,11 @@ mod tests {
         let mut reach = Reach::new("/r", Scope::Tree);
         // The root itself is not excluded.
         reach.accept(PathFilter::new(|path| !matches!(path, "/r" | "/r/a")));
-        assert_eq!(held(&reach), ["/r"]);
+        assert_eq!(contained(&reach), ["/r"]);
         assert!(reach.reads_children("/r"));
         let mut reach = Reach::new("/r", Scope::Tree);
         reach.traverse(PathFilter::new(|path| path != "/r/a"));
-        assert_eq!(held(&reach), ["/r", "/r/a"]);
+        assert_eq!(contained(&reach), ["/r", "/r/a"]);
         assert!(reach.reads_children("/r") && !reach.reads_children("/r/a"));
     }
 }

@@ -2,8 +2,8 @@
 //! server, and so has a reader that applies all reported changes.
 //!
 //! The simulated connection behaves like a real one. A node is read with up to three requests,
-//! which are answered at different times. Answers overtake watch events, reads of nodes end in any
-//! order, and connections are lost in between.
+//! whose replies arrive at different times. Replies overtake watch events, reads of nodes end in
+//! any order, and connections are lost in between.
 
 use proptest::prelude::*;
 use znode::{Version, Zxid};
@@ -35,8 +35,8 @@ struct Server {
 #[derive(Debug)]
 enum Sent {
     Update(Update),
-    /// The answers to the request with this number, and the newest transaction that they show.
-    Answers(usize, Vec<Answer>, Zxid),
+    /// The replies to the request with this number, and the newest transaction that they show.
+    Replies(usize, Vec<ReadReply>, Zxid),
 }
 
 /// An update that the watch of the cache yields.
@@ -58,7 +58,7 @@ impl Server {
 
     /// Creates, writes or deletes the node at `path`, if that is possible. Returns the resulting
     /// event.
-    fn carry_out(&mut self, path: &str, verb: u8) -> Option<EventType> {
+    fn execute(&mut self, path: &str, verb: u8) -> Option<EventType> {
         self.zxid += 1;
         let zxid = Zxid(self.zxid);
         let parent = znode::path::parent(path).unwrap_or("/");
@@ -100,15 +100,15 @@ impl Server {
         before == data || later.into_iter().any(|(_, later)| *later == data)
     }
 
-    fn answer(&self, path: &str, ask: Ask) -> Answer {
-        let Some(stat) = self.nodes.get(path) else { return Answer::Missing };
-        match ask {
-            Ask::Exists => Answer::Exists(*stat),
-            Ask::Data => Answer::Data(Box::from(stat.mzxid.0.to_be_bytes()), *stat),
-            Ask::Children => {
+    fn reply(&self, path: &str, kind: ReadKind) -> ReadReply {
+        let Some(stat) = self.nodes.get(path) else { return ReadReply::Missing };
+        match kind {
+            ReadKind::Exists => ReadReply::Exists(*stat),
+            ReadKind::Data => ReadReply::Data(Box::from(stat.mzxid.0.to_be_bytes()), *stat),
+            ReadKind::Children => {
                 let is_child = |other: &&String| znode::path::parent(other) == Some(path);
                 let names = self.nodes.keys().filter(is_child);
-                Answer::Children(
+                ReadReply::Children(
                     names.map(|child| child.rsplit('/').next().unwrap().to_owned()).collect(),
                 )
             }
@@ -137,14 +137,14 @@ struct Pair {
     wire: VecDeque<Sent>,
     scheduler: ReadScheduler,
     requests: BTreeMap<usize, Request>,
-    asked: VecDeque<usize>,
+    in_flight: VecDeque<usize>,
     next_request: usize,
-    /// The newest transaction that answers have shown to the session.
+    /// The newest transaction that replies have shown to the session.
     last_zxid: Zxid,
     /// Updates that the watch has yielded, and that the cache's task has not processed yet.
     updates: VecDeque<Update>,
-    /// Requests that were answered or lost, and that the cache's task has not processed yet.
-    done: Vec<(usize, Option<Vec<Answer>>)>,
+    /// Requests that got a reply or were lost, and that the cache's task has not processed yet.
+    done: Vec<(usize, Option<Vec<ReadReply>>)>,
     mirror: Mirror,
     shown: BTreeMap<Arc<str>, Arc<CachedNode>>,
     /// The newest data that was reported for each path.
@@ -183,7 +183,7 @@ impl Pair {
             wire: VecDeque::new(),
             scheduler: ReadScheduler::new(),
             requests: BTreeMap::new(),
-            asked: VecDeque::new(),
+            in_flight: VecDeque::new(),
             next_request: 0,
             last_zxid: Zxid::ZERO,
             updates: VecDeque::new(),
@@ -194,14 +194,14 @@ impl Pair {
             stamps: BTreeMap::new(),
             marks: Vec::new(),
         };
-        assert!(!pair.mirror.watched_in(0, &mut Vec::new()));
+        assert!(!pair.mirror.record_watch(0, &mut Vec::new()));
         pair.mirror.reread_stale();
-        pair.hand_out();
+        pair.send_reads();
         pair
     }
 
-    fn carry_out(&mut self, path: &str, verb: u8) {
-        let Some(kind) = self.server.carry_out(path, verb) else { return };
+    fn execute(&mut self, path: &str, verb: u8) {
+        let Some(kind) = self.server.execute(path, verb) else { return };
         if self.is_connected {
             let zxid = self.with_zxid.then_some(Zxid(self.server.zxid));
             let event = WatchedEvent { kind, path: path.to_owned(), zxid };
@@ -209,28 +209,28 @@ impl Pair {
         }
     }
 
-    /// Lets the server answer the oldest request.
-    fn answer(&mut self) {
+    /// Lets the server reply to the oldest request.
+    fn reply(&mut self) {
         if !self.is_connected {
             return;
         }
-        let Some(number) = self.asked.pop_front() else { return };
+        let Some(number) = self.in_flight.pop_front() else { return };
         let reads = self.requests[&number].reads.iter();
-        let answers = reads.map(|read| self.server.answer(&read.job.path, read.ask)).collect();
-        self.wire.push_back(Sent::Answers(number, answers, Zxid(self.server.zxid)));
+        let replies = reads.map(|read| self.server.reply(&read.job.path, read.kind)).collect();
+        self.wire.push_back(Sent::Replies(number, replies, Zxid(self.server.zxid)));
     }
 
-    /// Breaks the connection, and loses all messages that are under way. Events are lost for good.
-    /// Requests with one read are sent again, and shared requests are lost.
+    /// Breaks the connection, and loses all messages that are in flight. Events are lost for good.
+    /// Requests with one read are sent again, and batches are lost.
     fn cut(&mut self) {
         for sent in self.wire.drain(..) {
-            if let Sent::Answers(number, ..) = sent {
-                self.asked.push_back(number);
+            if let Sent::Replies(number, ..) = sent {
+                self.in_flight.push_back(number);
             }
         }
-        let is_shared = |number: &usize| self.requests[number].reads.len() > 1;
-        let (lost, asked): (Vec<_>, Vec<_>) = self.asked.drain(..).partition(is_shared);
-        self.asked = asked.into();
+        let is_batch = |number: &usize| self.requests[number].reads.len() > 1;
+        let (lost, resent): (Vec<_>, Vec<_>) = self.in_flight.drain(..).partition(is_batch);
+        self.in_flight = resent.into();
         self.done.extend(lost.into_iter().map(|number| (number, None)));
         if std::mem::take(&mut self.is_connected) {
             self.connection.state += 1;
@@ -254,14 +254,14 @@ impl Pair {
         }
     }
 
-    /// Delivers the oldest message under way to the session.
+    /// Delivers the oldest message in flight to the session.
     fn deliver(&mut self) {
         match self.wire.pop_front() {
             None => {}
             Some(Sent::Update(update)) => self.updates.push_back(update),
-            Some(Sent::Answers(number, answers, zxid)) => {
+            Some(Sent::Replies(number, replies, zxid)) => {
                 self.last_zxid = self.last_zxid.max(zxid);
-                self.done.push((number, Some(answers)));
+                self.done.push((number, Some(replies)));
             }
         }
     }
@@ -270,11 +270,11 @@ impl Pair {
     fn process_update(&mut self) {
         let mut out = Vec::new();
         match self.updates.pop_front() {
-            Some(Update::Event(event)) => self.mirror.event(&event, &mut out),
+            Some(Update::Event(event)) => self.mirror.handle_event(&event, &mut out),
             Some(Update::Gap) => self.mirror.invalidate(),
             None => {}
         }
-        self.carry(out);
+        self.apply_changes(out);
     }
 
     /// Lets the cache's task process one of the finished requests, after all updates of the watch.
@@ -285,39 +285,41 @@ impl Pair {
         while !self.updates.is_empty() {
             self.process_update();
         }
-        let (number, answers) = self.done.swap_remove(which % self.done.len());
+        let (number, replies) = self.done.swap_remove(which % self.done.len());
         let request = self.requests.remove(&number).unwrap();
         let mut out = Vec::new();
-        match answers {
-            None => self.scheduler.lost(request),
-            Some(answers) => {
-                for FinishedRead { job, asked, seen } in self.scheduler.answered(request, answers) {
-                    self.mirror.answered(&job, seen, asked, &mut out);
+        match replies {
+            None => self.scheduler.handle_loss(request),
+            Some(replies) => {
+                for FinishedRead { job, sent_at, outcome } in
+                    self.scheduler.handle_replies(request, replies)
+                {
+                    self.mirror.handle_read(&job, outcome, sent_at, &mut out);
                 }
             }
         }
-        self.carry(out);
-        self.hand_out();
+        self.apply_changes(out);
+        self.send_reads();
     }
 
     /// Lets the cache's task send the reads that the mirror requests.
-    fn hand_out(&mut self) {
-        let asked = SessionAtRequest { zxid: self.last_zxid, connection: self.connection };
-        while let Some(request) = self.scheduler.next(&mut self.mirror, asked) {
+    fn send_reads(&mut self) {
+        let sent_at = SessionAtRequest { zxid: self.last_zxid, connection: self.connection };
+        while let Some(request) = self.scheduler.next_request(&mut self.mirror, sent_at) {
             let reach = &self.mirror.reach;
-            for ScheduledRead { job, ask, .. } in &request.reads {
+            for ScheduledRead { job, kind, .. } in &request.reads {
                 assert!(reach.reads(&job.path), "{} is excluded", job.path);
-                assert!(*ask != Ask::Data || reach.reads_data());
-                assert!(*ask != Ask::Children || reach.reads_children(&job.path));
+                assert!(*kind != ReadKind::Data || reach.reads_data());
+                assert!(*kind != ReadKind::Children || reach.reads_children(&job.path));
             }
             self.requests.insert(self.next_request, request);
-            self.asked.push_back(self.next_request);
+            self.in_flight.push_back(self.next_request);
             self.next_request += 1;
         }
     }
 
     /// Applies changes to the nodes of the reader.
-    fn carry(&mut self, out: Vec<CacheChange>) {
+    fn apply_changes(&mut self, out: Vec<CacheChange>) {
         for change in out {
             if let Some(node) = change.node() {
                 let newest = self.newest.entry(Arc::clone(&node.path)).or_default();
@@ -349,12 +351,12 @@ impl Pair {
     /// Checks the age that the mirror states for each copy: the server must have had this state
     /// after that transaction, or after a later one. If the mirror says that a copy is certainly up
     /// to date and all updates were processed, the session must not have seen a newer state.
-    fn is_honest(&mut self) {
-        for path in PATHS.into_iter().filter(|path| self.mirror.reach.holds(path)) {
+    fn assert_ages(&mut self) {
+        for path in PATHS.into_iter().filter(|path| self.mirror.reach.contains(path)) {
             let data = self.mirror.get(path).map(|node| node.stat.mzxid);
             let as_of = self.mirror.as_of(path);
             assert!(self.server.had(path, data, as_of), "{path} was not {data:?} after {as_of}");
-            let Some(as_of) = self.mirror.settled(path, self.connection) else { continue };
+            let Some(as_of) = self.mirror.settled_as_of(path, self.connection) else { continue };
             if self.updates.is_empty() {
                 let seen = self.last_zxid;
                 assert!(self.server.had(path, data, seen), "{path} was not {data:?} at {seen}");
@@ -374,22 +376,22 @@ impl Pair {
                 self.process_update();
             }
             self.mirror.reread_stale();
-            self.hand_out();
+            self.send_reads();
             self.take(0);
-            self.answer();
-            if self.wire.is_empty() && self.asked.is_empty() && self.done.is_empty() {
+            self.reply();
+            if self.wire.is_empty() && self.in_flight.is_empty() && self.done.is_empty() {
                 break;
             }
         }
     }
 
-    fn is_right(&mut self) {
+    fn assert_converged(&mut self) {
         let there = self.server.nodes.iter();
-        let there = there.filter(|(path, _)| self.mirror.reach.holds(path));
+        let there = there.filter(|(path, _)| self.mirror.reach.contains(path));
         let there: Vec<_> = there.map(|(path, stat)| (path.clone(), stat.mzxid)).collect();
         let held = self.mirror.nodes().map(|node| (node.path.to_string(), node.stat.mzxid));
         assert_eq!(held.collect::<Vec<_>>(), there);
-        assert!(self.mirror.phase == Phase::Whole);
+        assert!(self.mirror.phase == Phase::Complete);
         let shown: Vec<_> = self.shown.values().map(contents).collect();
         let held: Vec<_> = self.mirror.nodes().map(|node| contents(&node)).collect();
         assert!(shown == held, "the reader has other nodes than the mirror");
@@ -402,7 +404,7 @@ impl Pair {
         for path in known {
             let slot = &self.mirror.slots[&path];
             assert!(
-                slot.held.is_node() || slot.held.refusal().is_some(),
+                slot.entry.is_node() || slot.entry.refusal().is_some(),
                 "the slot of {path} was not removed"
             );
         }
@@ -413,15 +415,15 @@ impl Pair {
 #[test]
 fn recreated_node_replaces_its_old_copy() {
     let mut pair = Pair::new(Scope::Tree);
-    pair.carry_out("/r", 0);
+    pair.execute("/r", 0);
     pair.settle();
     assert_eq!(pair.marks, ["filled"]);
     // No event reports this, and the recreated node has the same version (CURATOR-391).
     pair.cut();
-    pair.carry_out("/r", 2);
-    pair.carry_out("/r", 0);
+    pair.execute("/r", 2);
+    pair.execute("/r", 0);
     pair.settle();
-    pair.is_right();
+    pair.assert_converged();
     assert_eq!(pair.marks, ["filled", "resynced"]);
     assert_eq!(pair.shown["/r"].stat.czxid, Zxid(3));
 }
@@ -429,17 +431,17 @@ fn recreated_node_replaces_its_old_copy() {
 #[test]
 fn unchanged_data_is_not_read_again_after_a_reconnect() {
     let mut pair = Pair::new(Scope::Tree);
-    PATHS.iter().for_each(|path| pair.carry_out(path, 0));
+    PATHS.iter().for_each(|path| pair.execute(path, 0));
     pair.settle();
     pair.cut();
     pair.reconnect();
     pair.deliver();
     pair.process_update();
     pair.mirror.reread_stale();
-    pair.hand_out();
-    assert_eq!(pair.asked.len(), PATHS.len());
+    pair.send_reads();
+    assert_eq!(pair.in_flight.len(), PATHS.len());
     let mut reads = pair.requests.values().flat_map(|request| &request.reads);
-    assert!(reads.all(|read| read.ask == Ask::Exists));
+    assert!(reads.all(|read| read.kind == ReadKind::Exists));
     let count = pair.next_request;
     pair.settle();
     assert!(pair.next_request <= count + 3, "only the three parents need another request");
@@ -451,19 +453,19 @@ fn unchanged_data_is_not_read_again_after_a_reconnect() {
 fn metadata_cache_never_reads_data() {
     let mut pair = Pair::selecting(selection(Scope::Tree, 1));
     pair.server.data_length = SHORT;
-    PATHS.iter().for_each(|path| pair.carry_out(path, 0));
+    PATHS.iter().for_each(|path| pair.execute(path, 0));
     pair.settle();
-    pair.is_right();
+    pair.assert_converged();
     let before = pair.shown["/r/a"].stat;
-    pair.carry_out("/r/a", 1);
+    pair.execute("/r/a", 1);
     pair.settle();
-    pair.is_right();
+    pair.assert_converged();
     assert_eq!(pair.shown["/r/a"].stat.version, Version(before.version.0 + 1));
-    // `hand_out` checks that no data is requested, also after a reconnect.
+    // `send_reads` checks that no data is requested, also after a reconnect.
     pair.cut();
-    pair.carry_out("/r/b", 1);
+    pair.execute("/r/b", 1);
     pair.settle();
-    pair.is_right();
+    pair.assert_converged();
     assert_eq!(pair.marks, ["filled", "resynced"]);
 }
 
@@ -473,16 +475,16 @@ fn metadata_cache_never_reads_data() {
 fn short_data_is_read_together_with_its_metadata() {
     let mut pair = Pair::new(Scope::Tree);
     pair.server.data_length = SHORT;
-    PATHS.iter().for_each(|path| pair.carry_out(path, 0));
+    PATHS.iter().for_each(|path| pair.execute(path, 0));
     pair.settle();
-    pair.is_right();
+    pair.assert_converged();
     let held: Vec<_> = pair.mirror.nodes().collect();
     pair.cut();
     let count = pair.next_request;
-    pair.carry_out("/r/a/x", 1);
+    pair.execute("/r/a/x", 1);
     pair.settle();
     assert!(pair.next_request < count + PATHS.len(), "reads must share requests");
-    pair.is_right();
+    pair.assert_converged();
     let same = pair.mirror.nodes().zip(&held);
     let same = same.filter(|(now, before)| contents(now) == contents(before)).count();
     assert_eq!((pair.marks, same), (vec!["filled", "resynced"], PATHS.len() - 1));
@@ -493,7 +495,7 @@ fn short_data_is_read_together_with_its_metadata() {
 #[test]
 fn constantly_changing_nodes_are_kept_up_to_date() {
     let mut pair = Pair::new(Scope::Tree);
-    PATHS.iter().for_each(|path| pair.carry_out(path, 0));
+    PATHS.iter().for_each(|path| pair.execute(path, 0));
     pair.settle();
     let mut pair = Pair { server: pair.server, ..Pair::new(Scope::Tree) };
     for round in 0..100 {
@@ -503,11 +505,11 @@ fn constantly_changing_nodes_are_kept_up_to_date() {
             pair.cut();
             pair.reconnect();
         }
-        // Each answer is out of date when it arrives, and some node is always being read.
-        for _ in 0..pair.asked.len() {
-            pair.answer();
+        // Each reply is out of date when it arrives, and some node is always being read.
+        for _ in 0..pair.in_flight.len() {
+            pair.reply();
         }
-        PATHS.iter().for_each(|path| pair.carry_out(path, 0));
+        PATHS.iter().for_each(|path| pair.execute(path, 0));
         while !pair.wire.is_empty() {
             pair.deliver();
         }
@@ -518,8 +520,8 @@ fn constantly_changing_nodes_are_kept_up_to_date() {
         if round == 50 {
             pair.mirror.reread_stale();
         }
-        pair.hand_out();
-        pair.is_honest();
+        pair.send_reads();
+        pair.assert_ages();
     }
     assert_eq!(pair.marks, ["filled", "resynced"]);
     let newest = Zxid(pair.server.zxid);
@@ -545,23 +547,23 @@ proptest! {
         pair.server.data_length = data_length;
         for (what, number, verb) in steps {
             match what {
-                0..=3 => pair.carry_out(PATHS[number], verb),
-                4..=7 => pair.answer(),
+                0..=3 => pair.execute(PATHS[number], verb),
+                4..=7 => pair.reply(),
                 8..=11 => pair.deliver(),
                 12 if verb == 0 => pair.cut(),
                 12 if verb == 1 => pair.end_session(),
                 13 => pair.reconnect(),
                 14..=15 => pair.process_update(),
-                16 => pair.hand_out(),
+                16 => pair.send_reads(),
                 17 => pair.mirror.reread_stale(),
                 _ => pair.take(number),
             }
-            pair.is_honest();
+            pair.assert_ages();
         }
         pair.settle();
-        pair.is_honest();
-        let settled = |path: &&str| pair.mirror.settled(path, pair.connection).is_some();
+        pair.assert_ages();
+        let settled = |path: &&str| pair.mirror.settled_as_of(path, pair.connection).is_some();
         prop_assert!(PATHS.iter().all(settled));
-        pair.is_right();
+        pair.assert_converged();
     }
 }

@@ -14,7 +14,7 @@ fn retry_after(ms: u64) -> AfterError {
 }
 
 impl Pair {
-    /// Ends the session. All messages under way and all unfinished requests are lost.
+    /// Ends the session. All messages in flight and all unfinished requests are lost.
     pub(super) fn end_session(&mut self) {
         if self.is_session_over {
             return;
@@ -28,13 +28,13 @@ impl Pair {
 
     fn interrupt(&mut self, cause: Cause, error: &RecipeError) -> Interruption {
         self.wire.clear();
-        self.asked.clear();
+        self.in_flight.clear();
         self.done.clear();
         self.requests.clear();
         self.scheduler = ReadScheduler::new();
         let mut out = Vec::new();
         let interruption = self.mirror.interrupt(cause, error, self.last_zxid, 0, &mut out);
-        self.carry(out);
+        self.apply_changes(out);
         interruption
     }
 
@@ -45,18 +45,18 @@ impl Pair {
         // Requests are sent only to a server that has the transactions that earlier sessions have
         // seen.
         self.last_zxid = Zxid(self.server.zxid);
-        let seen = self.mirror.seen_before(self.connection.session);
+        let seen = self.mirror.zxid_to_catch_up(self.connection.session);
         assert!(seen.is_none_or(|seen| self.last_zxid >= seen));
         let mut out = Vec::new();
-        if !self.mirror.watched_in(self.connection.session, &mut out) {
+        if !self.mirror.record_watch(self.connection.session, &mut out) {
             self.mirror.reread_stale();
         }
-        self.carry(out);
+        self.apply_changes(out);
     }
 
     fn filled(scope: Scope) -> Self {
         let mut pair = Self::new(scope);
-        PATHS.iter().for_each(|path| pair.carry_out(path, 0));
+        PATHS.iter().for_each(|path| pair.execute(path, 0));
         pair.settle();
         assert_eq!(pair.marks, ["filled"]);
         pair
@@ -75,11 +75,11 @@ fn cache_keeps_its_nodes_after_the_session_has_ended() {
         assert_eq!(pair.mirror.as_of("/r/a"), seen, "known states must stay valid");
         // Written, deleted, and recreated with the same version.
         for (path, verb) in [("/r", 0), ("/r/a/x", 2), ("/r/a/y", 2), ("/r/a/y", 0)] {
-            pair.carry_out(path, verb);
+            pair.execute(path, verb);
         }
         let requests = pair.next_request;
         pair.settle();
-        pair.is_right();
+        pair.assert_converged();
         assert_eq!(pair.marks, ["filled", "interrupted", "resumed", "resynced"]);
         let reads = pair.next_request - requests;
         assert!(reads <= 2 * PATHS.len(), "{reads} requests: more than what has changed was read");
@@ -90,25 +90,25 @@ fn cache_keeps_its_nodes_after_the_session_has_ended() {
 fn connections_of_different_sessions_are_distinguished() {
     let mut pair = Pair::filled(Scope::Tree);
     let first = pair.connection;
-    assert!(pair.mirror.is_followed(first));
+    assert!(pair.mirror.is_complete_on(first));
     pair.end_session();
-    assert!(!pair.mirror.is_followed(first));
+    assert!(!pair.mirror.is_complete_on(first));
     pair.begin_session();
     assert_eq!(pair.connection.state, first.state);
     let second = pair.connection;
-    assert!(!pair.mirror.is_followed(second), "the nodes were not compared yet");
+    assert!(!pair.mirror.is_complete_on(second), "the nodes were not compared yet");
     pair.settle();
-    assert!(pair.mirror.is_followed(second) && !pair.mirror.is_followed(first));
-    assert_eq!(pair.mirror.settled("/r", first), None);
-    // A late answer to a request of the first session does not change that.
-    pair.mirror.note_answer(SessionAtRequest {
+    assert!(pair.mirror.is_complete_on(second) && !pair.mirror.is_complete_on(first));
+    assert_eq!(pair.mirror.settled_as_of("/r", first), None);
+    // A late reply to a request of the first session does not change that.
+    pair.mirror.record_reply(SessionAtRequest {
         zxid: Zxid(1),
         connection: Connection { state: 9, ..first },
     });
-    assert!(pair.mirror.is_followed(second));
+    assert!(pair.mirror.is_complete_on(second));
 }
 
-/// The same error is reported again, and the pauses begin again, if the cache was up to date in
+/// The same error is reported again, and the backoff is reset, if the cache was up to date in
 /// between.
 #[test]
 fn repeated_error_is_reported_only_once() {
@@ -116,17 +116,17 @@ fn repeated_error_is_reported_only_once() {
     let exhausted = RecipeError::exhausted("/r", "in this test");
     for _ in 0..2 {
         let mut interrupt = |cause, error: &RecipeError| {
-            let Interruption { then, is_reported } = pair.interrupt(cause, error);
-            (then, is_reported)
+            let Interruption { action, is_reported } = pair.interrupt(cause, error);
+            (action, is_reported)
         };
         assert_eq!(interrupt(Cause::Refused, &error("/r")), (retry_after(250), true));
         assert_eq!(interrupt(Cause::Busy, &error("/r")), (retry_after(500), false));
         assert_eq!(interrupt(Cause::Busy, &exhausted), (retry_after(1000), true));
-        assert!(!pair.mirror.watched_in(0, &mut Vec::new()), "the session is the same");
+        assert!(!pair.mirror.record_watch(0, &mut Vec::new()), "the session is the same");
         pair.settle();
         assert_eq!(pair.marks.split_off(1), ["interrupted", "interrupted", "resynced"]);
     }
-    assert_eq!(pair.interrupt(Cause::Invalid, &exhausted).then, AfterError::End);
+    assert_eq!(pair.interrupt(Cause::Invalid, &exhausted).action, AfterError::End);
     assert_eq!(pair.marks, ["filled"], "a permanent error is not an interruption");
 }
 
@@ -134,12 +134,12 @@ fn repeated_error_is_reported_only_once() {
 #[test]
 fn cache_is_filled_despite_a_lost_session() {
     let mut pair = Pair::new(Scope::Tree);
-    PATHS.iter().for_each(|path| pair.carry_out(path, 0));
-    assert_eq!(pair.interrupt(Cause::Busy, &error("/r")).then, retry_after(250));
-    assert_eq!(pair.interrupt(Cause::Refused, &error("/r")).then, AfterError::End);
+    PATHS.iter().for_each(|path| pair.execute(path, 0));
+    assert_eq!(pair.interrupt(Cause::Busy, &error("/r")).action, retry_after(250));
+    assert_eq!(pair.interrupt(Cause::Refused, &error("/r")).action, AfterError::End);
     pair.end_session();
     pair.settle();
-    pair.is_right();
+    pair.assert_converged();
     assert_eq!(pair.marks.last(), Some(&"filled"));
 }
 
@@ -148,24 +148,24 @@ fn cache_is_filled_despite_a_lost_session() {
 #[test]
 fn cache_reads_all_nodes_again_after_the_servers_have_lost_transactions() {
     let mut pair = Pair::filled(Scope::Tree);
-    pair.carry_out("/r/b/z", 0);
+    pair.execute("/r/b/z", 0);
     pair.settle();
     let seen = pair.last_zxid;
     pair.end_session();
     pair.server = Server { data_length: LONG, ..Server::default() };
     for path in ["/r", "/r/b", "/r/a"] {
-        pair.carry_out(path, 0);
+        pair.execute(path, 0);
     }
-    assert_eq!(pair.mirror.seen_before(1), Some(seen));
+    assert_eq!(pair.mirror.zxid_to_catch_up(1), Some(seen));
     pair.mirror.distrust();
     pair.has_lost_transactions = true;
     pair.stamps.clear();
     assert_eq!(pair.mirror.get("/r/b/z").map(|node| node.stat.version), Some(Version(1)));
     pair.settle();
-    pair.is_right();
-    pair.is_honest();
+    pair.assert_converged();
+    pair.assert_ages();
     assert!(pair.mirror.as_of("/r") < seen);
-    pair.carry_out("/r", 0);
+    pair.execute("/r", 0);
     pair.settle();
-    pair.is_right();
+    pair.assert_converged();
 }
