@@ -21,8 +21,8 @@ pub(super) struct Follower<T> {
     store: Store,
     visible: VisibleVersion,
     state: Arc<SubscriptionState<T>>,
-    last: Option<LastRead>,
-    /// The newest transaction that earlier sessions have seen, until this session has caught up.
+    last_read: Option<LastRead>,
+    /// The newest zxid that earlier sessions have seen, until this session has caught up.
     earlier_zxid: Option<Zxid>,
     refusals: Refusals<RecipeError>,
 }
@@ -41,7 +41,7 @@ impl<T: Settings> Follower<T> {
             store,
             visible: VisibleVersion::new(member),
             state,
-            last: None,
+            last_read: None,
             earlier_zxid: None,
             refusals: Refusals::new(),
         }
@@ -50,12 +50,19 @@ impl<T: Settings> Follower<T> {
     /// Follows the settings in one session after the other, until no new session begins.
     pub(super) async fn follow(mut self, mut sessions: Sessions) {
         if let Err(invalid) = Path::parse(&self.store.path) {
-            return self.end(RecipeError::invalid_path(invalid));
+            self.end(RecipeError::invalid_path(invalid));
+            return;
         }
+
         loop {
             self.store = self.store.in_session(sessions.client());
-            let Err(error) = self.watch().await else { return self.state.end(None) };
+            let Err(error) = self.watch().await else {
+                self.state.end(None);
+                return;
+            };
             self.state.confirm(None);
+
+            // The session is still alive, so a supervised subscription retries in it.
             if sessions.is_supervised() && !error.is_session_over() {
                 if self.refusals.is_news(&error) {
                     self.warn(&error, "cannot follow the settings of a configuration; retrying");
@@ -64,13 +71,19 @@ impl<T: Settings> Follower<T> {
                 self.refusals.pause(sessions.client()).await;
                 continue;
             }
-            if self.last.is_some() {
+
+            // The server of the next session must not take the member back to an older version.
+            if self.last_read.is_some() {
                 self.earlier_zxid = self.earlier_zxid.max(Some(self.store.client.last_zxid()));
             }
-            self.visible.forget();
+            // The servers may be restored in the meantime, so the next session reads the member's
+            // version again, whatever its number is.
+            self.visible.reset();
             self.refusals = Refusals::new();
+
             if let Err(error) = sessions.next_after(error).await {
-                return self.end(error);
+                self.end(error);
+                return;
             }
         }
     }
@@ -78,27 +91,33 @@ impl<T: Settings> Follower<T> {
     /// Follows the settings in one session, until the version index cannot be read.
     async fn watch(&mut self) -> Result<(), RecipeError> {
         self.catch_up().await?;
-        let mut indexes = self.store.client.watch_data(&self.store.path);
-        let mut has_existed = self.last.is_some();
-        while let Some(read) = indexes.recv().await {
-            let read = read.map_err(|error| self.store.failed(error))?;
+
+        let mut updates = self.store.client.watch_data(&self.store.path);
+        let mut has_existed = self.last_read.is_some();
+        while let Some(update) = updates.recv().await {
+            let node = update.map_err(|error| self.store.wrap_error(error))?;
             self.refusals = Refusals::new();
-            let looked = match read.filter(|(data, _)| !data.is_empty()) {
-                None if !has_existed => continue,
-                None => {
-                    self.visible.forget();
-                    let what = "another client deleted this configuration; the previous settings \
-                                stay in use";
-                    Err(RecipeError::lost(&self.store.path, what))
-                }
+
+            // An empty node has no versions, so it counts as missing.
+            let result = match node.filter(|(data, _)| !data.is_empty()) {
                 Some((data, stat)) => {
                     has_existed = true;
                     self.check_index(&data, &stat).await
                 }
+                // Nothing was published yet, which is not an error.
+                None if !has_existed => continue,
+                None => {
+                    self.visible.reset();
+                    let message = "another client deleted this configuration; the previous \
+                                   settings stay in use";
+                    Err(RecipeError::lost(&self.store.path, message))
+                }
             };
-            match looked {
+
+            match result {
                 Ok(()) => {}
                 Err(error) if error.is_session_over() => return Err(error),
+                // The next change of the index may repair this, so the watch continues.
                 Err(error) => {
                     self.warn(&error, "cannot read the present settings of a configuration");
                     self.state.fail(error);
@@ -112,56 +131,68 @@ impl<T: Settings> Follower<T> {
     /// older version index means that the ensemble has lost the newer one.
     async fn catch_up(&mut self) -> Result<(), RecipeError> {
         let Store { client, path } = &self.store;
-        match self.earlier_zxid {
-            Some(seen) => {
-                has_caught_up(client, path, seen).await.map_err(|it| self.store.failed(it))?;
-            }
+        if let Some(zxid) = self.earlier_zxid {
+            has_caught_up(client, path, zxid)
+                .await
+                .map_err(|error| self.store.wrap_error(error))?;
+        } else {
             // If this `sync` fails, the reads after it fail in the same way.
-            None => _ = client.retry_idempotent(|| client.sync(path)).await,
+            let _ = client.retry_idempotent(|| client.sync(path)).await;
         }
         self.earlier_zxid = None;
         Ok(())
     }
 
     /// Reads the version that an index assigns to the member, if this version is new.
-    async fn check_index(&mut self, index: &[u8], stat: &Stat) -> Result<(), RecipeError> {
-        let index = self.store.decode(index)?;
+    async fn check_index(&mut self, data: &[u8], stat: &Stat) -> Result<(), RecipeError> {
+        let index = self.store.decode(data)?;
         let row = match self.visible.check_index(&index, stat.czxid) {
             Update::New(row) => row,
-            Update::Nothing => {
+            Update::Unchanged => {
                 self.confirm();
                 return Ok(());
             }
-            Update::Other => {
-                let what = "the configuration was overwritten with an older state; the previous \
-                            settings stay in use; subscribe again to get the older settings";
-                return Err(RecipeError::foreign(&self.store.path, what));
+            Update::Regressed => {
+                let message = "the configuration was overwritten with an older state; the \
+                               previous settings stay in use; subscribe again to get the older \
+                               settings";
+                return Err(RecipeError::foreign(&self.store.path, message));
             }
         };
-        if let Some(tree) = self.store.tree(row.content, stat).await? {
+
+        if let Some(tree) = self.store.read_tree(row.content, stat).await? {
             self.visible.record_version(row.version);
             self.parse_version(&index, row, tree);
             return Ok(());
         }
+
         // If the index has changed since, the version may have been deleted because it is old. The
         // watch reports the new index, and the member's version is then read from that one.
-        match self.store.index(true).await? {
-            Some((_, now)) if now.mzxid == stat.mzxid => {
-                self.visible.record_version(row.version);
-                // The same number may have belonged to other settings in an earlier session.
-                self.last.take_if(|last| last.version == row.version);
-                Err(RecipeError::missing_version(&self.store.path, row.version))
-            }
-            _ => Ok(()),
+        let current = self.store.read_index(true).await?;
+        if current.is_none_or(|(_, current_stat)| current_stat.mzxid != stat.mzxid) {
+            return Ok(());
         }
+
+        self.visible.record_version(row.version);
+        // The same number may have belonged to other settings in an earlier session.
+        if self.last_read.as_ref().is_some_and(|last| last.version == row.version) {
+            self.last_read = None;
+        }
+        Err(RecipeError::missing_version(&self.store.path, row.version))
     }
 
     /// Parses a version, unless it has the same number and nodes as the previous one.
     fn parse_version(&mut self, index: &VersionIndex, row: Row, tree: Tree) {
-        let (path, version) = (&*self.store.path, row.version);
-        if let Some(last) = self.last.as_ref().filter(|last| last.version >= version) {
+        let path = &*self.store.path;
+        let version = row.version;
+
+        if let Some(last) = &self.last_read
+            && last.version >= version
+        {
+            // Each new session reads the version again, but the stream yields it only once.
             if last.version == version && last.tree == tree {
-                return self.confirm();
+                self.confirm();
+                return;
             }
             tracing::warn!(
                 session_id = %self.store.client.session_id(),
@@ -171,11 +202,14 @@ impl<T: Settings> Follower<T> {
                 "a configuration was restored or recreated; using the settings of the servers"
             );
         }
-        let parse = AssertUnwindSafe(|| PublishedSettings::read(path, index, row, &tree));
+
+        // `from_tree` is the user's code. A panic in it must not end the subscription.
+        let parse = AssertUnwindSafe(|| PublishedSettings::parse(path, index, row, &tree));
         let parsed = catch_unwind(parse).unwrap_or_else(|_| {
             Err(RecipeError::invalid_version(path, version, &"Settings::from_tree has panicked"))
         });
-        self.last = Some(LastRead { version, tree, is_valid: parsed.is_ok() });
+        self.last_read = Some(LastRead { version, tree, is_valid: parsed.is_ok() });
+
         match parsed {
             Ok(settings) => self.state.put(settings, &self.store.client),
             Err(error) => {
@@ -187,8 +221,10 @@ impl<T: Settings> Follower<T> {
 
     /// Marks the newest valid settings as current, if they are the member's version.
     fn confirm(&self) {
-        let is_assigned = |last: &LastRead| last.is_valid && self.visible.is_at(last.version);
-        let is_assigned = self.last.as_ref().is_some_and(is_assigned);
+        let is_assigned = self
+            .last_read
+            .as_ref()
+            .is_some_and(|last| last.is_valid && self.visible.is_at(last.version));
         self.state.confirm(is_assigned.then_some(&self.store.client));
     }
 
@@ -196,21 +232,21 @@ impl<T: Settings> Follower<T> {
     /// ended: the client has already logged that.
     fn end(&self, error: RecipeError) {
         if !error.is_session_over() {
-            let what = "a subscription to a configuration has ended; it gets no new settings";
-            self.warn(&error, what);
+            let message = "a subscription to a configuration has ended; it gets no new settings";
+            self.warn(&error, message);
         }
         self.state.end(Some(error));
     }
 
-    /// Logs why the present settings cannot be used. A program that only uses the latest settings
-    /// gets no errors from the stream.
-    fn warn(&self, error: &RecipeError, what: &str) {
+    /// Logs why the current settings cannot be used. An application that only uses the latest
+    /// settings gets no errors from the stream.
+    fn warn(&self, error: &RecipeError, message: &str) {
         let session_id = self.store.client.session_id();
-        tracing::warn!(%session_id, path = &*self.store.path, %error, "{what}");
+        tracing::warn!(%session_id, path = &*self.store.path, %error, "{message}");
     }
 }
 
-/// Ends the stream if the task is dropped with its runtime, or if the decoder of the user panics.
+/// Ends the stream if the task is dropped with its runtime, or if the user's decoder panics.
 impl<T> Drop for Follower<T> {
     fn drop(&mut self) {
         if !self.state.is_over() {

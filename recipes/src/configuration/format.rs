@@ -1,26 +1,36 @@
 //! Encodes and decodes the data of the nodes of a configuration: lines that an operator can read.
 //!
-//! No IO.
+//! This file is sans-IO.
 
 use std::collections::BTreeSet;
+use std::iter::Peekable;
+use std::str::Split;
 
 use znode::Path;
 
 use super::version_index::{Row, Stage, VersionIndex};
 
 /// The first line of the node with the version index. It names the format and the format's version.
-const BOOK: &str = "znode-configuration-1";
+const INDEX_HEADER: &str = "znode-configuration-1";
 /// The first line of the root node of each published version.
-const TREE: &str = "znode-configuration-tree-1";
+const TREE_HEADER: &str = "znode-configuration-tree-1";
 
+/// Encodes the data of the node with the version index.
 pub(super) fn encode_index(index: &VersionIndex) -> Vec<u8> {
-    let mut lines = vec![BOOK.to_owned(), format!("change {}", index.change)];
-    lines.push(format!("next {}", index.next));
-    lines.extend(index.stable.map(|version| format!("stable {version}")));
-    lines.extend(index.staged.map(|stage| format!("staged {} {}", stage.version, stage.percent)));
-    lines.extend(
-        index.versions.iter().map(|row| format!("version {} {}", row.version, row.content)),
-    );
+    let mut lines = vec![
+        INDEX_HEADER.to_owned(),
+        format!("change {}", index.change),
+        format!("next {}", index.next),
+    ];
+    if let Some(version) = index.stable {
+        lines.push(format!("stable {version}"));
+    }
+    if let Some(stage) = index.staged {
+        lines.push(format!("staged {} {}", stage.version, stage.percent));
+    }
+    for row in &index.versions {
+        lines.push(format!("version {} {}", row.version, row.content));
+    }
     lines.join("\n").into_bytes()
 }
 
@@ -28,41 +38,49 @@ pub(super) fn encode_index(index: &VersionIndex) -> Vec<u8> {
 /// lines contradict each other.
 pub(super) fn decode_index(data: &[u8]) -> Option<VersionIndex> {
     let mut lines = std::str::from_utf8(data).ok()?.split('\n').peekable();
-    if lines.next()? != BOOK {
+    if lines.next()? != INDEX_HEADER {
         return None;
     }
-    let mut value = |word: &str| {
-        let value = lines.peek()?.strip_prefix(word)?.strip_prefix(' ')?;
-        lines.next();
-        Some(value)
-    };
-    let mut index = VersionIndex {
-        change: value("change")?.parse().ok()?,
-        next: value("next")?.parse().ok()?,
-        ..VersionIndex::default()
-    };
-    if let Some(stable) = value("stable") {
+
+    let change = take_value(&mut lines, "change")?.parse().ok()?;
+    let next = take_value(&mut lines, "next")?.parse().ok()?;
+    let mut index = VersionIndex { change, next, ..VersionIndex::default() };
+
+    if let Some(stable) = take_value(&mut lines, "stable") {
         index.stable = Some(stable.parse().ok()?);
     }
-    if let Some(staged) = value("staged") {
+    if let Some(staged) = take_value(&mut lines, "staged") {
         let (version, percent) = parse_pair(staged)?;
         index.staged = Some(Stage { version, percent: percent.try_into().ok()? });
     }
-    while let Some(row) = value("version") {
+    while let Some(row) = take_value(&mut lines, "version") {
         let (version, content) = parse_pair(row)?;
         index.versions.push(Row { version, content });
     }
-    (lines.next().is_none() && index.is_consistent()).then_some(index)
+
+    // A remaining line is unknown, or in the wrong place.
+    if lines.next().is_some() || !index.is_consistent() {
+        return None;
+    }
+    Some(index)
+}
+
+/// Consumes the next line if it has the form `<key> <value>`, and returns the value.
+fn take_value<'a>(lines: &mut Peekable<Split<'a, char>>, key: &str) -> Option<&'a str> {
+    let line = *lines.peek()?;
+    let value = line.strip_prefix(key)?.strip_prefix(' ')?;
+    lines.next();
+    Some(value)
 }
 
 fn parse_pair(numbers: &str) -> Option<(u64, u64)> {
-    let (one, other) = numbers.split_once(' ')?;
-    Some((one.parse().ok()?, other.parse().ok()?))
+    let (first, second) = numbers.split_once(' ')?;
+    Some((first.parse().ok()?, second.parse().ok()?))
 }
 
 /// Encodes the data of the root node of a version's tree: the names of all nodes below it.
 pub(super) fn encode_names<'a>(names: impl IntoIterator<Item = &'a String>) -> Vec<u8> {
-    let lines = std::iter::once(TREE).chain(names.into_iter().map(String::as_str));
+    let lines = std::iter::once(TREE_HEADER).chain(names.into_iter().map(String::as_str));
     lines.collect::<Vec<_>>().join("\n").into_bytes()
 }
 
@@ -70,9 +88,10 @@ pub(super) fn encode_names<'a>(names: impl IntoIterator<Item = &'a String>) -> V
 /// children. Returns `None` if the data was not written by this recipe.
 pub(super) fn decode_names(data: &[u8]) -> Option<BTreeSet<String>> {
     let mut lines = std::str::from_utf8(data).ok()?.split('\n');
-    if lines.next()? != TREE {
+    if lines.next()? != TREE_HEADER {
         return None;
     }
+
     let mut names = BTreeSet::new();
     for name in lines {
         if name.is_empty() || Path::parse(&format!("/{name}")).is_err() {

@@ -1,4 +1,4 @@
-//! `Json`: settings of any type that serde can convert. (Feature `serde`.)
+//! `Json`: settings of any type that serde can convert. Requires the `serde` feature.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -9,15 +9,15 @@ use serde::de::DeserializeOwned;
 use super::settings::Settings;
 
 /// The name of the node that contains the value as JSON.
-const VALUE: &str = "value";
+const VALUE_NODE: &str = "value";
 
 /// A wrapper for settings of any type that serde can convert. For a type `Limits`, the settings are
-/// a [`Configuration<Json<Limits>>`](crate::Configuration). (Feature `serde`.)
+/// a [`Configuration<Json<Limits>>`](crate::Configuration). Requires the `serde` feature.
 ///
 /// The value is stored as JSON in a node called `value`. So a `Configuration<String>` at the same
 /// path returns this JSON as text.
 ///
-/// If this program cannot decode a published version, the [`Subscription`](crate::Subscription)
+/// If this application cannot decode a published version, the [`Subscription`](crate::Subscription)
 /// yields `InvalidValue` with the path and the reason, and the previous valid settings stay in use.
 ///
 /// ```no_run
@@ -62,15 +62,18 @@ where
 
     fn try_to_tree(&self) -> Result<BTreeMap<String, Vec<u8>>, String> {
         match serde_json::to_vec(&self.0) {
-            Ok(value) => Ok([(VALUE.to_owned(), value)].into()),
+            Ok(value) => Ok([(VALUE_NODE.to_owned(), value)].into()),
             Err(error) => Err(format!("the value cannot be written as JSON: {error}")),
         }
     }
 
     fn from_tree(tree: &BTreeMap<String, Vec<u8>>) -> Result<Self, String> {
-        let value = tree.get(VALUE).ok_or_else(|| format!("the node {VALUE:?} is missing"))?;
-        let value = serde_json::from_slice(value);
-        value.map(Self).map_err(|error| format!("cannot decode the node {VALUE:?}: {error}"))
+        let Some(data) = tree.get(VALUE_NODE) else {
+            return Err(format!("the node {VALUE_NODE:?} is missing"));
+        };
+        let value = serde_json::from_slice(data)
+            .map_err(|error| format!("cannot decode the node {VALUE_NODE:?}: {error}"))?;
+        Ok(Self(value))
     }
 }
 
@@ -87,7 +90,7 @@ mod tests {
     use serde::Deserialize;
 
     use super::*;
-    use crate::configuration::settings::checked;
+    use crate::configuration::settings::to_validated_tree;
 
     #[derive(Debug, PartialEq, Serialize, Deserialize)]
     struct Limits {
@@ -96,7 +99,7 @@ mod tests {
 
     #[test]
     fn value_is_stored_as_json_in_one_node() {
-        let tree = checked(&Json(Limits { rate: 0.5 })).unwrap();
+        let tree = to_validated_tree(&Json(Limits { rate: 0.5 })).unwrap();
         assert_eq!(tree, [("value".to_owned(), br#"{"rate":0.5}"#.to_vec())].into());
         assert_eq!(Json::<Limits>::from_tree(&tree), Ok(Json(Limits { rate: 0.5 })));
         assert_eq!(String::from_tree(&tree).unwrap(), r#"{"rate":0.5}"#);
@@ -105,16 +108,16 @@ mod tests {
     #[test]
     fn error_explains_why_a_value_cannot_be_encoded() {
         // JSON writes it as `null`, which is not a number.
-        let error = checked(&Json(Limits { rate: f64::NAN })).unwrap_err();
+        let error = to_validated_tree(&Json(Limits { rate: f64::NAN })).unwrap_err();
         assert!(error.contains("null"), "{error}");
-        let error = checked(&Json(BTreeMap::from([([1], 1)]))).unwrap_err();
+        let error = to_validated_tree(&Json(BTreeMap::from([([1], 1)]))).unwrap_err();
         assert!(error.contains("key must be a string"), "{error}");
     }
 
     #[test]
     fn error_explains_why_a_value_cannot_be_decoded() {
         let refused = |value: &str| {
-            let tree = [(VALUE.to_owned(), value.as_bytes().to_vec())].into();
+            let tree = [(VALUE_NODE.to_owned(), value.as_bytes().to_vec())].into();
             Json::<Limits>::from_tree(&tree).unwrap_err()
         };
         assert!(refused("{}").contains("missing field `rate`"));

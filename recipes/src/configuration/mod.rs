@@ -6,7 +6,7 @@
 //! - A publisher gives it [`Settings`], and chooses with a [`Rollout`] which members get them.
 //! - A member has a [`Subscription`], which yields [`PublishedSettings`]. See also [`Latest`].
 //!
-//! With the feature `serde`, settings can have any type that serde can convert; see `Json<T>`.
+//! With the `serde` feature, settings can have any type that serde can convert; see `Json<T>`.
 
 mod follower;
 mod format;

@@ -7,7 +7,7 @@ use znode::{Client, Supervisor};
 
 use super::publisher::Publisher;
 use super::rollout::Rollout;
-use super::settings::{Settings, Tree, checked};
+use super::settings::{Settings, Tree, to_validated_tree};
 use super::store::Store;
 use super::subscription::{PublishedSettings, Subscription};
 use super::version_index::{PERCENT_MAX, VersionIndex};
@@ -16,7 +16,7 @@ use crate::error::RecipeError;
 use crate::support::per_session::{PerSession, SessionState};
 
 /// The number of versions of the settings that are kept by default.
-const KEPT: usize = 10;
+const DEFAULT_HISTORY: usize = 10;
 
 /// Settings that some clients publish and that many clients, the members, follow.
 ///
@@ -51,8 +51,8 @@ const KEPT: usize = 10;
 /// says which version each member gets.
 ///
 /// A version is published for all members at once, or [staged](Self::stage): then only a percentage
-/// of the members gets it, until it is [promoted](Self::promote) to all of them or
-/// [withdrawn](Self::withdraw). In the meantime, the other members keep the version in force: the
+/// of the members gets it, as a canary, until it is [promoted](Self::promote) to all of them or
+/// [withdrawn](Self::withdraw). In the meantime, the other members keep the stable version: the
 /// newest version that was published for all members, or promoted to all of them. Whether a member
 /// gets the staged version depends only on its name and on the percentage. A member that has this
 /// version keeps it when the percentage grows. A [rollback](Self::roll_back) publishes the earlier
@@ -60,10 +60,10 @@ const KEPT: usize = 10;
 ///
 /// Every change is one transaction, which takes effect once even if replies are lost. The caller
 /// passes the number of the version that the change is based on. So if two clients make a change at
-/// the same time, one of them gets an error. Changes through one handle and its clones are made one
-/// after the other, by tasks, so a call that is not polled does not stop the others. After its first
-/// change, a handle keeps a witness node: an ephemeral node below the index. If the reply to a
-/// change is lost, the witness node shows whether the change was executed.
+/// the same time, one of them gets an error. Changes through one handle and its clones are
+/// serialized. They run in tasks, so a call that is not polled does not block the others. After its
+/// first change, a handle keeps a witness node: an ephemeral node below the index. If the reply to
+/// a change is lost, the witness node shows whether the change was executed.
 pub struct Configuration<T> {
     publisher: PerSession<Publisher>,
     kept: usize,
@@ -75,7 +75,7 @@ impl<T: Settings> Configuration<T> {
     /// The path is validated when it is first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
         let publisher = PerSession::new(Publisher::new(Store::new(client, path.into())));
-        Self { publisher, kept: KEPT, settings: PhantomData }
+        Self { publisher, kept: DEFAULT_HISTORY, settings: PhantomData }
     }
 
     /// Creates a handle for the settings at `path`, for all sessions of a supervisor.
@@ -88,8 +88,8 @@ impl<T: Settings> Configuration<T> {
     }
 
     /// Sets the number of versions that are kept. The default is 10. When settings are published,
-    /// the oldest versions beyond this number are deleted, but never the [version in
-    /// force](Rollout::stable) or a staged version.
+    /// the oldest versions beyond this number are deleted, but never the
+    /// [stable version](Rollout::stable) or a staged version.
     ///
     /// ```no_run
     /// # fn example(client: znode::Client) {
@@ -112,16 +112,16 @@ impl<T: Settings> Configuration<T> {
 
     /// Publishes new settings for all members. Returns the version number of the new settings.
     ///
-    /// `seen` is the number of the [version in force](Rollout::stable), as far as the caller knows,
+    /// `seen` is the number of the [stable version](Rollout::stable), as far as the caller knows,
     /// or `None` if there is none yet. The new settings replace this version. If another version is
-    /// in force by now, the method returns `Conflict`.
+    /// stable by now, the method returns `Conflict`.
     ///
     /// # Errors
     /// - `InvalidPath`, before anything is sent;
     /// - `InvalidValue` if [`Settings::from_tree`] refuses the settings, if a node name is invalid,
     ///   or if there are more than 1,000 nodes. Nothing was sent;
-    /// - `Conflict` if another version than `seen` is in force, for example because another client
-    ///   has published settings, or if a version is still staged. Nothing was changed;
+    /// - `Conflict` if the stable version is not `seen`, for example because another client has
+    ///   published settings, or if a version is still staged. Nothing was changed;
     /// - `Foreign` if the node at the path was not written by this recipe;
     /// - `Client` with the client's own error, such as `NoAuth`, too much data, or the end of the
     ///   session. The [outcome](RecipeError::outcome) may be `Unknown` after such an error, or if
@@ -130,16 +130,16 @@ impl<T: Settings> Configuration<T> {
     ///
     /// # Cancel safety
     /// If the future is dropped, a change that was already submitted takes effect as a whole or not
-    /// at all. It can happen that an old version is deleted only after the next change.
+    /// at all. An old version may then remain until the next change.
     pub async fn publish(&self, seen: Option<u64>, settings: &T) -> Result<u64, RecipeError> {
-        let tree = self.checked(settings)?;
+        let tree = self.validated_tree(settings)?;
         self.change(Some(tree), move |index, kept| index.publish(seen, kept)).await
     }
 
     /// Stages new settings: publishes them for only `percent` of the members. Returns the version
     /// number of the new settings.
     ///
-    /// `seen` is the number of the [version in force](Rollout::stable), as for
+    /// `seen` is the number of the [stable version](Rollout::stable), as for
     /// [`publish`](Self::publish). The other members keep this version.
     ///
     /// The names of the members decide which of them get the settings. So the same percentage
@@ -165,6 +165,7 @@ impl<T: Settings> Configuration<T> {
     ///
     /// # Cancel safety
     /// As [`publish`](Self::publish).
+    #[doc(alias = "canary")]
     pub async fn stage(
         &self,
         seen: Option<u64>,
@@ -172,7 +173,7 @@ impl<T: Settings> Configuration<T> {
         percent: u8,
     ) -> Result<u64, RecipeError> {
         self.check_percent(percent)?;
-        let tree = self.checked(settings)?;
+        let tree = self.validated_tree(settings)?;
         self.change(Some(tree), move |index, kept| index.stage(seen, percent, kept)).await
     }
 
@@ -188,7 +189,8 @@ impl<T: Settings> Configuration<T> {
     /// As [`publish`](Self::publish).
     pub async fn roll_out(&self, version: u64, percent: u8) -> Result<(), RecipeError> {
         self.check_percent(percent)?;
-        self.change(None, move |index, _| index.widen(version, percent)).await.map(drop)
+        self.change(None, move |index, _| index.widen(version, percent)).await?;
+        Ok(())
     }
 
     /// Gives the staged `version` to all members.
@@ -199,15 +201,17 @@ impl<T: Settings> Configuration<T> {
     /// # Cancel safety
     /// As [`publish`](Self::publish).
     pub async fn promote(&self, version: u64) -> Result<(), RecipeError> {
-        self.change(None, move |index, _| index.promote(version)).await.map(drop)
+        self.change(None, move |index, _| index.promote(version)).await?;
+        Ok(())
     }
 
-    /// Withdraws the staged `version`: all members get the settings of the [version in
-    /// force](Rollout::stable) again. These settings get a new version number, which this method
-    /// returns.
+    /// Withdraws the staged `version`: all members get the settings of the
+    /// [stable version](Rollout::stable) again. These settings get a new version number, which this
+    /// method returns.
     ///
-    /// If no version is in force yet, returns `None`. No other member gets the withdrawn settings
-    /// then, but members that already have them keep them until other settings are published.
+    /// If there is no stable version yet, returns `None`. No other member gets the withdrawn
+    /// settings then, but members that already have them keep them until other settings are
+    /// published.
     ///
     /// ```no_run
     /// # use znode_recipes::{Configuration, RecipeError};
@@ -226,14 +230,14 @@ impl<T: Settings> Configuration<T> {
     /// As [`publish`](Self::publish).
     pub async fn withdraw(&self, version: u64) -> Result<Option<u64>, RecipeError> {
         let newest = self.change(None, move |index, kept| index.withdraw(version, kept)).await?;
-        // Without a version in force, no version was added.
+        // Without a stable version, no version was added.
         Ok((newest > version).then_some(newest))
     }
 
     /// Rolls back version `from`: all members get the settings of the earlier version `to` again.
     /// If a version is staged, `from` must be the staged version. Otherwise, `from` must be the
-    /// [version in force](Rollout::stable). The earlier settings get a new version number, which
-    /// this method returns.
+    /// [stable version](Rollout::stable). The earlier settings get a new version number, which this
+    /// method returns.
     ///
     /// ```no_run
     /// # use znode_recipes::{Configuration, RecipeError};
@@ -246,22 +250,23 @@ impl<T: Settings> Configuration<T> {
     ///
     /// # Errors
     /// As [`publish`](Self::publish). Also `Conflict` if version `to` is not kept any more,
-    /// `InvalidValue` if this program's [`Settings::from_tree`] refuses the settings of version
+    /// `InvalidValue` if this application's [`Settings::from_tree`] refuses the settings of version
     /// `to`, and `Foreign` if another client has deleted the nodes of version `to`. In these cases
     /// nothing was changed.
     ///
     /// # Cancel safety
     /// As [`publish`](Self::publish).
+    #[doc(alias = "rollback")]
     pub async fn roll_back(&self, from: u64, to: u64) -> Result<u64, RecipeError> {
         let publisher = self.publisher.current().await?;
-        self.check_kept(&publisher.store, to).await?;
+        self.check_rollback_target(&publisher.store, to).await?;
         let kept = self.kept;
         publisher.change(None, move |index| index.roll_back(from, to, kept)).await
     }
 
-    /// Returns which versions exist, which version is in force, and which version is staged.
-    /// Returns `None` if no settings were ever published. The answer comes from the server to which
-    /// this client is connected, so the newest changes can be missing.
+    /// Returns which versions exist, which version is stable, and which version is staged. Returns
+    /// `None` if no settings were ever published. The result comes from the server to which this
+    /// client is connected, so the newest changes can be missing.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -283,41 +288,45 @@ impl<T: Settings> Configuration<T> {
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn rollout(&self) -> Result<Option<Rollout>, RecipeError> {
-        let index = self.publisher.current().await?.store.index(false).await?;
-        Ok(index
-            .filter(|(index, _)| index.newest().is_some())
-            .map(|(index, _)| Rollout::new(index)))
+        let publisher = self.publisher.current().await?;
+        let Some((index, _)) = publisher.store.read_index(false).await? else { return Ok(None) };
+        // The node can exist without data, and then has no versions.
+        if index.newest().is_none() {
+            return Ok(None);
+        }
+        Ok(Some(Rollout::new(index)))
     }
 
     /// Returns the settings of the member with this name. Returns `None` if no settings were
-    /// published for this member yet. The answer comes from the server to which this client is
+    /// published for this member yet. The result comes from the server to which this client is
     /// connected, so the newest changes can be missing.
     ///
     /// # Errors
-    /// As [`rollout`](Self::rollout). Also `InvalidValue` if this program's [`Settings::from_tree`]
-    /// refuses the settings.
+    /// As [`rollout`](Self::rollout). Also `InvalidValue` if this application's
+    /// [`Settings::from_tree`] refuses the settings.
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
     pub async fn get(&self, member: &str) -> Result<Option<PublishedSettings<T>>, RecipeError> {
-        let store = &self.publisher.current().await?.store;
-        let mut last = None;
+        let publisher = self.publisher.current().await?;
+        let store = &publisher.store;
+        let mut previous_mzxid = None;
         loop {
-            let Some((index, stat)) = store.index(last.is_some()).await? else {
-                return Ok(None);
-            };
+            // A retry must see the change that has deleted the version, so it syncs first.
+            let is_retry = previous_mzxid.is_some();
+            let Some((index, stat)) = store.read_index(is_retry).await? else { return Ok(None) };
             let Some(row) = visible_to(&index, member) else { return Ok(None) };
-            match store.tree(row.content, &stat).await? {
-                Some(tree) => {
-                    return PublishedSettings::read(self.path(), &index, row, &tree).map(Some);
-                }
-                // If the index has changed since, the version may have been deleted because it is
-                // old. Otherwise, its nodes are missing.
-                None if last == Some(stat.mzxid) => {
-                    return Err(RecipeError::missing_version(self.path(), row.version));
-                }
-                None => last = Some(stat.mzxid),
+
+            if let Some(tree) = store.read_tree(row.content, &stat).await? {
+                return PublishedSettings::parse(self.path(), &index, row, &tree).map(Some);
             }
+
+            // If the index has changed since, the version may have been deleted because it is old.
+            // Otherwise, its nodes are missing.
+            if previous_mzxid == Some(stat.mzxid) {
+                return Err(RecipeError::missing_version(self.path(), row.version));
+            }
+            previous_mzxid = Some(stat.mzxid);
         }
     }
 
@@ -330,59 +339,60 @@ impl<T: Settings> Configuration<T> {
     /// sent, and the stream yields `InvalidPath` and ends.
     ///
     /// The subscription ends with the session of the client, and then still returns the latest
-    /// settings. A program that runs longer should use a [supervised](Self::supervised) handle.
+    /// settings. An application that runs longer should use a [supervised](Self::supervised)
+    /// handle.
+    #[doc(alias = "watch")]
     pub fn subscribe(&self, member: &str) -> Subscription<T> {
         Subscription::start(self.publisher.sessions(), self.path(), member)
     }
 
+    /// Changes the index in the current session. `plan` also gets the number of versions to keep.
     async fn change(
         &self,
         tree: Option<Tree>,
         plan: impl Fn(&VersionIndex, usize) -> Result<VersionIndex, String> + Send + Sync + 'static,
     ) -> Result<u64, RecipeError> {
         let kept = self.kept;
-        self.publisher.current().await?.change(tree, move |index| plan(index, kept)).await
+        let publisher = self.publisher.current().await?;
+        publisher.change(tree, move |index| plan(index, kept)).await
     }
 
-    fn checked(&self, settings: &T) -> Result<Tree, RecipeError> {
-        checked(settings).map_err(|what| RecipeError::invalid_value(self.path(), what))
+    fn validated_tree(&self, settings: &T) -> Result<Tree, RecipeError> {
+        to_validated_tree(settings)
+            .map_err(|reason| RecipeError::invalid_value(self.path(), reason))
     }
 
     /// Returns an error if [`Settings::from_tree`] refuses the settings of this version. Returns
     /// `Ok` if the version is not kept any more.
-    async fn check_kept(&self, store: &Store, version: u64) -> Result<(), RecipeError> {
-        let mut last = None;
+    async fn check_rollback_target(&self, store: &Store, version: u64) -> Result<(), RecipeError> {
+        let mut previous_mzxid = None;
         loop {
-            let index = store.index(true).await?;
             // If the version is not kept, the change itself reports the conflict.
-            let Some((stat, row)) =
-                index.and_then(|(index, stat)| Some((stat, index.row(version)?)))
-            else {
-                return Ok(());
-            };
-            match store.tree(row.content, &stat).await? {
-                Some(tree) => {
-                    let invalid = |what: T::Invalid| {
-                        RecipeError::invalid_version(self.path(), version, &what)
-                    };
-                    return T::from_tree(&tree).map(drop).map_err(invalid);
-                }
-                // If the index has changed since, the version may have been deleted because it is
-                // old. Otherwise, its nodes are missing.
-                None if last == Some(stat.mzxid) => {
-                    return Err(RecipeError::missing_version(self.path(), version));
-                }
-                None => last = Some(stat.mzxid),
+            let Some((index, stat)) = store.read_index(true).await? else { return Ok(()) };
+            let Some(row) = index.row(version) else { return Ok(()) };
+
+            if let Some(tree) = store.read_tree(row.content, &stat).await? {
+                return match T::from_tree(&tree) {
+                    Ok(_) => Ok(()),
+                    Err(reason) => Err(RecipeError::invalid_version(self.path(), version, &reason)),
+                };
             }
+
+            // If the index has changed since, the version may have been deleted because it is old.
+            // Otherwise, its nodes are missing.
+            if previous_mzxid == Some(stat.mzxid) {
+                return Err(RecipeError::missing_version(self.path(), version));
+            }
+            previous_mzxid = Some(stat.mzxid);
         }
     }
 
     fn check_percent(&self, percent: u8) -> Result<(), RecipeError> {
         if percent > PERCENT_MAX {
-            let what = format!(
+            let message = format!(
                 "the percentage of the members is {percent}; allowed are 0 to {PERCENT_MAX}"
             );
-            return Err(RecipeError::invalid_argument(self.path(), what));
+            return Err(RecipeError::invalid_argument(self.path(), message));
         }
         Ok(())
     }

@@ -23,14 +23,14 @@ pub(super) struct Publisher {
     pub(super) store: Store,
     /// The witness node, which shows whether a change was executed. Created with the first change.
     witnesses: OnceLock<Witnesses>,
-    /// Locked during a change, so that changes through one handle and its clones are made one after
-    /// the other. Only tasks wait for it, because the future of a caller may not be polled.
-    turn: Mutex<()>,
+    /// Locked during a change, so that changes through one handle and its clones are serialized.
+    /// Only tasks wait for it, because a caller's future may not be polled.
+    change_lock: Mutex<()>,
 }
 
 impl Publisher {
     pub(super) fn new(store: Store) -> Self {
-        Self { store, witnesses: OnceLock::new(), turn: Mutex::new(()) }
+        Self { store, witnesses: OnceLock::new(), change_lock: Mutex::new(()) }
     }
 
     /// Changes the version index exactly once, as `plan` says. If the change adds a version with
@@ -43,94 +43,114 @@ impl Publisher {
     ) -> Result<u64, RecipeError> {
         let runtime = self.store.client.runtime().clone();
         in_task(&runtime, async move {
-            let changed = pin!(self.commit_change(tree.as_ref(), plan));
-            RecipeSpan::begin("publish", self.path()).run(changed).await
+            let commit = pin!(self.commit_change(tree.as_ref(), plan));
+            RecipeSpan::begin("publish", self.path()).run(commit).await
         })
         .await
     }
 
+    /// Reads the index, applies `plan`, and writes the result if the index is unchanged. Retries
+    /// with backoff if another client was faster.
     async fn commit_change(
         &self,
         tree: Option<&Tree>,
         plan: impl Fn(&VersionIndex) -> Result<VersionIndex, String>,
     ) -> Result<u64, RecipeError> {
-        let (path, store) = (self.path(), &self.store);
-        let _turn = self.turn.lock().await;
-        let mut is_synced = false;
+        let path = self.path();
+        let store = &self.store;
+        let _change_guard = self.change_lock.lock().await;
+        let mut sync_first = false;
         let mut may_lack_versions = false;
-        let mut races = Pauses::new();
-        let _kept = self.witnesses().keep();
+        let mut backoff = Pauses::new();
+        let _kept_witness = self.witnesses().keep();
+
         loop {
+            // Only a witness from before the read proves that the index was not recreated since.
             let witness = self.witnesses().current();
-            let (before, stat) = store.index(is_synced).await?.unzip();
-            let version = stat.map(|stat| stat.version);
+            let (before, stat) = store.read_index(sync_first).await?.unzip();
+            let node_version = stat.map(|stat| stat.version);
+
             let after = match plan(&before.unwrap_or_default()) {
-                Ok(after) if after.is_consistent() && version != Some(Version::ANY) => after,
-                Ok(_) => {
-                    return Err(RecipeError::exhausted(
-                        path,
-                        "the largest version number is in use, so no new version can be published",
-                    ));
-                }
-                Err(what) if is_synced => return Err(RecipeError::conflict(path, what)),
+                Ok(after) => after,
+                Err(reason) if sync_first => return Err(RecipeError::conflict(path, reason)),
                 // The server may be behind, so the conflict counts only after a `sync`.
                 Err(_) => {
-                    is_synced = true;
+                    sync_first = true;
                     continue;
                 }
             };
-            if version.is_some() && witness.is_none() {
+            // The index has run out of numbers, or its node's version has wrapped around to -1,
+            // which would make the write unconditional.
+            if !after.is_consistent() || node_version == Some(Version::ANY) {
+                return Err(RecipeError::exhausted(
+                    path,
+                    "the largest version number is in use, so no new version can be published",
+                ));
+            }
+
+            if node_version.is_some() && witness.is_none() {
                 // The version of the node does not show whether the index was recreated since it
                 // was read. So the witness node is created below the index first, and then the
                 // index is read again: it cannot be deleted while it has a child.
                 self.witnesses().ensure_exists().await?;
                 continue;
             }
-            let index = encode_index(&after);
-            let mut ops = match version {
-                Some(version) => vec![Op::set_data(path, index, version)],
+
+            let data = encode_index(&after);
+            let mut ops = match node_version {
+                Some(version) => vec![Op::set_data(path, data, version)],
                 None => {
-                    let made = Op::create(path, index, CreateMode::Persistent);
-                    vec![made, store.make_versions()]
+                    vec![Op::create(path, data, CreateMode::Persistent), store.create_versions_op()]
                 }
             };
+            // The parent of the trees can be missing if someone else has created the index's node
+            // without data, or has deleted the parent.
             if stat.is_some_and(|stat| may_lack_versions || stat.data_length == 0)
                 && !store.has_versions().await?
             {
-                ops.push(store.make_versions());
+                ops.push(store.create_versions_op());
             }
-            if let (Some(tree), Some(row)) = (tree, after.newest()) {
-                ops.extend(store.make_tree(row.content, tree));
+            if let Some(tree) = tree
+                && let Some(row) = after.newest()
+            {
+                ops.extend(store.create_tree_ops(row.content, tree));
             }
+
             match self.witnesses().commit(ops, witness).await {
                 // Without a witness node, the index may have been recreated since it was read. So
                 // it is read again.
                 Ok(Committed::NoWitness) => {}
                 Ok(Committed::Answered(_) | Committed::Unheard) => {
-                    store.clean(&after, self.witnesses()).await;
+                    store.delete_unused_trees(&after, self.witnesses()).await;
                     return Ok(after.next - 1);
                 }
                 Err(error) if lacks_versions(&error) && !may_lack_versions => {
                     may_lack_versions = true;
                 }
-                Err(error) => self.check_retryable(error, version.is_none()).await?,
+                Err(error) => self.prepare_retry(error, node_version.is_none()).await?,
             }
-            races.next(&store.client).await;
-            is_synced = true;
+
+            backoff.next(&store.client).await;
+            sync_first = true;
         }
     }
 
     /// Returns `Ok` if a failed change can be retried: another client has changed the index first,
     /// or the parent node was missing and was created now. Otherwise returns the error.
-    async fn check_retryable(&self, error: RecipeError, is_first: bool) -> Result<(), RecipeError> {
-        let failed = error.client_error().filter(|error| error.op_index() == Some(0));
-        match failed.map(Error::kind) {
-            Some(ErrorKind::NoNode) if is_first => {
+    async fn prepare_retry(
+        &self,
+        error: RecipeError,
+        creates_index: bool,
+    ) -> Result<(), RecipeError> {
+        // The first operation of the transaction writes the index.
+        let index_error = error.client_error().filter(|error| error.op_index() == Some(0));
+        match index_error.map(Error::kind) {
+            Some(ErrorKind::NoNode) if creates_index => {
                 let parent = znode::path::parent(self.path()).filter(|parent| *parent != "/");
                 // The parent is the root: it is missing only if the client's chroot does not exist.
                 let Some(parent) = parent else { return Err(error) };
-                let made = self.store.client.ensure_path(parent, Parents::Container).await;
-                made.map_err(|error| self.store.failed(error))
+                let result = self.store.client.ensure_path(parent, Parents::Container).await;
+                result.map_err(|error| self.store.wrap_error(error))
             }
             Some(ErrorKind::BadVersion | ErrorKind::NoNode | ErrorKind::NodeExists) => Ok(()),
             _ => Err(error),
@@ -138,8 +158,7 @@ impl Publisher {
     }
 
     fn witnesses(&self) -> &Witnesses {
-        let new = || Witnesses::new(&self.store.client, &self.store.path, None);
-        self.witnesses.get_or_init(new)
+        self.witnesses.get_or_init(|| Witnesses::new(&self.store.client, &self.store.path, None))
     }
 }
 
@@ -161,7 +180,7 @@ impl SessionState for Publisher {
 
 /// Returns whether the tree of a version was refused because another client has deleted its parent.
 fn lacks_versions(error: &RecipeError) -> bool {
-    error
-        .client_error()
-        .is_some_and(|it| it.kind() == ErrorKind::NoNode && it.op_index() == Some(1))
+    let Some(error) = error.client_error() else { return false };
+    // The second operation of the transaction creates the root of the tree.
+    error.kind() == ErrorKind::NoNode && error.op_index() == Some(1)
 }

@@ -4,7 +4,7 @@ use super::version_index::VersionIndex;
 
 /// Says which versions of a [`Configuration`](crate::Configuration) exist, and which members get
 /// which version. One version can be staged for a percentage of the members. All other members get
-/// the version in force. See [`Configuration::rollout`](crate::Configuration::rollout).
+/// the stable version. See [`Configuration::rollout`](crate::Configuration::rollout).
 ///
 /// ```
 /// fn describe(rollout: &znode_recipes::Rollout) -> String {
@@ -28,7 +28,7 @@ impl Rollout {
         Self { index, versions }
     }
 
-    /// Returns the number of the version in force. All members get this version, except those that
+    /// Returns the number of the stable version. All members get this version, except those that
     /// get the [staged](Self::staged) version. Returns `None` if no version was published for all
     /// members yet.
     pub fn stable(&self) -> Option<u64> {

@@ -1,6 +1,6 @@
-//! `Settings`: converts a type of the user to a tree of nodes and back.
+//! `Settings`: converts a user's type to a tree of nodes and back.
 //!
-//! No IO.
+//! This file is sans-IO.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -17,10 +17,10 @@ const NODES_MAX: usize = 1_000;
 
 /// A type whose values can be published as the settings of a
 /// [`Configuration`](crate::Configuration). You can implement this trait for your own types. The
-/// settings are stored as a tree of nodes, so operators can read them, and other programs can write
-/// them.
+/// settings are stored as a tree of nodes, so operators can read them, and other applications can
+/// write them.
 ///
-/// With the feature `serde`, `Json<T>` implements this trait for any type `T` that serde can
+/// With the `serde` feature, `Json<T>` implements this trait for any type `T` that serde can
 /// convert.
 ///
 /// ```
@@ -81,7 +81,7 @@ pub trait Settings: Sized + Send + Sync + 'static {
     /// returned, and the parent nodes that were created in addition.
     ///
     /// This method is called before settings are published, and by every client that follows them.
-    /// So use it to refuse settings that no program should work with. The nodes of published
+    /// So use it to refuse settings that no application should work with. The nodes of published
     /// settings never change, so `tree` is never a mixture of two versions.
     ///
     /// # Errors
@@ -123,20 +123,25 @@ impl Settings for String {
 ///
 /// # Errors
 /// Returns a description of what is invalid.
-pub(super) fn checked<T: Settings>(settings: &T) -> Result<Tree, String> {
+pub(super) fn to_validated_tree<T: Settings>(settings: &T) -> Result<Tree, String> {
     let mut tree = settings.try_to_tree()?;
+
     let names: Vec<String> = tree.keys().cloned().collect();
     for name in names {
         if Path::parse(&format!("/{name}")).is_err() || name.is_empty() {
             return Err(format!("{name:?} is not a valid relative path of a node"));
         }
-        for (at, _) in name.match_indices('/') {
-            tree.entry(name[..at].to_owned()).or_default();
+        // A node cannot be created without its ancestors.
+        for (slash, _) in name.match_indices('/') {
+            tree.entry(name[..slash].to_owned()).or_default();
         }
     }
+
     if tree.len() > NODES_MAX {
         return Err(format!("the settings have {} nodes; allowed are {NODES_MAX}", tree.len()));
     }
+
+    // Every member would refuse settings that cannot be read back.
     match T::from_tree(&tree) {
         Ok(_) => Ok(tree),
         Err(invalid) => Err(invalid.to_string()),
@@ -153,21 +158,21 @@ mod tests {
 
     #[test]
     fn missing_parents_are_added_before_their_children() {
-        let whole = checked(&tree(&["db/pool/max", "db-x", "db"])).unwrap();
-        let names: Vec<_> = whole.keys().map(String::as_str).collect();
+        let complete = to_validated_tree(&tree(&["db/pool/max", "db-x", "db"])).unwrap();
+        let names: Vec<_> = complete.keys().map(String::as_str).collect();
         assert_eq!(names, ["db", "db-x", "db/pool", "db/pool/max"]);
-        assert_eq!((&whole["db"][..], &whole["db/pool"][..]), (&b"x"[..], &b""[..]));
+        assert_eq!((&complete["db"][..], &complete["db/pool"][..]), (&b"x"[..], &b""[..]));
     }
 
     #[test]
     fn invalid_node_names_and_too_many_nodes_are_refused() {
         for name in ["", "/a", "a/", "a//b", "a/../b", "a\n"] {
-            assert!(checked(&tree(&[name])).is_err(), "{name:?}");
+            assert!(to_validated_tree(&tree(&[name])).is_err(), "{name:?}");
         }
         let many: Vec<_> = (0..=NODES_MAX).map(|number| number.to_string()).collect();
         let many: Vec<_> = many.iter().map(String::as_str).collect();
-        assert!(checked(&tree(&many)).is_err());
-        assert_eq!(checked(&"ü".to_owned()).unwrap()["value"], "ü".as_bytes());
+        assert!(to_validated_tree(&tree(&many)).is_err());
+        assert_eq!(to_validated_tree(&"ü".to_owned()).unwrap()["value"], "ü".as_bytes());
         assert!(String::from_tree(&tree(&["other"])).is_err());
     }
 }

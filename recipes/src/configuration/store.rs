@@ -18,6 +18,7 @@ use crate::node::witness::{Committed, Witnesses};
 /// Each tree has the number of its version as its name.
 const VERSIONS: &str = "versions";
 
+/// Reads the nodes of a configuration in one session, and builds the operations that write them.
 #[derive(Debug, Clone)]
 pub(super) struct Store {
     pub(super) client: Client,
@@ -38,25 +39,29 @@ impl Store {
     }
 
     /// Reads the version index. Returns it with the metadata of its node, or `None` if the node
-    /// does not exist. If `is_synced` is set, the server first processes all earlier changes.
+    /// does not exist. If `sync_first` is set, a `sync` makes the server process all earlier
+    /// changes first.
     ///
     /// # Errors
     /// Returns `InvalidPath`, `Foreign` if the node was not written by this recipe, or `Client`
     /// with the client's own error.
-    pub(super) async fn index(
+    pub(super) async fn read_index(
         &self,
-        is_synced: bool,
+        sync_first: bool,
     ) -> Result<Option<(VersionIndex, Stat)>, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
-        let look = || self.client.get_data(&self.path);
-        let read = match is_synced {
-            true => read_after_sync(&self.client, &self.path, look).await,
-            false => self.client.retry_idempotent(look).await,
+
+        let get_data = || self.client.get_data(&self.path);
+        let result = if sync_first {
+            read_after_sync(&self.client, &self.path, get_data).await
+        } else {
+            self.client.retry_idempotent(get_data).await
         };
-        match read {
+
+        match result {
             Ok((data, stat)) => Ok(Some((self.decode(&data)?, stat))),
             Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-            Err(error) => Err(self.failed(error)),
+            Err(error) => Err(self.wrap_error(error)),
         }
     }
 
@@ -69,84 +74,102 @@ impl Store {
             return Ok(VersionIndex::default());
         }
         decode_index(data).ok_or_else(|| {
-            let what = "the node's data was not written by znode_recipes::Configuration";
-            RecipeError::foreign(&self.path, what)
+            let message = "the node's data was not written by znode_recipes::Configuration";
+            RecipeError::foreign(&self.path, message)
         })
     }
 
     /// Reads the tree with the settings of version `content`, in two round trips. Returns `None` if
-    /// the tree does not exist any more. `index` is the node that has named the version.
+    /// the tree does not exist any more. `index_stat` is the metadata of the index that named the
+    /// version.
     ///
     /// # Errors
     /// Returns `Foreign` if the node was not written by this recipe, or `Client` with the client's
     /// own error.
-    pub(super) async fn tree(
+    pub(super) async fn read_tree(
         &self,
         content: u64,
-        index: &Stat,
+        index_stat: &Stat,
     ) -> Result<Option<Tree>, RecipeError> {
-        let root = self.root(content);
-        let Some((names, mut created)) = self.names(&root).await? else { return Ok(None) };
+        let root = self.tree_root(content);
+        let Some((names, root_czxid)) = self.read_names(&root).await? else { return Ok(None) };
+
+        // All nodes are read concurrently, in one round trip.
         let reads = names.into_iter().map(|name| async {
             let path = znode::path::join(&root, &name);
-            let read = self.client.retry_idempotent(|| self.client.get_data(&path)).await;
-            (name, read)
+            let result = self.client.retry_idempotent(|| self.client.get_data(&path)).await;
+            (name, result)
         });
         let mut tree = Tree::new();
-        for (name, read) in join_all(reads).await {
-            match read {
+        let mut newest_czxid = root_czxid;
+        for (name, result) in join_all(reads).await {
+            match result {
                 Ok((data, stat)) => {
-                    created = created.max(stat.czxid);
+                    newest_czxid = newest_czxid.max(stat.czxid);
                     tree.insert(name, data.to_vec());
                 }
                 Err(error) if error.kind() == ErrorKind::NoNode => return Ok(None),
-                Err(error) => return Err(self.failed(error)),
+                Err(error) => return Err(self.wrap_error(error)),
             }
         }
-        // A node that is newer than the index was imported, or belongs to a recreated configuration.
-        let is_recreated =
-            created > index.mzxid && self.created_at(&self.path).await? != Some(index.czxid);
-        Ok((!is_recreated).then_some(tree))
+
+        // A node that is newer than the index was imported, or belongs to a recreated
+        // configuration. Only in the second case was the index recreated, too.
+        if newest_czxid > index_stat.mzxid {
+            let index_czxid = self.created_at(&self.path).await?;
+            if index_czxid != Some(index_stat.czxid) {
+                return Ok(None);
+            }
+        }
+        Ok(Some(tree))
     }
 
     /// Returns whether the parent node of the trees of all versions exists.
     pub(super) async fn has_versions(&self) -> Result<bool, RecipeError> {
-        Ok(self.created_at(&znode::path::join(&self.path, VERSIONS)).await?.is_some())
+        let path = znode::path::join(&self.path, VERSIONS);
+        Ok(self.created_at(&path).await?.is_some())
     }
 
     /// Returns the operation that creates the parent node of the trees of all versions.
-    pub(super) fn make_versions(&self) -> Op {
+    pub(super) fn create_versions_op(&self) -> Op {
         let path = znode::path::join(&self.path, VERSIONS);
         Op::create(path, "", CreateMode::Persistent)
     }
 
     /// Returns the operations that create the tree with the settings of version `content`.
-    pub(super) fn make_tree(&self, content: u64, tree: &Tree) -> impl Iterator<Item = Op> {
-        let root = self.root(content);
-        let make = |path, data: &[u8]| Op::create(path, data, CreateMode::Persistent);
-        let first = make(root.clone(), &encode_names(tree.keys()));
-        let below = tree.iter().map(move |(name, data)| make(znode::path::join(&root, name), data));
-        std::iter::once(first).chain(below)
+    pub(super) fn create_tree_ops(&self, content: u64, tree: &Tree) -> impl Iterator<Item = Op> {
+        let root = self.tree_root(content);
+        let names = encode_names(tree.keys());
+        let create_root = Op::create(root.clone(), names.as_slice(), CreateMode::Persistent);
+        let create_nodes = tree.iter().map(move |(name, data)| {
+            Op::create(znode::path::join(&root, name), data.as_slice(), CreateMode::Persistent)
+        });
+        std::iter::once(create_root).chain(create_nodes)
     }
 
-    /// Deletes the trees of versions that `index` does not contain any more. Only does so while the
-    /// witness node still exists that existed when the index was written. Without this node, the
-    /// index may have been recreated, and the same numbers may belong to other versions. Trees that
-    /// cannot be deleted are left for the next client that publishes settings.
-    pub(super) async fn clean(&self, index: &VersionIndex, witnesses: &Witnesses) {
+    /// Deletes the trees of versions that `index` does not contain any more. Each deletion requires
+    /// the witness node that existed when the index was written. Without this node, the index may
+    /// have been recreated, and the same numbers may belong to other versions. Trees that cannot be
+    /// deleted are left for the next client that publishes settings.
+    pub(super) async fn delete_unused_trees(&self, index: &VersionIndex, witnesses: &Witnesses) {
         let Some(witness) = witnesses.current() else { return };
+
         let versions = znode::path::join(&self.path, VERSIONS);
         let listed = self.client.retry_idempotent(|| self.client.get_children(&versions)).await;
         let listed = listed.unwrap_or_default();
-        // A name in another notation, such as `007`, was not created by this recipe.
-        let number = |name: &String| name.parse().ok().filter(|n: &u64| n.to_string() == *name);
-        for content in index.unused_trees(listed.iter().filter_map(number)) {
-            let root = self.root(content);
-            let Ok(Some((names, _))) = self.names(&root).await else { continue };
+        let unused = index.unused_trees(listed.iter().filter_map(|name| parse_tree_name(name)));
+
+        for content in unused {
+            let root = self.tree_root(content);
+            let Ok(Some((names, _))) = self.read_names(&root).await else { continue };
+
             // In reverse order, children are deleted before their parents.
-            let below = names.iter().rev().map(|name| znode::path::join(&root, name));
-            let ops = below.chain([root.clone()]).map(|path| Op::delete(path, Version::ANY));
-            match witnesses.commit(ops.collect(), Some(witness)).await {
+            let descendants = names.iter().rev().map(|name| znode::path::join(&root, name));
+            let paths = descendants.chain([root.clone()]);
+            let ops = paths.map(|path| Op::delete(path, Version::ANY)).collect();
+
+            match witnesses.commit(ops, Some(witness)).await {
+                // The index may have been recreated, so the other trees may be in use, too.
                 Ok(Committed::NoWitness) => return,
                 Ok(Committed::Answered(_) | Committed::Unheard) => {}
                 Err(error) if is_missing(&error) => {}
@@ -161,33 +184,46 @@ impl Store {
         }
     }
 
+    /// Returns the `czxid` of a node, or `None` if the node does not exist.
     async fn created_at(&self, path: &str) -> Result<Option<Zxid>, RecipeError> {
-        let stat = self.client.retry_idempotent(|| self.client.exists(path)).await;
-        Ok(stat.map_err(|error| self.failed(error))?.map(|stat| stat.czxid))
+        let result = self.client.retry_idempotent(|| self.client.exists(path)).await;
+        let stat = result.map_err(|error| self.wrap_error(error))?;
+        Ok(stat.map(|stat| stat.czxid))
     }
 
-    /// Returns the names of a tree's nodes, and the transaction that has created its root.
-    async fn names(&self, root: &str) -> Result<Option<(BTreeSet<String>, Zxid)>, RecipeError> {
+    /// Returns the names of a tree's nodes and the `czxid` of its root, or `None` if the root does
+    /// not exist.
+    async fn read_names(
+        &self,
+        root: &str,
+    ) -> Result<Option<(BTreeSet<String>, Zxid)>, RecipeError> {
         match self.client.retry_idempotent(|| self.client.get_data(root)).await {
             Ok((data, stat)) => match decode_names(&data) {
                 Some(names) => Ok(Some((names, stat.czxid))),
                 None => {
-                    let what = "the node's data does not describe a version of a configuration";
-                    Err(RecipeError::foreign(root, what))
+                    let message = "the node's data does not describe a version of a configuration";
+                    Err(RecipeError::foreign(root, message))
                 }
             },
             Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-            Err(error) => Err(self.failed(error)),
+            Err(error) => Err(self.wrap_error(error)),
         }
     }
 
-    fn root(&self, content: u64) -> String {
+    fn tree_root(&self, content: u64) -> String {
         znode::path::join(&self.path, &format!("{VERSIONS}/{content}"))
     }
 
-    pub(super) fn failed(&self, error: znode::Error) -> RecipeError {
+    pub(super) fn wrap_error(&self, error: znode::Error) -> RecipeError {
         RecipeError::client(&self.path, error)
     }
+}
+
+/// Parses the name of a tree's root. A name in another notation, such as `007`, was not created by
+/// this recipe.
+fn parse_tree_name(name: &str) -> Option<u64> {
+    let content: u64 = name.parse().ok()?;
+    (content.to_string() == name).then_some(content)
 }
 
 /// Returns whether a tree cannot be deleted because another client has deleted it, or a part of it.

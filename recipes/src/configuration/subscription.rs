@@ -54,7 +54,7 @@ pub struct PublishedSettings<T> {
 ///
 /// After these errors the stream continues, and [`latest`](Self::latest) still returns the previous
 /// valid settings:
-/// - `InvalidValue` if this program's [`Settings::from_tree`] refuses the settings, or panics;
+/// - `InvalidValue` if this application's [`Settings::from_tree`] refuses the settings, or panics;
 /// - `Foreign` if the nodes were not written by this recipe, or were overwritten with older data;
 /// - `Lost` if the nodes were deleted;
 /// - `Client` if the session has no permission to read the nodes of a version. The client reads
@@ -111,14 +111,14 @@ impl<T: Settings> PublishedSettings<T> {
     ///
     /// # Errors
     /// Returns `InvalidValue` if [`Settings::from_tree`] refuses the nodes.
-    pub(super) fn read(
+    pub(super) fn parse(
         path: &str,
         index: &VersionIndex,
         row: Row,
         tree: &Tree,
     ) -> Result<Self, RecipeError> {
-        let invalid = |what: T::Invalid| RecipeError::invalid_version(path, row.version, &what);
-        let settings = T::from_tree(tree).map_err(invalid)?;
+        let settings = T::from_tree(tree)
+            .map_err(|reason| RecipeError::invalid_version(path, row.version, &reason))?;
         let is_staged = index.staged.is_some_and(|stage| stage.version == row.version);
         Ok(Self { version: row.version, is_staged, settings })
     }
@@ -139,8 +139,8 @@ impl<T: Settings> Subscription<T> {
 
     /// Follows the settings at `path` for this member, in each session of a supervisor.
     /// [`Configuration::subscribe`](crate::Configuration::subscribe) does the same in a single
-    /// session. Here, the stream also continues after errors: it tries again in the next session,
-    /// or after growing pauses, and yields each kind of error once until it succeeds. In the
+    /// session. Here, the stream also continues after errors: it retries in the next session, or
+    /// with an exponential backoff, and yields each kind of error once until it succeeds. In the
     /// meantime, the [latest](Self::latest) settings stay in use, and
     /// [`is_current`](Self::is_current) returns `false`.
     ///
@@ -171,10 +171,11 @@ impl<T: Settings> Subscription<T> {
         let state = Arc::new(SubscriptionState::new(sessions.client(), path));
         let store = Store::new(sessions.client(), path.to_owned());
         let path = Arc::clone(&store.path);
+
         let follower = Follower::new(store, member, Arc::clone(&state));
         let runtime = sessions.client().runtime().clone();
-        let _task = runtime.spawn_owned(follower.follow(sessions));
-        Self(Arc::new(SubscriptionTask { state, path, _task }))
+        let task = runtime.spawn_owned(follower.follow(sessions));
+        Self(Arc::new(SubscriptionTask { state, path, _task: task }))
     }
 
     /// Returns the newest valid settings. Returns `None` until this client has read any.

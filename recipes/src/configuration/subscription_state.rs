@@ -53,7 +53,9 @@ impl<T> SubscriptionState<T> {
         self.freshness.confirm(Some(client));
         // The previous settings are dropped without the lock, because that runs the user's code.
         let _previous = self.update(|state| {
-            (state.is_unread, state.error, state.confirmed_by) = (true, None, Some(client.clone()));
+            state.is_unread = true;
+            state.error = None;
+            state.confirmed_by = Some(client.clone());
             state.latest.replace(Arc::new(settings))
         });
     }
@@ -64,18 +66,25 @@ impl<T> SubscriptionState<T> {
         self.state().confirmed_by = client.cloned();
     }
 
-    /// Stores the error because of which the member's version is not known. The newest valid
-    /// settings stay in use.
+    /// Stores an error that leaves the member's version unknown. The newest valid settings stay in
+    /// use.
     pub(super) fn fail(&self, error: RecipeError) {
         self.freshness.confirm(None);
-        self.update(|state| (state.error, state.confirmed_by) = (Some(error), None));
+        self.update(|state| {
+            state.error = Some(error);
+            state.confirmed_by = None;
+        });
     }
 
     /// Records that the task has ended. If an error has ended it, stores the error.
     pub(super) fn end(&self, error: Option<RecipeError>) {
         self.update(|state| {
-            state.error = error.or_else(|| state.error.take());
-            (state.confirmed_by, state.is_over) = (None, true);
+            // Without a new error, an unread one is kept.
+            if error.is_some() {
+                state.error = error;
+            }
+            state.confirmed_by = None;
+            state.is_over = true;
         });
     }
 
@@ -91,7 +100,8 @@ impl<T> SubscriptionState<T> {
     /// Returns whether the newest valid settings are those that the member should use now, as far
     /// as the client can know.
     pub(super) fn is_current(&self) -> bool {
-        self.state().confirmed_by.as_ref().is_some_and(|it| it.state() == ClientState::Connected)
+        let state = self.state();
+        state.confirmed_by.as_ref().is_some_and(|client| client.state() == ClientState::Connected)
     }
 
     /// Returns the next settings or the next error of the stream.
@@ -99,15 +109,17 @@ impl<T> SubscriptionState<T> {
         &self,
         cx: &Context<'_>,
     ) -> Poll<Option<Result<Arc<PublishedSettings<T>>, RecipeError>>> {
-        // The waker is registered first, so that no change between the two is missed.
+        // The waker is registered first, so that no change after the check below is missed.
         self.waker.register(cx.waker());
+
         let mut state = self.state();
         if std::mem::take(&mut state.is_unread) {
             return Poll::Ready(state.latest.clone().map(Ok));
         }
         match state.error.take() {
-            None if !state.is_over => Poll::Pending,
-            error => Poll::Ready(error.map(Err)),
+            Some(error) => Poll::Ready(Some(Err(error))),
+            None if state.is_over => Poll::Ready(None),
+            None => Poll::Pending,
         }
     }
 
@@ -115,8 +127,9 @@ impl<T> SubscriptionState<T> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn update<R>(&self, what: impl FnOnce(&mut State<T>) -> R) -> R {
-        let result = what(&mut self.state());
+    /// Changes the state, and wakes the stream.
+    fn update<R>(&self, change: impl FnOnce(&mut State<T>) -> R) -> R {
+        let result = change(&mut self.state());
         self.waker.wake();
         result
     }

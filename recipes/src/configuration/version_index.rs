@@ -1,8 +1,8 @@
 //! `VersionIndex`: the versions that exist, which of them all members have, and how many members
 //! have the staged version.
 //!
-//! No IO. The index is stored in one node. Each change writes the whole node, and only if it is
-//! unchanged since it was read.
+//! This file is sans-IO. The index is stored in one node. Each change writes the whole node, and
+//! only if it is unchanged since it was read.
 
 /// The highest percentage of members that can get a version.
 pub(super) const PERCENT_MAX: u8 = 100;
@@ -12,7 +12,7 @@ pub(super) const PERCENT_MAX: u8 = 100;
 pub(super) struct VersionIndex {
     /// The number of changes so far. Of two indexes, the one with the smaller number is older.
     pub(super) change: u64,
-    /// The version in force: all members have it, except those that have the staged version.
+    /// The stable version: all members have it, except those that have the staged version.
     pub(super) stable: Option<u64>,
     pub(super) staged: Option<Stage>,
     /// The versions that are kept, in increasing order, including the stable and the staged one.
@@ -21,7 +21,7 @@ pub(super) struct VersionIndex {
     pub(super) next: u64,
 }
 
-/// A staged version: only a part of the members has it.
+/// A staged version: only some members have it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stage {
     pub(super) version: u64,
@@ -42,9 +42,11 @@ impl VersionIndex {
     /// `kept` versions.
     pub(super) fn publish(&self, seen: Option<u64>, kept: usize) -> Result<Self, String> {
         self.expect_stable(seen)?;
-        let mut next = self.with(self.next_version());
-        next.stable = Some(next.next - 1);
-        Ok(next.trimmed(kept))
+
+        let row = self.next_row();
+        let mut index = self.with_row(row);
+        index.stable = Some(row.version);
+        Ok(index.trimmed(kept))
     }
 
     /// Returns the index with a new staged version for `percent` of the members. The other members
@@ -56,21 +58,24 @@ impl VersionIndex {
         kept: usize,
     ) -> Result<Self, String> {
         self.expect_stable(seen)?;
-        let mut next = self.with(self.next_version());
-        next.staged = Some(Stage { version: next.next - 1, percent });
-        Ok(next.trimmed(kept))
+
+        let row = self.next_row();
+        let mut index = self.with_row(row);
+        index.staged = Some(Stage { version: row.version, percent });
+        Ok(index.trimmed(kept))
     }
 
     /// Returns the index with the staged version for a higher percentage of the members.
     pub(super) fn widen(&self, version: u64, percent: u8) -> Result<Self, String> {
         let stage = self.expect_staged(version)?;
         if percent < stage.percent {
-            let now = stage.percent;
+            let current = stage.percent;
             return Err(format!(
-                "version {version} is already rolled out to {now} % of the members; this cannot \
-                 be reduced to {percent} %"
+                "version {version} is already rolled out to {current} % of the members; this \
+                 cannot be reduced to {percent} %"
             ));
         }
+
         let staged = Some(Stage { percent, ..stage });
         Ok(Self { staged, change: self.change + 1, ..self.clone() })
     }
@@ -95,16 +100,19 @@ impl VersionIndex {
     /// the staged or the stable version `from`, and get a new version number, so that no member
     /// sees the number decrease. Keeps `kept` versions.
     pub(super) fn roll_back(&self, from: u64, to: u64, kept: usize) -> Result<Self, String> {
-        match self.staged {
-            Some(stage) if stage.version == from => {}
-            _ => self.expect_stable(Some(from))?,
+        let replaces_staged = self.staged.is_some_and(|stage| stage.version == from);
+        if !replaces_staged {
+            self.expect_stable(Some(from))?;
         }
         let Some(row) = self.row(to) else {
             return Err(format!("version {to} does not exist, or was deleted because it is old"));
         };
-        let mut next = self.with(Row { version: self.next_number(), content: row.content });
-        (next.stable, next.staged) = (Some(next.next - 1), None);
-        Ok(next.trimmed(kept))
+
+        let version = self.next_number();
+        let mut index = self.with_row(Row { version, content: row.content });
+        index.stable = Some(version);
+        index.staged = None;
+        Ok(index.trimmed(kept))
     }
 
     pub(super) fn row(&self, version: u64) -> Option<Row> {
@@ -118,52 +126,63 @@ impl VersionIndex {
 
     /// Returns those of the listed trees that no version uses now or later.
     pub(super) fn unused_trees(&self, listed: impl IntoIterator<Item = u64>) -> Vec<u64> {
-        let is_needed = |content: &u64| self.versions.iter().any(|row| row.content == *content);
-        // Trees with higher numbers may belong to a newer index.
-        let is_known = |content: &u64| *content < self.next;
-        listed.into_iter().filter(|content| is_known(content) && !is_needed(content)).collect()
+        listed
+            .into_iter()
+            // Trees with higher numbers may belong to a newer index.
+            .filter(|content| *content < self.next)
+            .filter(|content| self.versions.iter().all(|row| row.content != *content))
+            .collect()
     }
 
     /// Returns whether the numbers in the index do not contradict each other, and leave room for
     /// another change.
     pub(super) fn is_consistent(&self) -> bool {
-        let numbers = || self.versions.iter().map(|row| row.version);
-        let is_kept = |version: u64| self.row(version).is_some();
-        numbers().zip(numbers().skip(1)).all(|(one, next)| one < next)
-            && numbers().all(|version| version < self.next)
-            && self.versions.iter().all(|row| 0 < row.content && row.content <= row.version)
-            && self.stable.is_none_or(is_kept)
-            && self.staged.is_none_or(|stage| {
-                is_kept(stage.version)
-                    && stage.percent <= PERCENT_MAX
-                    && self.stable.is_none_or(|stable| stable < stage.version)
-            })
-            && !self.versions.is_empty()
-            && self.next < u64::MAX
-            && self.change < u64::MAX
+        let rows_are_sorted =
+            self.versions.is_sorted_by(|left, right| left.version < right.version);
+        let rows_are_valid = self
+            .versions
+            .iter()
+            .all(|row| row.version < self.next && 0 < row.content && row.content <= row.version);
+
+        let stable_is_valid = self.stable.is_none_or(|stable| self.row(stable).is_some());
+        let staged_is_valid = self.staged.is_none_or(|stage| {
+            self.row(stage.version).is_some()
+                && stage.percent <= PERCENT_MAX
+                && self.stable.is_none_or(|stable| stable < stage.version)
+        });
+
+        let has_room = self.next < u64::MAX && self.change < u64::MAX;
+
+        !self.versions.is_empty()
+            && rows_are_sorted
+            && rows_are_valid
+            && stable_is_valid
+            && staged_is_valid
+            && has_room
     }
 
+    /// Checks that no version is staged, and that `seen` is the stable version.
     fn expect_stable(&self, seen: Option<u64>) -> Result<(), String> {
-        if let Some(stage) = self.staged {
-            let Stage { version, percent } = stage;
+        if let Some(Stage { version, percent }) = self.staged {
             return Err(format!(
                 "version {version} is still staged for {percent} % of the members; promote or \
                  withdraw it first"
             ));
         }
-        match self.stable {
-            now if now == seen => Ok(()),
-            Some(now) => Err(match seen {
-                Some(seen) => format!(
-                    "the current version is {now}, and not {seen}: another client has changed the \
-                     configuration; read the configuration again"
-                ),
-                None => format!(
-                    "version {now} is already published, but this client expected that there is \
-                     none; read the configuration again"
-                ),
-            }),
-            None => Err("no version is published yet".to_owned()),
+        if self.stable == seen {
+            return Ok(());
+        }
+
+        match (self.stable, seen) {
+            (Some(stable), Some(seen)) => Err(format!(
+                "the current version is {stable}, and not {seen}: another client has changed the \
+                 configuration; read the configuration again"
+            )),
+            (Some(stable), None) => Err(format!(
+                "version {stable} is already published, but this client expected that there is \
+                 none; read the configuration again"
+            )),
+            (None, _) => Err("no version is published yet".to_owned()),
         }
     }
 
@@ -178,15 +197,19 @@ impl VersionIndex {
         self.next.max(1)
     }
 
-    fn next_version(&self) -> Row {
-        Row { version: self.next_number(), content: self.next_number() }
+    /// Returns the row of the next version, which has its own tree.
+    fn next_row(&self) -> Row {
+        let version = self.next_number();
+        Row { version, content: version }
     }
 
-    fn with(&self, row: Row) -> Self {
-        let mut next = self.clone();
-        next.versions.push(row);
-        (next.next, next.change) = (row.version + 1, self.change + 1);
-        next
+    /// Returns the index after a change that adds this row.
+    fn with_row(&self, row: Row) -> Self {
+        let mut index = self.clone();
+        index.versions.push(row);
+        index.next = row.version + 1;
+        index.change += 1;
+        index
     }
 
     /// Removes the oldest versions until only `kept` are left, but neither the stable nor the
@@ -194,10 +217,12 @@ impl VersionIndex {
     fn trimmed(mut self, kept: usize) -> Self {
         let staged = self.staged.map(|stage| stage.version);
         while self.versions.len() > kept {
-            let is_idle =
-                |row: &Row| Some(row.version) != self.stable && Some(row.version) != staged;
-            let Some(oldest) = self.versions.iter().position(is_idle) else { break };
-            self.versions.remove(oldest);
+            let oldest_unused = self
+                .versions
+                .iter()
+                .position(|row| Some(row.version) != self.stable && Some(row.version) != staged);
+            let Some(position) = oldest_unused else { break };
+            self.versions.remove(position);
         }
         self
     }
@@ -319,10 +344,11 @@ mod tests {
             let (some, more) = (some.min(more), some.max(more));
             let index = VersionIndex::default().publish(None, KEPT).unwrap();
             let index = index.stage(Some(1), some, KEPT).unwrap();
-            let has_it = |index: &VersionIndex| visible_to(index, &member).unwrap().version == 2;
-            prop_assert!(!has_it(&index) || has_it(&index.widen(2, more).unwrap()));
-            prop_assert!(has_it(&index.widen(2, 100).unwrap()));
-            prop_assert!(some > 0 || !has_it(&index));
+            let has_staged =
+                |index: &VersionIndex| visible_to(index, &member).unwrap().version == 2;
+            prop_assert!(!has_staged(&index) || has_staged(&index.widen(2, more).unwrap()));
+            prop_assert!(has_staged(&index.widen(2, 100).unwrap()));
+            prop_assert!(some > 0 || !has_staged(&index));
         }
 
         /// A member can be shown the indexes in any order: the numbers of its versions only

@@ -1,6 +1,6 @@
 //! `VisibleVersion`: decides which version a member sees, and whether that version is new to it.
 //!
-//! No IO.
+//! This file is sans-IO.
 
 use znode::Zxid;
 
@@ -10,9 +10,8 @@ use super::version_index::{PERCENT_MAX, Row, VersionIndex};
 #[derive(Debug, Clone)]
 pub(super) struct VisibleVersion {
     member: String,
-    /// The transaction that has created the node of the version index. `None` until the index was
-    /// read for the first time.
-    made: Option<Zxid>,
+    /// The `czxid` of the version index's node. `None` until the index was read for the first time.
+    index_czxid: Option<Zxid>,
     /// The change number of the newest version index so far.
     change: u64,
     /// The number of the newest version that the member has seen.
@@ -25,37 +24,39 @@ pub(super) enum Update {
     New(Row),
     /// The member has already seen the version that the index assigns to it, or the index assigns
     /// no version to it yet.
-    Nothing,
+    Unchanged,
     /// The node was overwritten with an index that is older than one that the member has seen.
-    Other,
+    Regressed,
 }
 
 impl VisibleVersion {
     pub(super) fn new(member: &str) -> Self {
-        Self { member: member.to_owned(), made: None, change: 0, version: 0 }
+        Self { member: member.to_owned(), index_czxid: None, change: 0, version: 0 }
     }
 
-    /// Compares a version index with what the member has already seen. `made` is the transaction
-    /// that has created the node of the index. Returns the same new version again until
+    /// Compares a version index with what the member has already seen. `index_czxid` is the `czxid`
+    /// of the index's node. Returns the same new version again until
     /// [`record_version`](Self::record_version) is called for it.
-    pub(super) fn check_index(&mut self, index: &VersionIndex, made: Zxid) -> Update {
-        if self.made != Some(made) {
+    pub(super) fn check_index(&mut self, index: &VersionIndex, index_czxid: Zxid) -> Update {
+        if self.index_czxid != Some(index_czxid) {
             // In a recreated configuration, the same numbers belong to other settings.
-            *self = Self { made: Some(made), ..Self::new(&self.member) };
+            *self = Self { index_czxid: Some(index_czxid), ..Self::new(&self.member) };
         }
+
         if index.change < self.change {
-            return Update::Other;
+            return Update::Regressed;
         }
         self.change = index.change;
+
         match visible_to(index, &self.member) {
             Some(row) if row.version > self.version => Update::New(row),
-            Some(row) if row.version < self.version => Update::Other,
-            _ => Update::Nothing,
+            Some(row) if row.version < self.version => Update::Regressed,
+            _ => Update::Unchanged,
         }
     }
 
     /// Forgets what the member has seen, so that every version is new to it.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn reset(&mut self) {
         *self = Self::new(&self.member);
     }
 
@@ -88,12 +89,16 @@ fn is_chosen(member: &str, percent: u8) -> bool {
 /// more mixing step, because the high bits of FNV-1a hardly differ between names that differ only
 /// in the last letter.
 fn rollout_hash(name: &str) -> u64 {
-    let offset = 0xcbf2_9ce4_8422_2325_u64;
-    let hash = name
-        .bytes()
-        .fold(offset, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
-    let mixed = (hash ^ hash >> 33).wrapping_mul(0xff51_afd7_ed55_8ccd);
-    mixed ^ mixed >> 33
+    const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
+    const FNV_PRIME: u64 = 0x0100_0000_01b3;
+
+    let mut hash = FNV_OFFSET_BASIS;
+    for byte in name.bytes() {
+        hash = (hash ^ u64::from(byte)).wrapping_mul(FNV_PRIME);
+    }
+
+    let mixed = (hash ^ (hash >> 33)).wrapping_mul(0xff51_afd7_ed55_8ccd);
+    mixed ^ (mixed >> 33)
 }
 
 #[cfg(test)]
@@ -106,7 +111,7 @@ mod tests {
             (VisibleVersion::new("host"), VersionIndex::default().publish(None, 9).unwrap());
         assert!(matches!(visible.check_index(&index, Zxid(7)), Update::New(_)));
         visible.record_version(1);
-        assert_eq!(visible.check_index(&index, Zxid(7)), Update::Nothing);
+        assert_eq!(visible.check_index(&index, Zxid(7)), Update::Unchanged);
         assert!(matches!(visible.check_index(&index, Zxid(8)), Update::New(_)));
     }
 
@@ -129,7 +134,7 @@ mod tests {
         }
     }
 
-    /// Programs with different versions of this library must choose the same members.
+    /// Applications with different versions of this library must choose the same members.
     #[test]
     fn hash_of_a_member_name_never_changes() {
         assert_eq!(rollout_hash(""), 0xecba_3df2_c338_3c52);
