@@ -13,7 +13,7 @@ use crate::support::runtime::wall_clock;
 
 /// One instance of a service, in the format of Curator's `ServiceInstance`.
 ///
-/// Requires the feature `discovery`.
+/// Requires the `discovery` feature.
 ///
 /// ```
 /// # fn main() -> Result<(), znode_recipes::RecipeError> {
@@ -80,7 +80,8 @@ pub(super) struct Origin {
     /// [`DynamicSequential`](ServiceType::DynamicSequential) can have the same id, because Curator
     /// adds the sequence number to the name only.
     pub(super) node: String,
-    /// The transaction that has created the node. Zero if the instance was not read from a node.
+    /// The zxid of the transaction that created the node. Zero if the instance was not read from a
+    /// node.
     pub(super) czxid: Zxid,
 }
 
@@ -100,7 +101,7 @@ impl PartialEq for Origin {
 
 /// Says whether an instance stays registered after the end of the session that has registered it.
 ///
-/// Requires the feature `discovery`.
+/// Requires the `discovery` feature.
 ///
 /// ```
 /// use znode_recipes::{ServiceInstance, ServiceType};
@@ -113,15 +114,15 @@ pub enum ServiceType {
     /// The instance is unregistered when its session ends.
     #[default]
     Dynamic,
-    /// The instance stays registered until the program unregisters it.
+    /// The instance stays registered until the application unregisters it.
     Static,
-    /// The instance stays registered until the program unregisters it, as with
+    /// The instance stays registered until the application unregisters it, as with
     /// [`Static`](Self::Static). Curator has this second type for instances that are managed by
     /// hand.
     Permanent,
     /// The instance is unregistered when its session ends, and the name of its node has a sequence
-    /// number. Such instances of other programs can be read, but cannot be registered: if the reply
-    /// were lost, the name of the node would not be known.
+    /// number. Such instances of other applications can be read, but cannot be registered: if the
+    /// reply were lost, the name of the node would not be known.
     DynamicSequential,
 }
 
@@ -141,10 +142,10 @@ impl ServiceType {
 
 impl ServiceInstance {
     /// Creates an instance of the service `name`. Its `id` must be unique within the service. The
-    /// registration time is set to the present time. The type is [`Dynamic`](ServiceType::Dynamic):
+    /// registration time is set to the current time. The type is [`Dynamic`](ServiceType::Dynamic):
     /// the instance is unregistered when the session that has registered it ends.
     pub fn new(name: impl Into<String>, id: impl Into<String>) -> Self {
-        let since = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since_epoch = wall_clock().duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
             name: name.into(),
             id: id.into(),
@@ -152,7 +153,7 @@ impl ServiceInstance {
             port: None,
             ssl_port: None,
             payload: Value::Null,
-            registration_time_utc: i64::try_from(since.as_millis()).unwrap_or(i64::MAX),
+            registration_time_utc: i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX),
             service_type: ServiceType::Dynamic,
             uri_spec: None,
             enabled: true,
@@ -203,8 +204,8 @@ impl ServiceInstance {
     /// `InvalidArgument` if the payload cannot be written as JSON.
     pub fn with_payload(mut self, payload: &impl Serialize) -> Result<Self, RecipeError> {
         self.payload = serde_json::to_value(payload).map_err(|error| {
-            let what = format!("the payload cannot be written as JSON: {error}");
-            RecipeError::invalid_argument(&self.id, what)
+            let message = format!("the payload cannot be written as JSON: {error}");
+            RecipeError::invalid_argument(&self.id, message)
         })?;
         Ok(self)
     }
@@ -215,10 +216,10 @@ impl ServiceInstance {
     /// `Foreign` if the payload does not match this type.
     pub fn payload_as<T: DeserializeOwned>(&self) -> Result<T, RecipeError> {
         T::deserialize(&self.payload).map_err(|error| {
-            let what = format!(
+            let message = format!(
                 "cannot convert the payload of this instance to the requested type: {error}"
             );
-            RecipeError::foreign(&self.id, what)
+            RecipeError::foreign(&self.id, message)
         })
     }
 
@@ -235,13 +236,13 @@ impl ServiceInstance {
 
     pub(super) fn to_json(&self) -> Result<Vec<u8>, RecipeError> {
         serde_json::to_vec(self).map_err(|error| {
-            let what = format!("the instance cannot be written as JSON: {error}");
-            RecipeError::invalid_argument(&self.id, what)
+            let message = format!("the instance cannot be written as JSON: {error}");
+            RecipeError::invalid_argument(&self.id, message)
         })
     }
 
     /// Parses the data of an instance's node. `node` is the name of the node, and `czxid` the
-    /// transaction that has created it.
+    /// transaction that created it.
     ///
     /// # Errors
     /// Returns a description of the problem if the data is not an instance.
@@ -254,46 +255,66 @@ impl ServiceInstance {
     fn from_json(data: &[u8]) -> Result<Self, String> {
         let json: Value = serde_json::from_slice(data)
             .map_err(|error| format!("the node's data is not JSON: {error}"))?;
-        let field = |key: &str| json.get(key).filter(|value| !value.is_null());
-        let wrong = |key: &str| {
-            let found = json.get(key).unwrap_or(&Value::Null);
-            format!("{key} is {found}, expected {}", expected(key))
-        };
-        let text = |key: &str| match field(key).map(Value::as_str) {
-            Some(None) => Err(wrong(key)),
-            text => Ok(text.flatten().map(str::to_owned)),
-        };
-        let port = |key: &str| match field(key).map(Value::as_u64) {
-            None => Ok(None),
-            Some(port) => match port.and_then(|port| u16::try_from(port).ok()) {
-                Some(port) => Ok(Some(port)),
-                None => Err(wrong(key)),
-            },
-        };
-        let service_type = match text("serviceType")? {
+
+        let service_type = match string_field(&json, "serviceType")? {
             None => ServiceType::Dynamic,
-            Some(name) => {
-                let found = ServiceType::ALL.into_iter().find(|it| it.name() == name);
-                found.ok_or_else(|| wrong("serviceType"))?
-            }
+            Some(name) => ServiceType::ALL
+                .into_iter()
+                .find(|service_type| service_type.name() == name)
+                .ok_or_else(|| invalid_field(&json, "serviceType"))?,
         };
-        let time = field("registrationTimeUTC").map_or(Some(0), Value::as_i64);
-        let enabled = field("enabled").map_or(Some(true), Value::as_bool);
-        let uri_spec = field("uriSpec").map(|spec| UriSpec::from_json(spec).ok_or(spec));
+        let name = string_field(&json, "name")?.ok_or_else(|| invalid_field(&json, "name"))?;
+        let id = string_field(&json, "id")?.ok_or_else(|| invalid_field(&json, "id"))?;
+
+        // Other applications leave out keys, so all but the name and the id are optional.
+        let address = string_field(&json, "address")?;
+        let port = optional_field(&json, "port", as_port)?;
+        let ssl_port = optional_field(&json, "sslPort", as_port)?;
+        let registration_time_utc = optional_field(&json, "registrationTimeUTC", Value::as_i64)?;
+        let uri_spec = optional_field(&json, "uriSpec", UriSpec::from_json)?;
+        let enabled = optional_field(&json, "enabled", Value::as_bool)?;
+
         Ok(Self {
-            name: text("name")?.ok_or_else(|| wrong("name"))?,
-            id: text("id")?.ok_or_else(|| wrong("id"))?,
-            address: text("address")?,
-            port: port("port")?,
-            ssl_port: port("sslPort")?,
+            name,
+            id,
+            address,
+            port,
+            ssl_port,
             payload: json.get("payload").cloned().unwrap_or_default(),
-            registration_time_utc: time.ok_or_else(|| wrong("registrationTimeUTC"))?,
+            registration_time_utc: registration_time_utc.unwrap_or(0),
             service_type,
-            uri_spec: uri_spec.transpose().map_err(|_| wrong("uriSpec"))?,
-            enabled: enabled.ok_or_else(|| wrong("enabled"))?,
+            uri_spec,
+            enabled: enabled.unwrap_or(true),
             origin: Origin::NONE,
         })
     }
+}
+
+/// Converts the value under a key. Returns `None` if the key is missing or `null`, and an error if
+/// `convert` refuses the value.
+fn optional_field<T>(
+    json: &Value,
+    key: &str,
+    convert: impl FnOnce(&Value) -> Option<T>,
+) -> Result<Option<T>, String> {
+    match json.get(key) {
+        None | Some(Value::Null) => Ok(None),
+        Some(value) => convert(value).map(Some).ok_or_else(|| invalid_field(json, key)),
+    }
+}
+
+fn string_field(json: &Value, key: &str) -> Result<Option<String>, String> {
+    optional_field(json, key, |value| value.as_str().map(str::to_owned))
+}
+
+fn as_port(value: &Value) -> Option<u16> {
+    u16::try_from(value.as_u64()?).ok()
+}
+
+/// Returns the error for a key whose value is invalid or missing.
+fn invalid_field(json: &Value, key: &str) -> String {
+    let found = json.get(key).unwrap_or(&Value::Null);
+    format!("{key} is {found}, expected {}", expected(key))
 }
 
 /// Describes which value the JSON of an instance must have under this key.
@@ -334,7 +355,7 @@ mod tests {
     use super::*;
 
     /// The JSON that Spring Cloud writes with Curator.
-    const OF_CURATOR: &str = concat!(
+    const CURATOR_JSON: &str = concat!(
         r#"{"name":"payment","id":"585ddd0b","address":"192.168.0.106","port":8004,"#,
         r#""sslPort":null,"payload":{"@class":"ZookeeperInstance","id":"application-1"},"#,
         r#""registrationTimeUTC":1698197224917,"serviceType":"DYNAMIC","uriSpec":{"parts":"#,
@@ -344,16 +365,16 @@ mod tests {
 
     #[test]
     fn instances_have_the_json_format_of_curator() {
-        let instance = ServiceInstance::from_json(OF_CURATOR.as_bytes()).unwrap();
+        let instance = ServiceInstance::from_json(CURATOR_JSON.as_bytes()).unwrap();
         assert_eq!(instance.uri().as_deref(), Some("http://192.168.0.106"));
         assert_eq!(instance.payload["@class"], "ZookeeperInstance");
-        assert_eq!(String::from_utf8(instance.to_json().unwrap()).unwrap(), OF_CURATOR);
+        assert_eq!(String::from_utf8(instance.to_json().unwrap()).unwrap(), CURATOR_JSON);
         let least = r#"{"name":"a","id":"7","address":null,"port":null,"sslPort":null,"payload":"#;
         let rest = r#"null,"registrationTimeUTC":0,"serviceType":"DYNAMIC","uriSpec":null}"#;
         let mut instance = ServiceInstance::new("a", "7");
         instance.registration_time_utc = 0;
         assert_eq!(instance.to_json().unwrap(), [least, rest].concat().as_bytes());
-        // Other programs leave out keys, or add some.
+        // Other applications leave out keys, or add some.
         let short = br#"{"id":"7","name":"a","registrationTimeUTC":0,"more":[1]}"#;
         assert_eq!(ServiceInstance::from_json(short).unwrap(), instance);
     }

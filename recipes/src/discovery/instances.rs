@@ -15,7 +15,7 @@ use crate::error::RecipeError;
 use crate::member::Updates;
 use crate::support::sessions::Sessions;
 
-/// A stream of the instances of a service: first the present instances, and then all instances
+/// A stream of the instances of a service: first the current instances, and then all instances
 /// again after each change. See [`Discovery::changes`](crate::Discovery::changes). The stream ends
 /// after an error, unless the discovery is [supervised](crate::Discovery::supervised).
 ///
@@ -32,7 +32,7 @@ use crate::support::sessions::Sessions;
 /// grants this permission later, such an instance appears when another instance is registered or
 /// unregistered.
 ///
-/// Requires the feature `discovery`.
+/// Requires the `discovery` feature.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -47,26 +47,29 @@ use crate::support::sessions::Sessions;
 /// # }
 /// ```
 #[must_use = "streams do nothing unless polled"]
+#[doc(alias = "ServiceCache", alias = "ServiceCacheListener")]
 pub struct InstanceChanges(BoxStream<'static, Result<Vec<Arc<ServiceInstance>>, RecipeError>>);
 
 /// The instances of a service. Each node is parsed, and an invalid one is logged, once for each of
 /// its changes.
 #[derive(Debug, Default)]
-pub(super) struct Reader {
+pub(super) struct InstanceParser {
     /// The id of the instance in each node.
     ids: BTreeMap<String, String>,
     /// The instances by their ids and the names of their nodes.
     instances: BTreeMap<(String, String), Arc<ServiceInstance>>,
 }
 
-impl Reader {
+impl InstanceParser {
     /// Applies changes of the child nodes of `path`. Returns all instances, in the order of their
     /// ids. Child nodes that are not instances are ignored.
-    pub(super) fn read(&mut self, path: &str, updates: Updates) -> Vec<Arc<ServiceInstance>> {
+    pub(super) fn apply(&mut self, path: &str, updates: Updates) -> Vec<Arc<ServiceInstance>> {
         for (name, child) in updates {
+            // The id may have changed with the data, so the old entry is always removed.
             if let Some((name, id)) = self.ids.remove_entry(&name) {
                 self.instances.remove(&(id, name));
             }
+
             let Some(child) = child else { continue };
             match ServiceInstance::from_node(&name, &child.data, child.czxid) {
                 Ok(instance) => {
@@ -83,8 +86,8 @@ impl Reader {
 }
 
 /// Returns a client that reads and writes the nodes of services without compression, because other
-/// programs use them, too.
-pub(super) fn plain(client: &Client) -> Client {
+/// applications use them, too.
+pub(super) fn uncompressed(client: &Client) -> Client {
     client.without_deadline().without_compression()
 }
 
@@ -103,7 +106,8 @@ impl InstanceChanges {
 
     /// Creates the stream of the instances of the service whose node is at `path`.
     pub(super) fn new(sessions: Sessions, path: &Arc<str>) -> Self {
-        Self(lists(sessions, path).map(|listed| Ok(listed?.instances)).boxed())
+        let instances = lists(sessions, path).map(|result| result.map(|list| list.instances));
+        Self(instances.boxed())
     }
 }
 

@@ -1,5 +1,5 @@
-//! Service discovery in the format of Curator: services and their instances. Needs the feature
-//! `discovery`.
+//! Service discovery in Curator's format: services and their instances. Requires the `discovery`
+//! feature.
 //!
 //! Start with [`Discovery`]. The [manual](znode::manual::services) has a whole program.
 //!

@@ -39,22 +39,23 @@ use crate::support::telemetry::Freshness;
 ///
 /// A background task follows the instances of the service. The task ends when all clones of the
 /// provider are dropped. The provider returns only [enabled](ServiceInstance::enabled) instances.
-/// If the program [reports](Self::note_error) two errors of an instance within 30 seconds, the
+/// If the application [reports](Self::note_error) two errors of an instance within 30 seconds, the
 /// instance is skipped for 30 seconds, unless [another policy](Self::with_down_instance_policy) is
 /// set. When an instance registers again, for example after a restart, its earlier errors are
 /// forgotten.
 ///
-/// Requires the feature `discovery`.
+/// Requires the `discovery` feature.
 #[derive(Clone)]
+#[doc(alias = "ServiceProvider", alias = "load balancer")]
 pub struct Provider {
-    following: Arc<ProviderTask>,
+    inner: Arc<ProviderTask>,
 }
 
 /// The state that all clones of a provider share. Dropping it ends the background task.
 struct ProviderTask {
     client: Client,
     path: Arc<str>,
-    seen: Arc<Observed<ProviderState>>,
+    state: Arc<Observed<ProviderState>>,
     strategy: Strategy,
     _freshness: Freshness,
     _task: AbortOnDrop<()>,
@@ -68,12 +69,12 @@ struct ProviderState {
     /// of them have not registered again after an outage.
     source: Option<Client>,
     down: DownInstances,
-    memory: StrategyState,
+    strategy_state: StrategyState,
 }
 
 impl ProviderState {
-    fn update(&mut self, listed: Result<InstanceList, RecipeError>, is_supervised: bool) {
-        match listed {
+    fn update(&mut self, result: Result<InstanceList, RecipeError>, is_supervised: bool) {
+        match result {
             Ok(InstanceList { instances, client, is_exact }) => {
                 self.instances = Some(Ok(instances.into()));
                 self.source = is_exact.then_some(client);
@@ -81,7 +82,8 @@ impl ProviderState {
             Err(error) => {
                 self.source = None;
                 // The previous list stays valid until a later session has read a new list.
-                if !(is_supervised && matches!(self.instances, Some(Ok(_)))) {
+                let keeps_list = is_supervised && matches!(self.instances, Some(Ok(_)));
+                if !keeps_list {
                     self.instances = Some(Err(error));
                 }
             }
@@ -91,20 +93,25 @@ impl ProviderState {
 
 impl Provider {
     pub(super) fn new(sessions: Sessions, path: Arc<str>, strategy: Strategy) -> Self {
-        let (client, seen) =
-            (sessions.client().clone(), Arc::new(Observed::new(ProviderState::default())));
-        let is_supervised = sessions.is_supervised();
-        let end = EndOnDrop { path: Arc::clone(&path), seen: Arc::clone(&seen), is_supervised };
+        let client = sessions.client().clone();
+        let state = Arc::new(Observed::new(ProviderState::default()));
         let messages = [
             "the list of a service's instances is no longer current",
             "the list of a service's instances is current again",
         ];
-        let _freshness = Freshness::new(&client, &path, messages);
-        let following = follow(sessions, end, _freshness.clone());
-        let _task = client.runtime().spawn_owned(following);
-        Self {
-            following: Arc::new(ProviderTask { client, path, seen, strategy, _freshness, _task }),
-        }
+        let freshness = Freshness::new(&client, &path, messages);
+
+        // Created outside the task, so that it is dropped even if the task never runs.
+        let guard = EndOnDrop {
+            path: Arc::clone(&path),
+            state: Arc::clone(&state),
+            is_supervised: sessions.is_supervised(),
+        };
+        let task = client.runtime().spawn_owned(follow(sessions, guard, freshness.clone()));
+
+        let inner =
+            ProviderTask { client, path, state, strategy, _freshness: freshness, _task: task };
+        Self { inner: Arc::new(inner) }
     }
 
     /// Sets after how many errors an instance is skipped, and for how long. The errors are added up
@@ -125,17 +132,19 @@ impl Provider {
     ///
     /// # Errors
     /// `InvalidArgument` if `errors` is 0, because then every instance would always be skipped.
+    #[doc(alias = "DownInstancePolicy")]
     pub fn with_down_instance_policy(
         self,
         errors: u32,
         time: Duration,
     ) -> Result<Self, RecipeError> {
-        let ProviderTask { path, seen, .. } = &*self.following;
+        let ProviderTask { path, state, .. } = &*self.inner;
         if errors == 0 {
-            let what = "the number of errors after which an instance is skipped must be at least 1";
-            return Err(RecipeError::invalid_argument(path, what));
+            let message =
+                "the number of errors after which an instance is skipped must be at least 1";
+            return Err(RecipeError::invalid_argument(path, message));
         }
-        seen.lock().down = DownInstances::new(errors, time);
+        state.lock().down = DownInstances::new(errors, time);
         Ok(self)
     }
 
@@ -160,24 +169,34 @@ impl Provider {
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
+    #[doc(alias = "getInstance")]
     pub async fn instance(&self) -> Result<Option<Arc<ServiceInstance>>, RecipeError> {
-        let ProviderTask { client, seen, strategy, .. } = &*self.following;
-        let instances = seen.until(|seen| seen.instances.clone()).await?;
+        let ProviderTask { client, state, strategy, .. } = &*self.inner;
+        let instances = state.until(|state| state.instances.clone()).await?;
+
+        // Most choices need no pass over all instances.
         {
-            let ProviderState { down, memory, .. } = &mut *seen.lock();
-            let is_usable =
-                |it: &ServiceInstance| it.enabled && !down.is_down(it, client.runtime().now());
-            let chosen = strategy.choose_directly(memory, &instances, client.random(), is_usable);
+            let ProviderState { down, strategy_state, .. } = &mut *state.lock();
+            let random = client.random();
+            let chosen = strategy.choose_directly(strategy_state, &instances, random, |instance| {
+                instance.enabled && !down.is_down(instance, client.runtime().now())
+            });
             if chosen.is_some() {
                 return Ok(chosen);
             }
         }
-        let weighed: Vec<_> = instances.iter().map(|it| (it, strategy.weight(it))).collect();
-        let (drawn, now) = (client.random(), client.runtime().now());
-        let ProviderState { down, memory, .. } = &mut *seen.lock();
-        let enabled = weighed.into_iter().filter(|(it, weight)| it.enabled && *weight > 0);
+
+        // The weights come from the user's code, which must run without the lock.
+        let weighted: Vec<_> =
+            instances.iter().map(|instance| (instance, strategy.weight(instance))).collect();
+        let random = client.random();
+        let now = client.runtime().now();
+
+        let ProviderState { down, strategy_state, .. } = &mut *state.lock();
+        let enabled =
+            weighted.into_iter().filter(|(instance, weight)| instance.enabled && *weight > 0);
         let candidates = down.candidates(enabled, now);
-        Ok(strategy.choose(memory, &candidates, drawn).cloned())
+        Ok(strategy.choose(strategy_state, &candidates, random).cloned())
     }
 
     /// Returns all instances of the service, including those that are skipped because of errors.
@@ -189,8 +208,10 @@ impl Provider {
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
+    #[doc(alias = "getAllInstances")]
     pub async fn instances(&self) -> Result<Vec<Arc<ServiceInstance>>, RecipeError> {
-        Ok(self.following.seen.until(|seen| seen.instances.clone()).await?.to_vec())
+        let instances = self.inner.state.until(|state| state.instances.clone()).await?;
+        Ok(instances.to_vec())
     }
 
     /// Returns whether the list of instances is up to date, as far as the client can know: the
@@ -214,8 +235,8 @@ impl Provider {
     /// # }
     /// ```
     pub fn is_current(&self) -> bool {
-        let seen = self.following.seen.lock();
-        seen.source.as_ref().is_some_and(|client| client.state() == State::Connected)
+        let state = self.inner.state.lock();
+        state.source.as_ref().is_some_and(|client| client.state() == State::Connected)
     }
 
     /// Records that a request to this instance has failed. After [several
@@ -223,67 +244,84 @@ impl Provider {
     ///
     /// When an instance registers again, its earlier errors are forgotten. If `instance` was read
     /// from ZooKeeper before the new registration, this method has no effect. If `instance` was
-    /// created by this program, and not read from ZooKeeper, the error counts for the present
+    /// created by this process, and not read from ZooKeeper, the error counts for the current
     /// registration.
+    #[doc(alias = "noteError")]
     pub fn note_error(&self, instance: &ServiceInstance) {
-        let seen = &mut *self.following.seen.lock();
-        let listed = match &seen.instances {
+        let state = &mut *self.inner.state.lock();
+
+        // Errors are counted by registration. An instance that was not read from a node has none,
+        // so the listed instance with its id is used.
+        let listed = match &state.instances {
             Some(Ok(instances)) if instance.origin.is_none() => {
-                instances.iter().find(|it| it.id == instance.id)
+                instances.iter().find(|listed| listed.id == instance.id)
             }
             _ => None,
         };
         let failing = listed.map_or(instance, Arc::as_ref);
-        let now = self.following.client.runtime().now();
-        seen.down.note(failing, now);
-        if seen.down.is_down(failing, now) {
-            self.following.strategy.leave(&mut seen.memory, failing);
+
+        let now = self.inner.client.runtime().now();
+        state.down.record_error(failing, now);
+        if state.down.is_down(failing, now) {
+            self.inner.strategy.unstick(&mut state.strategy_state, failing);
         }
     }
 }
 
 /// Keeps the list of instances up to date, in one session after the other, until no new session
 /// begins.
-async fn follow(sessions: Sessions, end: EndOnDrop, freshness: Freshness) {
-    let EndOnDrop { ref path, ref seen, is_supervised } = end;
-    let mut was_refused = false;
+async fn follow(sessions: Sessions, guard: EndOnDrop, freshness: Freshness) {
+    let EndOnDrop { ref path, ref state, is_supervised } = guard;
+    // Whether there was an error since the last exact list. Only the first one is logged.
+    let mut is_failing = false;
     let mut lists = lists(sessions, path);
-    while let Some(listed) = lists.next().await {
-        if let Err(error) = &listed
-            && is_supervised
-            && !was_refused
-        {
-            tracing::warn!(
-                path = &**path,
-                %error,
-                "cannot update the list of a service's instances; retrying"
-            );
+
+    while let Some(result) = lists.next().await {
+        match &result {
+            Ok(list) if list.is_exact => {
+                freshness.confirm(Some(&list.client));
+                is_failing = false;
+            }
+            // Some instances are still expected to register again.
+            Ok(_) => freshness.confirm(None),
+            Err(error) => {
+                if is_supervised && !is_failing {
+                    tracing::warn!(
+                        path = &**path,
+                        %error,
+                        "cannot update the list of a service's instances; retrying"
+                    );
+                }
+                freshness.confirm(None);
+                is_failing = true;
+            }
         }
-        freshness.confirm(listed.as_ref().ok().filter(|it| it.is_exact).map(|it| &it.client));
-        // Only an exact list ends a refusal.
-        was_refused = listed.as_ref().map_or(true, |listed| was_refused && !listed.is_exact);
-        seen.change(|seen| seen.update(listed, is_supervised));
+        state.change(|state| state.update(result, is_supervised));
     }
+
     freshness.confirm(None);
+    // Without a supervisor, the stream has ended with its own error.
     if is_supervised {
-        let what = "the list of instances is no longer updated: this program closed the Supervisor";
-        let closed = RecipeError::lost(path, what);
-        seen.change(|seen| seen.update(Err(closed), is_supervised));
+        let message =
+            "the list of instances is no longer updated: this program closed the Supervisor";
+        let closed = RecipeError::lost(path, message);
+        state.change(|state| state.update(Err(closed), is_supervised));
     }
 }
 
-/// Reports the end of a provider's task, also if that is dropped with its runtime.
+/// Reports the end of a provider's task, even if the task is dropped with its runtime.
 struct EndOnDrop {
     path: Arc<str>,
-    seen: Arc<Observed<ProviderState>>,
+    state: Arc<Observed<ProviderState>>,
     is_supervised: bool,
 }
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
-        self.seen.change(|seen| {
-            if !matches!(seen.instances, Some(Err(_))) {
-                seen.update(Err(RecipeError::task_dropped(&self.path)), self.is_supervised);
+        self.state.change(|state| {
+            // An earlier error is the real reason, so it is kept.
+            if !matches!(state.instances, Some(Err(_))) {
+                state.update(Err(RecipeError::task_dropped(&self.path)), self.is_supervised);
             }
         });
     }
@@ -291,7 +329,7 @@ impl Drop for EndOnDrop {
 
 impl fmt::Debug for Provider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ProviderTask { path, strategy, .. } = &*self.following;
+        let ProviderTask { path, strategy, .. } = &*self.inner;
         f.debug_struct("Provider")
             .field("path", path)
             .field("strategy", strategy)

@@ -12,7 +12,7 @@ use crate::support::debug::debug_fields;
 /// background. An instance of another type stays registered. But if another client then deletes the
 /// node of the instance, the node is not created again.
 ///
-/// Requires the feature `discovery`.
+/// Requires the `discovery` feature.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -72,20 +72,27 @@ impl Registration {
     /// # Errors
     /// As [`PersistentNode::set`]. Also `InvalidArgument` if `instance` has another name, id or
     /// type than the registered instance. But an instance of type `Static` can become `Permanent`,
-    /// and the other way round.
+    /// and vice versa.
     ///
     /// # Cancel safety
     /// As [`PersistentNode::set`].
+    #[doc(alias = "updateService")]
     pub async fn update(&mut self, instance: ServiceInstance) -> Result<(), RecipeError> {
-        let now = &self.instance;
-        let goes = |it: &ServiceInstance| it.service_type == ServiceType::Dynamic;
-        let is_same = (&instance.name, &instance.id) == (&now.name, &now.id);
-        let stays = !goes(&instance) && instance.service_type != ServiceType::DynamicSequential;
-        if !is_same || !(goes(&instance) && goes(now) || stays && !goes(now)) {
-            let what =
+        let registered = &self.instance;
+        let is_same_node = instance.name == registered.name && instance.id == registered.id;
+        // A node cannot change between ephemeral and persistent.
+        let is_ephemeral = registered.service_type == ServiceType::Dynamic;
+        let is_compatible_type = match instance.service_type {
+            ServiceType::Dynamic => is_ephemeral,
+            ServiceType::Static | ServiceType::Permanent => !is_ephemeral,
+            ServiceType::DynamicSequential => false,
+        };
+        if !is_same_node || !is_compatible_type {
+            let message =
                 "the name, id and type of an instance cannot change; register a new instance";
-            return Err(RecipeError::invalid_argument(self.path(), what));
+            return Err(RecipeError::invalid_argument(self.path(), message));
         }
+
         let data = instance.to_json()?;
         self.node.set(data).await?;
         self.instance = ServiceInstance { origin: Origin::NONE, ..instance };
@@ -99,6 +106,7 @@ impl Registration {
     ///
     /// # Cancel safety
     /// As [`PersistentNode::remove`].
+    #[doc(alias = "unregisterService", alias = "deregister")]
     pub async fn unregister(self) -> Result<(), RecipeError> {
         self.node.remove().await
     }

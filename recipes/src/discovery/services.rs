@@ -6,7 +6,7 @@ use std::sync::Arc;
 use znode::{Client, ErrorKind, Supervisor};
 
 use super::instance::{ServiceInstance, ServiceType};
-use super::instances::{InstanceChanges, Reader, plain};
+use super::instances::{InstanceChanges, InstanceParser, uncompressed};
 use super::provider::Provider;
 use super::registration::Registration;
 use super::strategy::Strategy;
@@ -16,7 +16,7 @@ use crate::support::recipe_span::RecipeSpan;
 use crate::support::sessions::Sessions;
 
 /// Registers and finds the instances of services, which are stored at `<base>/<service>/<id>`, as
-/// in Curator's discovery. (Feature `discovery`.)
+/// in Curator's discovery. Requires the `discovery` feature.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -30,7 +30,7 @@ use crate::support::sessions::Sessions;
 /// # }
 /// ```
 ///
-/// A program that uses the service:
+/// An application that uses the service:
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -49,6 +49,7 @@ use crate::support::sessions::Sessions;
 /// The instances of a [`Client`] are unregistered when its session ends. A service that runs longer
 /// than a session should use [`supervised`](Self::supervised).
 #[derive(Debug, Clone)]
+#[doc(alias = "ServiceDiscovery")]
 pub struct Discovery {
     sessions: Sessions,
     base: Arc<str>,
@@ -60,8 +61,9 @@ impl Discovery {
         Self { sessions: Sessions::of_client(client), base: base.into().into() }
     }
 
-    /// Creates a handle for the services below `base`, for programs that run longer than a session.
-    /// Registrations, changes and providers continue in each new session of the supervisor.
+    /// Creates a handle for the services below `base`, for applications that run longer than a
+    /// session. Registrations, changes and providers continue in each new session of the
+    /// supervisor.
     ///
     /// After a session has ended, each instance registers again with its most recently
     /// [updated](Registration::update) data. Until then, [`Registration::states`] reports
@@ -96,7 +98,7 @@ impl Discovery {
 
     /// Registers an instance, and waits until it is registered. If another session already has a
     /// `Dynamic` instance with the same id, first waits until the node of that instance is deleted.
-    /// This wait is necessary, for example, after a restart of the program, while its previous
+    /// This wait is necessary, for example, after a restart of the process, while its previous
     /// session still exists.
     ///
     /// If another client deletes the node of a registered instance, this client creates the node
@@ -115,7 +117,8 @@ impl Discovery {
     ///
     /// # Cancel safety
     /// If the future is dropped, an instance of type `Dynamic` is not registered. An instance of
-    /// another type can be registered nevertheless.
+    /// another type may still be registered.
+    #[doc(alias = "registerService")]
     pub async fn register(&self, instance: ServiceInstance) -> Result<Registration, RecipeError> {
         RecipeSpan::begin("register", self.path()).run(pin!(self.create_instance(instance))).await
     }
@@ -124,16 +127,17 @@ impl Discovery {
         &self,
         instance: ServiceInstance,
     ) -> Result<Registration, RecipeError> {
-        let path = child(&self.service(&instance.name)?, &instance.id)?;
+        let path = child(&self.service_path(&instance.name)?, &instance.id)?;
         let data = instance.to_json()?;
         let spec = match instance.service_type {
             ServiceType::Dynamic => NodeSpec::EPHEMERAL.plain(),
             ServiceType::Static | ServiceType::Permanent => NodeSpec::PERSISTENT.plain(),
             ServiceType::DynamicSequential => {
-                let what = "instances of type DynamicSequential can be read, but not registered";
-                return Err(RecipeError::invalid_argument(&path, what));
+                let message = "instances of type DynamicSequential can be read, but not registered";
+                return Err(RecipeError::invalid_argument(&path, message));
             }
         };
+
         let node = PersistentNode::begin(self.sessions.at_current_session(), path, &data, spec)?;
         node.until_accepted().await?;
         Ok(Registration::new(node, instance))
@@ -159,8 +163,10 @@ impl Discovery {
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
+    #[doc(alias = "queryForNames")]
     pub async fn names(&self) -> Result<Vec<String>, RecipeError> {
         znode::path::validate(&self.base).map_err(RecipeError::invalid_path)?;
+
         let client = self.client().await;
         let listed = client.retry_idempotent(|| client.get_children(&self.base)).await;
         match listed {
@@ -186,12 +192,14 @@ impl Discovery {
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
+    #[doc(alias = "queryForInstances")]
     pub async fn instances(&self, name: &str) -> Result<Vec<Arc<ServiceInstance>>, RecipeError> {
-        let path = self.service(name)?;
-        let read = read_children(&self.client().await, &path).await;
-        let children = read.map_err(|error| RecipeError::client(&path, error))?;
+        let path = self.service_path(name)?;
+        let result = read_children(&self.client().await, &path).await;
+        let children = result.map_err(|error| RecipeError::client(&path, error))?;
+
         let updates = children.into_iter().map(|(name, child)| (name, Some(child)));
-        Ok(Reader::default().read(&path, updates.collect()))
+        Ok(InstanceParser::default().apply(&path, updates.collect()))
     }
 
     /// Returns the instance with the given `id` of the service `name`, or `None` if there is no
@@ -203,27 +211,28 @@ impl Discovery {
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
+    #[doc(alias = "queryForInstance")]
     pub async fn instance(
         &self,
         name: &str,
         id: &str,
     ) -> Result<Option<ServiceInstance>, RecipeError> {
-        let path = child(&self.service(name)?, id)?;
+        let path = child(&self.service_path(name)?, id)?;
         let client = self.client().await;
         match client.retry_idempotent(|| client.get_data(&path)).await {
             Ok((data, stat)) => match ServiceInstance::from_node(id, &data, stat.czxid) {
                 Ok(instance) => Ok(Some(instance)),
-                Err(what) => Err(RecipeError::foreign(&path, what)),
+                Err(reason) => Err(RecipeError::foreign(&path, reason)),
             },
             Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
             Err(error) => Err(RecipeError::client(&path, error)),
         }
     }
 
-    /// Returns a stream of the instances of a service: first the present instances, and then all
+    /// Returns a stream of the instances of a service: first the current instances, and then all
     /// instances again after each change. The requests for a change
-    /// [do not grow](znode::manual::recipes#large-groups) with the number of instances. If a node does not contain a valid
-    /// instance, the node is ignored, and a warning is logged.
+    /// [do not grow](znode::manual::recipes#large-groups) with the number of instances. If a node
+    /// does not contain a valid instance, the node is ignored, and a warning is logged.
     ///
     /// ```no_run
     /// # use znode_recipes::{Discovery, RecipeError};
@@ -238,8 +247,11 @@ impl Discovery {
     ///
     /// # Errors
     /// `InvalidPath`, or `InvalidArgument` if `name` is not a valid node name.
+    #[doc(alias = "serviceCacheBuilder")]
     pub fn changes(&self, name: &str) -> Result<InstanceChanges, RecipeError> {
-        Ok(InstanceChanges::new(self.sessions.at_current_session(), &self.service(name)?.into()))
+        let sessions = self.sessions.at_current_session();
+        let path = self.service_path(name)?;
+        Ok(InstanceChanges::new(sessions, &path.into()))
     }
 
     /// Returns a provider, which chooses an instance of a service for each request. The provider
@@ -248,17 +260,18 @@ impl Discovery {
     ///
     /// # Errors
     /// As [`changes`](Self::changes).
+    #[doc(alias = "serviceProviderBuilder")]
     pub fn provider(&self, name: &str, strategy: Strategy) -> Result<Provider, RecipeError> {
-        let path = self.service(name)?;
+        let path = self.service_path(name)?;
         Ok(Provider::new(self.sessions.at_current_session(), path.into(), strategy))
     }
 
-    /// Returns the client of the present session.
+    /// Returns the client of the current session.
     async fn client(&self) -> Client {
-        plain(&self.sessions.reader().await)
+        uncompressed(&self.sessions.reader().await)
     }
 
-    fn service(&self, name: &str) -> Result<String, RecipeError> {
+    fn service_path(&self, name: &str) -> Result<String, RecipeError> {
         child(&self.base, name)
     }
 }

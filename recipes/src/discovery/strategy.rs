@@ -8,7 +8,7 @@ use super::instance::ServiceInstance;
 
 /// The way in which a [`Provider`](crate::Provider) chooses an instance for the next request.
 ///
-/// Requires the feature `discovery`.
+/// Requires the `discovery` feature.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -29,6 +29,7 @@ use super::instance::ServiceInstance;
 /// # }
 /// ```
 #[derive(Clone, Default)]
+#[doc(alias = "ProviderStrategy")]
 pub struct Strategy(Kind);
 
 #[derive(Clone, Default)]
@@ -49,12 +50,14 @@ pub(super) struct StrategyState {
 
 impl Strategy {
     /// Creates a strategy that chooses one instance after the other, in the order of their ids.
+    #[doc(alias = "RoundRobinStrategy")]
     pub fn round_robin() -> Self {
         Self(Kind::RoundRobin)
     }
 
     /// Creates a strategy that chooses a random instance each time. The random numbers depend on
     /// the [seed](znode::ConnectOptions::seed) of the client.
+    #[doc(alias = "RandomStrategy")]
     pub fn random() -> Self {
         Self(Kind::Random)
     }
@@ -62,6 +65,7 @@ impl Strategy {
     /// Creates a strategy that chooses a random instance, and uses it for all requests until this
     /// instance is unregistered or skipped because of errors. While all instances are skipped, it
     /// chooses again after each error.
+    #[doc(alias = "StickyStrategy")]
     pub fn sticky() -> Self {
         Self(Kind::Sticky)
     }
@@ -82,81 +86,101 @@ impl Strategy {
         }
     }
 
-    /// Makes a sticky strategy choose again if it uses `failing`. Otherwise it would stay there while
-    /// all instances are skipped, even if the others have recovered.
-    pub(super) fn leave(&self, memory: &mut StrategyState, failing: &ServiceInstance) {
-        if matches!(self.0, Kind::Sticky) {
-            memory.last.take_if(|last| last.key() == failing.key());
+    /// Makes a sticky strategy choose again if it uses `failing`. Otherwise it would keep that
+    /// instance while all instances are skipped, even if the others have recovered.
+    pub(super) fn unstick(&self, state: &mut StrategyState, failing: &ServiceInstance) {
+        if matches!(self.0, Kind::Sticky)
+            && state.last.as_ref().is_some_and(|last| last.key() == failing.key())
+        {
+            state.last = None;
         }
     }
 
     /// Chooses as [`choose`](Self::choose) does, without looking at all `instances`. Returns `None`
-    /// if that is necessary: for weights, or because the drawn or sticky instance is not usable.
+    /// if that is necessary: for weights, or because the random or sticky instance is not usable.
     pub(super) fn choose_directly(
         &self,
-        memory: &mut StrategyState,
+        state: &mut StrategyState,
         instances: &[Arc<ServiceInstance>],
-        drawn: u64,
+        random: u64,
         is_usable: impl Fn(&ServiceInstance) -> bool,
     ) -> Option<Arc<ServiceInstance>> {
-        let last = memory.last.as_deref().map(ServiceInstance::key);
-        let (earlier, later) =
-            instances.split_at(instances.partition_point(|it| Some(it.key()) <= last));
+        let last_key = state.last.as_deref().map(ServiceInstance::key);
+        // The instances are sorted by key, so `earlier` ends with the previous choice, if that is
+        // still registered.
+        let split = instances.partition_point(|instance| Some(instance.key()) <= last_key);
+        let (earlier, later) = instances.split_at(split);
+
         let chosen = match &self.0 {
-            Kind::RoundRobin => later.iter().chain(earlier).find(|it| is_usable(it)),
-            Kind::Sticky => earlier.last().filter(|it| Some(it.key()) == last),
+            Kind::RoundRobin => later.iter().chain(earlier).find(|instance| is_usable(instance))?,
+            Kind::Sticky => earlier.last().filter(|instance| Some(instance.key()) == last_key)?,
             Kind::Random => {
-                instances.get(usize::try_from(share(drawn, instances.len() as u64)).ok()?)
+                let index = scale_random(random, instances.len() as u64);
+                instances.get(usize::try_from(index).ok()?)?
             }
-            Kind::Weighted(_) => None,
+            Kind::Weighted(_) => return None,
         };
-        memory.last = Some(Arc::clone(chosen.filter(|it| is_usable(it))?));
-        memory.last.clone()
+        if !is_usable(chosen) {
+            return None;
+        }
+
+        state.last = Some(Arc::clone(chosen));
+        Some(Arc::clone(chosen))
     }
 
-    /// Chooses one of `instances`, which are in the order of their ids. `drawn` is a random number.
+    /// Chooses one of `instances`, which are in the order of their ids. The caller draws `random`.
     pub(super) fn choose<'a>(
         &self,
-        memory: &mut StrategyState,
+        state: &mut StrategyState,
         instances: &[WeightedInstance<'a>],
-        drawn: u64,
+        random: u64,
     ) -> Option<&'a Arc<ServiceInstance>> {
-        let last = memory.last.as_deref().map(ServiceInstance::key);
-        let mut all = instances.iter().map(|(it, _)| *it);
+        let last_key = state.last.as_deref().map(ServiceInstance::key);
+        let mut candidates = instances.iter().map(|(instance, _)| *instance);
+
         let chosen = match &self.0 {
             // The next instance is found by its key and not by its index, so that the order stays
             // the same when instances are registered or unregistered.
             Kind::RoundRobin => {
-                let first = instances.first().map(|(it, _)| *it);
-                all.find(|it| last.is_none_or(|last| it.key() > last)).or(first)
+                let first = instances.first().map(|(instance, _)| *instance);
+                let next = candidates.find(|instance| Some(instance.key()) > last_key);
+                next.or(first)
             }
-            Kind::Sticky => all.find(|it| Some(it.key()) == last).or_else(|| any(instances, drawn)),
-            Kind::Random | Kind::Weighted(_) => any(instances, drawn),
+            Kind::Sticky => {
+                let previous = candidates.find(|instance| Some(instance.key()) == last_key);
+                previous.or_else(|| choose_weighted(instances, random))
+            }
+            Kind::Random | Kind::Weighted(_) => choose_weighted(instances, random),
         };
-        memory.last = chosen.cloned();
+
+        state.last = chosen.cloned();
         chosen
     }
 }
 
-/// Chooses a random instance, with a probability that is proportional to its weight. `drawn` is the
-/// random number.
-fn any<'a>(instances: &[WeightedInstance<'a>], drawn: u64) -> Option<&'a Arc<ServiceInstance>> {
-    let sum: u64 = instances.iter().map(|(_, weight)| u64::from(*weight)).sum();
-    let mut at = share(drawn, sum);
+/// Chooses an instance by the number `random`, with a probability that is proportional to its
+/// weight.
+fn choose_weighted<'a>(
+    instances: &[WeightedInstance<'a>],
+    random: u64,
+) -> Option<&'a Arc<ServiceInstance>> {
+    let total_weight: u64 = instances.iter().map(|(_, weight)| u64::from(*weight)).sum();
+    let mut remaining = scale_random(random, total_weight);
     for (instance, weight) in instances {
-        match at.checked_sub(u64::from(*weight)) {
-            Some(left) => at = left,
-            None => return Some(instance),
+        let weight = u64::from(*weight);
+        if remaining < weight {
+            return Some(instance);
         }
+        remaining -= weight;
     }
     None
 }
 
-/// Divides the range of a `u64` into this number of equal parts, and returns the index of the part
-/// that contains the random number `drawn`.
-fn share(drawn: u64, shares: u64) -> u64 {
-    let at = (u128::from(drawn) * u128::from(shares)) >> 64;
-    u64::try_from(at).expect("the index is less than `shares`")
+/// Scales a random `u64` to the range `0..bound`: divides the range of a `u64` into `bound` equal
+/// parts, and returns the index of the part that contains `random`.
+fn scale_random(random: u64, bound: u64) -> u64 {
+    let index = (u128::from(random) * u128::from(bound)) >> 64;
+    u64::try_from(index).expect("the index is less than `bound`")
 }
 
 impl fmt::Debug for Strategy {
@@ -180,16 +204,17 @@ mod tests {
         ids.iter().map(|id| Arc::new(ServiceInstance::new("a", *id))).collect()
     }
 
-    fn choose(strategy: &Strategy, memory: &mut StrategyState, ids: &[&str], drawn: u64) -> String {
+    fn choose(strategy: &Strategy, state: &mut StrategyState, ids: &[&str], random: u64) -> String {
         let all = instances(ids);
-        let all: Vec<_> = all.iter().map(|it| (it, strategy.weight(it))).collect();
-        strategy.choose(memory, &all, drawn).map(|it| it.id.clone()).unwrap_or_default()
+        let all: Vec<_> =
+            all.iter().map(|instance| (instance, strategy.weight(instance))).collect();
+        strategy.choose(state, &all, random).map(|instance| instance.id.clone()).unwrap_or_default()
     }
 
     #[test]
     fn round_robin_continues_when_instances_change() {
-        let (strategy, mut memory) = (Strategy::round_robin(), StrategyState::default());
-        let mut next = |ids: &[&str]| choose(&strategy, &mut memory, ids, 0);
+        let (strategy, mut state) = (Strategy::round_robin(), StrategyState::default());
+        let mut next = |ids: &[&str]| choose(&strategy, &mut state, ids, 0);
         assert_eq!(["a", "b", "c", "a"].map(|_| next(&["a", "b", "c"])), ["a", "b", "c", "a"]);
         assert_eq!(next(&["a", "c"]), "c");
         assert_eq!(next(&["a", "d"]), "d");
@@ -205,16 +230,16 @@ mod tests {
         let nodes = ["x0000000001", "x0000000002"];
         let read = |node| Arc::new(ServiceInstance::from_node(node, json, Zxid(1)).unwrap());
         let instances = nodes.map(read);
-        let all: Vec<_> = instances.iter().map(|it| (it, 1)).collect();
-        let (strategy, mut memory) = (Strategy::round_robin(), StrategyState::default());
-        let chosen = [(); 3].map(|()| strategy.choose(&mut memory, &all, 0).unwrap());
-        assert_eq!(chosen.map(|it| &*it.origin.node), [nodes[0], nodes[1], nodes[0]]);
+        let all: Vec<_> = instances.iter().map(|instance| (instance, 1)).collect();
+        let (strategy, mut state) = (Strategy::round_robin(), StrategyState::default());
+        let chosen = [(); 3].map(|()| strategy.choose(&mut state, &all, 0).unwrap());
+        assert_eq!(chosen.map(|instance| &*instance.origin.node), [nodes[0], nodes[1], nodes[0]]);
     }
 
     #[test]
     fn sticky_choice_lasts_until_the_instance_is_unregistered() {
-        let (strategy, mut memory) = (Strategy::sticky(), StrategyState::default());
-        let mut next = |ids: &[&str], drawn| choose(&strategy, &mut memory, ids, drawn);
+        let (strategy, mut state) = (Strategy::sticky(), StrategyState::default());
+        let mut next = |ids: &[&str], random| choose(&strategy, &mut state, ids, random);
         assert_eq!(next(&["a", "b", "c"], u64::MAX), "c");
         assert_eq!(next(&["a", "b", "c", "d"], 0), "c");
         assert_eq!(next(&["a", "b"], 0), "a");
@@ -223,16 +248,16 @@ mod tests {
 
     #[test]
     fn instances_are_chosen_in_proportion_to_their_weights() {
-        let strategy = Strategy::weighted(|it| match it.id.as_str() {
+        let strategy = Strategy::weighted(|instance| match instance.id.as_str() {
             "a" => 3,
             "b" => 0,
             _ => 1,
         });
-        let of_draw =
-            |drawn| choose(&strategy, &mut StrategyState::default(), &["a", "b", "c"], drawn);
-        let quarters = [0, 1, 2, 3].map(|quarter| of_draw(quarter << 62));
+        let choose_with =
+            |random| choose(&strategy, &mut StrategyState::default(), &["a", "b", "c"], random);
+        let quarters = [0, 1, 2, 3].map(|quarter| choose_with(quarter << 62));
         assert_eq!(quarters, ["a", "a", "a", "c"]);
-        assert_eq!(of_draw(u64::MAX), "c");
+        assert_eq!(choose_with(u64::MAX), "c");
         let nothing = Strategy::weighted(|_| 0);
         assert_eq!(choose(&nothing, &mut StrategyState::default(), &["a"], 7), "");
         let most = Strategy::weighted(|_| u32::MAX);

@@ -14,7 +14,7 @@ use crate::error::RecipeError;
 /// - `{scheme}` is replaced by `https` if the instance has a port for TLS, and otherwise by `http`;
 /// - `{[}` is replaced by `{`, and `{]}` by `}`.
 ///
-/// Requires the feature `discovery`.
+/// Requires the `discovery` feature.
 ///
 /// ```
 /// # fn main() -> Result<(), znode_recipes::RecipeError> {
@@ -38,7 +38,7 @@ pub struct UriSpec {
 
 /// A part of a [`UriSpec`]: literal text or a placeholder.
 ///
-/// Requires the feature `discovery`.
+/// Requires the `discovery` feature.
 ///
 /// ```
 /// use znode_recipes::{UriPart, UriSpec};
@@ -61,62 +61,74 @@ impl UriSpec {
     /// # Errors
     /// `InvalidArgument` if the braces are unbalanced.
     pub fn parse(text: &str) -> Result<Self, RecipeError> {
-        let unpaired = || {
-            let what = "unbalanced braces; for a literal brace, write {[} or {]}";
-            RecipeError::invalid_argument(text, what)
-        };
-        let mut parts = Vec::new();
-        let mut part = |value: &str, variable| {
-            if !value.is_empty() {
-                parts.push(UriPart { value: value.to_owned(), variable });
-            }
-        };
+        let mut spec = Self::default();
         let mut rest = text;
-        while let Some((before, behind)) = rest.split_once('{') {
-            let (place, behind) = behind.split_once('}').ok_or_else(unpaired)?;
-            if before.contains('}') || place.contains('{') {
-                return Err(unpaired());
+        while let Some((literal, after_open)) = rest.split_once('{') {
+            let Some((placeholder, after_close)) = after_open.split_once('}') else {
+                return Err(unbalanced_braces(text));
+            };
+            if literal.contains('}') || placeholder.contains('{') {
+                return Err(unbalanced_braces(text));
             }
-            part(before, false);
-            part(place.trim(), true);
-            rest = behind;
+            spec.push_part(literal, false);
+            spec.push_part(placeholder.trim(), true);
+            rest = after_close;
         }
+
         if rest.contains('}') {
-            return Err(unpaired());
+            return Err(unbalanced_braces(text));
         }
-        part(rest, false);
-        Ok(Self { parts })
+        spec.push_part(rest, false);
+        Ok(spec)
     }
 
     /// Returns the URI of an instance. Unknown placeholders are removed.
     pub fn build(&self, instance: &ServiceInstance) -> String {
-        let value = |part: &UriPart| match part.variable {
-            true => value_of(instance, &part.value),
-            false => part.value.clone(),
-        };
-        self.parts.iter().map(value).collect()
+        let mut uri = String::new();
+        for part in &self.parts {
+            if part.variable {
+                uri.push_str(&placeholder_value(instance, &part.value));
+            } else {
+                uri.push_str(&part.value);
+            }
+        }
+        uri
     }
 
+    /// Converts Curator's JSON form. Returns `None` if the JSON has another shape.
     pub(super) fn from_json(json: &Value) -> Option<Self> {
-        let part = |part: &Value| {
+        let mut parts = Vec::new();
+        for part in json.get("parts")?.as_array()? {
             let value = part.get("value")?.as_str()?.to_owned();
-            Some(UriPart { value, variable: part.get("variable")?.as_bool()? })
-        };
-        let parts = json.get("parts")?.as_array()?.iter().map(part);
-        Some(Self { parts: parts.collect::<Option<_>>()? })
+            let variable = part.get("variable")?.as_bool()?;
+            parts.push(UriPart { value, variable });
+        }
+        Some(Self { parts })
+    }
+
+    /// Appends a part, unless it is empty.
+    fn push_part(&mut self, value: &str, variable: bool) {
+        if !value.is_empty() {
+            self.parts.push(UriPart { value: value.to_owned(), variable });
+        }
     }
 }
 
-fn value_of(instance: &ServiceInstance, place: &str) -> String {
-    let port = |port: Option<u16>| port.map(|port| port.to_string()).unwrap_or_default();
-    match place {
+fn unbalanced_braces(text: &str) -> RecipeError {
+    let message = "unbalanced braces; for a literal brace, write {[} or {]}";
+    RecipeError::invalid_argument(text, message)
+}
+
+/// Returns the text that replaces a placeholder. It is empty for an unknown or missing value.
+fn placeholder_value(instance: &ServiceInstance, placeholder: &str) -> String {
+    match placeholder {
         "scheme" if instance.ssl_port.is_some() => "https".to_owned(),
         "scheme" => "http".to_owned(),
         "name" => instance.name.clone(),
         "id" => instance.id.clone(),
         "address" => instance.address.clone().unwrap_or_default(),
-        "port" => port(instance.port),
-        "ssl-port" => port(instance.ssl_port),
+        "port" => instance.port.map(|port| port.to_string()).unwrap_or_default(),
+        "ssl-port" => instance.ssl_port.map(|port| port.to_string()).unwrap_or_default(),
         "registration-time-utc" => instance.registration_time_utc.to_string(),
         "service-type" => instance.service_type.name().to_lowercase(),
         "[" => "{".to_owned(),
