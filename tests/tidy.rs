@@ -34,7 +34,7 @@ const PURE: &[&str] = &[
     "recipes/src/cache/mirror",
     "recipes/src/counter/contention.rs",
     "recipes/src/lock/local_queue/callers.rs",
-    "recipes/src/lock/patience.rs",
+    "recipes/src/lock/give_up.rs",
     "recipes/src/member/member_names.rs",
     "recipes/src/partition/assignment.rs",
     "recipes/src/partition/plan.rs",

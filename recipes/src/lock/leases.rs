@@ -14,7 +14,7 @@ use znode::{
 
 use super::acquire::LockQueue;
 use super::limit::Limit;
-use super::patience::Patience;
+use super::give_up::Patience;
 use super::wait::Wait;
 use crate::error::LockError;
 use crate::guard::lock_order::HeldLock;

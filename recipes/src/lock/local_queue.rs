@@ -64,7 +64,7 @@ enum Exit {
     GaveUp,
     /// The caller needs a node of its own. Either the task has ended or its nodes are refused, and
     /// the caller needs the error. Or the limit has passed for the last caller, and a node that simply
-    /// leaves could keep others from getting a free lock; see [`Waiter`](super::patience::Waiter).
+    /// leaves could keep others from getting a free lock; see [`Waiter`](super::give_up::Waiter).
     Alone,
 }
 

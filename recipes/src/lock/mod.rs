@@ -23,13 +23,13 @@
 
 pub(crate) mod acquire;
 mod exchange;
+mod give_up;
 mod ignored;
 mod leases;
 mod limit;
 mod local_queue;
 mod multi_lock;
 mod mutex;
-mod patience;
 mod permits;
 mod place;
 mod read_write;

@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use futures::stream::{Stream, StreamExt};
 
 use super::acquire::LockQueue;
-use super::patience::Patience;
+use super::give_up::Patience;
 use super::wait::{Wait, granted, request};
 use crate::error::LockError;
 use crate::guard::Guard;

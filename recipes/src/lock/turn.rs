@@ -8,7 +8,7 @@ use znode::{ChildNames, Error, ErrorKind, OneshotWatcher};
 
 use super::acquire::{Attempt, LockQueue};
 use super::ignored;
-use super::patience::{Patience, Step, Waiter};
+use super::give_up::{Patience, Step, Waiter};
 use super::place::Place;
 use crate::error::LockError;
 use crate::node::owner::belongs_to_session;

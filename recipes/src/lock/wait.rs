@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use znode::State;
 
-use super::patience::Patience;
+use super::give_up::Patience;
 use crate::error::LockError;
 use crate::support::per_session::{PerSession, SessionState};
 use crate::support::runtime::Runtime;

@@ -12,7 +12,7 @@ use futures::future::{BoxFuture, FutureExt};
 use super::callers::Callers;
 use crate::error::LockError;
 use crate::lock::acquire::LockQueue;
-use crate::lock::patience::Patience;
+use crate::lock::give_up::Patience;
 use crate::lock::place::Place;
 use crate::lock::wait::granted;
 use crate::node::queue_node::QueueNode;
