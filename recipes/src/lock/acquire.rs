@@ -1,40 +1,49 @@
-//! Acquires a lock: gets a queue node to the head of the lock's queue, and makes a guard of it.
+//! Acquires a lock: creates a queue node, waits until it is the first, and builds the guard.
+//!
+//! Start at [`LockQueue::acquire`], which calls these three steps in a loop. A recipe that needs a
+//! variation, such as the local queue or the semaphore, has its own loop over the same steps.
 
-use std::convert::identity;
-use std::pin::pin;
+use std::future::pending;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::TryFutureExt;
-use znode::{Client, ErrorKind, Path, Version};
+use tokio::time::Instant;
+use znode::{ChildNames, Client, Error, ErrorKind, OneshotWatcher, Path, Version};
 
-pub(crate) use super::wait::Wait;
-use super::wait::granted;
+use super::give_up::{GiveUpPolicy, QueueLimits, Step};
+use super::ignored;
+use super::place::{Place, PlaceListener};
+use super::wait::Wait;
 use crate::error::LockError;
 use crate::guard::lock_order::{self, HeldLock};
 use crate::guard::renewal::renew;
 use crate::guard::{Guard, GuardParams, LockOptions, REVOKE, tombstone};
 use crate::node::Mode;
+use crate::node::owner::belongs_to_session;
 use crate::node::queue_node::QueueNode;
-use crate::node::sequence::{ContenderNode, Naming};
+use crate::node::sequence::{ContenderNode, Naming, Predecessors, QueuePosition};
 use crate::support::debug::debug_fields;
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::telemetry::{LockKind, LockRequest, LockWait};
+use crate::support::telemetry::{LockKind, LockRequest, LockWait, LongWait};
 
 /// The maximum number of queue nodes that one request for a lock creates if other clients delete
 /// them. One deletion can have a harmless reason: the server removes an empty parent while the
 /// client waits. But another client that deletes every new node probably wants the request to end.
-const PLACES_MAX: usize = 3;
+const DELETIONS_MAX: usize = 3;
 
 /// How long the deletion of a queue node counts. A request can wait for months, and during this
 /// time an operator may delete its node now and then.
 const DELETION_COUNTS_FOR: Duration = Duration::from_secs(60);
 
-/// The queue of the clients that want a lock, and how this client joins it.
+/// The target of the log lines of a contender that waits for its turn. Log filters may name it.
+const LOG_TARGET: &str = "znode_recipes::lock::turn";
+
+/// The wait queue of a lock, and how this client joins it.
 #[derive(Clone)]
 pub(crate) struct LockQueue {
-    /// The client for the lock's own nodes. It has no deadline and does not compress data.
+    /// The client for the lock's own nodes; see [`node_client`].
     pub(crate) client: Client,
     /// The client that the caller has passed. It sends guarded writes.
     pub(crate) writer: Client,
@@ -51,19 +60,40 @@ pub(crate) struct LockQueue {
 
 debug_fields!(LockQueue: path);
 
-/// The result of one attempt to acquire a lock, with one queue node.
-pub(super) enum Attempt<T> {
-    Granted(T),
+/// The attempts of one request for a lock. Each has a new queue node, and there is another attempt
+/// only if another client has deleted that node.
+pub(crate) struct Attempts<'a> {
+    queue: &'a LockQueue,
+    parent: Path,
+    /// The number of deletions in a row, each within [`DELETION_COUNTS_FOR`] of the previous one.
+    deletions: usize,
+    last_deletion: Option<Instant>,
+}
+
+/// A queue node that was just created, with what its wait needs.
+pub(crate) struct Contender {
+    node: QueueNode,
+    /// The children of the lock's path, listed after the node was created.
+    children: ChildNames,
+    limits: QueueLimits,
+    /// The time before the create request, from which the limits count.
+    started_at: Instant,
+}
+
+/// How the wait of one queue node has ended.
+pub(crate) enum Turn {
+    /// The node has no other node to wait for, so it holds the lock.
+    First(QueueNode),
+    /// The request has reached one of its limits, and keeps no node.
     GaveUp,
-    /// Another client has deleted the queue node.
+    /// Another client has deleted the node.
     Deleted,
 }
 
-impl<T> Attempt<T> {
-    pub(super) fn deleted(node: &QueueNode) -> Self {
-        node.log_deletion();
-        Self::Deleted
-    }
+/// A watch that has not fired yet.
+struct PendingWatch {
+    path: String,
+    watcher: OneshotWatcher,
 }
 
 impl LockQueue {
@@ -74,18 +104,21 @@ impl LockQueue {
         naming: Naming,
         mode: Mode,
     ) -> Self {
-        // The client for the lock's own nodes has no deadline, since an attempt that ends with a
-        // late answer would leave its node in the queue. It has no compression, since the data of
-        // other clients' nodes must be read unchanged.
-        let (writer, client) = (client.clone(), client.without_deadline().without_compression());
-        let (path, options) = (path.into(), LockOptions::new());
-        Self { client, writer, path, kind, naming, mode, options, lock_delay: None }
+        Self {
+            client: node_client(client),
+            writer: client.clone(),
+            path: path.into(),
+            kind,
+            naming,
+            mode,
+            options: LockOptions::new(),
+            lock_delay: None,
+        }
     }
 
     /// Returns the same queue, for requests in the session of `client`.
     pub(crate) fn in_session(&self, client: &Client) -> Self {
-        let (writer, client) = (client.clone(), client.without_deadline().without_compression());
-        Self { client, writer, ..self.clone() }
+        Self { client: node_client(client), writer: client.clone(), ..self.clone() }
     }
 
     /// Sets the data of this client's queue nodes, by which other clients recognise it.
@@ -95,135 +128,222 @@ impl LockQueue {
     }
 
     /// Sets the options of the lock, but keeps the data of this client's queue nodes.
-    pub(crate) fn with_terms(mut self, options: LockOptions) -> Self {
+    pub(crate) fn with_options(mut self, options: LockOptions) -> Self {
         let data = std::mem::take(&mut self.options.data);
         self.options = options.data(data);
         self
     }
 
-    /// Waits until the lock is acquired, however long that takes.
-    ///
-    /// # Errors
-    /// As [`acquire_with`](Self::acquire_with).
-    ///
-    /// # Cancel safety
-    /// As [`acquire_with`](Self::acquire_with).
-    pub(crate) fn acquire(&self) -> impl Future<Output = Result<Guard, LockError>> + Send {
-        self.acquire_with(Wait::UntilAcquired).map_ok(granted)
-    }
-
-    /// Creates a queue node, and waits as long as `wait` allows until the lock is acquired. If the
-    /// lock was not acquired, deletes the node and returns `None`.
+    /// Acquires the lock, and waits for other clients as long as `wait` allows. If the lock was not
+    /// acquired by then, deletes the queue node and returns `None`.
     ///
     /// # Errors
     /// The error that has prevented the acquisition. The queue node is deleted.
     ///
     /// # Cancel safety
     /// If the future is dropped, the queue node is deleted in the background.
-    pub(crate) fn acquire_with(
-        &self,
-        wait: Wait,
-    ) -> impl Future<Output = Result<Option<Guard>, LockError>> + Send {
-        self.acquire_prepared(wait, identity)
+    pub(crate) async fn acquire(&self, wait: Wait) -> Result<Option<Guard>, LockError> {
+        let acquiring = pin!(async {
+            let mut attempts = Attempts::new(self)?;
+            loop {
+                let limits = wait.queue_limits(self.client.runtime());
+                let contender = self.create_node(attempts.new_node(), limits).await?;
+                let turn = self.wait_until_first(contender, None).await?;
+                match turn {
+                    Turn::First(node) => {
+                        if let Some(guard) = self.build_guard(node).await? {
+                            return Ok(Some(guard));
+                        }
+                    }
+                    Turn::GaveUp => return Ok(None),
+                    Turn::Deleted => {}
+                }
+
+                // Another client has deleted the node, so the request joins the queue again.
+                attempts.count_deletion()?;
+            }
+        });
+        self.instrument(wait, acquiring).await
     }
 
-    /// Acquires the lock as [`acquire_with`](Self::acquire_with) does, and passes each queue node
-    /// through `prepare` before it is created.
-    pub(crate) fn acquire_prepared(
+    /// Creates `node` and lists the queue, in one round trip.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the node is deleted in the background.
+    pub(crate) async fn create_node(
         &self,
-        wait: Wait,
-        prepare: impl Fn(QueueNode) -> QueueNode + Send + Sync,
-    ) -> impl Future<Output = Result<Option<Guard>, LockError>> + Send {
-        self.contend(wait, move |node| {
-            self.turn(prepare(node), wait.patience(self.client.runtime()), |_| {})
-        })
+        mut node: QueueNode,
+        limits: QueueLimits,
+    ) -> Result<Contender, LockError> {
+        let started_at = self.client.runtime().now();
+        let data = self.options.node_data(&self.client);
+        let children = node.enter(data).await.map_err(|error| self.client_error(error))?;
+        Ok(Contender { node, children, limits, started_at })
     }
 
-    /// Runs a caller's request for the lock. `turn` gets a queue node that does not exist yet, and
-    /// returns a node that is the first in the queue.
-    pub(super) async fn contend<F: Future<Output = Result<Attempt<QueueNode>, LockError>>>(
+    /// Waits until the contender does not have to wait for any other node in the queue. Tells
+    /// `listener` each position at which it waits. If it reaches one of its limits first, deletes
+    /// its node.
+    ///
+    /// Each contender watches one node, so a release wakes one client: there is no thundering herd.
+    /// After each event, the queue is listed again. Only a list that contains this client's node
+    /// grants the lock: another client may have deleted that node during the wait.
+    ///
+    /// A watch on this client's own node could not replace the list. If one transaction deletes the
+    /// node ahead and then this one, the server sends two events, and the first one looks like a
+    /// release. Newer servers also withhold the event of a node that the client may not read.
+    ///
+    /// # Errors
+    /// The error that has ended the wait. The node is deleted in the background.
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the node is deleted in the background.
+    pub(crate) async fn wait_until_first(
         &self,
-        wait: Wait,
-        turn: impl Fn(QueueNode) -> F,
+        contender: Contender,
+        listener: Option<PlaceListener<'_>>,
+    ) -> Result<Turn, LockError> {
+        let Contender { node, mut children, limits, started_at } = contender;
+        let mut policy = GiveUpPolicy::new(limits);
+        let mut watch = None;
+        let mut long_wait = LongWait::new(self.kind, started_at);
+
+        loop {
+            let Predecessors { of: predecessor, position } = match self.locate(&node, &children)? {
+                QueuePosition::Predecessors(predecessors) => predecessors,
+                QueuePosition::Held => return Ok(Turn::First(node)),
+                QueuePosition::Gone => {
+                    node.log_deletion();
+                    return Ok(Turn::Deleted);
+                }
+            };
+
+            let waited = self.client.runtime().now() - started_at;
+            // Lazy, because finding the holder parses every name in the list.
+            let find_holder = || self.first_contender(&children).unwrap_or(predecessor);
+            match policy.step(waited, position, find_holder, || self.client.random()) {
+                Step::GiveUp => {
+                    node.remove().await.map_err(|error| self.client_error(error))?;
+                    return Ok(Turn::GaveUp);
+                }
+                Step::ListAgain => {
+                    // Reads are faster than deletions. The `sync` makes the next list wait for
+                    // those. The call queues the request, so its reply need not be awaited.
+                    drop(self.client.sync("/"));
+                }
+                Step::Watch(timeout) => {
+                    let place = Place { position, ahead: node.sibling(predecessor) };
+                    // The list can be long, and so can the wait. The reply to the second list is
+                    // short, but keeps the buffer into which both were read.
+                    drop(children);
+                    drop(node.take_second_list());
+
+                    tracing::debug!(
+                        target: LOG_TARGET,
+                        session_id = %self.client.session_id(),
+                        path = node.path(),
+                        ahead = place.ahead,
+                        "waiting for the lock"
+                    );
+                    if let Some(listener) = listener {
+                        listener.report(&place);
+                    }
+
+                    let event = pin!(self.wait_for_event(&place.ahead, &mut watch, timeout));
+                    long_wait
+                        .during(&self.client, &self.path, || place.ahead.clone(), event)
+                        .await
+                        .map_err(|error| self.client_error(error))?;
+                }
+            }
+
+            children = node.siblings().await.map_err(|error| self.client_error(error))?;
+        }
+    }
+
+    /// Builds the guard for a node that is the first in the queue. Returns `None` if another client
+    /// has deleted the node meanwhile. Only a lock-delay or a strict lock needs requests for this.
+    pub(crate) async fn build_guard(
+        &self,
+        mut node: QueueNode,
     ) -> Result<Option<Guard>, LockError> {
-        if wait != Wait::Never {
+        let mut unclean_death = None;
+        if let Some(delay) = self.lock_delay {
+            // Boxed, because this future is large, and few locks have a lock-delay.
+            match Box::pin(tombstone::write(&mut node, delay)).await? {
+                Ok(previous_holder) => unclean_death = previous_holder,
+                Err(()) => {
+                    node.log_deletion();
+                    return Ok(None);
+                }
+            }
+        }
+
+        // The deadline of a strict lock may have passed while the client was idle or waiting.
+        if self.options.strict {
+            match renew(&self.client, node.path()).await {
+                Ok(()) => {}
+                Err(error) if error.kind() == ErrorKind::NoNode => {
+                    node.log_deletion();
+                    return Ok(None);
+                }
+                Err(error) => return Err(self.client_error(error)),
+            }
+        }
+        self.check_session().await?;
+
+        // The caller now learns of the previous holder's death, so a release need not restore it.
+        node.keep_death_record(false);
+        let params = GuardParams {
+            lock: Arc::clone(&self.path),
+            kind: self.kind,
+            writer: &self.writer,
+            mode: self.mode,
+            options: &self.options,
+            died: unclean_death,
+            held_lock: HeldLock::held(&self.client, &self.path),
+        };
+        Ok(Some(Guard::new(node, params)))
+    }
+
+    /// Awaits all attempts of a request in its span and with its metrics, after the check of the
+    /// lock order. Sends no request. The caller pins `acquiring`, because a future that is passed
+    /// by value takes up its size twice.
+    pub(crate) async fn instrument(
+        &self,
+        wait: Wait,
+        acquiring: Pin<&mut impl Future<Output = Result<Option<Guard>, LockError>>>,
+    ) -> Result<Option<Guard>, LockError> {
+        let may_wait = wait != Wait::Never;
+        // A request that does not wait cannot deadlock.
+        if may_wait {
             lock_order::check(&self.client, &self.path);
         }
-        let request = LockRequest {
-            kind: self.kind,
-            path: &self.path,
-            is_shared: self.mode == Mode::Shared,
-            may_wait: wait != Wait::Never,
-        };
-        let mut waiting = LockWait::begin(&self.client, request);
-        let turn = &turn;
-        let attempts = pin!(self.repeat(|node| async move {
-            let attempt = turn(node).await?;
-            match attempt {
-                Attempt::Granted(node) => self.guard(node).await,
-                Attempt::GaveUp => Ok(Attempt::GaveUp),
-                Attempt::Deleted => Ok(Attempt::Deleted),
-            }
-        }));
-        let acquired = RecipeSpan::begin("lock", &self.path).run(attempts).await;
-        if let Some(waiting) = &mut waiting {
-            waiting.set_result(&acquired);
+
+        let is_shared = self.mode == Mode::Shared;
+        let request = LockRequest { kind: self.kind, path: &self.path, is_shared, may_wait };
+        let mut metrics = LockWait::begin(&self.client, request);
+
+        let acquired = RecipeSpan::begin("lock", &self.path).run(acquiring).await;
+        if let Some(metrics) = &mut metrics {
+            metrics.set_result(&acquired);
         }
         acquired
     }
 
-    /// Makes an attempt with a new queue node, and another one if the node was deleted.
-    pub(super) async fn repeat<T, F: Future<Output = Result<Attempt<T>, LockError>>>(
-        &self,
-        attempt: impl Fn(QueueNode) -> F,
-    ) -> Result<Option<T>, LockError> {
-        let (parent, names) = (Path::parse(&self.path), &self.options.names);
-        let parent = parent.map_err(LockError::invalid_path)?;
-        if let Some(prefix) = names.prefix.as_ref().filter(|text| text.contains('/')) {
-            return Err(LockError::slash_in_name_prefix(&self.path, prefix));
-        }
-        let (mut deletions, mut last_deletion) = (0, None);
-        while deletions < PLACES_MAX {
-            let node = QueueNode::new(&self.client, &parent, self.naming, self.mode, names);
-            match attempt(node).await? {
-                Attempt::Granted(granted) => return Ok(Some(granted)),
-                Attempt::GaveUp => return Ok(None),
-                Attempt::Deleted => {}
-            }
-            let now = self.client.runtime().now();
-            let counts = |last| now.saturating_duration_since(last) < DELETION_COUNTS_FOR;
-            deletions = if last_deletion.is_some_and(counts) { deletions + 1 } else { 1 };
-            last_deletion = Some(now);
-        }
-        Err(LockError::place_deleted(&self.path))
-    }
-
-    /// Makes the guard for a node that is the first in the queue. Before that, writes the tombstone
-    /// if there is a lock-delay. Also extends the deadline of a strict lock, which may have passed
-    /// while the client was idle or waiting.
-    async fn guard(&self, mut node: QueueNode) -> Result<Attempt<Guard>, LockError> {
-        let mut died = None;
-        if let Some(delay) = self.lock_delay {
-            // Boxed, because this future is large, and few locks have a lock-delay.
-            match Box::pin(tombstone::write(&mut node, delay)).await? {
-                Ok(previous) => died = previous,
-                Err(()) => return Ok(Attempt::deleted(&node)),
-            }
-        }
-        if self.options.strict {
-            match renew(&self.client, node.path()).await {
-                Err(error) if error.kind() == ErrorKind::NoNode => {
-                    return Ok(Attempt::deleted(&node));
+    /// Watches a queue node. Returns `None` if it does not exist. The watch is set by `get_data`,
+    /// since `exists` would leave a watch behind in that case.
+    pub(super) async fn watch(&self, path: &str) -> Result<Option<OneshotWatcher>, Error> {
+        match self.client.retry_idempotent(|| self.client.get_data_watched(path)).await {
+            Ok((_, stat, watcher)) => {
+                if !belongs_to_session(&stat) {
+                    self.warn_of_node_without_session(path);
                 }
-                renewed => renewed.map_err(|error| self.client_error(error))?,
+                Ok(Some(watcher))
             }
+            Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
+            Err(error) => Err(error),
         }
-        self.check_session().await?;
-        node.keep_death_record(false);
-        let (lock, held_lock) = (Arc::clone(&self.path), HeldLock::held(&self.client, &self.path));
-        let (writer, mode, options) = (&self.writer, self.mode, &self.options);
-        let terms = GuardParams { lock, kind: self.kind, writer, mode, options, died, held_lock };
-        Ok(Attempt::Granted(Guard::new(node, terms)))
     }
 
     /// Returns the client's error if the session has ended. A reply that grants a lock may be old:
@@ -235,28 +355,34 @@ impl LockQueue {
         Ok(())
     }
 
-    /// Returns all clients that hold the lock or wait for it, in the order of the queue. `each`
+    /// Returns all clients that hold the lock or wait for it, in the order of the queue. `to_item`
     /// converts a queue node and its path to an item of the list.
     ///
     /// # Errors
-    /// As [`acquire_with`](Self::acquire_with). If the path of the lock does not exist, the queue
-    /// is empty.
+    /// As [`acquire`](Self::acquire). If the path of the lock does not exist, the queue is empty.
     pub(crate) async fn contenders<T>(
         &self,
-        each: impl Fn(ContenderNode<'_>, String) -> T,
+        to_item: impl Fn(ContenderNode<'_>, String) -> T,
     ) -> Result<Vec<T>, LockError> {
         let parent = Path::parse(&self.path).map_err(LockError::invalid_path)?;
-        let listed = self.client.retry_idempotent(|| self.client.get_children(parent.as_str()));
-        let children = match listed.await {
+        let listing = self.client.retry_idempotent(|| self.client.get_children(parent.as_str()));
+        let children = match listing.await {
+            Ok(children) => children,
             Err(error) if error.kind() == ErrorKind::NoNode => Vec::new(),
-            listed => listed.map_err(|error| self.client_error(error))?,
+            Err(error) => return Err(self.client_error(error)),
         };
-        let contenders = self.naming.contenders(&children, &self.options.names);
-        let mut contenders =
-            contenders.map_err(|refusal| LockError::refused(&self.path, refusal))?;
+
+        let mut contenders = self
+            .naming
+            .contenders(&children, &self.options.names)
+            .map_err(|refusal| LockError::refused(&self.path, refusal))?;
         contenders.sort_unstable();
-        let path = |name| znode::path::join(parent.as_str(), name);
-        Ok(contenders.into_iter().map(|one| each(one, path(one.name))).collect())
+
+        let items = contenders.into_iter().map(|contender| {
+            let path = znode::path::join(parent.as_str(), contender.name);
+            to_item(contender, path)
+        });
+        Ok(items.collect())
     }
 
     /// Asks a holder of the lock to release it. `holder` is the path of the holder's queue node.
@@ -270,8 +396,76 @@ impl LockQueue {
         }
     }
 
-    pub(crate) fn client_error(&self, error: znode::Error) -> LockError {
+    pub(crate) fn client_error(&self, error: Error) -> LockError {
         LockError::client(&self.path, error)
+    }
+
+    /// Finds the position of `node` in a list of the queue.
+    fn locate<'a>(
+        &self,
+        node: &QueueNode,
+        children: &'a ChildNames,
+    ) -> Result<QueuePosition<'a>, LockError> {
+        self.naming
+            .position_of(children.iter(), node.name(), &self.options.names, |child| {
+                ignored::warn_once(&self.client, &self.path, child);
+            })
+            .map_err(|refusal| LockError::refused(&self.path, refusal))
+    }
+
+    /// Returns the name of the first contender in a list of the queue.
+    fn first_contender<'a>(&self, children: &'a ChildNames) -> Option<&'a str> {
+        let contenders = self.naming.contenders(children.iter(), &self.options.names).ok()?;
+        Some(contenders.iter().min()?.name)
+    }
+
+    /// Waits for an event of the node at `path`, for at most `timeout`. A watch that has not fired
+    /// stays in `watch`, so that the next call for the same node sends no request.
+    async fn wait_for_event(
+        &self,
+        path: &str,
+        watch: &mut Option<PendingWatch>,
+        timeout: Option<Duration>,
+    ) -> Result<(), Error> {
+        let runtime = self.client.runtime();
+        let deadline = timeout.and_then(|timeout| runtime.now().checked_add(timeout));
+
+        let is_watched = watch.as_ref().is_some_and(|watch| watch.path == path);
+        if !is_watched {
+            let watcher = self.watch(path).await?;
+            *watch = watcher.map(|watcher| PendingWatch { path: path.to_owned(), watcher });
+        }
+        let Some(PendingWatch { watcher, .. }) = watch else {
+            // The node was deleted after the list.
+            return Ok(());
+        };
+
+        let timed_out = async {
+            match deadline {
+                Some(deadline) => runtime.sleep_until(deadline).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            event = watcher => event?,
+            () = timed_out => return Ok(()),
+        };
+        *watch = None;
+        Ok(())
+    }
+
+    /// Logs that this request waits for a node that is not deleted when a session ends. Tools that
+    /// restore a backup create such nodes, and a client of kazoo can do so on purpose.
+    #[cold]
+    fn warn_of_node_without_session(&self, ahead: &str) {
+        tracing::warn!(
+            target: LOG_TARGET,
+            session_id = %self.client.session_id(),
+            path = ahead,
+            "a lock waits for this node, which belongs to no session and stays until a client \
+             deletes it; if the node was restored from a backup, delete it"
+        );
     }
 }
 
@@ -289,4 +483,50 @@ impl SessionState for LockQueue {
     fn in_session(&self, client: &Client) -> Self {
         self.in_session(client)
     }
+}
+
+impl<'a> Attempts<'a> {
+    /// Validates the lock's path and its name prefix, before anything is sent.
+    pub(crate) fn new(queue: &'a LockQueue) -> Result<Self, LockError> {
+        let parent = Path::parse(&queue.path).map_err(LockError::invalid_path)?;
+        if let Some(prefix) = &queue.options.names.prefix
+            && prefix.contains('/')
+        {
+            return Err(LockError::slash_in_name_prefix(&queue.path, prefix));
+        }
+        Ok(Self { queue, parent, deletions: 0, last_deletion: None })
+    }
+
+    /// Returns the handle of the next attempt's queue node, with a new GUID. Sends nothing.
+    pub(crate) fn new_node(&self) -> QueueNode {
+        let LockQueue { client, naming, mode, options, .. } = self.queue;
+        QueueNode::new(client, &self.parent, *naming, *mode, &options.names)
+    }
+
+    /// Records that another client has deleted the node of this attempt.
+    ///
+    /// # Errors
+    /// `PlaceDeleted` after [`DELETIONS_MAX`] deletions in a row.
+    pub(crate) fn count_deletion(&mut self) -> Result<(), LockError> {
+        let now = self.queue.client.runtime().now();
+        if let Some(last_deletion) = self.last_deletion
+            && now.saturating_duration_since(last_deletion) >= DELETION_COUNTS_FOR
+        {
+            self.deletions = 0;
+        }
+        self.deletions += 1;
+        self.last_deletion = Some(now);
+
+        if self.deletions >= DELETIONS_MAX {
+            return Err(LockError::place_deleted(&self.queue.path));
+        }
+        Ok(())
+    }
+}
+
+/// Returns the client for a lock's own nodes. It has no deadline, since an attempt that ends with a
+/// late reply would leave its node in the queue. It has no compression, since the data of other
+/// clients' nodes must be read unchanged.
+pub(super) fn node_client(client: &Client) -> Client {
+    client.without_deadline().without_compression()
 }

@@ -2,7 +2,7 @@
 //! sequence number, so that the client keeps its place in the queue.
 
 use znode::__private::{OrphanNode, SendMark};
-use znode::{CreateMode, Error, ErrorKind, Op, Resends, Reservation, Version, Zxid};
+use znode::{CreateMode, Error, ErrorKind, Op, OpResult, Resends, Reservation, Version, Zxid};
 
 use super::acquire::LockQueue;
 use crate::error::LockError;
@@ -13,6 +13,14 @@ use crate::node::read_after_sync::find_own;
 use crate::node::sequence::{ContenderNode, Refusal};
 use crate::support::retry::races;
 
+/// What the transaction that creates the new queue node does with the old one.
+#[derive(Clone, Copy)]
+enum OldNode {
+    Delete,
+    /// Only checks that the node exists.
+    Keep,
+}
+
 impl LockQueue {
     /// Replaces a queue node by a new one that holds the lock in the mode `mode`, in one
     /// transaction.
@@ -21,9 +29,10 @@ impl LockQueue {
     /// `LockLost` if the old node does not exist. `Client` with the client's own error; in this
     /// case the old node is deleted.
     pub(super) async fn replace(&self, old: QueueNode, mode: Mode) -> Result<QueueNode, LockError> {
-        let (path, _) = self.make(&old, mode, |old, version| Op::delete(old, version)).await?;
-        // Keep the old token. Waiting contenders have higher tokens than the old node, but lower
-        // ones than the new node, and a later holder must have a higher token.
+        let (path, _) = self.create_successor(&old, mode, OldNode::Delete).await?;
+
+        // Keep the old fencing token. Waiting contenders have higher tokens than the old node, but
+        // lower ones than the new node, and a later holder must have a higher token.
         let new = QueueNode::existing(&self.client, path, old.token());
         old.forget();
         Ok(new)
@@ -35,21 +44,24 @@ impl LockQueue {
     /// Clients that list the queue later see the new node ahead of theirs, and wait for it. Clients
     /// that have listed it earlier are in the list that is read here, since each client creates its
     /// node before it lists the queue. So if two readers do this at the same time, both may be
-    /// refused, but never both succeed. Clients that are not in the list have higher tokens than
-    /// the new node, as later holders must.
+    /// refused, but never both succeed. Clients that are not in the list have higher fencing tokens
+    /// than the new node, as later holders must.
     pub(super) async fn exclude_others(
         &self,
         ours: &QueueNode,
     ) -> Result<Option<QueueNode>, LockError> {
-        let check = |old: &str, version| Op::check(old, version);
-        let (path, czxid) = self.make(ours, Mode::Exclusive, check).await?;
+        let (path, czxid) = self.create_successor(ours, Mode::Exclusive, OldNode::Keep).await?;
         let new = QueueNode::existing(&self.client, path, czxid);
+
         let siblings = new.siblings().await.map_err(|error| self.exchange_error(error))?;
-        let contenders = self.naming.contenders(siblings.iter(), &self.options.names);
-        let contenders = contenders.map_err(|refusal| LockError::refused(&self.path, refusal))?;
+        let contenders = self
+            .naming
+            .contenders(siblings.iter(), &self.options.names)
+            .map_err(|refusal| LockError::refused(&self.path, refusal))?;
         if is_only_contender(&contenders, ours.name(), new.name()) {
             return Ok(Some(new));
         }
+
         new.remove().await.map_err(|error| self.exchange_error(error))?;
         Ok(None)
     }
@@ -58,61 +70,79 @@ impl LockQueue {
     /// `old`.
     fn successor_path(&self, old: &QueueNode, mode: Mode) -> Result<String, LockError> {
         let Some(ContenderNode { sequence, .. }) = self.naming.parse_contender(old.name()) else {
-            let foreign = Refusal::OtherRecipe(old.name().to_owned());
-            return Err(LockError::refused(&self.path, foreign));
+            let refusal = Refusal::OtherRecipe(old.name().to_owned());
+            return Err(LockError::refused(&self.path, refusal));
         };
         let prefix = self.naming.prefix(&self.options.names, mode, &self.client.guid());
         Ok(old.sibling(&format!("{prefix}{}", sequence.digits())))
     }
 
-    /// Creates a queue node in one transaction with `about`, an operation on the old node. If that
-    /// operation fails, the node is not created. Returns the path and the `czxid` of the new node.
+    /// Creates a queue node in one transaction with the deletion or a check of the old node. If
+    /// that fails, the node is not created. Returns the path and the `czxid` of the new node.
     ///
     /// If another client has written to the old node, the new node gets its data. So a request to
     /// release the lock is not lost.
-    async fn make(
+    async fn create_successor(
         &self,
         old: &QueueNode,
         mode: Mode,
-        about: fn(&str, Version) -> Op,
+        old_node: OldNode,
     ) -> Result<(String, Zxid), LockError> {
-        let (mut resends, mut races) = (Resends::new(), races());
-        let (mut data, mut version) = (self.options.node_data(&self.client).to_vec(), Version(0));
+        let client = &self.client;
+        let mut resends = Resends::new();
+        let mut races = races();
+        // The old node has these unless another client has written to it, which is rare.
+        let mut data = self.options.node_data(client).to_vec();
+        let mut version = Version(0);
+
         loop {
-            let (path, sent_at) = (self.successor_path(old, mode)?, SendMark::new(&self.client));
-            let create = Op::create(&path, &data, CreateMode::Ephemeral);
-            // A version above 0 tells the next exchange that the data was written.
-            let write = (version != Version(0)).then(|| Op::set_data(&path, &data, Version::ANY));
-            let ops = [about(old.path(), version), create].into_iter().chain(write);
-            let answer = self.client.multi(ops).await;
-            match answer {
+            let path = self.successor_path(old, mode)?;
+            let sent_at = SendMark::new(client);
+            let old_node_op = match old_node {
+                OldNode::Delete => Op::delete(old.path(), version),
+                OldNode::Keep => Op::check(old.path(), version),
+            };
+            let mut ops = vec![old_node_op, Op::create(&path, &data, CreateMode::Ephemeral)];
+            if version != Version(0) {
+                // A version above 0 tells the next exchange that the data was written.
+                ops.push(Op::set_data(&path, &data, Version::ANY));
+            }
+
+            let reply = client.multi(ops).await;
+            match reply {
+                Ok(results) => {
+                    let Some(OpResult::Created(created)) = results.get(1) else {
+                        return Err(LockError::unexpected(&self.path));
+                    };
+                    return Ok((path, created.stat.czxid));
+                }
+                // Another client has written to the old node.
                 Err(error) if error.kind() == ErrorKind::BadVersion => {
-                    races.pause(&self.client, self.exchange_error(error)).await?;
-                    let read = self.client.retry_idempotent(|| self.client.get_data(old.path()));
-                    match read.await {
-                        Ok((written, stat)) => (data, version) = (written.to_vec(), stat.version),
+                    races.pause(client, self.exchange_error(error)).await?;
+                    match client.retry_idempotent(|| client.get_data(old.path())).await {
+                        Ok((written, stat)) => {
+                            data = written.to_vec();
+                            version = stat.version;
+                        }
                         // The next attempt reports this.
                         Err(error) if error.kind() == ErrorKind::NoNode => {}
                         Err(error) => return Err(self.exchange_error(error)),
                     }
                 }
-                Ok(results) => match results.get(1) {
-                    Some(znode::OpResult::Created(created)) => {
-                        return Ok((path, created.stat.czxid));
-                    }
-                    _ => return Err(LockError::unexpected(&self.path)),
-                },
                 Err(error) if error.kind() == ErrorKind::NoNode => {
                     return Err(LockError::lost(&self.path, LostReason::Deleted));
                 }
                 Err(error) => {
-                    let failed = |error| self.exchange_error(error);
+                    // Without a reply, the transaction may have been executed.
                     if Resends::needs_check(&error)
-                        && let Some(czxid) = self.find(&path, sent_at).await.map_err(failed)?
+                        && let Some(czxid) = self.find_successor(&path, sent_at).await?
                     {
                         return Ok((path, czxid));
                     }
-                    resends.pause(&self.client, error).await.map_err(failed)?;
+                    resends
+                        .pause(client, error)
+                        .await
+                        .map_err(|error| self.exchange_error(error))?;
                 }
             }
         }
@@ -126,10 +156,16 @@ impl LockQueue {
 
     /// Returns the `czxid` of a new queue node if it exists, after the reply to its create request
     /// was lost. If that request may still be executed, leaves the node to the sweeper.
-    async fn find(&self, path: &str, sent_at: SendMark) -> Result<Option<Zxid>, Error> {
-        let found = find_own(&self.client, path).await?;
+    async fn find_successor(
+        &self,
+        path: &str,
+        sent_at: SendMark,
+    ) -> Result<Option<Zxid>, LockError> {
+        let found =
+            find_own(&self.client, path).await.map_err(|error| self.exchange_error(error))?;
         if found.is_none() && sent_at.may_be_late(&self.client) {
-            OrphanNode::late(&self.client, path, Reservation::existing(&self.client, path)).sweep();
+            let reservation = Reservation::existing(&self.client, path);
+            OrphanNode::late(&self.client, path, reservation).sweep();
         }
         Ok(found.map(|stat| stat.czxid))
     }
@@ -137,8 +173,8 @@ impl LockQueue {
 
 /// Returns whether both queue nodes of this client exist, and no other client is in the queue.
 fn is_only_contender(contenders: &[ContenderNode<'_>], ours: &str, new: &str) -> bool {
-    contenders.iter().any(|queue_node| queue_node.name == new)
-        && contenders.iter().all(|queue_node| [ours, new].contains(&queue_node.name))
+    contenders.iter().any(|contender| contender.name == new)
+        && contenders.iter().all(|contender| [ours, new].contains(&contender.name))
 }
 
 #[cfg(test)]

@@ -1,88 +1,113 @@
-//! Decides whether a request for a lock goes on waiting, from its position, its limits and the time.
+//! Decides whether a contender keeps waiting or gives up, from its position, its limits and the
+//! time. Sans-IO.
 
 use std::time::Duration;
 
-/// The most lists that a request reads after its wait is over.
-const LAST_LISTS_MAX: u64 = 8;
+/// The most lists that a contender reads after it has reached a limit.
+const FINAL_LISTS_MAX: u64 = 8;
 
-/// The limits of a wait in the queue of a lock. The default has none.
+/// The limits of one node's wait in the queue of a lock. The default has none.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Patience {
+pub(crate) struct QueueLimits {
     /// The longest wait for other clients.
-    pub(crate) total: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
     /// The longest wait at one position.
-    pub(crate) per_position: Option<Duration>,
-    /// The most requests that may be ahead.
+    pub(crate) timeout_per_position: Option<Duration>,
+    /// The most contenders that may be ahead.
     pub(crate) ahead_max: Option<usize>,
     /// The longest time between two lists of the queue.
-    pub(crate) interval: Option<Duration>,
+    pub(crate) list_interval: Option<Duration>,
 }
 
-/// What a request does after a list in which it is not the first.
+/// What a contender does after a list in which it is not the first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Lists the queue again when the node ahead changes, and at the latest after this time.
+    /// Lists the queue again when the node ahead changes, and at the latest after this timeout.
     Watch(Option<Duration>),
     /// Lists the queue again at once, because the nodes ahead may be leaving.
-    LookAgain,
-    Leave,
+    ListAgain,
+    /// Deletes its node.
+    GiveUp,
 }
 
-/// The wait of one queue node.
+/// Decides when one contender gives up.
 ///
-/// When its patience is used up, the nodes ahead may all belong to requests that have given up, and
-/// whose deletions are on their way. If each request gave up because of such nodes, a free lock
-/// would never be granted. Such a node is deleted within a round trip. So a request leaves when the
-/// same node was the first one in two successive lists: that node has the lock.
+/// When it reaches a limit, the nodes ahead may all belong to contenders that have given up, and
+/// whose deletions are in flight. If each contender gave up because of such nodes, a free lock
+/// would never be granted. Such a node is deleted within a round trip. So a contender gives up when
+/// the same node was the first one in two successive lists: that node has the lock.
 #[derive(Debug)]
-pub(super) struct Waiter {
-    patience: Patience,
-    /// The position in the previous list, and since when the node has it.
-    position: (usize, Duration),
+pub(super) struct GiveUpPolicy {
+    limits: QueueLimits,
+    /// The position in the previous list.
+    position: usize,
+    /// How long the contender had waited when it reached that position.
+    position_since: Duration,
     /// The first node of the previous list.
-    first: Option<String>,
-    lists_left: Option<u64>,
+    first_node: Option<String>,
+    /// `None` until a limit is reached.
+    final_lists_left: Option<u64>,
 }
 
-impl Waiter {
-    pub(super) fn new(patience: Patience) -> Self {
-        Self { patience, position: (0, Duration::ZERO), first: None, lists_left: None }
+impl GiveUpPolicy {
+    pub(super) fn new(limits: QueueLimits) -> Self {
+        Self {
+            limits,
+            position: 0,
+            position_since: Duration::ZERO,
+            first_node: None,
+            final_lists_left: None,
+        }
     }
 
-    /// Decides on a list that has `position` nodes ahead, at the time `now` since the wait began.
-    /// `first` returns the name of the first node.
+    /// Decides what to do after a list that has `position` nodes ahead. `waited` is the time since
+    /// the wait began. `find_first` returns the name of the first node.
     pub(super) fn step<'a>(
         &mut self,
-        now: Duration,
+        waited: Duration,
         position: usize,
-        first: impl FnOnce() -> &'a str,
+        find_first: impl FnOnce() -> &'a str,
         random: impl FnOnce() -> u64,
     ) -> Step {
-        let Patience { total, per_position, ahead_max, interval } = self.patience;
-        if self.position.0 != position {
-            self.position = (position, now);
+        if self.position != position {
+            self.position = position;
+            self.position_since = waited;
         }
-        let ends = [
-            total,
-            per_position.map(|limit| self.position.1.saturating_add(limit)),
-            ahead_max.map(|max| if position > max { now } else { Duration::MAX }),
-        ];
-        let Some(end) = ends.into_iter().flatten().min() else { return Step::Watch(interval) };
-        let first = first();
-        let is_first_unchanged = self.first.replace(first.to_owned()).as_deref() == Some(first);
-        if now < end {
-            return Step::Watch(Some(interval.unwrap_or(Duration::MAX).min(end - now)));
+        let Some(wait_max) = self.wait_max(waited) else {
+            return Step::Watch(self.limits.list_interval);
+        };
+
+        let first_node = find_first();
+        let is_first_unchanged = self.first_node.as_deref() == Some(first_node);
+        self.first_node = Some(first_node.to_owned());
+
+        if waited < wait_max {
+            let interval = self.limits.list_interval.unwrap_or(Duration::MAX);
+            return Step::Watch(Some(interval.min(wait_max - waited)));
         }
-        // The limit is random: with equal limits, no request would outlast those ahead of it.
-        let left = self.lists_left.unwrap_or_else(|| 1 + random() % LAST_LISTS_MAX);
-        self.lists_left = Some(left.saturating_sub(1));
-        if is_first_unchanged || left == 0 { Step::Leave } else { Step::LookAgain }
+
+        // The number is random: with equal numbers, no contender would outlast those ahead of it.
+        let lists_left = self.final_lists_left.unwrap_or_else(|| 1 + random() % FINAL_LISTS_MAX);
+        self.final_lists_left = Some(lists_left.saturating_sub(1));
+        if is_first_unchanged || lists_left == 0 { Step::GiveUp } else { Step::ListAgain }
+    }
+
+    /// Returns after what total wait the contender reaches its first limit, if it stays at its
+    /// current position. Returns `None` if it has no limits.
+    fn wait_max(&self, waited: Duration) -> Option<Duration> {
+        let QueueLimits { timeout, timeout_per_position, ahead_max, .. } = self.limits;
+        let at_position =
+            timeout_per_position.map(|timeout| self.position_since.saturating_add(timeout));
+        // With too many contenders ahead, the limit is reached already.
+        let by_length =
+            ahead_max.map(|max| if self.position > max { waited } else { Duration::MAX });
+        [timeout, at_position, by_length].into_iter().flatten().min()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Step::{Leave, LookAgain, Watch};
+    use super::Step::{GiveUp, ListAgain, Watch};
     use super::*;
 
     const fn seconds(count: u64) -> Option<Duration> {
@@ -90,43 +115,46 @@ mod tests {
     }
 
     /// Returns the steps after lists, each of which has its second, position and first node.
-    fn steps(patience: Patience, lists: &[(u64, usize, &str)]) -> Vec<Step> {
-        let mut waiter = Waiter::new(patience);
-        let step = |&(now, position, first)| {
-            waiter.step(Duration::from_secs(now), position, || first, || 2)
+    fn steps(limits: QueueLimits, lists: &[(u64, usize, &str)]) -> Vec<Step> {
+        let mut policy = GiveUpPolicy::new(limits);
+        let step = |&(waited, position, first)| {
+            policy.step(Duration::from_secs(waited), position, || first, || 2)
         };
         lists.iter().map(step).collect()
     }
 
     #[test]
     fn request_without_a_limit_only_watches() {
-        assert_eq!(steps(Patience::default(), &[(0, 9, "a"), (99, 9, "a")]), [Watch(None); 2]);
-        let polling = Patience { interval: seconds(5), ..Patience::default() };
+        assert_eq!(steps(QueueLimits::default(), &[(0, 9, "a"), (99, 9, "a")]), [Watch(None); 2]);
+        let polling = QueueLimits { list_interval: seconds(5), ..QueueLimits::default() };
         assert_eq!(steps(polling, &[(0, 9, "a"), (5, 9, "a")]), [Watch(seconds(5)); 2]);
     }
 
     #[test]
     fn timed_request_leaves_once_the_first_node_has_stayed() {
-        let timed = Patience { total: seconds(5), ..Patience::default() };
-        assert_eq!(steps(timed, &[(1, 2, "a"), (5, 2, "a")]), [Watch(seconds(4)), Leave]);
+        let timed = QueueLimits { timeout: seconds(5), ..QueueLimits::default() };
+        assert_eq!(steps(timed, &[(1, 2, "a"), (5, 2, "a")]), [Watch(seconds(4)), GiveUp]);
         let lists = [(1, 2, "a"), (5, 1, "b"), (5, 1, "b")];
-        assert_eq!(steps(timed, &lists), [Watch(seconds(4)), LookAgain, Leave]);
+        assert_eq!(steps(timed, &lists), [Watch(seconds(4)), ListAgain, GiveUp]);
     }
 
     #[test]
     fn last_lists_are_limited_although_the_first_node_changes() {
-        let once = Patience { total: seconds(0), ..Patience::default() };
+        let once = QueueLimits { timeout: seconds(0), ..QueueLimits::default() };
         let lists = [(0, 4, "a"), (0, 3, "b"), (0, 2, "c"), (0, 1, "d")];
-        assert_eq!(steps(once, &lists), [LookAgain, LookAgain, LookAgain, Leave]);
+        assert_eq!(steps(once, &lists), [ListAgain, ListAgain, ListAgain, GiveUp]);
     }
 
     #[test]
     fn request_waits_while_a_short_queue_moves() {
-        let moving =
-            Patience { per_position: seconds(2), ahead_max: Some(2), ..Patience::default() };
+        let moving = QueueLimits {
+            timeout_per_position: seconds(2),
+            ahead_max: Some(2),
+            ..QueueLimits::default()
+        };
         let lists = [(0, 2, "a"), (2, 1, "b"), (3, 1, "b"), (4, 1, "b")];
-        let expected = [Watch(seconds(2)), Watch(seconds(2)), Watch(seconds(1)), Leave];
+        let expected = [Watch(seconds(2)), Watch(seconds(2)), Watch(seconds(1)), GiveUp];
         assert_eq!(steps(moving, &lists), expected);
-        assert_eq!(steps(moving, &[(0, 3, "a"), (0, 3, "a")]), [LookAgain, Leave]);
+        assert_eq!(steps(moving, &[(0, 3, "a"), (0, 3, "a")]), [ListAgain, GiveUp]);
     }
 }

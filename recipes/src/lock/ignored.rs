@@ -6,11 +6,12 @@ use std::sync::{Mutex, PoisonError};
 
 use znode::Client;
 
-/// The most locks for which a process logs the warning. A program can use any number of paths.
+/// The most locks for which a process logs the warning. An application can use any number of
+/// paths.
 const LOCKS_MAX: usize = 100;
 
 /// The chroots and paths of the locks for which the warning was logged. They are not stored in the
-/// handle of a lock, because programs often create a handle for each request.
+/// handle of a lock, because applications often create a handle for each request.
 static REPORTED: Mutex<BTreeSet<(String, String)>> = Mutex::new(BTreeSet::new());
 
 /// Logs that the lock at `path` ignores this child, unless that was already logged for this lock.
@@ -20,6 +21,7 @@ pub(super) fn warn_once(client: &Client, path: &str, child: &str) {
     let is_new = reported.len() < LOCKS_MAX
         && reported.insert((client.chroot().as_str().to_owned(), path.to_owned()));
     drop(reported);
+
     if is_new {
         tracing::warn!(
             session_id = %client.session_id(),

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use znode::__private::{OrphanNode, SendMark, check_transaction};
 use znode::{
-    ChildNames, Client, CreateMode, Error, ErrorKind, Op, OpResult, Path, Reply, Resends, Version,
-    Zxid,
+    ChildNames, CreateMode, Error, ErrorKind, Op, OpResult, Path, Reply, Resends, Reservation,
+    Version, Zxid,
 };
 
-use super::acquire::LockQueue;
+use super::acquire::{Attempts, LockQueue, Turn};
+use super::give_up::QueueLimits;
 use super::limit::Limit;
-use super::give_up::Patience;
 use super::wait::Wait;
 use crate::error::LockError;
 use crate::guard::lock_order::HeldLock;
@@ -31,7 +31,7 @@ use crate::support::uninterrupted::Uninterrupted;
 
 /// How often a request for several leases lets smaller requests go first. After that, it stays at
 /// the head of the queue until it is granted, so that it does not wait forever.
-const STEPS_ASIDE_MAX: usize = 16;
+const YIELDS_MAX: usize = 16;
 
 /// How many changes of the leases a request waits for outside of the queue. If there were never
 /// enough free leases until then, the request joins the queue again, and stays at the head until it
@@ -41,7 +41,7 @@ const CHANGES_MAX: usize = 16;
 /// How long a request that must not wait still waits for each change in the queue. A client holds
 /// the mutex for a few round trips, so this is long enough for a busy server, and short for a caller
 /// who does not want to wait.
-const TURN_MAX: Duration = Duration::from_secs(1);
+const TIMEOUT_PER_POSITION: Duration = Duration::from_secs(1);
 
 /// The name of the child of a semaphore's path below which requests for several leases wait for
 /// each other. Curator does not look at it.
@@ -64,70 +64,85 @@ pub(super) struct Leases {
 /// What a request for leases finds when it compares the existing leases with the limit.
 enum Availability {
     /// Enough leases are free. `spare` of them are left after this request.
-    Fits { spare: u32 },
-    /// Too few leases are free. `has_some` says whether any are free, which smaller requests could
-    /// use. `is_beyond` says whether the request exceeds the present limit, so that it can only be
-    /// granted if the limit rises.
-    Blocked { has_some: bool, is_beyond: bool },
+    Enough { spare: u32 },
+    /// Too few leases are free.
+    TooFew {
+        /// Whether any are free, which smaller requests could use.
+        any_free: bool,
+        /// Whether the request exceeds the current limit, so that it can only be granted if the
+        /// limit rises.
+        exceeds_limit: bool,
+    },
 }
 
-/// When a request for several leases leaves the head of the queue, so that smaller requests can be
-/// granted first.
+/// When a request for several leases yields: it leaves the head of the queue, so that smaller
+/// requests can be granted first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum YieldPolicy {
     /// Never, because no other request waits behind this one.
-    None,
+    Never,
     /// If some leases are free, and this request exceeds the limit, so that it is useless to wait.
-    Beyond,
+    IfOverLimit,
     /// If some leases are free.
-    Some,
+    IfAnyFree,
 }
 
 impl YieldPolicy {
-    fn should_yield(self, look: &Availability) -> bool {
-        match look {
-            Availability::Fits { .. } => false,
-            Availability::Blocked { has_some, is_beyond } => {
-                *has_some && (self == Self::Some || (*is_beyond && self == Self::Beyond))
-            }
+    fn should_yield(self, availability: &Availability) -> bool {
+        let Availability::TooFew { any_free, exceeds_limit } = *availability else { return false };
+        match self {
+            Self::Never => false,
+            Self::IfOverLimit => any_free && exceeds_limit,
+            Self::IfAnyFree => any_free,
         }
     }
 }
 
 impl Leases {
     /// Acquires `count` leases together, or none. Returns `None` if they are not free and `wait`
-    /// does not allow the request to wait.
-    ///
-    /// All clients wait for the mutex, so a task holds it. The guards are made in the caller's own
-    /// poll, which may come much later.
+    /// does not allow the request to wait any longer.
     pub(super) async fn acquire(
         self: Arc<Self>,
         count: u32,
         wait: Wait,
     ) -> Result<Option<Vec<Guard>>, LockError> {
-        let (client, leases) = (&self.queue.client, Arc::clone(&self));
-        let kind = LockKind::Semaphore;
-        let may_wait = wait != Wait::Never;
-        let request = LockRequest { kind, path: &self.semaphore, is_shared: false, may_wait };
-        let mut waiting = LockWait::begin(client, request);
+        let client = &self.queue.client;
+        let request = LockRequest {
+            kind: LockKind::Semaphore,
+            path: &self.semaphore,
+            is_shared: false,
+            may_wait: wait != Wait::Never,
+        };
+        let mut metrics = LockWait::begin(client, request);
+
+        // All clients wait for the mutex, and the caller may stop polling. So a task holds it.
+        let leases = Arc::clone(&self);
         let creating = async move {
-            let Self { queue: LockQueue { client, .. }, semaphore, parent, .. } = &*leases;
-            let mut long_wait = LongWait::new(kind, client.runtime().now());
-            let create = pin!(leases.create(count, wait));
-            long_wait.during(client, semaphore, || parent.as_str().into(), create).await
+            let client = &leases.queue.client;
+            let mut long_wait = LongWait::new(LockKind::Semaphore, client.runtime().now());
+            let nodes = pin!(leases.wait_and_create(count, wait));
+            long_wait
+                .during(client, &leases.semaphore, || leases.parent.as_str().into(), nodes)
+                .await
         };
         let created = in_task(client.runtime(), creating).await;
-        if let Some(waiting) = &mut waiting {
-            waiting.set_result(&created);
+        if let Some(metrics) = &mut metrics {
+            metrics.set_result(&created);
         }
         let Some(nodes) = created? else { return Ok(None) };
-        if let Some(lease) = nodes.first().filter(|_| self.options.strict) {
+
+        // The guards are built in the caller's own poll, which may come much later.
+        if self.options.strict
+            && let Some(lease) = nodes.first()
+        {
             // All leases share the deadline of their session, so one renewal is enough.
             let renewed = renew(client, lease.path()).await;
             renewed.map_err(|error| LockError::guarded(&self.semaphore, error))?;
         }
         self.queue.check_session().await?;
-        Ok(Some(nodes.into_iter().map(|lease| self.guard(lease)).collect()))
+
+        let guards = nodes.into_iter().map(|lease| self.build_guard(lease)).collect();
+        Ok(Some(guards))
     }
 
     /// Waits until `count` leases are free, and creates their nodes.
@@ -138,131 +153,177 @@ impl Leases {
     /// free, but too few, so that smaller requests can have them. It joins the queue again when
     /// enough leases are free, or after [`CHANGES_MAX`] changes. Meanwhile it holds a second mutex,
     /// for which all other requests for several leases wait, so that these keep their order.
-    async fn create(
+    async fn wait_and_create(
         self: &Arc<Self>,
         count: u32,
         wait: Wait,
     ) -> Result<Option<Vec<QueueNode>>, LockError> {
-        let mut steps_aside = 0;
-        let mut first_of_several = None;
+        let runtime = self.queue.client.runtime();
+        let mut yields = 0;
+        let mut second_mutex = None;
+
         loop {
-            if count > 1 && wait != Wait::Never && first_of_several.is_none() {
-                first_of_several = self.several().acquire_with(wait).await?;
-                if first_of_several.is_none() {
+            // A request that must not wait never waits outside of the queue, so it needs no second
+            // mutex.
+            if count > 1 && wait != Wait::Never && second_mutex.is_none() {
+                second_mutex = self.second_queue().acquire(wait).await?;
+                if second_mutex.is_none() {
                     return Ok(None);
                 }
             }
-            let Some(head) = self.head(count, wait).await? else { return Ok(None) };
-            let is_polite = steps_aside < STEPS_ASIDE_MAX;
-            let courtesy = if is_polite { YieldPolicy::Some } else { YieldPolicy::Beyond };
-            match self.wait_at_head(&head, count, wait, courtesy).await? {
-                Some(Availability::Fits { .. }) => {
+            let Some(head) = self.acquire_mutex(count, wait).await? else { return Ok(None) };
+
+            let policy =
+                if yields < YIELDS_MAX { YieldPolicy::IfAnyFree } else { YieldPolicy::IfOverLimit };
+            match self.wait_at_head(&head, count, wait, policy).await? {
+                Some(Availability::Enough { .. }) => {
+                    // Without leases, another client has deleted a node, and the request begins
+                    // again.
                     if let Some(leases) = self.grant(head, count).await? {
                         return Ok(Some(leases));
                     }
                 }
-                Some(Availability::Blocked { .. }) if wait.is_over(self.queue.client.runtime()) => {
+                Some(Availability::TooFew { .. }) if wait.is_over(runtime) => {
                     head.release().await?;
                     return Ok(None);
                 }
-                Some(Availability::Blocked { is_beyond, .. }) => {
+                // The request yields to smaller ones.
+                Some(Availability::TooFew { exceeds_limit, .. }) => {
                     drop(head);
-                    // A request that exceeds the limit must not block the others.
-                    first_of_several.take_if(|_| is_beyond);
-                    // Wait outside of the queue. Meanwhile the limit can fall below this request.
-                    let courtesy = if is_beyond { YieldPolicy::None } else { YieldPolicy::Beyond };
-                    let look = tokio::select! {
-                        biased;
-                        look = self.watch(count, courtesy, CHANGES_MAX) => look?,
-                        () = wait.limit(self.queue.client.runtime()) => return Ok(None),
+                    let policy = if exceeds_limit {
+                        // A request that exceeds the limit must not block the others.
+                        second_mutex = None;
+                        YieldPolicy::Never
+                    } else {
+                        // The limit can still fall below this request.
+                        YieldPolicy::IfOverLimit
                     };
-                    steps_aside = match look {
-                        Availability::Fits { .. } => steps_aside + 1,
-                        Availability::Blocked { .. } => STEPS_ASIDE_MAX,
+
+                    // Wait outside of the queue.
+                    let availability = tokio::select! {
+                        biased;
+                        availability = self.watch(count, policy, CHANGES_MAX) => availability?,
+                        () = wait.sleep_until_deadline(runtime) => return Ok(None),
+                    };
+                    yields = match availability {
+                        Availability::Enough { .. } => yields + 1,
+                        // Yielding has not helped, so the request stays at the head next time.
+                        Availability::TooFew { .. } => YIELDS_MAX,
                     };
                 }
-                // Join the queue again.
+                // The mutex was lost, so the request joins the queue again.
                 None => head.queue_node().log_deletion(),
             }
         }
     }
 
     /// Returns the mutex for which requests for several leases wait before they join the queue.
-    fn several(&self) -> LockQueue {
+    fn second_queue(&self) -> LockQueue {
         let path = znode::path::join(&self.semaphore, SEVERAL).into();
         LockQueue { path, ..self.queue.clone() }
     }
 
-    /// Waits for the head of the queue. Returns `None` if the request gives up.
+    /// Acquires the semaphore's mutex as [`LockQueue::acquire`] does, so that the request is at the
+    /// head of the queue. Returns `None` if the request gives up.
     ///
     /// A request that must not wait still waits for the turns of the requests ahead, which are
     /// short, if there are enough leases for all of them. The leases are read before the queue. So
     /// if another request is granted between these two reads, it is missing in both, but it is
     /// never counted twice. At the head of the queue, the leases are read again.
-    async fn head(&self, count: u32, wait: Wait) -> Result<Option<Guard>, LockError> {
-        let (queue, mut while_it_moves) = (&self.queue, None);
+    async fn acquire_mutex(&self, count: u32, wait: Wait) -> Result<Option<Guard>, LockError> {
+        let queue = &self.queue;
+        let mut try_limits = None;
         if wait == Wait::Never {
-            let Availability::Fits { spare } = self.read_unwatched(count, None).await? else {
+            let Availability::Enough { spare } = self.read_unwatched(count, None).await? else {
                 return Ok(None);
             };
-            let (per_position, ahead_max) = (Some(TURN_MAX), usize::try_from(spare).ok());
-            while_it_moves = Some(Patience { per_position, ahead_max, ..Patience::default() });
+            try_limits = Some(QueueLimits {
+                timeout_per_position: Some(TIMEOUT_PER_POSITION),
+                ahead_max: usize::try_from(spare).ok(),
+                ..QueueLimits::default()
+            });
         }
-        let turn = |node: QueueNode| {
-            let patience = while_it_moves.unwrap_or_else(|| wait.patience(queue.client.runtime()));
-            queue.turn(node.with_second_list(self.parent.clone()), patience, |_| {})
-        };
-        queue.contend(wait, turn).await
+
+        let acquiring = pin!(async {
+            let mut attempts = Attempts::new(queue)?;
+            loop {
+                // The leases are listed together with the queue, which saves a round trip.
+                let node = attempts.new_node().with_second_list(self.parent.clone());
+                let limits =
+                    try_limits.unwrap_or_else(|| wait.queue_limits(queue.client.runtime()));
+                let contender = queue.create_node(node, limits).await?;
+                let turn = queue.wait_until_first(contender, None).await?;
+                match turn {
+                    Turn::First(node) => {
+                        if let Some(guard) = queue.build_guard(node).await? {
+                            return Ok(Some(guard));
+                        }
+                    }
+                    Turn::GaveUp => return Ok(None),
+                    Turn::Deleted => {}
+                }
+
+                // Another client has deleted the node, so the request joins the queue again.
+                attempts.count_deletion()?;
+            }
+        });
+        queue.instrument(wait, acquiring).await
     }
 
-    /// Waits at the head of the queue until enough leases are free, or until other requests should
-    /// go first. Returns `None` if the place at the head was lost.
+    /// Waits at the head of the queue until enough leases are free, until other requests should go
+    /// first, or until the deadline. Returns `None` if the place at the head was lost.
     async fn wait_at_head(
         &self,
         head: &Guard,
         count: u32,
         wait: Wait,
-        courtesy: YieldPolicy,
+        policy: YieldPolicy,
     ) -> Result<Option<Availability>, LockError> {
+        let runtime = self.queue.client.runtime();
+
         // The server has executed this list after the one that has granted the mutex. No other
         // client creates a lease while the node of the mutex exists, and `grant` checks that node.
-        let look = self.read_unwatched(count, head.queue_node().take_second_list()).await?;
-        let fits = matches!(look, Availability::Fits { .. });
-        if fits || wait.is_over(self.queue.client.runtime()) || courtesy.should_yield(&look) {
-            return Ok(Some(look));
+        let second_list = head.queue_node().take_second_list();
+        let availability = self.read_unwatched(count, second_list).await?;
+        let is_enough = matches!(availability, Availability::Enough { .. });
+        if is_enough || wait.is_over(runtime) || policy.should_yield(&availability) {
+            return Ok(Some(availability));
         }
-        tokio::select! {
+
+        let availability = tokio::select! {
             biased;
-            // After the end of the session, the next request returns the client's error.
-            reason = head.until_lost() => match reason.is_session_over() {
-                true => self.read_unwatched(count, None).await.map(Some),
-                false => Ok(None),
-            },
-            look = self.watch(count, courtesy, usize::MAX) => look.map(Some),
-            () = wait.limit(self.queue.client.runtime()) => {
-                self.read_unwatched(count, None).await.map(Some)
+            reason = head.until_lost() => {
+                if !reason.is_session_over() {
+                    return Ok(None);
+                }
+                // After the end of the session, the next request returns the client's error.
+                self.read_unwatched(count, None).await?
             }
-        }
+            availability = self.watch(count, policy, usize::MAX) => availability?,
+            () = wait.sleep_until_deadline(runtime) => self.read_unwatched(count, None).await?,
+        };
+        Ok(Some(availability))
     }
 
-    /// Reads the leases once, without setting a watch. `sent` is the reply to a request for them
-    /// that was already sent.
+    /// Reads the leases once, without setting a watch. `in_flight` is the reply to a request for
+    /// them that was already sent.
     async fn read_unwatched(
         &self,
         count: u32,
-        mut sent: Option<Reply<ChildNames>>,
+        mut in_flight: Option<Reply<ChildNames>>,
     ) -> Result<Availability, LockError> {
         let client = &self.queue.client;
         let limit = self.limit.read_unwatched(client).await?;
-        let parent = self.parent.as_str();
-        let list = || sent.take().unwrap_or_else(|| client.child_names(parent));
+
+        // Only the first attempt can use the request in flight. A retry sends a new one.
+        let list = || in_flight.take().unwrap_or_else(|| client.child_names(self.parent.as_str()));
         match client.retry_idempotent(list).await {
             Ok(children) => self.availability(count, limit, &children),
             Err(error) if error.kind() == ErrorKind::NoNode => {
-                self.make_parent().await?;
+                self.create_parent().await?;
                 self.availability(count, limit, &ChildNames::default())
             }
-            Err(error) => Err(self.failed(error)),
+            Err(error) => Err(self.client_error(error)),
         }
     }
 
@@ -272,163 +333,201 @@ impl Leases {
     async fn watch(
         &self,
         count: u32,
-        courtesy: YieldPolicy,
+        policy: YieldPolicy,
         changes_max: usize,
     ) -> Result<Availability, LockError> {
         let client = &self.queue.client;
-        let (mut changes, mut attempts) = (0, races());
+        let parent = self.parent.as_str();
+        let mut changes = 0;
+        let mut retries = races();
+
         loop {
             let (limit, limit_watcher) = self.limit.watch(client).await?;
-            let parent = self.parent.as_str();
-            let (children, watcher) =
+            let (children, leases_watcher) =
                 match client.retry_idempotent(|| client.child_names_watched(parent)).await {
                     Ok((children, _, watcher)) => (children, watcher),
                     Err(error) if error.kind() == ErrorKind::NoNode => {
-                        attempts.pause(client, self.failed(error)).await?;
-                        self.make_parent().await?;
+                        retries.pause(client, self.client_error(error)).await?;
+                        self.create_parent().await?;
                         continue;
                     }
-                    Err(error) => return Err(self.failed(error)),
+                    Err(error) => return Err(self.client_error(error)),
                 };
             // The server deletes the parent each time when it has become empty. During a long wait
             // this can happen often, so only failures in a row count.
-            attempts = races();
-            let look = self.availability(count, limit, &children)?;
-            let is_over = match look {
-                Availability::Fits { .. } => true,
-                Availability::Blocked { is_beyond, .. } => {
-                    courtesy.should_yield(&look) || (!is_beyond && changes >= changes_max)
-                }
+            retries = races();
+
+            let availability = self.availability(count, limit, &children)?;
+            let Availability::TooFew { exceeds_limit, .. } = availability else {
+                return Ok(availability);
             };
-            if is_over {
-                return Ok(look);
+            if policy.should_yield(&availability) || (!exceeds_limit && changes >= changes_max) {
+                return Ok(availability);
             }
+
             let limit_changed = async {
                 match limit_watcher {
-                    Some(watcher) => watcher.await.map(drop),
+                    Some(watcher) => watcher.await,
+                    // A fixed limit never changes.
                     None => pending().await,
                 }
             };
-            let changed = tokio::select! {
+            let event = tokio::select! {
                 biased;
-                event = watcher => event.map(drop),
-                changed = limit_changed => changed,
+                event = leases_watcher => event,
+                event = limit_changed => event,
             };
-            changed.map_err(|error| self.failed(error))?;
+            event.map_err(|error| self.client_error(error))?;
             changes += 1;
         }
     }
 
+    /// Compares a request for `count` leases with the limit and the leases among `children`.
     fn availability(
         &self,
         count: u32,
         limit: u32,
         children: &ChildNames,
     ) -> Result<Availability, LockError> {
-        let leases = Naming::LEASE.contenders(children.iter(), &self.options.names);
-        let leases = leases.map_err(|refusal| LockError::refused(&self.semaphore, refusal))?;
+        let leases = Naming::LEASE
+            .contenders(children.iter(), &self.options.names)
+            .map_err(|refusal| LockError::refused(&self.semaphore, refusal))?;
         let held = u32::try_from(leases.len()).unwrap_or(u32::MAX);
-        Ok(match limit.checked_sub(held) {
-            Some(free) if free >= count => Availability::Fits { spare: free - count },
-            free => {
-                let has_some = free.is_some_and(|free| free > 0);
-                Availability::Blocked { has_some, is_beyond: limit < count }
-            }
-        })
+
+        // More leases than the limit can be held after the limit was lowered.
+        let free = limit.saturating_sub(held);
+        if free >= count {
+            Ok(Availability::Enough { spare: free - count })
+        } else {
+            Ok(Availability::TooFew { any_free: free > 0, exceeds_limit: limit < count })
+        }
     }
 
-    async fn make_parent(&self) -> Result<(), LockError> {
-        let (client, parents) = (&self.queue.client, self.options.names.layout.parents());
-        let made = client.ensure_path(self.parent.as_str(), parents).await;
-        made.map_err(|error| self.failed(error))
+    async fn create_parent(&self) -> Result<(), LockError> {
+        let parents = self.options.names.layout.parents();
+        let created = self.queue.client.ensure_path(self.parent.as_str(), parents).await;
+        created.map_err(|error| self.client_error(error))
     }
 
-    /// Creates the leases and deletes the queue node at the head of the queue, in one transaction.
-    /// If that queue node does not exist any more, the transaction fails, no lease is created, and
-    /// the result is `None`. If the caller's future is dropped after the transaction was sent, the
-    /// new leases are released in the background.
+    /// Exchanges the mutex for `count` leases; see [`create_leases`](Self::create_leases). If the
+    /// caller's future is dropped after the transaction was sent, the new leases are released in
+    /// the background.
     async fn grant(
         self: &Arc<Self>,
         head: Guard,
         count: u32,
     ) -> Result<Option<Vec<QueueNode>>, LockError> {
-        let (runtime, leases) = (head.runtime(), Arc::clone(self));
+        let runtime = head.runtime();
         let (head, held_lock) = head.disarm();
         drop(held_lock);
-        let making = async move { leases.make(head, count).await };
-        Uninterrupted::new(&runtime, making).await
+
+        let leases = Arc::clone(self);
+        let creating = async move { leases.create_leases(head, count).await };
+        Uninterrupted::new(&runtime, creating).await
     }
 
-    async fn make(&self, head: QueueNode, count: u32) -> Result<Option<Vec<QueueNode>>, LockError> {
-        let (client, options) = (&self.queue.client, &self.options);
-        let name = Naming::LEASE.prefix(&options.names, Mode::Exclusive, &client.guid());
+    /// Creates the leases and deletes the queue node at the head of the queue, in one transaction.
+    /// If that queue node does not exist any more, the transaction fails, no lease is created, and
+    /// the result is `None`.
+    async fn create_leases(
+        &self,
+        head: QueueNode,
+        count: u32,
+    ) -> Result<Option<Vec<QueueNode>>, LockError> {
+        let client = &self.queue.client;
+        let name = Naming::LEASE.prefix(&self.options.names, Mode::Exclusive, &client.guid());
         let prefix = znode::path::join(self.parent.as_str(), &name);
-        let reserved = znode::Reservation::sequential(client, &prefix, count);
-        let _until_created = reserved.map_err(|error| self.failed(error))?;
-        let create =
-            || Op::create(&prefix, options.node_data(client), CreateMode::EphemeralSequential);
+        // Lasts until the nodes exist, and have their own reservations.
+        let _reservation = Reservation::sequential(client, &prefix, count)
+            .map_err(|error| self.client_error(error))?;
+
+        // With the client's identities in each ACL, the transaction may be too long for a server.
         if count > 1 {
-            let checked = check_transaction(client, &vec![&create(); count as usize]).await;
-            checked.map_err(|error| self.failed(error))?;
+            let checked =
+                check_transaction(client, &vec![&self.create_op(&prefix); count as usize]).await;
+            checked.map_err(|error| self.client_error(error))?;
         }
-        let (mut races, mut resends) = (races(), Resends::new());
-        // Only one attempt can delete `head`. That may be a late one, whose leases have no owner.
-        let sent_at = SendMark::new(client);
-        let sweep_late_leases = || {
-            if sent_at.may_be_late(client) {
-                OrphanNode::late(client, &prefix, znode::Reservation::default())
-                    .sequential()
-                    .sweep();
-            }
-        };
+
+        let mut races = races();
+        let mut resends = Resends::new();
+        let first_sent_at = SendMark::new(client);
         loop {
-            let leave = Op::delete(head.path(), Version::ANY);
-            let ops = std::iter::once(leave).chain((0..count).map(|_| create()));
-            match client.multi(ops).await {
+            let delete_head = Op::delete(head.path(), Version::ANY);
+            let creates = (0..count).map(|_| self.create_op(&prefix));
+            match client.multi(std::iter::once(delete_head).chain(creates)).await {
                 Ok(results) => {
                     head.forget();
-                    let made = results.into_iter().filter_map(|result| match result {
+                    let created = results.into_iter().filter_map(|result| match result {
                         OpResult::Created(created) => Some((created.path, created.stat.czxid)),
                         _ => None,
                     });
-                    return Ok(Some(self.contenders(made)));
+                    return Ok(Some(self.lease_nodes(created)));
                 }
-                Err(error) if error.kind() == ErrorKind::NoNode => match error.op_index() {
-                    Some(0) => {
-                        sweep_late_leases();
-                        return Ok(None);
-                    }
-                    _ => {
-                        races.pause(client, self.failed(error)).await?;
-                        self.make_parent().await?;
-                    }
-                },
+                // The node at the head is missing.
+                Err(error) if error.kind() == ErrorKind::NoNode && error.op_index() == Some(0) => {
+                    self.sweep_late_leases(&prefix, first_sent_at);
+                    return Ok(None);
+                }
+                // The parent of the leases is missing.
+                Err(error) if error.kind() == ErrorKind::NoNode => {
+                    races.pause(client, self.client_error(error)).await?;
+                    self.create_parent().await?;
+                }
                 Err(error) => {
+                    // Without a reply, the transaction may have been executed.
                     if Resends::needs_check(&error) {
-                        let made = self.find(&name).await.map_err(|error| self.failed(error))?;
-                        if !made.is_empty() {
+                        let found = self
+                            .find_leases(&name)
+                            .await
+                            .map_err(|error| self.client_error(error))?;
+                        if !found.is_empty() {
                             head.forget();
+                            let leases = self.lease_nodes(found);
                             // If one is missing, dropping the others deletes them.
-                            let leases = self.contenders(made);
-                            return Ok((leases.len() == count as usize).then_some(leases));
+                            if leases.len() != count as usize {
+                                return Ok(None);
+                            }
+                            return Ok(Some(leases));
                         }
                     }
-                    let paused = resends.pause(client, error).await;
-                    paused.inspect_err(|_| sweep_late_leases()).map_err(|it| self.failed(it))?;
+
+                    if let Err(error) = resends.pause(client, error).await {
+                        self.sweep_late_leases(&prefix, first_sent_at);
+                        return Err(self.client_error(error));
+                    }
                 }
             }
+        }
+    }
+
+    /// Returns the operation that creates one lease.
+    fn create_op(&self, prefix: &str) -> Op {
+        let data = self.options.node_data(&self.queue.client);
+        Op::create(prefix, data, CreateMode::EphemeralSequential)
+    }
+
+    /// Leaves the leases with this prefix to the sweeper, if an attempt to create them may be late.
+    /// Only one attempt can delete the node at the head. That may be a late one, whose leases then
+    /// have no owner.
+    fn sweep_late_leases(&self, prefix: &str, first_sent_at: SendMark) {
+        let client = &self.queue.client;
+        if first_sent_at.may_be_late(client) {
+            OrphanNode::late(client, prefix, Reservation::default()).sequential().sweep();
         }
     }
 
     /// Finds the leases of this request after the reply to the transaction that creates them was
     /// lost. Returns their paths, each with its `czxid`. Another client may have deleted some.
-    async fn find(&self, name: &str) -> Result<Vec<(String, Zxid)>, Error> {
-        let (client, parent): (&Client, _) = (&self.queue.client, self.parent.as_str());
+    async fn find_leases(&self, name: &str) -> Result<Vec<(String, Zxid)>, Error> {
+        let client = &self.queue.client;
+        let parent = self.parent.as_str();
         let listed = read_after_sync(client, parent, || client.get_children(parent)).await;
         let children = match listed {
+            Ok(children) => children,
             Err(error) if error.kind() == ErrorKind::NoNode => Vec::new(),
-            children => children?,
+            Err(error) => return Err(error),
         };
+
         let mut found = Vec::new();
         for child in children.iter().filter(|child| child.starts_with(name)) {
             let path = znode::path::join(parent, child);
@@ -439,30 +538,26 @@ impl Leases {
         Ok(found)
     }
 
-    fn contenders(&self, made: impl IntoIterator<Item = (String, Zxid)>) -> Vec<QueueNode> {
-        let position = |(path, czxid)| QueueNode::existing(&self.queue.client, path, czxid);
-        made.into_iter().map(position).collect()
+    /// Returns the handles of leases that exist, given their paths and `czxid`s.
+    fn lease_nodes(&self, leases: impl IntoIterator<Item = (String, Zxid)>) -> Vec<QueueNode> {
+        let client = &self.queue.client;
+        leases.into_iter().map(|(path, czxid)| QueueNode::existing(client, path, czxid)).collect()
     }
 
-    fn guard(&self, lease: QueueNode) -> Guard {
-        let (lock, options) = (Arc::clone(&self.semaphore), &self.options);
-        let held_lock = HeldLock::held(&self.queue.client, &self.semaphore);
-        let (writer, mode) = (&self.queue.writer, Mode::Shared);
-        Guard::new(
-            lease,
-            GuardParams {
-                lock,
-                kind: LockKind::Semaphore,
-                writer,
-                mode,
-                options,
-                died: None,
-                held_lock,
-            },
-        )
+    fn build_guard(&self, lease: QueueNode) -> Guard {
+        let params = GuardParams {
+            lock: Arc::clone(&self.semaphore),
+            kind: LockKind::Semaphore,
+            writer: &self.queue.writer,
+            mode: Mode::Shared,
+            options: &self.options,
+            died: None,
+            held_lock: HeldLock::held(&self.queue.client, &self.semaphore),
+        };
+        Guard::new(lease, params)
     }
 
-    pub(super) fn failed(&self, error: Error) -> LockError {
+    fn client_error(&self, error: Error) -> LockError {
         LockError::client(&self.semaphore, error)
     }
 }
@@ -475,16 +570,19 @@ mod tests {
     /// Then another client lowers the limit.
     #[test]
     fn request_beyond_the_limit_does_not_block_smaller_requests() {
-        let some = |is_beyond| Availability::Blocked { has_some: true, is_beyond };
-        assert!(YieldPolicy::Beyond.should_yield(&some(true)));
+        let some = |exceeds_limit| Availability::TooFew { any_free: true, exceeds_limit };
+        assert!(YieldPolicy::IfOverLimit.should_yield(&some(true)));
         assert!(
-            !YieldPolicy::Beyond.should_yield(&some(false)),
+            !YieldPolicy::IfOverLimit.should_yield(&some(false)),
             "the request can be granted later"
         );
-        assert!(YieldPolicy::Some.should_yield(&some(false)));
+        assert!(YieldPolicy::IfAnyFree.should_yield(&some(false)));
         // Outside of the queue it waits until all its leases are free.
-        assert!(!YieldPolicy::None.should_yield(&some(true)));
-        let none = Availability::Blocked { has_some: false, is_beyond: true };
-        assert!(!YieldPolicy::Beyond.should_yield(&none), "no permit is free for smaller requests");
+        assert!(!YieldPolicy::Never.should_yield(&some(true)));
+        let none = Availability::TooFew { any_free: false, exceeds_limit: true };
+        assert!(
+            !YieldPolicy::IfOverLimit.should_yield(&none),
+            "no permit is free for smaller requests"
+        );
     }
 }

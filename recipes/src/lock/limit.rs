@@ -23,7 +23,7 @@ pub(super) enum Limit {
 }
 
 impl Limit {
-    /// Returns the present limit, without setting a watch.
+    /// Returns the current limit, without setting a watch.
     pub(super) async fn read_unwatched(&self, client: &Client) -> Result<u32, LockError> {
         let (path, seed) = match self {
             Self::Fixed(limit) => return Ok(*limit),
@@ -33,7 +33,7 @@ impl Limit {
         parse(path, &data)
     }
 
-    /// Returns the present limit, and a watcher that reports its next change. A fixed limit has no
+    /// Returns the current limit, and a watcher that reports its next change. A fixed limit has no
     /// watcher.
     pub(super) async fn watch(
         &self,
@@ -52,15 +52,19 @@ impl Limit {
     pub(super) async fn write(&self, client: &Client, limit: u32) -> Result<bool, LockError> {
         let Self::Shared { path, .. } = self else { return Ok(false) };
         let data = encode(limit);
-        let (mut races, mut conflicts) = (races(), Pauses::new());
+        let mut races = races();
+        let mut backoff = Pauses::new();
+
         loop {
-            let (_, read) = read_or_seed(client, path, limit, || client.get_data(path)).await?;
-            // Writing the same limit twice is harmless. The version keeps a late request from
-            // overwriting the next limit.
-            let write = || client.set_data(path, data, read.version);
-            match client.retry_idempotent(write).await {
+            let (_, stat) = read_or_seed(client, path, limit, || client.get_data(path)).await?;
+
+            // Writing the limit is idempotent. The version keeps a late request from overwriting
+            // the next limit.
+            match client.retry_idempotent(|| client.set_data(path, data, stat.version)).await {
                 Ok(_) => return Ok(true),
-                Err(error) if error.kind() == ErrorKind::BadVersion => conflicts.next(client).await,
+                // The node was written since the read.
+                Err(error) if error.kind() == ErrorKind::BadVersion => backoff.next(client).await,
+                // The node was deleted since the read. The next read creates it again.
                 Err(error) if error.kind() == ErrorKind::NoNode => {
                     let error = LockError::client(path, error);
                     races.pause(client, error).await?;
@@ -71,26 +75,27 @@ impl Limit {
     }
 }
 
-/// Reads the node that stores the limit by calling `look`. If the node is missing or empty, stores
+/// Reads the node that stores the limit by calling `read`. If the node is missing or empty, stores
 /// the limit `seed` first.
 async fn read_or_seed<T, F: Future<Output = Result<(Bytes, T), Error>>>(
     client: &Client,
     path: &str,
     seed: u32,
-    mut look: impl FnMut() -> F,
+    mut read: impl FnMut() -> F,
 ) -> Result<(Bytes, T), LockError> {
     let mut races = races();
     loop {
-        match client.retry_idempotent(&mut look).await {
+        match client.retry_idempotent(&mut read).await {
             Err(error) if error.kind() == ErrorKind::NoNode => {
                 races.pause(client, LockError::client(path, error)).await?;
-                make(client, path, seed).await?;
+                create(client, path, seed).await?;
             }
             Ok((data, _)) if data.is_empty() => {
                 races.pause(client, LockError::not_a_count(path, 0)).await?;
                 Box::pin(initialize(client, path, seed)).await?;
             }
-            looked => return looked.map_err(|error| LockError::client(path, error)),
+            Ok(reply) => return Ok(reply),
+            Err(error) => return Err(LockError::client(path, error)),
         }
     }
 }
@@ -98,24 +103,26 @@ async fn read_or_seed<T, F: Future<Output = Result<(Bytes, T), Error>>>(
 /// Stores the limit in an empty node, unless another client has stored one. A counter does that, so
 /// that the number also stays in a container.
 async fn initialize(client: &Client, path: &str, limit: u32) -> Result<(), LockError> {
-    let stored = Counter::new(client, path).initialize(i32::from_be_bytes(encode(limit))).await;
-    stored.map(drop).map_err(|error| match error.client_error() {
-        Some(error) => LockError::client(path, error.clone()),
-        None => LockError::not_a_count(path, 0),
-    })
+    let value = i32::from_be_bytes(encode(limit));
+    let Err(error) = Counter::new(client, path).initialize(value).await else { return Ok(()) };
+    match error.client_error() {
+        Some(error) => Err(LockError::client(path, error.clone())),
+        None => Err(LockError::not_a_count(path, 0)),
+    }
 }
 
-/// Creates the node that stores the limit, unless another client has created it.
-async fn make(client: &Client, path: &str, limit: u32) -> Result<(), LockError> {
-    let failed = |error| LockError::client(path, error);
-    let create = || client.create(path, encode(limit), CreateMode::Persistent);
-    match client.retry_idempotent(create).await {
+/// Creates the node that stores the limit, unless another client has created it. If the parent is
+/// missing, creates only that: the caller reads again, and then calls this again.
+async fn create(client: &Client, path: &str, limit: u32) -> Result<(), LockError> {
+    let data = encode(limit);
+    match client.retry_idempotent(|| client.create(path, data, CreateMode::Persistent)).await {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::NodeExists => Ok(()),
         Err(error) if error.kind() == ErrorKind::NoNode => {
-            make_parent(client, path, Parents::Container, error).await.map_err(failed)
+            let created = make_parent(client, path, Parents::Container, error).await;
+            created.map_err(|error| LockError::client(path, error))
         }
-        Err(error) => Err(failed(error)),
+        Err(error) => Err(LockError::client(path, error)),
     }
 }
 
@@ -125,6 +132,7 @@ fn encode(limit: u32) -> [u8; 4] {
     i32::try_from(limit).unwrap_or(i32::MAX).to_be_bytes()
 }
 
+/// Decodes a limit. A negative number counts as zero.
 fn parse(path: &str, data: &[u8]) -> Result<u32, LockError> {
     match *data {
         [a, b, c, d] => Ok(u32::try_from(i32::from_be_bytes([a, b, c, d])).unwrap_or(0)),

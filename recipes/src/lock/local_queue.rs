@@ -1,7 +1,7 @@
 //! Lets the requests of one session for a mutex wait in this process, and share a few queue nodes.
 //!
-//! A node belongs to the local queue until a caller takes it. That caller makes the guard in its own
-//! poll, so a node that no caller takes writes no tombstone.
+//! A node belongs to the local queue until a caller takes it. That caller builds the guard in its
+//! own poll, so a node that no caller takes writes no tombstone.
 
 mod callers;
 mod task;
@@ -17,8 +17,9 @@ use futures::FutureExt;
 use futures::future::FusedFuture;
 use znode::Acl;
 
-use self::task::{Answer, Shared, State};
-use super::acquire::{Attempt, LockQueue};
+pub(super) use self::task::NodeListener;
+use self::task::{LockStatus, Shared, State};
+use super::acquire::{Attempts, LockQueue, Turn};
 use super::wait::Wait;
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
@@ -47,7 +48,7 @@ struct Settings {
 struct LocalQueue {
     shared: Shared,
     _task: AbortOnDrop<()>,
-    all: Arc<LocalQueues>,
+    registry: Arc<LocalQueues>,
     key: Key,
 }
 
@@ -60,38 +61,67 @@ struct Ticket {
 /// How the wait in a local queue ends.
 enum Exit {
     Granted(QueueNode),
-    /// The limit has passed, and other callers go on waiting with the nodes.
+    /// The deadline has passed, and other callers keep waiting with the nodes.
     GaveUp,
-    /// The caller needs a node of its own. Either the task has ended or its nodes are refused, and
-    /// the caller needs the error. Or the limit has passed for the last caller, and a node that simply
-    /// leaves could keep others from getting a free lock; see [`Waiter`](super::give_up::Waiter).
-    Alone,
+    /// The caller needs its own node, for one of two reasons:
+    ///
+    /// - The task has ended or its nodes are refused, and the caller needs the error.
+    /// - The deadline of the last caller has passed. A node that simply leaves could keep others
+    ///   from getting a free lock; see [`GiveUpPolicy`](super::give_up::GiveUpPolicy).
+    NeedsOwnNode,
 }
 
 impl LockQueue {
-    /// Acquires the lock as [`acquire_with`](Self::acquire_with) does, but in the local queue.
+    /// Acquires the lock as [`acquire`](Self::acquire) does, but waits in the local queue.
     pub(super) async fn acquire_in_local_queue(
         &self,
         wait: Wait,
     ) -> Result<Option<Guard>, LockError> {
-        let runtime = self.client.runtime();
-        let turn = |own| async move {
-            let exit = self.wait_in_local_queue(wait).await?;
-            match exit {
-                Exit::Granted(node) => Ok(Attempt::Granted(node)),
-                Exit::GaveUp => Ok(Attempt::GaveUp),
-                // Boxed, because this future is large, and most callers never need it.
-                Exit::Alone => Box::pin(self.turn(own, wait.patience(runtime), |_| {})).await,
+        let acquiring = pin!(async {
+            let mut attempts = Attempts::new(self)?;
+            loop {
+                // Only a handle so far. Most callers get a node from the local queue instead.
+                let own_node = attempts.new_node();
+                let exit = self.wait_in_local_queue(wait).await?;
+                let turn = match exit {
+                    Exit::Granted(node) => Turn::First(node),
+                    Exit::GaveUp => Turn::GaveUp,
+                    // Boxed, because this future is large, and most callers never need it.
+                    Exit::NeedsOwnNode => Box::pin(self.wait_with_own_node(own_node, wait)).await?,
+                };
+
+                match turn {
+                    Turn::First(node) => {
+                        if let Some(guard) = self.build_guard(node).await? {
+                            return Ok(Some(guard));
+                        }
+                    }
+                    Turn::GaveUp => return Ok(None),
+                    Turn::Deleted => {}
+                }
+
+                // Another client has deleted the node, so the caller joins the local queue again.
+                attempts.count_deletion()?;
             }
-        };
-        self.contend(wait, turn).await
+        });
+        self.instrument(wait, acquiring).await
     }
 
     async fn wait_in_local_queue(&self, wait: Wait) -> Result<Exit, LockError> {
-        let (ticket, runtime) = (Ticket::new(self), self.client.runtime());
-        let ahead = || ticket.queue.shared.change(|state| state.blocking_node());
-        let exit = pin!(ticket.wait(wait.limit(runtime)));
-        LongWait::new(self.kind, runtime.now()).during(&self.client, &self.path, ahead, exit).await
+        let runtime = self.client.runtime();
+        let ticket = Ticket::new(self);
+        let exit = pin!(ticket.wait(wait.sleep_until_deadline(runtime)));
+
+        // Lazy, because only the warning about a long wait needs it.
+        let find_blocking_node = || ticket.queue.shared.change(|state| state.blocking_node());
+        let mut long_wait = LongWait::new(self.kind, runtime.now());
+        long_wait.during(&self.client, &self.path, find_blocking_node, exit).await
+    }
+
+    async fn wait_with_own_node(&self, node: QueueNode, wait: Wait) -> Result<Turn, LockError> {
+        let limits = wait.queue_limits(self.client.runtime());
+        let contender = self.create_node(node, limits).await?;
+        self.wait_until_first(contender, None).await
     }
 }
 
@@ -100,21 +130,31 @@ impl LocalQueues {
     fn open(self: Arc<Self>, queue: &LockQueue) -> Arc<LocalQueue> {
         let client = &queue.client;
         let key = (client.chroot().as_str().to_owned(), Arc::clone(&queue.path));
-        let acl = znode::__private::default_acl(client).to_vec();
-        let settings =
-            Settings { acl, options: queue.options.clone(), lock_delay: queue.lock_delay };
-        let mut all = self.lock();
-        let at_path = all.entry(key.clone()).or_default();
-        let mut equal = at_path.iter().filter(|(other, _)| *other == settings);
-        if let Some(open) = equal.find_map(|(_, open)| open.upgrade()) {
-            return open;
+        let settings = Settings {
+            acl: znode::__private::default_acl(client).to_vec(),
+            options: queue.options.clone(),
+            lock_delay: queue.lock_delay,
+        };
+
+        let mut by_lock = self.lock();
+        let at_path = by_lock.entry(key.clone()).or_default();
+        for (other_settings, local_queue) in at_path.iter() {
+            // A queue that has just lost its last caller may still be listed.
+            if *other_settings == settings
+                && let Some(local_queue) = local_queue.upgrade()
+            {
+                return local_queue;
+            }
         }
+
         let shared = Shared::new();
-        let nodes = LockQueue { kind: LockKind::Inner, ..queue.clone() };
-        let _task = client.runtime().spawn_owned(task::run(nodes, shared.clone()));
-        let new = Arc::new(LocalQueue { shared, _task, all: Arc::clone(&self), key });
-        at_path.push((settings, Arc::downgrade(&new)));
-        new
+        // The callers have the metrics of the lock, so the task's nodes have none.
+        let task_queue = LockQueue { kind: LockKind::Inner, ..queue.clone() };
+        let task = client.runtime().spawn_owned(task::run(task_queue, shared.clone()));
+        let local_queue =
+            Arc::new(LocalQueue { shared, _task: task, registry: Arc::clone(&self), key });
+        at_path.push((settings, Arc::downgrade(&local_queue)));
+        local_queue
     }
 
     fn lock(&self) -> MutexGuard<'_, ByLock> {
@@ -124,11 +164,11 @@ impl LocalQueues {
 
 impl Drop for LocalQueue {
     fn drop(&mut self) {
-        let mut all = self.all.lock();
-        let Some(at_path) = all.get_mut(&self.key) else { return };
-        at_path.retain(|(_, open)| open.strong_count() > 0);
+        let mut by_lock = self.registry.lock();
+        let Some(at_path) = by_lock.get_mut(&self.key) else { return };
+        at_path.retain(|(_, local_queue)| local_queue.strong_count() > 0);
         if at_path.is_empty() {
-            all.remove(&self.key);
+            by_lock.remove(&self.key);
         }
     }
 }
@@ -143,11 +183,13 @@ impl Ticket {
         Self { queue, number }
     }
 
-    async fn wait(&self, limit: impl Future<Output = ()>) -> Result<Exit, LockError> {
-        let mut limit = pin!(limit.fuse());
+    /// Waits until this caller leaves the local queue. `deadline` resolves when it times out.
+    async fn wait(&self, deadline: impl Future<Output = ()>) -> Result<Exit, LockError> {
+        // Fused, because a caller can stay beyond its deadline.
+        let mut deadline = pin!(deadline.fuse());
         poll_fn(|cx| {
-            let is_over = limit.is_terminated() || limit.poll_unpin(cx).is_ready();
-            self.queue.shared.change(|state| self.poll(state, is_over, cx))
+            let has_timed_out = deadline.is_terminated() || deadline.poll_unpin(cx).is_ready();
+            self.queue.shared.change(|state| self.poll(state, has_timed_out, cx))
         })
         .await
     }
@@ -155,21 +197,28 @@ impl Ticket {
     fn poll(
         &self,
         state: &mut State,
-        is_over: bool,
+        has_timed_out: bool,
         cx: &Context<'_>,
     ) -> Poll<Result<Exit, LockError>> {
-        if let Poll::Ready(ended) = state.callers.poll(self.number, cx.waker()) {
-            return Poll::Ready(ended.map(Exit::Granted));
+        if let Poll::Ready(granted) = state.callers.poll(self.number, cx.waker()) {
+            return Poll::Ready(granted.map(Exit::Granted));
         }
-        let exit = match state.answer {
-            _ if state.task.is_none() => Exit::Alone,
-            _ if !is_over => return Poll::Pending,
-            // A free lock is acquired with any limit, and a silent server is not a busy lock.
-            None => return Poll::Pending,
-            Some(Answer::Busy) if state.callers.len() > 1 => Exit::GaveUp,
-            Some(Answer::Busy | Answer::Refused) => Exit::Alone,
+
+        let has_task_ended = state.task.is_none();
+        let exit = if has_task_ended {
+            Exit::NeedsOwnNode
+        } else if has_timed_out {
+            match state.status {
+                // A free lock is acquired with any timeout, and a silent server is not a busy lock.
+                None => return Poll::Pending,
+                Some(LockStatus::Busy) if state.callers.len() > 1 => Exit::GaveUp,
+                Some(LockStatus::Busy | LockStatus::Refused) => Exit::NeedsOwnNode,
+            }
+        } else {
+            return Poll::Pending;
         };
-        // At once, so that one of two callers that give up together is the last one.
+
+        // Leave at once, so that one of two callers that give up together is the last one.
         state.callers.leave(self.number);
         Poll::Ready(Ok(exit))
     }

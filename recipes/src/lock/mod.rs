@@ -35,7 +35,6 @@ mod place;
 mod read_write;
 mod read_write_guards;
 mod semaphore;
-mod turn;
 pub(crate) mod wait;
 
 pub use multi_lock::{MultiGuard, MultiLock};

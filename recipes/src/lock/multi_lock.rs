@@ -12,7 +12,7 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use super::acquire::LockQueue;
 use super::mutex::Mutex;
 use super::read_write::ReadWriteLock;
-use super::wait::{Wait, dropped_after, granted, request, within};
+use super::wait::{Wait, acquire_in_sessions, acquire_or_cancel, acquire_within, granted};
 use crate::error::{LockError, LockErrorKind};
 use crate::guard::{Guard, GuardedClient, LostReason};
 use crate::node::Mode;
@@ -62,6 +62,7 @@ use crate::support::retry::Pauses;
 /// # }
 /// ```
 #[derive(Debug, Clone, Default)]
+#[doc(alias = "InterProcessMultiLock")]
 pub struct MultiLock {
     queues: Vec<PerSession<LockQueue>>,
 }
@@ -89,9 +90,23 @@ pub struct MultiGuard {
 #[derive(Debug, Default)]
 struct AcquiredLocks(Vec<Guard>);
 
+impl AcquiredLocks {
+    /// Returns the error for a lock that is lost by now, among all but the newest one.
+    fn find_earlier_loss(&self) -> Option<LockError> {
+        for guard in self.0.iter().rev().skip(1) {
+            if let Some(reason) = guard.lost_by_now() {
+                return Some(LockError::lost(guard.lock_path(), reason));
+            }
+        }
+        None
+    }
+}
+
 impl Drop for AcquiredLocks {
     fn drop(&mut self) {
-        while self.0.pop().is_some() {}
+        while let Some(guard) = self.0.pop() {
+            drop(guard);
+        }
     }
 }
 
@@ -141,8 +156,9 @@ impl MultiLock {
     /// # Cancel safety
     /// If the future is dropped, the locks that were already acquired are released in the
     /// background, in reverse order.
+    #[doc(alias = "acquire")]
     pub fn lock(&self) -> impl Future<Output = Result<MultiGuard, LockError>> + Send + use<> {
-        self.clone().request(Wait::UntilAcquired).map(|acquired| acquired.map(granted))
+        self.clone().acquire(Wait::UntilAcquired).map(|acquired| acquired.map(granted))
     }
 
     /// Acquires all locks if each of them is free and has no waiters. Otherwise releases the locks
@@ -156,33 +172,34 @@ impl MultiLock {
     pub fn try_lock(
         &self,
     ) -> impl Future<Output = Result<Option<MultiGuard>, LockError>> + Send + use<> {
-        self.clone().request(Wait::Never)
+        self.clone().acquire(Wait::Never)
     }
 
-    /// Acquires all locks, with one limit. The limit ends the wait for other clients, as with
+    /// Acquires all locks, with one timeout. It ends the wait for other clients, as with
     /// [`Mutex::lock_within`](crate::Mutex::lock_within). A timeout names the lock that was added
     /// first.
     ///
     /// # Errors
-    /// [`Timeout`](crate::LockErrorKind::Timeout) after the limit. Otherwise as
+    /// [`Timeout`](crate::LockErrorKind::Timeout) after the timeout. Otherwise as
     /// [`lock`](Self::lock).
     ///
     /// # Cancel safety
     /// As [`lock`](Self::lock).
     pub fn lock_within(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<MultiGuard, LockError>> + Send + use<> {
         let locks = self.clone();
         async move {
             let Some(first) = locks.queues.first() else {
                 return Ok(MultiGuard { guards: AcquiredLocks::default() });
             };
-            within(first, limit, |first, wait| locks.attempt(first, wait)).await?
+            acquire_within(first, timeout, |first, wait| locks.acquire_in_session(first, wait))
+                .await?
         }
     }
 
-    /// Waits for all locks for at most `limit` in total. Returns `None` if they were not all
+    /// Waits for all locks for at most `timeout` in total. Returns `None` if they were not all
     /// acquired by then.
     ///
     /// # Errors
@@ -193,26 +210,36 @@ impl MultiLock {
     #[deprecated(since = "0.1.1", note = "use `lock_within`, whose timeout is an error")]
     pub fn lock_timeout(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<Option<MultiGuard>, LockError>> + Send + use<> {
         let runtime = self.queues.first().map(|queue| queue.settings().client.runtime().clone());
-        let (wait, once) = (self.lock(), self.try_lock());
+        let lock = self.lock();
+        let try_lock = self.try_lock();
         async move {
             match runtime {
-                Some(runtime) => dropped_after(runtime, limit, wait, once).await,
-                None => once.await,
+                Some(runtime) => acquire_or_cancel(runtime, timeout, lock, try_lock).await,
+                // An empty set is acquired at once.
+                None => try_lock.await,
             }
         }
     }
 
-    async fn request(self, wait: Wait) -> Result<Option<MultiGuard>, LockError> {
-        let Some(first) = self.queues.first() else { return take(Vec::new(), wait).await };
-        request(first, wait, |first, wait| self.attempt(first, wait)).await?.transpose()
+    /// Acquires all locks. If the session of the lock that was added first ends, a request that may
+    /// wait begins again in that lock's next session.
+    async fn acquire(self, wait: Wait) -> Result<Option<MultiGuard>, LockError> {
+        let Some(first) = self.queues.first() else { return acquire_all(Vec::new(), wait).await };
+        let acquired =
+            acquire_in_sessions(first, wait, |first, wait| self.acquire_in_session(first, wait))
+                .await?;
+        acquired.transpose()
     }
 
-    /// Acquires the locks in their present sessions. If these differ, an error is returned as the
-    /// inner result, because the next session of `first` may never come.
-    async fn attempt(
+    /// Acquires the locks in their current sessions.
+    ///
+    /// After an outer error that reports the end of a session, the caller waits for the next
+    /// session of `first`. If the locks have different sessions, that one may never come. So the
+    /// error is then returned as the inner result, which ends the request.
+    async fn acquire_in_session(
         &self,
         first: Arc<LockQueue>,
         wait: Wait,
@@ -222,11 +249,13 @@ impl MultiLock {
         for queue in self.queues.iter().skip(1) {
             queues.push(queue.current().await?);
         }
-        let has_one_session = queues.iter().all(|it| it.client.session_id() == client.session_id());
-        let is_supervised = self.queues.iter().all(|it| it.supervisor().is_some());
-        let mut pauses = Pauses::new();
-        let taken = loop {
-            match take(queues.clone(), wait).await {
+        let has_one_session =
+            queues.iter().all(|queue| queue.client.session_id() == client.session_id());
+        let is_supervised = self.queues.iter().all(|queue| queue.supervisor().is_some());
+
+        let mut backoff = Pauses::new();
+        let acquired = loop {
+            match acquire_all(queues.clone(), wait).await {
                 // A strict lock is lost before its session, and the deletion of a node can be
                 // reported before the expiry that has caused it.
                 Err(error)
@@ -234,85 +263,102 @@ impl MultiLock {
                         && error.kind() == LockErrorKind::LockLost
                         && !wait.is_over(client.runtime()) =>
                 {
-                    pauses.next(&client).await;
+                    backoff.next(&client).await;
                 }
-                taken => break taken,
+                acquired => break acquired,
             }
         };
-        match taken {
+
+        match acquired {
+            Ok(Some(guard)) => Ok(Some(Ok(guard))),
+            Ok(None) => Ok(None),
             Err(error) if has_one_session || client.state().is_terminal() => Err(error),
-            taken => Ok(taken.transpose()),
+            Err(error) => Ok(Some(Err(error))),
         }
     }
 }
 
 /// Returns the path of a lock in the ensemble, including the chroot of its client.
-fn key(queue: &LockQueue) -> String {
+fn absolute_path(queue: &LockQueue) -> String {
     znode::path::join(queue.client.chroot().as_str(), &queue.path)
 }
 
-async fn take(
+/// Acquires the locks one after the other. If one cannot be acquired, releases the earlier ones.
+async fn acquire_all(
     mut queues: Vec<Arc<LockQueue>>,
     wait: Wait,
 ) -> Result<Option<MultiGuard>, LockError> {
-    queues.sort_by_key(|queue| key(queue));
-    if let Some(pair) = queues.windows(2).find(|pair| key(&pair[0]) == key(&pair[1])) {
-        return Err(LockError::duplicate(&pair[1].path));
+    // All clients acquire their locks in the same order, so they cannot deadlock.
+    queues.sort_by_key(|queue| absolute_path(queue));
+    for pair in queues.windows(2) {
+        if absolute_path(&pair[0]) == absolute_path(&pair[1]) {
+            return Err(LockError::duplicate(&pair[1].path));
+        }
     }
-    let mut taken = AcquiredLocks::default();
+
+    let mut held = AcquiredLocks::default();
     let mut losses = FuturesUnordered::new();
     for queue in queues {
-        if let Some(held) = taken.0.last() {
-            let path = held.lock_path().to_owned();
-            losses.push(held.lost().map(move |reason| LockError::lost(&path, reason)));
+        // The loss of any earlier lock ends the wait for this one.
+        if let Some(previous) = held.0.last() {
+            let path = previous.lock_path().to_owned();
+            losses.push(previous.lost().map(move |reason| LockError::lost(&path, reason)));
         }
         let acquired = tokio::select! {
             biased;
             Some(lost) = losses.next() => Err(lost),
-            acquired = queue.acquire_with(wait) => acquired,
+            acquired = queue.acquire(wait) => acquired,
         };
+
         match acquired {
             Ok(Some(guard)) => {
+                // The caller may never get this guard. The next holder must then still find the
+                // tombstone of a previous holder that has died.
                 guard.keep_death_record(true);
-                taken.0.push(guard);
+                held.0.push(guard);
             }
             Ok(None) => {
-                release_acquired(taken).await;
+                release_acquired(held).await;
                 return Ok(None);
             }
             Err(error) => {
-                release_acquired(taken).await;
+                release_acquired(held).await;
                 return Err(error);
             }
         }
     }
+
     // After a pause of the process, no task may have reported a loss yet.
-    let loss = |guard: &Guard| Some(LockError::lost(guard.lock_path(), guard.lost_by_now()?));
-    if let Some(lost) = taken.0.iter().rev().skip(1).find_map(loss) {
-        release_acquired(taken).await;
+    if let Some(lost) = held.find_earlier_loss() {
+        release_acquired(held).await;
         return Err(lost);
     }
-    taken.0.iter().for_each(|guard| guard.keep_death_record(false));
-    Ok(Some(MultiGuard { guards: taken }))
+
+    for guard in &held.0 {
+        guard.keep_death_record(false);
+    }
+    Ok(Some(MultiGuard { guards: held }))
 }
 
 /// Releases the locks that were already acquired when another lock could not be acquired. Begins
 /// with the newest one. Errors are only logged, because the caller gets the error of the lock that
 /// could not be acquired.
-async fn release_acquired(mut taken: AcquiredLocks) {
-    while let Some(guard) = taken.0.pop() {
+async fn release_acquired(mut held: AcquiredLocks) {
+    while let Some(guard) = held.0.pop() {
         let path = guard.path().to_owned();
         let session_id = guard.queue_node().client().session_id();
-        match guard.release().await {
-            // After the loss of a lock, there is nothing to release.
-            Err(error) if error.kind() != LockErrorKind::LockLost => tracing::warn!(
+
+        // After the loss of a lock, there is nothing to release.
+        if let Err(error) = guard.release().await
+            && error.kind() != LockErrorKind::LockLost
+        {
+            tracing::warn!(
                 %session_id,
                 path,
                 %error,
                 "cannot release a lock of a MultiLock that was not acquired completely; its node \
                  blocks other clients until the session ends"
-            ),
-            _ => {}
+            );
         }
     }
 }
@@ -327,7 +373,8 @@ impl MultiGuard {
         if self.is_empty() {
             return std::future::pending().await;
         }
-        select_all(self.iter().map(Guard::lost)).await.0
+        let (reason, ..) = select_all(self.iter().map(Guard::lost)).await;
+        reason
     }
 
     /// Runs `work` while all locks are held, and drops the work as soon as one of the locks is
@@ -342,6 +389,8 @@ impl MultiGuard {
         if self.is_empty() {
             return Ok(work.await);
         }
+
+        // Work that never ends makes `Guard::run` return only if its lock is lost.
         let lost = select_all(self.iter().map(|guard| guard.run(std::future::pending::<()>())));
         match select(lost, pin!(work)).await {
             Either::Left(((ended, ..), _)) => {
@@ -376,11 +425,15 @@ impl MultiGuard {
     pub fn client(&self) -> Result<GuardedClient, LockError> {
         let first = self.first().expect("guarded writes require at least one lock");
         let client = first.queue_node().client();
-        let checks = self.iter().map(|guard| guard.sequencer().check(client));
-        let checks = checks.collect::<Result<Vec<_>, _>>()?.into();
+
+        let mut checks = Vec::new();
+        for guard in self.iter() {
+            checks.push(guard.sequencer().check(client)?);
+        }
         let validities = self.iter().map(|guard| guard.validity().clone()).collect();
+        // `None` is less than each `Some`, so one lock without a grace period decides.
         let grace = self.iter().map(Guard::grace).min().flatten();
-        Ok(GuardedClient::of_several(validities, checks, first.lock_path(), grace))
+        Ok(GuardedClient::of_several(validities, checks.into(), first.lock_path(), grace))
     }
 
     /// Releases all locks in reverse order. The requests are sent together.
@@ -392,7 +445,9 @@ impl MultiGuard {
     /// # Cancel safety
     /// If the future is dropped, the remaining locks are released in the background.
     pub async fn release(mut self) -> Result<(), LockError> {
-        join_all(self.guards.0.drain(..).rev().map(Guard::release)).await.into_iter().collect()
+        let releases = self.guards.0.drain(..).rev().map(Guard::release);
+        let results = join_all(releases).await;
+        results.into_iter().collect()
     }
 }
 

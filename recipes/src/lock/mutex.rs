@@ -8,7 +8,7 @@ use znode::{Client, Supervisor};
 
 use super::acquire::LockQueue;
 use super::place::Waiting;
-use super::wait::{Wait, dropped_after, granted, request, within};
+use super::wait::{Wait, acquire_or_cancel, acquire_within, granted};
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
 use crate::node::Mode;
@@ -30,7 +30,7 @@ use crate::support::telemetry::LockKind;
 ///
 /// The lock is not re-entrant: a holder that requests it again waits for itself. If a holder must
 /// be able to acquire the lock again, use [`ReentrantGuard`](crate::ReentrantGuard). Debug builds
-/// log a warning if a holder waits for itself. They also log a warning if the program acquires two
+/// log a warning if a holder waits for itself. They also log a warning if the process acquires two
 /// locks in one order, and later in the opposite order, which can lead to a deadlock. Creating or
 /// cloning a `Mutex` is cheap, and sends nothing. A method such as [`lock`](Self::lock) sends its
 /// requests when its future is first polled.
@@ -45,7 +45,7 @@ use crate::support::telemetry::LockKind;
 /// # }
 /// ```
 ///
-/// The following example uses options, a time limit, and [`try_lock`](Self::try_lock), which does
+/// The following example uses options, a timeout, and [`try_lock`](Self::try_lock), which does
 /// not wait for other clients:
 ///
 /// ```no_run
@@ -74,15 +74,16 @@ use crate::support::telemetry::LockKind;
 /// A release takes one request, and wakes one client. The first call that asks for the state of a
 /// guard takes one more request, to watch the node by which the client holds the lock.
 ///
-/// If another program deletes the node of a client that waits, this client notices it when it lists
+/// If another process deletes the node of a waiting client, that client notices it when it lists
 /// the queue again, and joins the queue again.
 ///
 /// # Lost connections and sessions
 /// While the connection is down, a contender keeps waiting, and keeps its place in the queue if the
-/// session survives. If the answer to a create request was lost, the client searches for the node
+/// session survives. If the reply to a create request was lost, the client searches for the node
 /// by its GUID, and uses the node only if this session owns it (CURATOR-79, CURATOR-498,
 /// CURATOR-604). Only a [supervised](Self::supervised) lock continues in another session.
 #[derive(Debug, Clone)]
+#[doc(alias = "InterProcessMutex", alias = "InterProcessSemaphoreMutex", alias = "Lock")]
 pub struct Mutex {
     pub(super) queue: PerSession<LockQueue>,
     has_local_queue: bool,
@@ -99,7 +100,7 @@ impl Mutex {
     /// Returns the lock at `path`, for all sessions of a supervisor. A service can keep this handle.
     ///
     /// Each call uses the session that is current when it begins. A call that waits for the lock
-    /// begins again in the next session, within its own limit. Other calls, such as
+    /// begins again in the next session, within its own timeout. Other calls, such as
     /// [`try_lock`](Self::try_lock), wait for a session for at most one session timeout, and then
     /// fail with the client's `Timeout`. A guard ends with its session.
     pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
@@ -147,29 +148,29 @@ impl Mutex {
     }
 
     /// Lets the calls of one session wait in this process, where they share a few nodes. Choose it
-    /// if many tasks wait for one lock at the same time, above all with a time limit.
+    /// if many tasks wait for one lock at the same time, above all with a timeout.
     ///
     /// The calls of [`lock`](Self::lock) and [`lock_within`](Self::lock_within) form one local queue,
-    /// also through different handles, if these have the same session, chroot, path, default access
-    /// control list, options and lock-delay. It keeps up to four nodes in the queue of the lock, and
-    /// never more than it has callers. When one of them has the lock, the oldest caller takes it.
-    /// So a grant costs about five requests with any number of callers, and a caller that gives up
-    /// costs none while four others wait. Each guard still has its own node and token, and other
+    /// also through different handles, if these have the same session, chroot, path, default ACL,
+    /// options and lock-delay. It keeps up to four nodes in the queue of the lock, and never more
+    /// than it has callers. When one of the nodes has the lock, the oldest caller takes it. So a
+    /// grant costs about five requests with any number of callers, and a caller that gives up costs
+    /// none while four others wait. Each guard still has its own node and fencing token, and other
     /// clients of the lock need not know of the option.
     ///
     /// The lock is then no longer granted in the order of all requests:
     ///
-    /// - Beyond four callers each, sessions take turns, however many callers they have. Beside many
-    ///   callers without this option, a local queue gets a small share of the grants.
+    /// - With more than four callers in a session, the lock is fair between sessions, not between
+    ///   calls. Enable the option in every busy process, or those without it get most of the grants.
     /// - If the oldest caller is not polled for 100 ms after the grant, a later one can take the
     ///   lock. The oldest caller keeps its place. But a caller that has taken the lock keeps it,
     ///   also during the round trips for a strict guard or a lock-delay.
-    /// - [`try_lock`](Self::try_lock), [`queue`](Self::queue), a limit of zero and a
-    ///   [`MultiLock`](crate::MultiLock) create their own nodes, and so pass the callers that have
+    /// - [`try_lock`](Self::try_lock), [`queue`](Self::queue), a timeout of zero and a
+    ///   [`MultiLock`](crate::MultiLock) create their own nodes, and so overtake callers that have
     ///   none yet. [`participants`](Self::participants) lists only nodes.
     ///
-    /// If the servers refuse a node, the newest caller gets the error. A caller whose limit passes
-    /// meanwhile tries a node of its own, so that it gets the error, too. When a caller gives up or is
+    /// If the servers refuse a node, the newest caller gets the error. A caller that times out
+    /// meanwhile tries its own node, so that it gets the error, too. When a caller gives up or is
     /// dropped, a node that is no longer needed is deleted in the background.
     ///
     /// The number of nodes and the 100 ms are free to change in any version.
@@ -211,12 +212,20 @@ impl Mutex {
     /// If the future is dropped at any point, this client's node in the queue is deleted in the
     /// background, even if the node is still being created (kazoo#732, CURATOR-79). The contenders
     /// behind it keep their places, and only the next contender is notified.
+    #[doc(alias = "acquire")]
     pub fn lock(&self) -> impl Future<Output = Result<Guard, LockError>> + Send + use<> {
-        let mutex = self.clone();
+        let Self { queue, has_local_queue } = self.clone();
         async move {
-            request(&mutex.queue, Wait::UntilAcquired, |it, wait| mutex.acquire(it, wait))
-                .await
-                .map(granted)
+            // With a supervisor, `wait_until` calls this again in each new session.
+            let acquire = |queue: Arc<LockQueue>| async move {
+                if has_local_queue {
+                    queue.acquire_in_local_queue(Wait::UntilAcquired).await
+                } else {
+                    queue.acquire(Wait::UntilAcquired).await
+                }
+            };
+            let acquired = queue.wait_until(None, acquire).await?;
+            Ok(granted(acquired.flatten()))
         }
     }
 
@@ -236,25 +245,29 @@ impl Mutex {
     ///
     /// # Cancel safety
     /// As [`lock`](Self::lock).
+    #[doc(alias = "try_acquire")]
     pub fn try_lock(
         &self,
     ) -> impl Future<Output = Result<Option<Guard>, LockError>> + Send + use<> {
-        let mutex = self.clone();
-        async move { request(&mutex.queue, Wait::Never, |it, wait| mutex.acquire(it, wait)).await }
+        let queue = self.queue.clone();
+        async move {
+            let queue = queue.current().await?;
+            queue.acquire(Wait::Never).await
+        }
     }
 
-    /// Waits for the lock, and fails if other clients still have it after `limit`.
+    /// Waits for the lock, and fails if other clients still have it after `timeout`.
     ///
-    /// The limit is measured from the first poll, and ends the wait for other clients. After it,
+    /// The timeout is measured from the first poll, and ends the wait for other clients. After it,
     /// the call takes up to one more second for its own round trips, including reconnecting. If
-    /// they fit into that second, a free lock is acquired with any limit, even zero, and an
+    /// they fit into that second, a free lock is acquired with any timeout, even zero, and an
     /// overloaded lock still changes hands.
     /// After that second, this client's node in the queue is deleted in the background.
     ///
     /// The length of this extra time is free to change in any version.
     ///
     /// # Errors
-    /// [`Timeout`](crate::LockErrorKind::Timeout) after the limit. Otherwise as
+    /// [`Timeout`](crate::LockErrorKind::Timeout) after the timeout. Otherwise as
     /// [`lock`](Self::lock).
     ///
     /// A timeout does not always mean that another client does the work. If it has a
@@ -263,23 +276,34 @@ impl Mutex {
     ///
     /// # Cancel safety
     /// As [`lock`](Self::lock).
+    #[doc(alias = "timeout")]
     pub fn lock_within(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<Guard, LockError>> + Send + use<> {
-        let mutex = self.clone();
-        async move { within(&mutex.queue, limit, |it, wait| mutex.acquire(it, wait)).await }
+        let Self { queue, has_local_queue } = self.clone();
+        async move {
+            let acquire = |queue: Arc<LockQueue>, wait| async move {
+                // With a timeout of zero, the call creates its own node, as `try_lock` does.
+                if has_local_queue && wait != Wait::Never {
+                    queue.acquire_in_local_queue(wait).await
+                } else {
+                    queue.acquire(wait).await
+                }
+            };
+            acquire_within(&queue, timeout, acquire).await
+        }
     }
 
-    /// Waits for the lock for at most `limit`. Returns `None` if it was not acquired by then.
+    /// Waits for the lock for at most `timeout`. Returns `None` if it was not acquired by then.
     ///
-    /// The limit includes the time for reconnecting, and is measured by tokio's clock from the
-    /// first poll. When the limit has passed, the future resolves at once, and this client's node
+    /// The timeout includes the time for reconnecting, and is measured by tokio's clock from the
+    /// first poll. When the timeout has passed, the future resolves at once, and this client's node
     /// in the queue is deleted in the background. The delete request is submitted before all later
     /// requests of this client. There is one exception: if the node is still being created, the
     /// client deletes it as soon as it exists.
     ///
-    /// With a limit of zero, the method tries once, as [`try_lock`](Self::try_lock) does.
+    /// With a timeout of zero, the method tries once, as [`try_lock`](Self::try_lock) does.
     ///
     /// # Errors
     /// As [`lock`](Self::lock).
@@ -289,14 +313,10 @@ impl Mutex {
     #[deprecated(since = "0.1.1", note = "use `lock_within`, whose timeout is an error")]
     pub fn lock_timeout(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<Option<Guard>, LockError>> + Send + use<> {
-        dropped_after(
-            self.queue.settings().client.runtime().clone(),
-            limit,
-            self.lock(),
-            self.try_lock(),
-        )
+        let runtime = self.queue.settings().client.runtime().clone();
+        acquire_or_cancel(runtime, timeout, self.lock(), self.try_lock())
     }
 
     /// Returns a stream that waits for the lock, and reports each new position in the queue.
@@ -335,8 +355,10 @@ impl Mutex {
     ///
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
+    #[doc(alias = "getParticipantNodes", alias = "contenders")]
     pub async fn participants(&self) -> Result<Vec<String>, LockError> {
-        self.queue.current().await?.contenders(|_, path| path).await
+        let queue = self.queue.current().await?;
+        queue.contenders(|_, path| path).await
     }
 
     /// Asks the holder to release the lock, by writing `__REVOKE__` into the holder's node. Returns
@@ -349,18 +371,13 @@ impl Mutex {
     ///
     /// # Cancel safety
     /// If the future is dropped, a request that was already submitted is still executed.
+    #[doc(alias = "Revoker", alias = "attemptRevoke")]
     pub async fn revoke(&self) -> Result<bool, LockError> {
         let queue = self.queue.current().await?;
-        match queue.contenders(|_, path| path).await?.first() {
+        let contenders = queue.contenders(|_, path| path).await?;
+        match contenders.first() {
             Some(holder) => queue.revoke(holder).await,
             None => Ok(false),
-        }
-    }
-
-    async fn acquire(&self, queue: Arc<LockQueue>, wait: Wait) -> Result<Option<Guard>, LockError> {
-        match self.has_local_queue && wait != Wait::Never {
-            true => queue.acquire_in_local_queue(wait).await,
-            false => queue.acquire_with(wait).await,
         }
     }
 }

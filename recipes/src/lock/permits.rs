@@ -31,6 +31,7 @@ use crate::guard::{Guard, LostReason};
 /// ```
 #[derive(Debug)]
 #[must_use = "dropping permits releases them"]
+#[doc(alias = "Lease", alias = "leases")]
 pub struct Permits(Vec<Guard>);
 
 impl Permits {
@@ -52,7 +53,8 @@ impl Permits {
         if self.0.is_empty() {
             return std::future::pending().await;
         }
-        select_all(self.0.iter().map(Guard::lost)).await.0
+        let (reason, ..) = select_all(self.0.iter().map(Guard::lost)).await;
+        reason
     }
 
     /// Releases all permits in one round trip.
@@ -63,8 +65,10 @@ impl Permits {
     ///
     /// # Cancel safety
     /// If the future is dropped, the permits are released in the background.
+    #[doc(alias = "returnAll")]
     pub async fn release(self) -> Result<(), LockError> {
-        join_all(self.0.into_iter().map(Guard::release)).await.into_iter().collect()
+        let results = join_all(self.0.into_iter().map(Guard::release)).await;
+        results.into_iter().collect()
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reports the position of a request in the queue of a lock, while the request waits.
 
 use std::fmt;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -9,9 +9,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{Stream, StreamExt};
 
-use super::acquire::LockQueue;
-use super::give_up::Patience;
-use super::wait::{Wait, granted, request};
+use super::acquire::{Attempts, LockQueue, Turn};
+use super::give_up::QueueLimits;
+use super::local_queue::NodeListener;
+use super::wait::{Wait, granted};
 use crate::error::LockError;
 use crate::guard::Guard;
 use crate::support::per_session::PerSession;
@@ -32,6 +33,7 @@ use crate::support::per_session::PerSession;
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
+#[doc(alias = "queue_position")]
 pub struct Place {
     /// The number of requests ahead, including those that hold the lock.
     pub position: usize,
@@ -90,10 +92,19 @@ pub struct Waiting {
     /// The request for the lock; `None` once it has ended.
     request: Option<BoxFuture<'static, Result<Guard, LockError>>>,
     /// The result of the request. It is kept here until the newest position has been reported.
-    end: Option<Result<Guard, LockError>>,
+    result: Option<Result<Guard, LockError>>,
     /// The newest position that was not reported yet.
-    place: Arc<Mutex<Option<Place>>>,
-    last: Option<Place>,
+    unreported: Arc<Mutex<Option<Place>>>,
+    last_reported: Option<Place>,
+}
+
+/// Who is told each position at which a contender waits.
+#[derive(Clone, Copy)]
+pub(crate) enum PlaceListener<'a> {
+    /// A [`Waiting`] stream, which takes the newest position from this slot.
+    Stream(&'a Mutex<Option<Place>>),
+    /// The local queue to which the node belongs.
+    LocalQueue(&'a NodeListener<'a>),
 }
 
 impl Waiting {
@@ -109,18 +120,15 @@ impl Waiting {
         self.next().await
     }
 
-    pub(super) fn new(queue: PerSession<LockQueue>, interval: Option<Duration>) -> Self {
-        let patience = Patience { interval, ..Patience::default() };
-        let place = Arc::default();
-        let unseen = Arc::clone(&place);
-        let request = Box::pin(async move {
-            let on_place = |place: &Place| *lock(&unseen) = Some(place.clone());
-            let acquire = |queue: Arc<LockQueue>, wait| async move {
-                queue.contend(wait, |node| queue.turn(node, patience, on_place)).await
-            };
-            request(&queue, Wait::UntilAcquired, acquire).await.map(granted)
-        });
-        Self { request: Some(request), end: None, place, last: None }
+    pub(super) fn new(queue: PerSession<LockQueue>, list_interval: Option<Duration>) -> Self {
+        let limits = QueueLimits { list_interval, ..QueueLimits::default() };
+        let unreported = Arc::default();
+        let slot = Arc::clone(&unreported);
+        let request =
+            Box::pin(
+                async move { queue.wait(|queue| acquire_and_report(queue, limits, &slot)).await },
+            );
+        Self { request: Some(request), result: None, unreported, last_reported: None }
     }
 }
 
@@ -129,34 +137,82 @@ impl Stream for Waiting {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if let Some(request) = &mut self.request
-            && let Poll::Ready(end) = request.as_mut().poll(cx)
+            && let Poll::Ready(result) = request.as_mut().poll(cx)
         {
             self.request = None;
-            self.end = Some(end.inspect(|guard| guard.keep_death_record(true)));
-        }
-        // The position was set by the poll above, or by an earlier poll.
-        let place = lock(&self.place).take();
-        if place.is_some() && place != self.last {
-            self.last.clone_from(&place);
-            return Poll::Ready(place.map(Progress::Waiting).map(Ok));
-        }
-        match self.end.take() {
-            Some(end) => {
-                let end = end.inspect(|guard| guard.keep_death_record(false));
-                Poll::Ready(Some(end.map(Progress::Granted)))
+            // The stream may be dropped before it yields the guard. The next holder must then still
+            // find the tombstone of a previous holder that has died.
+            if let Ok(guard) = &result {
+                guard.keep_death_record(true);
             }
+            self.result = Some(result);
+        }
+
+        // The position was set by the poll above, or by an earlier poll.
+        let newest = lock(&self.unreported).take();
+        if let Some(place) = newest
+            && self.last_reported.as_ref() != Some(&place)
+        {
+            self.last_reported = Some(place.clone());
+            return Poll::Ready(Some(Ok(Progress::Waiting(place))));
+        }
+
+        match self.result.take() {
+            Some(Ok(guard)) => {
+                guard.keep_death_record(false);
+                Poll::Ready(Some(Ok(Progress::Granted(guard))))
+            }
+            Some(Err(error)) => Poll::Ready(Some(Err(error))),
             None if self.request.is_none() => Poll::Ready(None),
             None => Poll::Pending,
         }
     }
 }
 
-fn lock(place: &Mutex<Option<Place>>) -> MutexGuard<'_, Option<Place>> {
-    place.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl fmt::Debug for Waiting {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Waiting").field("last", &self.last).finish_non_exhaustive()
+        f.debug_struct("Waiting").field("last", &self.last_reported).finish_non_exhaustive()
     }
+}
+
+impl PlaceListener<'_> {
+    pub(super) fn report(self, place: &Place) {
+        match self {
+            Self::Stream(slot) => *lock(slot) = Some(place.clone()),
+            Self::LocalQueue(listener) => listener.report(place),
+        }
+    }
+}
+
+/// Acquires the lock as [`LockQueue::acquire`] does, and stores each position in `slot`.
+async fn acquire_and_report(
+    queue: Arc<LockQueue>,
+    limits: QueueLimits,
+    slot: &Mutex<Option<Place>>,
+) -> Result<Guard, LockError> {
+    let listener = PlaceListener::Stream(slot);
+    let acquiring = pin!(async {
+        let mut attempts = Attempts::new(&queue)?;
+        loop {
+            let contender = queue.create_node(attempts.new_node(), limits).await?;
+            let turn = queue.wait_until_first(contender, Some(listener)).await?;
+            match turn {
+                Turn::First(node) => {
+                    if let Some(guard) = queue.build_guard(node).await? {
+                        return Ok(Some(guard));
+                    }
+                }
+                Turn::GaveUp => return Ok(None),
+                Turn::Deleted => {}
+            }
+
+            // Another client has deleted the node, so the request joins the queue again.
+            attempts.count_deletion()?;
+        }
+    });
+    queue.instrument(Wait::UntilAcquired, acquiring).await.map(granted)
+}
+
+fn lock(slot: &Mutex<Option<Place>>) -> MutexGuard<'_, Option<Place>> {
+    slot.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -7,7 +7,7 @@ use znode::{Client, Supervisor};
 use super::acquire::LockQueue;
 use super::place::Waiting;
 use super::read_write_guards::{ReadGuard, WriteGuard};
-use super::wait::{Wait, dropped_after, granted, request, within};
+use super::wait::{Wait, acquire_or_cancel, acquire_within, granted};
 use crate::error::LockError;
 use crate::guard::LockOptions;
 use crate::node::Mode;
@@ -66,7 +66,7 @@ use crate::support::telemetry::LockKind;
 /// # }
 /// ```
 ///
-/// The following example uses options, time limits, and methods that do not wait for other clients:
+/// The following example uses options, timeouts, and methods that do not wait for other clients:
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
@@ -87,6 +87,7 @@ use crate::support::telemetry::LockKind;
 /// # }
 /// ```
 #[derive(Debug, Clone)]
+#[doc(alias = "InterProcessReadWriteLock", alias = "RwLock", alias = "RWMutex")]
 pub struct ReadWriteLock {
     queue: PerSession<LockQueue>,
 }
@@ -108,7 +109,8 @@ impl ReadWriteLock {
     /// [`Mutex::supervised`](crate::Mutex::supervised). An upgrade or a downgrade ends with the
     /// session of its guard.
     pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
-        Self { queue: Self::new(&supervisor.client(), path).queue.supervised(supervisor) }
+        let plain = Self::new(&supervisor.client(), path);
+        Self { queue: plain.queue.supervised(supervisor) }
     }
 
     /// Sets the options of the lock.
@@ -129,9 +131,14 @@ impl ReadWriteLock {
     ///
     /// # Cancel safety
     /// If the future is dropped, this client's node in the queue is deleted in the background.
+    #[doc(alias = "readLock", alias = "RLock")]
     pub fn read(&self) -> impl Future<Output = Result<ReadGuard, LockError>> + Send + use<> {
         let queue = self.queue.clone();
-        async move { request(&queue, Wait::UntilAcquired, ReadGuard::acquire).await.map(granted) }
+        async move {
+            let acquired =
+                queue.wait(|queue| ReadGuard::acquire(queue, Wait::UntilAcquired)).await?;
+            Ok(granted(acquired))
+        }
     }
 
     /// Waits for all earlier readers and writers, and acquires the lock for writing.
@@ -141,9 +148,14 @@ impl ReadWriteLock {
     ///
     /// # Cancel safety
     /// If the future is dropped, this client's node in the queue is deleted in the background.
+    #[doc(alias = "writeLock")]
     pub fn write(&self) -> impl Future<Output = Result<WriteGuard, LockError>> + Send + use<> {
         let queue = self.queue.clone();
-        async move { request(&queue, Wait::UntilAcquired, WriteGuard::acquire).await.map(granted) }
+        async move {
+            let acquired =
+                queue.wait(|queue| WriteGuard::acquire(queue, Wait::UntilAcquired)).await?;
+            Ok(granted(acquired))
+        }
     }
 
     /// Acquires the lock for reading if no writer holds it or waits for it. Otherwise returns
@@ -158,7 +170,10 @@ impl ReadWriteLock {
         &self,
     ) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
         let queue = self.queue.clone();
-        async move { request(&queue, Wait::Never, ReadGuard::acquire).await }
+        async move {
+            let queue = queue.current().await?;
+            ReadGuard::acquire(queue, Wait::Never).await
+        }
     }
 
     /// Acquires the lock for writing if no other client holds it or waits for it. Otherwise returns
@@ -173,28 +188,31 @@ impl ReadWriteLock {
         &self,
     ) -> impl Future<Output = Result<Option<WriteGuard>, LockError>> + Send + use<> {
         let queue = self.queue.clone();
-        async move { request(&queue, Wait::Never, WriteGuard::acquire).await }
+        async move {
+            let queue = queue.current().await?;
+            WriteGuard::acquire(queue, Wait::Never).await
+        }
     }
 
-    /// Acquires the lock for reading. The limit ends the wait for other clients, as with
+    /// Acquires the lock for reading. The timeout ends the wait for other clients, as with
     /// [`Mutex::lock_within`](crate::Mutex::lock_within).
     ///
     /// # Errors
-    /// [`Timeout`](crate::LockErrorKind::Timeout) after the limit. Otherwise as
+    /// [`Timeout`](crate::LockErrorKind::Timeout) after the timeout. Otherwise as
     /// [`read`](Self::read).
     ///
     /// # Cancel safety
     /// As [`read`](Self::read).
     pub fn read_within(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<ReadGuard, LockError>> + Send + use<> {
         let queue = self.queue.clone();
-        async move { within(&queue, limit, ReadGuard::acquire).await }
+        async move { acquire_within(&queue, timeout, ReadGuard::acquire).await }
     }
 
-    /// Waits for at most `limit` to acquire the lock for reading. Returns `None` if it was not
-    /// acquired by then. The limit includes reconnecting, as with
+    /// Waits for at most `timeout` to acquire the lock for reading. Returns `None` if it was not
+    /// acquired by then. The timeout includes reconnecting, as with
     /// [`Mutex::lock_timeout`](crate::Mutex::lock_timeout).
     ///
     /// # Errors
@@ -205,35 +223,31 @@ impl ReadWriteLock {
     #[deprecated(since = "0.1.1", note = "use `read_within`, whose timeout is an error")]
     pub fn read_timeout(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
-        dropped_after(
-            self.queue.settings().client.runtime().clone(),
-            limit,
-            self.read(),
-            self.try_read(),
-        )
+        let runtime = self.queue.settings().client.runtime().clone();
+        acquire_or_cancel(runtime, timeout, self.read(), self.try_read())
     }
 
-    /// Acquires the lock for writing. The limit ends the wait for other clients, as with
+    /// Acquires the lock for writing. The timeout ends the wait for other clients, as with
     /// [`Mutex::lock_within`](crate::Mutex::lock_within).
     ///
     /// # Errors
-    /// [`Timeout`](crate::LockErrorKind::Timeout) after the limit. Otherwise as
+    /// [`Timeout`](crate::LockErrorKind::Timeout) after the timeout. Otherwise as
     /// [`write`](Self::write).
     ///
     /// # Cancel safety
     /// As [`write`](Self::write).
     pub fn write_within(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<WriteGuard, LockError>> + Send + use<> {
         let queue = self.queue.clone();
-        async move { within(&queue, limit, WriteGuard::acquire).await }
+        async move { acquire_within(&queue, timeout, WriteGuard::acquire).await }
     }
 
-    /// Waits for at most `limit` to acquire the lock for writing. Returns `None` if it was not
-    /// acquired by then. The limit includes reconnecting, as with
+    /// Waits for at most `timeout` to acquire the lock for writing. Returns `None` if it was not
+    /// acquired by then. The timeout includes reconnecting, as with
     /// [`Mutex::lock_timeout`](crate::Mutex::lock_timeout).
     ///
     /// # Errors
@@ -244,14 +258,10 @@ impl ReadWriteLock {
     #[deprecated(since = "0.1.1", note = "use `write_within`, whose timeout is an error")]
     pub fn write_timeout(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<Option<WriteGuard>, LockError>> + Send + use<> {
-        dropped_after(
-            self.queue.settings().client.runtime().clone(),
-            limit,
-            self.write(),
-            self.try_write(),
-        )
+        let runtime = self.queue.settings().client.runtime().clone();
+        acquire_or_cancel(runtime, timeout, self.write(), self.try_write())
     }
 
     /// Returns a stream that waits for the lock in the given mode, and reports each new position in
@@ -287,8 +297,10 @@ impl ReadWriteLock {
     ///
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
+    #[doc(alias = "getParticipantNodes", alias = "contenders")]
     pub async fn participants(&self) -> Result<Vec<(Mode, String)>, LockError> {
-        self.queue.current().await?.contenders(|contending, path| (contending.mode, path)).await
+        let queue = self.queue.current().await?;
+        queue.contenders(|contender, path| (contender.mode, path)).await
     }
 
     /// Asks all holders to release the lock, and returns the number of holders that were asked. See
@@ -301,11 +313,17 @@ impl ReadWriteLock {
     /// If the future is dropped, a request that was already submitted is still executed.
     pub async fn revoke(&self) -> Result<usize, LockError> {
         let queue = self.queue.current().await?;
-        let participants = queue.contenders(|contending, path| (contending.mode, path)).await?;
+        let participants = queue.contenders(|contender, path| (contender.mode, path)).await?;
+
+        // The holders are the readers at the head of the queue, or else one writer.
         let readers = participants.iter().take_while(|(mode, _)| *mode == Mode::Shared).count();
+        let holders = readers.max(1);
+
         let mut asked = 0;
-        for (_, holder) in participants.iter().take(readers.max(1)) {
-            asked += usize::from(queue.revoke(holder).await?);
+        for (_, holder) in participants.iter().take(holders) {
+            if queue.revoke(holder).await? {
+                asked += 1;
+            }
         }
         Ok(asked)
     }

@@ -10,7 +10,6 @@ use crate::guard::lock_order::HeldLock;
 use crate::guard::{Guard, GuardParams, LostReason};
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
-use crate::support::runtime::Runtime;
 
 /// The [`Guard`] of a [`ReadWriteLock`](crate::ReadWriteLock) that is held for reading. Other
 /// readers can hold the lock at the same time.
@@ -83,7 +82,8 @@ impl ReadGuard {
         wait: Wait,
     ) -> Result<Option<Self>, LockError> {
         let queue = LockQueue { mode: Mode::Shared, ..LockQueue::clone(&queue) };
-        Ok(queue.acquire_with(wait).await?.map(|guard| Self { guard, queue }))
+        let acquired = queue.acquire(wait).await?;
+        Ok(acquired.map(|guard| Self { guard, queue }))
     }
 
     /// Releases the lock; see [`Guard::release`].
@@ -103,8 +103,8 @@ impl ReadGuard {
     /// If two readers call this method at the same time, it is possible that both upgrades are
     /// refused.
     ///
-    /// After an upgrade, the guard has a new [token](Guard::token), which is higher than the
-    /// previous one. While this method checks the queue, new requests for the lock have to wait.
+    /// After an upgrade, the guard has a new [fencing token](Guard::token), which is higher than
+    /// the previous one. While this method checks the queue, new requests for the lock must wait.
     ///
     /// The method takes three round trips.
     ///
@@ -119,20 +119,12 @@ impl ReadGuard {
         if let Some(reason) = self.guard.lost_by_now() {
             return Err(LockError::lost(&self.queue.path, reason));
         }
-        let Self { guard, queue } = self;
-        complete(&guard.runtime(), queue, move |queue| async move {
-            // The new node for writing takes the reader's place in the queue, and its `czxid` is
-            // the new token. A client that waits already has a lower token, but would hold the lock
-            // later. So the upgrade is refused if there is such a client.
-            let Some(writer) = queue.exclude_others(guard.queue_node()).await? else {
-                return Ok(Upgrade::Refused(ReadGuard { guard, queue }));
-            };
-            let (reader, held_lock) = guard.disarm();
-            reader.remove().await.map_err(|error| queue.exchange_error(error))?;
-            let (guard, queue) = successor_guard(queue, Mode::Exclusive, writer, held_lock);
-            Ok(Upgrade::Done(WriteGuard { guard, queue }))
-        })
-        .await
+
+        let path = Arc::clone(&self.queue.path);
+        let runtime = self.guard.runtime();
+        let task = runtime.spawn(upgrade_task(self.guard, self.queue));
+        // A runtime that shuts down also ends the session.
+        task.await.unwrap_or_else(|_| Err(LockError::lost(&path, LostReason::Closed)))
     }
 }
 
@@ -142,7 +134,8 @@ impl WriteGuard {
         wait: Wait,
     ) -> Result<Option<Self>, LockError> {
         let queue = LockQueue { mode: Mode::Exclusive, ..LockQueue::clone(&queue) };
-        Ok(queue.acquire_with(wait).await?.map(|guard| Self { guard, queue }))
+        let acquired = queue.acquire(wait).await?;
+        Ok(acquired.map(|guard| Self { guard, queue }))
     }
 
     /// Releases the lock; see [`Guard::release`].
@@ -158,8 +151,8 @@ impl WriteGuard {
 
     /// Downgrades the lock, so that this client holds it for reading instead of writing. No other
     /// writer can get the lock during this change: one transaction replaces the writer's node in
-    /// the queue by a node for reading, at the same place. The token stays the same. (Since version
-    /// 5.5, Curator keeps the place in the same way: CURATOR-621.)
+    /// the queue by a node for reading, at the same place. The fencing token stays the same. (Since
+    /// version 5.5, Curator keeps the place in the same way: CURATOR-621.)
     ///
     /// The write guard ends with this call. After that, writes through the [clients](Guard::client)
     /// of the write guard fail, and its [`lost`](Guard::lost) futures resolve with `Released`.
@@ -175,50 +168,13 @@ impl WriteGuard {
         if let Some(reason) = self.guard.lost_by_now() {
             return Err(LockError::lost(&self.queue.path, reason));
         }
-        let Self { guard, queue } = self;
-        complete(&guard.runtime(), queue, move |queue| async move {
-            let (writer, held_lock) = guard.disarm();
-            let reader = queue.replace(writer, Mode::Shared).await?;
-            let (guard, queue) = successor_guard(queue, Mode::Shared, reader, held_lock);
-            Ok(ReadGuard { guard, queue })
-        })
-        .await
+
+        let path = Arc::clone(&self.queue.path);
+        let runtime = self.guard.runtime();
+        let task = runtime.spawn(downgrade_task(self.guard, self.queue));
+        // A runtime that shuts down also ends the session.
+        task.await.unwrap_or_else(|_| Err(LockError::lost(&path, LostReason::Closed)))
     }
-}
-
-/// Creates the guard of a queue node that has replaced an older queue node of this client.
-fn successor_guard(
-    queue: LockQueue,
-    mode: Mode,
-    queue_node: QueueNode,
-    held_lock: HeldLock,
-) -> (Guard, LockQueue) {
-    let queue = LockQueue { mode, ..queue };
-    let (lock, writer, options) = (queue.path.clone(), &queue.writer, &queue.options);
-    let guard = Guard::new(
-        queue_node,
-        GuardParams { lock, kind: queue.kind, writer, mode, options, died: None, held_lock },
-    );
-    (guard, queue)
-}
-
-/// Runs the exchange of a queue node in a task of its own, so that it is completed even if the
-/// caller's future is dropped. During an exchange there are two nodes, and only this task knows
-/// both.
-async fn complete<T, F>(
-    runtime: &Runtime,
-    queue: LockQueue,
-    what: impl FnOnce(LockQueue) -> F,
-) -> Result<T, LockError>
-where
-    T: Send + 'static,
-    F: Future<Output = Result<T, LockError>> + Send + 'static,
-{
-    let path = queue.path.clone();
-    let task = runtime.spawn(what(queue));
-    // A runtime that shuts down also ends the session.
-    let gone = |_| Err(LockError::lost(&path, LostReason::Closed));
-    task.await.unwrap_or_else(gone)
 }
 
 impl Deref for ReadGuard {
@@ -247,4 +203,48 @@ impl From<WriteGuard> for Guard {
     fn from(writer: WriteGuard) -> Self {
         writer.guard
     }
+}
+
+/// Exchanges a reader's queue node for a writer's, unless there are other contenders.
+///
+/// An exchange runs in its own task, so that it is completed even if the caller's future is
+/// dropped. During an exchange there are two nodes, and only this task knows both.
+async fn upgrade_task(guard: Guard, queue: LockQueue) -> Result<Upgrade, LockError> {
+    // The new node for writing takes the reader's place in the queue, and its `czxid` is the new
+    // fencing token. A client that waits already has a lower token, but would hold the lock later.
+    // So the upgrade is refused if there is such a client.
+    let Some(write_node) = queue.exclude_others(guard.queue_node()).await? else {
+        return Ok(Upgrade::Refused(ReadGuard { guard, queue }));
+    };
+
+    let (read_node, held_lock) = guard.disarm();
+    read_node.remove().await.map_err(|error| queue.exchange_error(error))?;
+
+    let queue = LockQueue { mode: Mode::Exclusive, ..queue };
+    let guard = successor_guard(&queue, write_node, held_lock);
+    Ok(Upgrade::Done(WriteGuard { guard, queue }))
+}
+
+/// Exchanges a writer's queue node for a reader's. Runs in its own task, as [`upgrade_task`] does.
+async fn downgrade_task(guard: Guard, queue: LockQueue) -> Result<ReadGuard, LockError> {
+    let (write_node, held_lock) = guard.disarm();
+    let read_node = queue.replace(write_node, Mode::Shared).await?;
+
+    let queue = LockQueue { mode: Mode::Shared, ..queue };
+    let guard = successor_guard(&queue, read_node, held_lock);
+    Ok(ReadGuard { guard, queue })
+}
+
+/// Creates the guard of a queue node that has replaced an older queue node of this client.
+fn successor_guard(queue: &LockQueue, node: QueueNode, held_lock: HeldLock) -> Guard {
+    let params = GuardParams {
+        lock: Arc::clone(&queue.path),
+        kind: queue.kind,
+        writer: &queue.writer,
+        mode: queue.mode,
+        options: &queue.options,
+        died: None,
+        held_lock,
+    };
+    Guard::new(node, params)
 }

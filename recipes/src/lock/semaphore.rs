@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use znode::{Client, ErrorKind, Path, Supervisor};
 
-use super::acquire::LockQueue;
+use super::acquire::{LockQueue, node_client};
 use super::leases::Leases;
 use super::limit::Limit;
 use super::permits::Permits;
-use super::wait::{Wait, dropped_after, granted, request, within};
+use super::wait::{Wait, acquire_in_sessions, acquire_or_cancel, acquire_within, granted};
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
 use crate::node::sequence::{self, LEASES, LOCKS, Naming};
@@ -33,15 +33,15 @@ use crate::support::telemetry::LockKind;
 /// together, or none. There is one exception to the order: while too few permits are free for a
 /// large request, requests for one permit can be granted first, but only a limited number of times.
 /// After that, all later requests wait until the large one is granted, even if some permits are
-/// free. A request for more permits than the present limit blocks no other request.
+/// free. A request for more permits than the current limit blocks no other request.
 /// (Curator acquires several permits one by one, and blocks all other requests meanwhile.)
 ///
-/// A request goes on while its future is not polled. It then keeps the permits that it is granted,
+/// A request continues while its future is not polled. It then keeps the permits that it is granted,
 /// and blocks no other permits.
 ///
-/// Each permit is a [`Guard`]: it has a token, reports its loss, and allows guarded writes. Several
-/// permits can be held at the same time. So a token does not show that its holder is the only one.
-/// It only shows which permits were granted earlier: they have lower tokens.
+/// Each permit is a [`Guard`]: it has a fencing token, reports its loss, and allows guarded writes.
+/// Several permits can be held at the same time. So a token does not show that its holder is the
+/// only one. It only shows which permits were granted earlier: they have lower tokens.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
@@ -56,7 +56,7 @@ use crate::support::telemetry::LockKind;
 /// ```
 ///
 /// In the following example, clients can change the number of permits. The example also shows
-/// requests that do not wait, and a request with a time limit:
+/// requests that do not wait, and a request with a timeout:
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
@@ -95,6 +95,7 @@ use crate::support::telemetry::LockKind;
 /// Let the tasks of a process wait for a local lock first, such as tokio's `Mutex`, within the same
 /// timeout, and release that lock as soon as the permit is granted.
 #[derive(Debug, Clone)]
+#[doc(alias = "InterProcessSemaphoreV2")]
 pub struct Semaphore(PerSession<SessionSemaphore>);
 
 /// A semaphore in one session.
@@ -105,7 +106,7 @@ struct SessionSemaphore {
     limit: Limit,
     options: LockOptions,
     /// Whether the path was already checked for nodes of other recipes.
-    is_ours: Arc<AtomicBool>,
+    is_path_checked: Arc<AtomicBool>,
 }
 
 impl Semaphore {
@@ -118,6 +119,7 @@ impl Semaphore {
     /// Returns the semaphore at `path` with the number of permits that is stored in the node at
     /// `count_path`. The number can be changed at any time; see [`set_permits`](Self::set_permits).
     /// If the node is missing or empty, the number `seed` is stored in it.
+    #[doc(alias = "SharedCountReader")]
     pub fn with_shared_limit(
         client: &Client,
         path: impl Into<String>,
@@ -131,7 +133,8 @@ impl Semaphore {
     /// Returns a semaphore as [`new`](Self::new) does, for all sessions of a supervisor; see
     /// [`Mutex::supervised`](crate::Mutex::supervised).
     pub fn supervised(supervisor: &Supervisor, path: impl Into<String>, permits: u32) -> Self {
-        Self(Self::new(&supervisor.client(), path, permits).0.supervised(supervisor))
+        let plain = Self::new(&supervisor.client(), path, permits);
+        Self(plain.0.supervised(supervisor))
     }
 
     /// Returns a semaphore as [`with_shared_limit`](Self::with_shared_limit) does, for all sessions
@@ -147,9 +150,13 @@ impl Semaphore {
     }
 
     fn with_limit(client: &Client, path: String, limit: Limit) -> Self {
-        let (client, options) = (client.clone(), LockOptions::new());
-        let is_ours = Arc::default();
-        Self(PerSession::new(SessionSemaphore { client, path, limit, options, is_ours }))
+        Self(PerSession::new(SessionSemaphore {
+            client: client.clone(),
+            path,
+            limit,
+            options: LockOptions::new(),
+            is_path_checked: Arc::default(),
+        }))
     }
 
     /// Sets the lock options for the permits, since each permit is a [`Guard`]. The option
@@ -184,8 +191,8 @@ impl Semaphore {
     pub fn acquire(&self) -> impl Future<Output = Result<Guard, LockError>> + Send + use<> {
         let semaphore = self.clone();
         async move {
-            let permits = semaphore.take(1, Wait::UntilAcquired).await?;
-            Ok(granted(only(permits)))
+            let permits = semaphore.acquire_permits(1, Wait::UntilAcquired).await?;
+            Ok(granted(single_permit(permits)))
         }
     }
 
@@ -202,7 +209,7 @@ impl Semaphore {
     ) -> impl Future<Output = Result<Permits, LockError>> + Send + use<> {
         let semaphore = self.clone();
         async move {
-            let permits = semaphore.take(count, Wait::UntilAcquired).await?;
+            let permits = semaphore.acquire_permits(count, Wait::UntilAcquired).await?;
             Ok(granted(permits))
         }
     }
@@ -225,7 +232,10 @@ impl Semaphore {
         &self,
     ) -> impl Future<Output = Result<Option<Guard>, LockError>> + Send + use<> {
         let semaphore = self.clone();
-        async move { Ok(only(semaphore.take(1, Wait::Never).await?)) }
+        async move {
+            let permits = semaphore.acquire_permits(1, Wait::Never).await?;
+            Ok(single_permit(permits))
+        }
     }
 
     /// Acquires `count` permits together if they are free, and no earlier request needs them.
@@ -242,14 +252,14 @@ impl Semaphore {
         count: u32,
     ) -> impl Future<Output = Result<Option<Permits>, LockError>> + Send + use<> {
         let semaphore = self.clone();
-        async move { semaphore.take(count, Wait::Never).await }
+        async move { semaphore.acquire_permits(count, Wait::Never).await }
     }
 
-    /// Acquires `count` permits together. The limit ends the wait for other clients, as with
+    /// Acquires `count` permits together. The timeout ends the wait for other clients, as with
     /// [`Mutex::lock_within`](crate::Mutex::lock_within).
     ///
     /// # Errors
-    /// [`Timeout`](crate::LockErrorKind::Timeout) after the limit. Otherwise as
+    /// [`Timeout`](crate::LockErrorKind::Timeout) after the timeout. Otherwise as
     /// [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
@@ -257,14 +267,17 @@ impl Semaphore {
     pub fn acquire_within(
         &self,
         count: u32,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<Permits, LockError>> + Send + use<> {
         let semaphore = self.clone();
-        async move { within(&semaphore.0, limit, |it, wait| it.take(count, wait)).await }
+        async move {
+            acquire_within(&semaphore.0, timeout, |current, wait| current.acquire(count, wait))
+                .await
+        }
     }
 
-    /// Waits for at most `limit` to acquire `count` permits together. Returns `None` if they were
-    /// not acquired by then. The limit includes reconnecting, as with
+    /// Waits for at most `timeout` to acquire `count` permits together. Returns `None` if they were
+    /// not acquired by then. The timeout includes reconnecting, as with
     /// [`Mutex::lock_timeout`](crate::Mutex::lock_timeout).
     ///
     /// # Errors
@@ -276,10 +289,10 @@ impl Semaphore {
     pub fn acquire_timeout(
         &self,
         count: u32,
-        limit: Duration,
+        timeout: Duration,
     ) -> impl Future<Output = Result<Option<Permits>, LockError>> + Send + use<> {
         let runtime = self.0.settings().client.runtime().clone();
-        dropped_after(runtime, limit, self.acquire_many(count), self.try_acquire_many(count))
+        acquire_or_cancel(runtime, timeout, self.acquire_many(count), self.try_acquire_many(count))
     }
 
     /// Changes the number of permits for all clients. Returns `false`, and changes nothing, if the
@@ -296,7 +309,7 @@ impl Semaphore {
     /// If the future is dropped, a request that was already submitted is still executed.
     pub async fn set_permits(&self, permits: u32) -> Result<bool, LockError> {
         let semaphore = self.0.current().await?;
-        semaphore.limit.write(&semaphore.own_client(), permits).await
+        semaphore.limit.write(&node_client(&semaphore.client), permits).await
     }
 
     /// Returns the paths of the nodes of all permits that are held, in the order in which they were
@@ -307,6 +320,7 @@ impl Semaphore {
     ///
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
+    #[doc(alias = "getParticipantNodes", alias = "lease_holders")]
     pub async fn participants(&self) -> Result<Vec<String>, LockError> {
         let semaphore = self.0.current().await?;
         let leases = znode::path::join(self.path(), LEASES);
@@ -315,55 +329,81 @@ impl Semaphore {
         queue.contenders(|_, path| path).await
     }
 
-    async fn take(&self, count: u32, wait: Wait) -> Result<Option<Permits>, LockError> {
-        request(&self.0, wait, |it, wait| it.take(count, wait)).await
+    async fn acquire_permits(&self, count: u32, wait: Wait) -> Result<Option<Permits>, LockError> {
+        acquire_in_sessions(&self.0, wait, |current, wait| current.acquire(count, wait)).await
     }
 }
 
 impl SessionSemaphore {
-    async fn take(self: Arc<Self>, count: u32, wait: Wait) -> Result<Option<Permits>, LockError> {
-        RecipeSpan::begin("acquire", &self.path).run(pin!(self.take_permits(count, wait))).await
+    /// Acquires `count` permits in this session, within a span.
+    async fn acquire(
+        self: Arc<Self>,
+        count: u32,
+        wait: Wait,
+    ) -> Result<Option<Permits>, LockError> {
+        let acquiring = pin!(self.check_and_acquire(count, wait));
+        RecipeSpan::begin("acquire", &self.path).run(acquiring).await
     }
 
-    async fn take_permits(&self, count: u32, wait: Wait) -> Result<Option<Permits>, LockError> {
+    async fn check_and_acquire(
+        &self,
+        count: u32,
+        wait: Wait,
+    ) -> Result<Option<Permits>, LockError> {
         znode::path::validate(&self.path).map_err(LockError::invalid_path)?;
         if count == 0 {
             return Ok(Some(Permits::new(Vec::new())));
         }
+        // A shared limit can be raised, so only a fixed one makes a request fail.
         if let Limit::Fixed(limit) = self.limit
             && count > limit
         {
             return Err(LockError::unsatisfiable(&self.path, count, limit));
         }
         self.check_path().await?;
-        let leases = znode::path::join(&self.path, LEASES);
-        let leases = Path::parse(&leases).map_err(LockError::invalid_path)?;
-        let locks = znode::path::join(&self.path, LOCKS);
-        let mut queue =
-            LockQueue::new(&self.client, locks, LockKind::Inner, Naming::LOCK, Mode::Exclusive);
-        // Only Curator has a compatible semaphore.
+
+        let leases = Arc::new(self.leases()?);
+        let guards = leases.acquire(count, wait).await?;
+        Ok(guards.map(Permits::new))
+    }
+
+    /// Returns the leases of this semaphore, with the mutex that protects them. Sends nothing.
+    fn leases(&self) -> Result<Leases, LockError> {
+        let parent = znode::path::join(&self.path, LEASES);
+        let parent = Path::parse(&parent).map_err(LockError::invalid_path)?;
+        // Only Curator has a compatible semaphore, so the nodes always have its names.
         let options = LockOptions { names: NameOptions::default(), ..self.options.clone() };
+
+        let mutex_path = znode::path::join(&self.path, LOCKS);
+        let mut queue = LockQueue::new(
+            &self.client,
+            mutex_path,
+            LockKind::Inner,
+            Naming::LOCK,
+            Mode::Exclusive,
+        );
         // The mutex need not be strict: the transaction that creates the leases fails if the mutex
         // is lost.
         queue.options = LockOptions { strict: false, ..options.clone() };
-        let (semaphore, limit) = (self.path.as_str().into(), self.limit.clone());
-        let leases = Arc::new(Leases { semaphore, queue, parent: leases, limit, options });
-        Ok(leases.acquire(count, wait).await?.map(Permits::new))
-    }
 
-    /// Returns the client for the semaphore's own nodes.
-    fn own_client(&self) -> Client {
-        self.client.without_deadline().without_compression()
+        Ok(Leases {
+            semaphore: self.path.as_str().into(),
+            queue,
+            parent,
+            limit: self.limit.clone(),
+            options,
+        })
     }
 
     /// Checks that no other recipe uses the path: the nodes of such a recipe would be directly
     /// below the path. Without this check, neither of the two recipes would notice the conflict.
     /// The check is done only once.
     async fn check_path(&self) -> Result<(), LockError> {
-        if self.is_ours.load(Ordering::Relaxed) {
+        if self.is_path_checked.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let client = self.own_client();
+
+        let client = node_client(&self.client);
         match client.retry_idempotent(|| client.get_children(&self.path)).await {
             Ok(children) => sequence::check_no_contenders(&children)
                 .map_err(|refusal| LockError::refused(&self.path, refusal))?,
@@ -371,7 +411,8 @@ impl SessionSemaphore {
             Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::NoAuth) => {}
             Err(error) => return Err(LockError::client(&self.path, error)),
         }
-        self.is_ours.store(true, Ordering::Relaxed);
+
+        self.is_path_checked.store(true, Ordering::Relaxed);
         Ok(())
     }
 }
@@ -388,10 +429,11 @@ impl SessionState for SessionSemaphore {
     }
 
     fn in_session(&self, client: &Client) -> Self {
-        Self { client: client.clone(), is_ours: Arc::default(), ..self.clone() }
+        Self { client: client.clone(), is_path_checked: Arc::default(), ..self.clone() }
     }
 }
 
-fn only(permits: Option<Permits>) -> Option<Guard> {
+/// Returns the guard from the result of a request for one permit.
+fn single_permit(permits: Option<Permits>) -> Option<Guard> {
     permits.and_then(|permits| permits.into_guards().pop())
 }

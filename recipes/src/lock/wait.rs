@@ -7,77 +7,93 @@ use std::time::Duration;
 use tokio::time::Instant;
 use znode::State;
 
-use super::give_up::Patience;
+use super::give_up::QueueLimits;
 use crate::error::LockError;
 use crate::support::per_session::{PerSession, SessionState};
 use crate::support::runtime::Runtime;
 
-/// How long a timed request may take beyond its limit, for the round trips of its own grant.
-const GRANT_MAX: Duration = Duration::from_secs(1);
+/// How long a request may take beyond its timeout, for the round trips of its own grant.
+const EXTRA_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// How long a request for a lock waits in the queue.
+/// How long a request for a lock waits for other clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wait {
     /// Waits until the lock is acquired.
     UntilAcquired,
-    /// Waits for other clients until this time.
+    /// Waits until this deadline.
     Until(Instant),
     /// Does not wait: the lock is acquired at once or not at all.
     Never,
 }
 
 impl Wait {
-    /// Returns the patience of a queue node that is created now.
-    pub(super) fn patience(self, runtime: &Runtime) -> Patience {
-        let total = match self {
+    /// Returns the limits for a queue node that is created now.
+    pub(crate) fn queue_limits(self, runtime: &Runtime) -> QueueLimits {
+        let timeout = match self {
             Self::UntilAcquired => None,
-            Self::Until(end) => Some(end.saturating_duration_since(runtime.now())),
+            Self::Until(deadline) => Some(deadline.saturating_duration_since(runtime.now())),
             Self::Never => Some(Duration::ZERO),
         };
-        Patience { total, ..Patience::default() }
+        QueueLimits { timeout, ..QueueLimits::default() }
     }
 
     /// Returns whether the request may not wait for other clients any more.
     pub(super) fn is_over(self, runtime: &Runtime) -> bool {
-        self == Self::Never || matches!(self, Self::Until(end) if runtime.now() >= end)
+        match self {
+            Self::UntilAcquired => false,
+            Self::Until(deadline) => runtime.now() >= deadline,
+            Self::Never => true,
+        }
     }
 
-    /// Waits until the time limit has passed, or forever if there is none.
-    pub(super) async fn limit(self, runtime: &Runtime) {
+    /// Waits until the deadline has passed, or forever if there is none.
+    pub(super) async fn sleep_until_deadline(self, runtime: &Runtime) {
         match self {
-            Self::Until(end) => runtime.sleep_until(end).await,
-            _ => pending().await,
+            Self::Until(deadline) => runtime.sleep_until(deadline).await,
+            Self::UntilAcquired | Self::Never => pending().await,
         }
     }
 }
 
-/// Runs a request for a lock in the present session. A request that waits for other clients begins
-/// again in each later session.
-pub(super) async fn request<L: SessionState, T, F: Future<Output = Result<Option<T>, L::Error>>>(
+/// Returns the guard from the result of a request with [`Wait::UntilAcquired`].
+pub(crate) fn granted<T>(acquired: Option<T>) -> T {
+    acquired.expect("a wait without a limit ends with a guard or an error")
+}
+
+/// Runs `acquire` in the current session. A request that may wait for other clients begins again in
+/// each later session.
+pub(super) async fn acquire_in_sessions<L, T, F>(
     lock: &PerSession<L>,
     wait: Wait,
     acquire: impl Fn(Arc<L>, Wait) -> F,
-) -> Result<Option<T>, L::Error> {
+) -> Result<Option<T>, L::Error>
+where
+    L: SessionState,
+    F: Future<Output = Result<Option<T>, L::Error>>,
+{
     let deadline = match wait {
         Wait::Never => {
             let current = lock.current().await?;
             return acquire(current, wait).await;
         }
-        Wait::Until(end) => Some(end),
+        Wait::Until(deadline) => Some(deadline),
         Wait::UntilAcquired => None,
     };
-    Ok(lock.wait_until(deadline, |current| acquire(current, wait)).await?.flatten())
+
+    // The deadline can pass between two sessions (the outer `None`), or in the queue.
+    let acquired = lock.wait_until(deadline, |current| acquire(current, wait)).await?;
+    Ok(acquired.flatten())
 }
 
-/// Returns the guard from the result of a request without a limit.
-pub(crate) fn granted<T>(acquired: Option<T>) -> T {
-    acquired.expect("a wait without a limit ends with a guard or an error")
-}
-
-/// Runs a [`request`] that waits for other clients for at most `limit`.
-pub(super) async fn within<L, T, F>(
+/// Runs `acquire` as [`acquire_in_sessions`] does, and waits for other clients for at most
+/// `timeout`.
+///
+/// # Errors
+/// `Timeout`, which says whether the lock was busy or the servers were unavailable. Also the errors
+/// of `acquire`.
+pub(super) async fn acquire_within<L, T, F>(
     lock: &PerSession<L>,
-    limit: Duration,
+    timeout: Duration,
     acquire: impl Fn(Arc<L>, Wait) -> F,
 ) -> Result<T, LockError>
 where
@@ -85,42 +101,49 @@ where
     F: Future<Output = Result<Option<T>, LockError>>,
 {
     let runtime = lock.settings().client().runtime();
-    let total = limit.saturating_add(GRANT_MAX);
-    let wait = match runtime.now().checked_add(total) {
-        _ if limit.is_zero() => Wait::Never,
-        Some(end) => Wait::Until(end - GRANT_MAX),
-        None => Wait::UntilAcquired,
+    let hard_timeout = timeout.saturating_add(EXTRA_TIME_MAX);
+    let wait = if timeout.is_zero() {
+        Wait::Never
+    } else if let Some(hard_deadline) = runtime.now().checked_add(hard_timeout) {
+        Wait::Until(hard_deadline - EXTRA_TIME_MAX)
+    } else {
+        // The clock cannot represent the deadline.
+        Wait::UntilAcquired
     };
-    let has_ended = match runtime.timeout(total, request(lock, wait, acquire)).await {
+
+    let result = runtime.timeout(hard_timeout, acquire_in_sessions(lock, wait, acquire)).await;
+    let gave_up_in_time = match result {
         Ok(Ok(Some(acquired))) => return Ok(acquired),
         Ok(Err(error)) => return Err(error),
         Ok(Ok(None)) => true,
-        Err(_) => false,
+        Err(_elapsed) => false,
     };
 
     // A request can also end without asking the servers: between two sessions, or in a local queue.
     // So only a connected client knows that the lock was busy.
     let path = lock.settings().path();
-    Err(match lock.sessions().client().state() {
-        State::Connected if has_ended => LockError::timeout(path, limit),
-        State::Connected => LockError::timeout_in_outage(path, limit, "the servers reply too late"),
-        State::ConnectedReadOnly => {
-            LockError::timeout_in_outage(path, limit, "the client's server is read-only")
-        }
-        _ => LockError::timeout_in_outage(path, limit, "the client is not connected"),
-    })
+    let outage = match lock.sessions().client().state() {
+        State::Connected if gave_up_in_time => return Err(LockError::timeout(path, timeout)),
+        State::Connected => "the servers reply too late",
+        State::ConnectedReadOnly => "the client's server is read-only",
+        _ => "the client is not connected",
+    };
+    Err(LockError::timeout_in_outage(path, timeout, outage))
 }
 
-/// Waits for a lock for at most `limit`. Returns `None` if it was not acquired by then. If the
-/// limit is zero, tries `once` instead of `wait`.
-pub(super) async fn dropped_after<T>(
+/// Awaits `acquire` for at most `timeout`, and then drops it and returns `None`. If the timeout is
+/// zero, awaits `try_acquire` instead. The deprecated `*_timeout` methods work in this way.
+pub(super) async fn acquire_or_cancel<T>(
     runtime: Runtime,
-    limit: Duration,
-    wait: impl Future<Output = Result<T, LockError>>,
-    once: impl Future<Output = Result<Option<T>, LockError>>,
+    timeout: Duration,
+    acquire: impl Future<Output = Result<T, LockError>>,
+    try_acquire: impl Future<Output = Result<Option<T>, LockError>>,
 ) -> Result<Option<T>, LockError> {
-    if limit.is_zero() {
-        return once.await;
+    if timeout.is_zero() {
+        return try_acquire.await;
     }
-    runtime.timeout(limit, wait).await.ok().transpose()
+    match runtime.timeout(timeout, acquire).await {
+        Ok(acquired) => acquired.map(Some),
+        Err(_elapsed) => Ok(None),
+    }
 }

@@ -1,5 +1,5 @@
 //! The callers in a local queue: which of them gets a granted node or an error, and how many nodes
-//! they need.
+//! they need. Sans-IO.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -15,35 +15,41 @@ const NODES_MAX: usize = 4;
 /// node, and `E` an error.
 #[derive(Debug)]
 pub(super) struct Callers<N, E> {
-    tickets: u64,
+    last_ticket: u64,
     waiting: BTreeSet<u64>,
     /// The waiting callers that have not been skipped since their last poll.
     polled: BTreeMap<u64, Waker>,
     failed: BTreeMap<u64, E>,
-    /// A node that has the lock and that no caller has taken yet, with its token.
+    /// A node that has the lock and that no caller has taken yet, with its fencing token.
     granted: Option<(Zxid, N)>,
     /// The callers that have to be woken.
-    pub(super) woken: Vec<Waker>,
+    pub(super) to_wake: Vec<Waker>,
 }
 
 impl<N, E> Callers<N, E> {
     pub(super) fn new() -> Self {
-        let (waiting, polled, failed) = Default::default();
-        Self { tickets: 0, waiting, polled, failed, granted: None, woken: Vec::new() }
+        Self {
+            last_ticket: 0,
+            waiting: BTreeSet::new(),
+            polled: BTreeMap::new(),
+            failed: BTreeMap::new(),
+            granted: None,
+            to_wake: Vec::new(),
+        }
     }
 
     /// Adds a caller behind all others, and returns its ticket.
     pub(super) fn join(&mut self) -> u64 {
-        self.tickets += 1;
-        self.waiting.insert(self.tickets);
-        self.tickets
+        self.last_ticket += 1;
+        self.waiting.insert(self.last_ticket);
+        self.last_ticket
     }
 
     pub(super) fn leave(&mut self, ticket: u64) {
         self.waiting.remove(&ticket);
         self.polled.remove(&ticket);
         self.failed.remove(&ticket);
-        self.offer();
+        self.wake_next();
     }
 
     /// Returns the error of a caller, or the granted node if it is that caller's turn.
@@ -51,9 +57,12 @@ impl<N, E> Callers<N, E> {
         if let Some(error) = self.failed.remove(&ticket) {
             return Poll::Ready(Err(error));
         }
+
         self.polled.insert(ticket, waker.clone());
-        let is_next = self.is_next(ticket);
-        let Some((_, node)) = self.granted.take_if(|_| is_next) else { return Poll::Pending };
+        if !self.is_next(ticket) {
+            return Poll::Pending;
+        }
+        let Some((_, node)) = self.granted.take() else { return Poll::Pending };
         self.leave(ticket);
         Poll::Ready(Ok(node))
     }
@@ -69,7 +78,9 @@ impl<N, E> Callers<N, E> {
 
     /// Returns how many nodes should be waiting for the lock.
     pub(super) fn nodes_wanted(&self) -> usize {
-        self.len().min(NODES_MAX).saturating_sub(usize::from(self.granted.is_some()))
+        let nodes = self.len().min(NODES_MAX);
+        let granted_nodes = usize::from(self.granted.is_some());
+        nodes.saturating_sub(granted_nodes)
     }
 
     /// Returns the node that no caller has taken yet.
@@ -79,10 +90,10 @@ impl<N, E> Callers<N, E> {
 
     /// Offers a node that has got the lock. Of two such nodes, another client has deleted the older.
     pub(super) fn grant(&mut self, token: Zxid, node: N) {
-        if self.granted.as_ref().is_none_or(|(other, _)| *other < token) {
+        if self.granted.as_ref().is_none_or(|(other_token, _)| *other_token < token) {
             self.granted = Some((token, node));
         }
-        self.offer();
+        self.wake_next();
     }
 
     /// Removes the granted node.
@@ -92,7 +103,7 @@ impl<N, E> Callers<N, E> {
 
     /// Returns the ticket of the caller that has joined last.
     pub(super) fn last_ticket(&self) -> u64 {
-        self.tickets
+        self.last_ticket
     }
 
     /// Gives the error of one node to the newest caller up to `last_ticket`. The older ones have the
@@ -101,24 +112,28 @@ impl<N, E> Callers<N, E> {
         let Some(&ticket) = self.waiting.range(..=last_ticket).next_back() else { return };
         self.waiting.remove(&ticket);
         self.failed.insert(ticket, error);
-        self.woken.extend(self.polled.remove(&ticket));
+        if let Some(waker) = self.polled.remove(&ticket) {
+            self.to_wake.push(waker);
+        }
     }
 
     /// Wakes all callers, and skips each until its next poll. So any number of callers that are not
     /// polled delay the others only once, and all keep their places.
     pub(super) fn skip_all(&mut self) {
-        self.woken.extend(mem::take(&mut self.polled).into_values());
+        self.to_wake.extend(mem::take(&mut self.polled).into_values());
     }
 
     /// Wakes all callers that have not been skipped.
     pub(super) fn wake_all(&mut self) {
-        self.woken.extend(self.polled.values().cloned());
+        self.to_wake.extend(self.polled.values().cloned());
     }
 
     /// Wakes the caller that gets the granted node.
-    fn offer(&mut self) {
-        if self.granted.is_some() {
-            self.woken.extend(self.polled.values().next().cloned());
+    fn wake_next(&mut self) {
+        if self.granted.is_some()
+            && let Some(waker) = self.polled.values().next()
+        {
+            self.to_wake.push(waker.clone());
         }
     }
 }
