@@ -13,6 +13,7 @@ use super::election::Election;
 use super::events::{LeaderEvent, LeaderEvents};
 use crate::error::LockError;
 use crate::guard::{Guard, GuardState, GuardedClient, LostReason};
+use crate::lock::acquire::{Attempts, LockQueue, Turn};
 use crate::lock::wait::{Wait, granted};
 use crate::node::candidate_nodes::CandidateNodes;
 use crate::support::interruption::Interruption;
@@ -57,7 +58,7 @@ use crate::support::sessions::Sessions;
 /// # }
 /// ```
 pub struct Candidacy {
-    /// Dropped before the task, which thereby knows that the program has dropped this handle.
+    /// Dropped before the task, which thereby knows that the application has dropped this handle.
     shared: Arc<Shared>,
     /// An aborted task drops its node or its guard, which deletes the node in the background.
     task: AbortOnDrop<Result<(), LockError>>,
@@ -84,6 +85,7 @@ pub enum CloseMode {
     NotifyLeader,
 }
 
+/// What the handle and the task share.
 struct Shared {
     state: Mutex<State>,
     changed: Notify,
@@ -94,13 +96,14 @@ struct State {
     leading: Option<Leading>,
     /// Takes the place of the guard while the servers still keep its session: after the end of the
     /// runtime, or for a strict leader after a refused identity.
-    hold: Option<SessionHold>,
-    failed: Option<LockError>,
+    session_hold: Option<SessionHold>,
+    /// The error that has ended the candidacy.
+    error: Option<LockError>,
     has_left: bool,
     listeners: Vec<EventSender<LeaderEvent>>,
 }
 
-/// The present leadership of the candidate, which is not known to be lost.
+/// The current leadership of the candidate, which is not known to be lost.
 struct Leading {
     /// Knows whether the leadership is still held, which may be newer than the last event. It
     /// belongs to the handle, too, so that the end of the runtime does not release it.
@@ -135,22 +138,30 @@ impl Shared {
         let mut state = self.lock();
         change(&mut state);
         if let Some(event) = event {
+            // `send` returns `false` if the stream was dropped.
             state.listeners.retain(|listener| listener.send(event.clone()));
         }
         drop(state);
+
         self.changed.notify_waiters();
     }
 
+    /// Reports an event that does not change the state.
+    fn report(&self, event: &LeaderEvent) {
+        self.change(Some(event), |_| {});
+    }
+
     /// Records that the candidate does not take part any more, and ends the streams of events.
-    fn end(&self, failed: Option<&LockError>) {
-        self.change(failed.cloned().map(LeaderEvent::Failed).as_ref(), |state| {
+    fn end(&self, error: Option<&LockError>) {
+        let event = error.cloned().map(LeaderEvent::Failed);
+        self.change(event.as_ref(), |state| {
             state.has_left = true;
-            state.failed = failed.cloned();
+            state.error = error.cloned();
         });
         self.lock().listeners.clear();
     }
 
-    /// Returns a stream of the candidacy's events. The first ones describe the present state.
+    /// Returns a stream of the candidacy's events. The first ones describe the current state.
     fn events(&self) -> LeaderEvents {
         let (sender, events) = event_queue(Keep::Newest, LeaderEvent::Lagged);
         let mut state = self.lock();
@@ -160,8 +171,10 @@ impl Shared {
                 sender.send(event.clone());
             }
         }
-        match &state.failed {
-            Some(failed) => sender.end_with(LeaderEvent::Failed(failed.clone())),
+
+        match &state.error {
+            Some(error) => sender.end_with(LeaderEvent::Failed(error.clone())),
+            // Dropping the sender ends the stream.
             None if state.has_left => {}
             None => {
                 state.listeners.retain(|listener| !listener.is_closed());
@@ -175,54 +188,65 @@ impl Shared {
 impl Candidacy {
     pub(super) fn new(election: Election) -> Self {
         let shared = Arc::new(Shared { state: Mutex::default(), changed: Notify::new() });
-        let (leave, left) = oneshot::channel();
+        let (leave, leave_request) = oneshot::channel();
         let runtime = election.sessions().client().runtime().clone();
-        let task = runtime.spawn_owned(participate(election, EndOnDrop(Arc::clone(&shared)), left));
+        let end_on_drop = EndOnDrop(Arc::clone(&shared));
+        let task = runtime.spawn_owned(participate(election, end_on_drop, leave_request));
         Self { shared, task, leave }
     }
 
     /// Returns whether the candidate leads, as far as this client knows. Returns `false` while the
     /// connection is down or has been silent for too long, also if the runtime has not run since.
+    #[doc(alias = "hasLeadership")]
     pub fn is_leader(&self) -> bool {
         let state = self.shared.lock();
         state.leading.as_ref().is_some_and(Leading::is_held)
     }
 
-    /// Returns the epoch: the fencing token of the present leadership. Returns `None` if the
+    /// Returns the epoch: the fencing token of the current leadership. Returns `None` if the
     /// candidate certainly does not lead. While the connection is down, the candidate does not know
     /// whether it still leads, and this method still returns the token.
+    #[doc(alias = "fencing_token")]
     pub fn epoch(&self) -> Option<Zxid> {
         self.shared.lock().guard().map(Guard::token)
     }
 
-    /// Returns a client whose writes take effect only while the present leadership lasts. Returns
+    /// Returns a client whose writes take effect only while the current leadership lasts. Returns
     /// `None` if the candidate certainly does not lead.
     pub fn client(&self) -> Option<GuardedClient> {
         self.shared.lock().guard().map(Guard::client)
     }
 
-    /// Waits until the candidate leads, and returns the token of its leadership.
+    /// Waits until the candidate leads, and returns the fencing token of its leadership.
     ///
     /// # Errors
     /// The error that has ended the candidacy; see [`LeaderLatch::lead`](crate::LeaderLatch::lead).
     ///
     /// # Cancel safety
     /// If the future is dropped, the candidate stays in the election.
+    #[doc(alias = "await")]
     pub async fn until_leader(&self) -> Result<Zxid, LockError> {
         loop {
+            // Enabled before the state is read, so that no change is missed.
             let mut changed = pin!(self.shared.changed.notified());
             changed.as_mut().enable();
-            let suspect = {
+
+            let suspect_leadership = {
                 let state = self.shared.lock();
-                if let Some(failed) = &state.failed {
-                    return Err(failed.clone());
+                if let Some(error) = &state.error {
+                    return Err(error.clone());
                 }
-                if let Some(leading) = state.leading.as_ref().filter(|it| it.is_held()) {
+                if let Some(leading) = &state.leading
+                    && leading.is_held()
+                {
                     return Ok(leading.guard.token());
                 }
                 state.guard().map(|guard| guard.validity().clone())
             };
-            match suspect {
+
+            match suspect_leadership {
+                // If the connection was only silent, any reply confirms the leadership, and no
+                // change of the state reports that.
                 Some(validity) => tokio::select! {
                     biased;
                     () = changed => {}
@@ -235,6 +259,7 @@ impl Candidacy {
 
     /// Returns a stream of the events of this candidacy. If the candidate already leads, or if an
     /// error has already ended the candidacy, the first events report that.
+    #[doc(alias = "addListener")]
     pub fn events(&self) -> LeaderEvents {
         self.shared.events()
     }
@@ -257,12 +282,15 @@ impl Candidacy {
     ///
     /// # Panics
     /// If the background task of the candidacy has panicked.
+    #[doc(alias = "close", alias = "resign")]
     pub async fn leave(mut self, mode: CloseMode) -> Result<(), LockError> {
         // The task may already have ended with an error.
         let _ = self.leave.send(mode);
+        // Detached, so that the task completes even if this future is dropped.
         self.task.detach();
+
         match self.task.await {
-            Ok(left) => left,
+            Ok(result) => result,
             Err(error) => match error.try_into_panic() {
                 Ok(payload) => std::panic::resume_unwind(payload),
                 // The runtime is shutting down.
@@ -282,46 +310,51 @@ impl fmt::Debug for Candidacy {
 /// permanent error occurs.
 async fn participate(
     election: Election,
-    owner: EndOnDrop,
-    mut left: oneshot::Receiver<CloseMode>,
+    end_on_drop: EndOnDrop,
+    mut leave_request: oneshot::Receiver<CloseMode>,
 ) -> Result<(), LockError> {
-    let shared = &*owner.0;
+    let shared = &*end_on_drop.0;
     let mut interruption = Interruption::new(election.sessions());
     let nodes = CandidateNodes::default();
+
     let end = loop {
         let queue = election.queue_in(interruption.sessions());
         let acquiring = async {
             election.until_opened(interruption.sessions()).await;
             // Large futures are boxed: they would take up memory for the whole leadership.
-            Box::pin(queue.acquire_prepared(Wait::UntilAcquired, |node| nodes.add(node)))
-                .await
-                .map(granted)
+            Box::pin(acquire_leadership(&queue, &nodes)).await
         };
         let acquired = tokio::select! {
             biased;
-            _ = &mut left => break End::Left(None),
+            _ = &mut leave_request => break End::Left(None),
             acquired = acquiring => acquired,
         };
+
         let guard = match acquired {
             Ok(guard) => Arc::new(guard),
             Err(error) => tokio::select! {
                 biased;
-                _ = &mut left => break End::Left(None),
-                ended = Box::pin(wait_for_retry(&mut interruption, error, shared)) => match ended {
+                _ = &mut leave_request => break End::Left(None),
+                retry = Box::pin(wait_for_retry(&mut interruption, error, shared)) => match retry {
                     Ok(()) => continue,
                     Err(error) => break End::Failed(error),
                 },
             },
         };
         interruption.forget();
-        if let Some(mode) = lead(&guard, shared, &mut left).await {
-            let resigned = LeaderEvent::Resigned { epoch: guard.token() };
-            let event = (mode == CloseMode::NotifyLeader).then_some(&resigned);
-            shared.change(event, |state| state.leading = None);
+
+        // After a lost leadership, the candidate joins the queue again.
+        if let Some(mode) = lead(&guard, shared, &mut leave_request).await {
+            let event = match mode {
+                CloseMode::NotifyLeader => Some(LeaderEvent::Resigned { epoch: guard.token() }),
+                CloseMode::Silent => None,
+            };
+            shared.change(event.as_ref(), |state| state.leading = None);
             let guard = Arc::into_inner(guard).expect("the only other owner was just dropped");
             break End::Left(Some(Box::new(guard)));
         }
     };
+
     let outcome = match end {
         End::Left(guard) => {
             Box::pin(withdraw(&election, interruption.sessions(), &nodes, guard)).await
@@ -332,12 +365,39 @@ async fn participate(
     outcome
 }
 
+/// Acquires the election's lock as [`LockQueue::acquire`] does, and records each queue node in
+/// `nodes`, so that [`withdraw`] can confirm its deletion.
+async fn acquire_leadership(queue: &LockQueue, nodes: &CandidateNodes) -> Result<Guard, LockError> {
+    let acquiring = pin!(async {
+        let mut attempts = Attempts::new(queue)?;
+        loop {
+            let node = nodes.add(attempts.new_node());
+            let limits = Wait::UntilAcquired.queue_limits(queue.client.runtime());
+            let contender = queue.create_node(node, limits).await?;
+            let turn = queue.wait_until_first(contender, None).await?;
+            match turn {
+                Turn::First(node) => {
+                    if let Some(guard) = queue.build_guard(node).await? {
+                        return Ok(Some(guard));
+                    }
+                }
+                Turn::GaveUp => return Ok(None),
+                Turn::Deleted => {}
+            }
+
+            // Another client has deleted the node, so the candidate joins the queue again.
+            attempts.count_deletion()?;
+        }
+    });
+    queue.instrument(Wait::UntilAcquired, acquiring).await.map(granted)
+}
+
 /// Ends the candidacy if its task is dropped with its runtime, even if the task has never run.
 struct EndOnDrop(Arc<Shared>);
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
-        // If the program has dropped its handle, the streams end without an error.
+        // If the application has dropped its handle, the streams end without an error.
         let has_handle = Arc::strong_count(&self.0) > 1;
         if has_handle && !self.0.lock().has_left {
             self.0.end(Some(&LostReason::Closed.into()));
@@ -359,16 +419,18 @@ async fn withdraw(
     nodes: &CandidateNodes,
     guard: Option<Box<Guard>>,
 ) -> Result<(), LockError> {
-    let delete = |client| nodes.delete(client, election.path());
-    let first = async {
+    let delete_nodes = |client| nodes.delete(client, election.path());
+    let first_attempt = async {
+        // A successful release confirms the deletion, and saves the search for the nodes.
         if let Some(guard) = guard
             && guard.release().await.is_ok()
         {
             return Ok(());
         }
-        delete(sessions.client().without_deadline()).await
+        delete_nodes(sessions.client().without_deadline()).await
     };
-    let deleted = sessions.clone().delete_in_time(first, delete).await;
+
+    let deleted = sessions.clone().delete_in_time(first_attempt, delete_nodes).await;
     deleted.map_err(|error| LockError::client(election.path(), error))
 }
 
@@ -382,14 +444,14 @@ async fn wait_for_retry(
     error: LockError,
     shared: &Shared,
 ) -> Result<(), LockError> {
-    let last = interruption.sessions().generation();
-    let report = |error: &LockError| {
-        shared.change(Some(&LeaderEvent::Interrupted { error: error.clone() }), |_| {});
-    };
-    interruption.end(error, report).await?;
+    let previous_generation = interruption.sessions().generation();
+    interruption
+        .end(error, |error| shared.report(&LeaderEvent::Interrupted { error: error.clone() }))
+        .await?;
+
     let generation = interruption.sessions().generation();
-    if generation != last {
-        shared.change(Some(&LeaderEvent::Resumed { generation }), |_| {});
+    if generation != previous_generation {
+        shared.report(&LeaderEvent::Resumed { generation });
     }
     Ok(())
 }
@@ -399,42 +461,54 @@ async fn wait_for_retry(
 async fn lead(
     guard: &Arc<Guard>,
     shared: &Shared,
-    left: &mut oneshot::Receiver<CloseMode>,
+    leave_request: &mut oneshot::Receiver<CloseMode>,
 ) -> Option<CloseMode> {
     let epoch = guard.token();
-    let mut states = guard.states();
-    let elected = LeaderEvent::Elected { epoch };
+    let mut guard_states = guard.states();
     let leading = Leading { guard: Arc::clone(guard), last_event: None };
-    shared.change(Some(&elected), |state| state.leading = Some(leading));
+    shared.change(Some(&LeaderEvent::Elected { epoch }), |state| state.leading = Some(leading));
+
     let mut was_suspect = false;
     loop {
-        let state = tokio::select! {
+        let guard_state = tokio::select! {
             biased;
-            state = states.next() => state.unwrap_or(GuardState::Lost(LostReason::Closed)),
-            mode = &mut *left => return Some(mode.unwrap_or_default()),
+            next = guard_states.next() => next.unwrap_or(GuardState::Lost(LostReason::Closed)),
+            // The sender is dropped with the handle, which leaves silently.
+            mode = &mut *leave_request => return Some(mode.unwrap_or_default()),
         };
-        let event = match state {
+
+        let event = match guard_state {
             GuardState::Held if was_suspect => LeaderEvent::Reassured { epoch },
+            // `Elected` has already reported this.
             GuardState::Held => continue,
             GuardState::Suspect { until, .. } => LeaderEvent::Suspect { epoch, until },
-            GuardState::Lost(reason) => LeaderEvent::Deposed { epoch, reason },
+            GuardState::Lost(reason) => {
+                shared.change(Some(&LeaderEvent::Deposed { epoch, reason }), |state| {
+                    state.session_hold = hold_session_after_loss(guard, reason);
+                    state.leading = None;
+                });
+                return None;
+            }
         };
-        was_suspect = state.is_suspect();
-        shared.change(Some(&event), |shared| {
-            if state.is_lost() {
-                let is_kept = state == GuardState::Lost(LostReason::Closed)
-                    || state == GuardState::Lost(LostReason::AuthFailed)
-                        && guard.validity().is_strict();
-                shared.hold = is_kept.then(|| guard.queue_node().client().hold_session());
-                shared.leading = None;
-            } else if let Some(leading) = &mut shared.leading {
-                leading.last_event = state.is_suspect().then(|| event.clone());
+
+        was_suspect = guard_state.is_suspect();
+        shared.change(Some(&event), |state| {
+            // A stream that is created later must learn that the leadership is suspect.
+            if let Some(leading) = &mut state.leading {
+                leading.last_event = if was_suspect { Some(event.clone()) } else { None };
             }
         });
-        if state.is_lost() {
-            return None;
-        }
     }
+}
+
+/// Returns the value for [`State::session_hold`] after a leadership was lost for this reason.
+fn hold_session_after_loss(guard: &Guard, reason: LostReason) -> Option<SessionHold> {
+    let needs_hold = match reason {
+        LostReason::Closed => true,
+        LostReason::AuthFailed => guard.validity().is_strict(),
+        _ => false,
+    };
+    if needs_hold { Some(guard.queue_node().client().hold_session()) } else { None }
 }
 
 #[cfg(test)]

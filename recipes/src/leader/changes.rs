@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures::stream::{BoxStream, Stream, StreamExt, unfold};
-use znode::{Client, ErrorKind, Zxid};
+use znode::{Client, ErrorKind, OneshotWatcher, Zxid};
 
 use super::election::Election;
 use super::participant::{self, Participant};
@@ -13,7 +13,7 @@ use crate::error::LockError;
 use crate::lock::acquire::LockQueue;
 use crate::support::sessions::in_each_session;
 
-/// A stream of the present leader of an election and each later leader; see
+/// A stream of the current leader of an election and each later leader; see
 /// [`LeaderLatch::changes`](crate::LeaderLatch::changes). The stream ends after an error, unless
 /// the latch is [supervised](crate::LeaderLatch::supervised).
 ///
@@ -38,7 +38,7 @@ enum LastYielded {
     Nothing,
     /// The leader, or `None` if nobody led.
     Leader(Option<Leader>),
-    AnError,
+    Error,
 }
 
 /// The properties that distinguish one leadership from another.
@@ -49,13 +49,13 @@ struct Leader {
 }
 
 impl Leader {
-    fn of(participant: &Participant) -> Self {
+    fn new(participant: &Participant) -> Self {
         Self { path: participant.path.clone(), epoch: participant.epoch }
     }
 }
 
 impl LeaderChanges {
-    /// Waits for the next change of the leader. The first call returns the present leader.
+    /// Waits for the next change of the leader. The first call returns the current leader.
     /// `Some(Ok(None))` means that there is no leader. Returns `None` after an error that has ended
     /// the stream.
     ///
@@ -71,79 +71,9 @@ impl LeaderChanges {
 
     pub(super) fn new(election: &Election) -> Self {
         let queue = election.queue_in(&election.sessions());
-        let begin = move |client: &Client| Self::in_one_session(queue.in_session(client)).0;
-        Self(in_each_session(election.sessions(), begin))
-    }
-
-    fn in_one_session(queue: LockQueue) -> Self {
-        let next = |(queue, last): (LockQueue, LastYielded)| async move {
-            let before = match last {
-                LastYielded::AnError => return None,
-                LastYielded::Nothing => None,
-                LastYielded::Leader(leader) => Some(leader),
-            };
-            match next(&queue, before).await {
-                Ok(leader) => {
-                    let last = LastYielded::Leader(leader.as_ref().map(Leader::of));
-                    Some((Ok(leader), (queue, last)))
-                }
-                Err(error) => Some((Err(error), (queue, LastYielded::AnError))),
-            }
-        };
-        Self(unfold((queue, LastYielded::Nothing), next).fuse().boxed())
-    }
-}
-
-/// Waits until the leader is not `before` any more, and returns the new leader. If `before` is
-/// `None`, the leader was not read yet, so this reads and returns it at once.
-async fn next(
-    queue: &LockQueue,
-    before: Option<Option<Leader>>,
-) -> Result<Option<Participant>, LockError> {
-    loop {
-        match &before {
-            None => {}
-            Some(Some(leader)) => wait_for_change(queue, &leader.path).await?,
-            Some(None) => until_participant(queue).await?,
-        }
-        let leader = participant::leader(queue).await?;
-        if before != Some(leader.as_ref().map(Leader::of)) {
-            return Ok(leader);
-        }
-    }
-}
-
-/// Waits until the node at `path` has changed, or does not exist.
-async fn wait_for_change(queue: &LockQueue, path: &str) -> Result<(), LockError> {
-    match queue.client.retry_idempotent(|| queue.client.get_data_watched(path)).await {
-        Ok((_, _, watcher)) => watcher.await.map(drop).map_err(|error| queue.client_error(error)),
-        Err(error) if error.kind() == ErrorKind::NoNode => Ok(()),
-        Err(error) => Err(queue.client_error(error)),
-    }
-}
-
-/// Waits until there may be a participant: until a child or the path itself is created.
-async fn until_participant(queue: &LockQueue) -> Result<(), LockError> {
-    let client = &queue.client;
-    let failed = |error| queue.client_error(error);
-    match client.retry_idempotent(|| client.get_children_watched(&queue.path)).await {
-        Ok((children, _, watcher)) if children.is_empty() => {
-            watcher.await.map(drop).map_err(failed)
-        }
-        // The children may not be participants. In that case, wait until the list of children
-        // changes.
-        Ok((_, _, watcher)) => match participant::leader(queue).await? {
-            Some(_) => Ok(()),
-            None => watcher.await.map(drop).map_err(failed),
-        },
-        Err(error) if error.kind() == ErrorKind::NoNode => {
-            let exists = client.retry_idempotent(|| client.exists_watched(&queue.path)).await;
-            match exists.map_err(failed)? {
-                (Some(_), _) => Ok(()),
-                (None, watcher) => watcher.await.map(drop).map_err(failed),
-            }
-        }
-        Err(error) => Err(failed(error)),
+        Self(in_each_session(election.sessions(), move |client: &Client| {
+            changes_in_session(queue.in_session(client))
+        }))
     }
 }
 
@@ -159,4 +89,84 @@ impl fmt::Debug for LeaderChanges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("LeaderChanges")
     }
+}
+
+/// Returns the stream of leaders in one session. It ends after an error.
+fn changes_in_session(
+    queue: LockQueue,
+) -> BoxStream<'static, Result<Option<Participant>, LockError>> {
+    let changes = unfold((queue, LastYielded::Nothing), |(queue, last)| async move {
+        let item = match last {
+            LastYielded::Nothing => participant::leader(&queue).await,
+            LastYielded::Leader(previous) => next_leader(&queue, previous).await,
+            LastYielded::Error => return None,
+        };
+
+        let last = match &item {
+            Ok(leader) => LastYielded::Leader(leader.as_ref().map(Leader::new)),
+            Err(_) => LastYielded::Error,
+        };
+        Some((item, (queue, last)))
+    });
+    changes.fuse().boxed()
+}
+
+/// Waits until the leader is not `previous` any more, and returns the new one. In both, `None`
+/// means that there is no leader.
+async fn next_leader(
+    queue: &LockQueue,
+    previous: Option<Leader>,
+) -> Result<Option<Participant>, LockError> {
+    loop {
+        match &previous {
+            Some(leader) => wait_for_change(queue, &leader.path).await?,
+            None => wait_for_participant(queue).await?,
+        }
+
+        // An event does not prove a new leader: a write to the leader's node causes one, too.
+        let leader = participant::leader(queue).await?;
+        if leader.as_ref().map(Leader::new) != previous {
+            return Ok(leader);
+        }
+    }
+}
+
+/// Waits until the node at `path` has changed, or does not exist.
+async fn wait_for_change(queue: &LockQueue, path: &str) -> Result<(), LockError> {
+    let client = &queue.client;
+    match client.retry_idempotent(|| client.get_data_watched(path)).await {
+        Ok((_, _, watcher)) => wait_for_event(queue, watcher).await,
+        Err(error) if error.kind() == ErrorKind::NoNode => Ok(()),
+        Err(error) => Err(queue.client_error(error)),
+    }
+}
+
+/// Waits until there may be a participant: until a child or the path itself is created.
+async fn wait_for_participant(queue: &LockQueue) -> Result<(), LockError> {
+    let client = &queue.client;
+    match client.retry_idempotent(|| client.get_children_watched(&queue.path)).await {
+        Ok((children, _, watcher)) => {
+            // The children may not be participants. In that case, wait until the list of children
+            // changes.
+            if !children.is_empty() && participant::leader(queue).await?.is_some() {
+                return Ok(());
+            }
+            wait_for_event(queue, watcher).await
+        }
+        Err(error) if error.kind() == ErrorKind::NoNode => {
+            let exists = client.retry_idempotent(|| client.exists_watched(&queue.path)).await;
+            let (stat, watcher) = exists.map_err(|error| queue.client_error(error))?;
+            if stat.is_some() {
+                // The path was created between the two requests.
+                return Ok(());
+            }
+            wait_for_event(queue, watcher).await
+        }
+        Err(error) => Err(queue.client_error(error)),
+    }
+}
+
+async fn wait_for_event(queue: &LockQueue, watcher: OneshotWatcher) -> Result<(), LockError> {
+    watcher.await.map_err(|error| queue.client_error(error))?;
+    Ok(())
 }

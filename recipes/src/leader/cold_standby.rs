@@ -11,7 +11,7 @@ use znode::{
     AddWatchMode, Client, ErrorKind, EventType, PersistentWatcher, Supervisor, WatchUpdate,
 };
 
-use super::selector::serve;
+use super::selector::run_term;
 use super::standby::{HotStandby, Shift};
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
@@ -19,9 +19,9 @@ use crate::support::debug::debug_fields;
 use crate::support::interruption::{Interruption, Refusals, is_transient};
 use crate::support::sessions::Sessions;
 
-/// Distributes several jobs over fewer instances of a program. An instance runs any job that no
-/// other instance runs, and does not wait in a queue for a particular job. So no instance is idle
-/// while a job is free. On the other hand, no instance is reserved for a job: if an instance
+/// Distributes several jobs over fewer instances of an application. An instance runs any job that
+/// no other instance runs, and does not wait in a queue for a particular job. So no instance is
+/// idle while a job is free. On the other hand, no instance is reserved for a job: if an instance
 /// crashes, its job waits until another instance is free.
 ///
 /// The jobs are the children of one node, which is called the group. The nodes below a job have the
@@ -51,6 +51,7 @@ use crate::support::sessions::Sessions;
 /// # }
 /// ```
 #[derive(Clone)]
+#[doc(alias = "failover", alias = "worker_pool")]
 pub struct ColdStandby {
     sessions: Sessions,
     group: Arc<str>,
@@ -64,7 +65,7 @@ debug_fields!(ColdStandby: group, id, sessions);
 #[derive(Debug, Default)]
 struct Search {
     /// The name of the job that was acquired last.
-    last: String,
+    last_job: String,
     /// The names of the jobs that this instance cannot take over. A warning was logged about each,
     /// and is not repeated at each search.
     skipped: BTreeSet<String>,
@@ -74,7 +75,7 @@ impl ColdStandby {
     /// Creates a handle for the jobs below the path `group`. The path is validated when it is first
     /// used.
     pub fn new(client: &Client, group: impl Into<String>) -> Self {
-        Self::of(Sessions::of_client(client), group.into())
+        Self::in_sessions(Sessions::of_client(client), group.into())
     }
 
     /// Creates a handle for the jobs below the path `group`, for an instance that runs jobs in each
@@ -91,10 +92,10 @@ impl ColdStandby {
     /// # }
     /// ```
     pub fn supervised(supervisor: &Supervisor, group: impl Into<String>) -> Self {
-        Self::of(Sessions::of_supervisor(supervisor), group.into())
+        Self::in_sessions(Sessions::of_supervisor(supervisor), group.into())
     }
 
-    fn of(sessions: Sessions, group: String) -> Self {
+    fn in_sessions(sessions: Sessions, group: String) -> Self {
         Self { sessions, group: group.into(), id: "".into(), options: LockOptions::new() }
     }
 
@@ -117,8 +118,8 @@ impl ColdStandby {
     ///
     /// During this wait, one persistent watch reports each new job, and each instance that stops
     /// running a job. After such an event, every waiting instance reads the list of jobs once. If a
-    /// lasting error, such as `NoAuth`, prevents this instance from acquiring a job or from reading
-    /// its checkpoint, the instance skips this job, and logs one warning.
+    /// permanent error, such as `NoAuth`, prevents this instance from acquiring a job or from
+    /// reading its checkpoint, the instance skips this job, and logs one warning.
     ///
     /// # Errors
     /// - As [`LeaderSelector::run`](crate::LeaderSelector::run). But a
@@ -137,21 +138,21 @@ impl ColdStandby {
         F: Future<Output = ControlFlow<T>>,
         W: FnMut(Shift) -> F,
     {
-        let this = self.clone();
+        let standby = self.clone();
         async move {
-            let mut interruption = Interruption::new(this.sessions.at_current_session());
+            let mut interruption = Interruption::new(standby.sessions.at_current_session());
             let mut work = work;
             loop {
-                match this.work(interruption.sessions().client(), &mut work).await {
+                match standby.run_in_session(interruption.sessions().client(), &mut work).await {
+                    Ok(value) => return Ok(value),
                     Err(error) => interruption.pass(error).await?,
-                    done => return done,
                 }
             }
         }
     }
 
-    /// Runs one free job after another in the present session.
-    async fn work<T, F>(
+    /// Runs one free job after another in the current session.
+    async fn run_in_session<T, F>(
         &self,
         session: &Client,
         mut work: impl FnMut(Shift) -> F,
@@ -161,19 +162,23 @@ impl ColdStandby {
     {
         let client = session.without_deadline();
         znode::path::validate(&self.group).map_err(LockError::invalid_path)?;
+
+        // The watch is set before the first search, so that no change is missed.
         let mut changes = self.watch(&client).await?;
         let mut search = Search::default();
         let mut refusals = Refusals::<LockError>::new();
+
         loop {
-            if let Some((piece, guard)) = self.take_free(session, &mut search).await? {
+            if let Some((job, guard)) = self.acquire_free_job(session, &mut search).await? {
+                // Success resets the backoff.
                 refusals = Refusals::new();
-                if let Some(done) =
-                    serve(guard, None, |term| piece.on_shift(term, &mut work)).await?
-                {
-                    return done;
+                let outcome = run_term(guard, None, |term| job.run_shift(term, &mut work)).await?;
+                if let Some(result) = outcome {
+                    return result;
                 }
             } else {
-                // No event reports that a quota or a permission has changed.
+                // No event reports that a quota or a permission has changed. So skipped jobs are
+                // tried again after a backoff.
                 tokio::select! {
                     biased;
                     changed = self.wait_for_free_job(&client, &mut changes) => changed?,
@@ -183,31 +188,37 @@ impl ColdStandby {
         }
     }
 
-    /// Acquires a free job. The search begins after the job that was acquired last, so that each
-    /// job has its turn.
-    async fn take_free(
+    /// Acquires a free job. Returns `None` if there is none.
+    async fn acquire_free_job(
         &self,
         session: &Client,
         search: &mut Search,
     ) -> Result<Option<(HotStandby, Guard)>, LockError> {
         let client = &session.without_deadline();
-        let mut pieces = match client.retry_idempotent(|| client.get_children(&self.group)).await {
+        let mut names = match client.retry_idempotent(|| client.get_children(&self.group)).await {
+            Ok(names) => names,
             Err(error) if error.kind() == ErrorKind::NoNode => Vec::new(),
-            listed => listed.map_err(|error| LockError::client(&self.group, error))?,
+            Err(error) => return Err(LockError::client(&self.group, error)),
         };
-        pieces.sort_unstable();
-        search.skipped.retain(|name| pieces.binary_search(name).is_ok());
-        let next = pieces.partition_point(|piece| *piece <= search.last);
-        pieces.rotate_left(next);
-        for name in pieces {
+        names.sort_unstable();
+        // Forget the skipped jobs that were deleted.
+        search.skipped.retain(|name| names.binary_search(name).is_ok());
+
+        // Round-robin: begin after the job that was acquired last, so that each job has its turn.
+        let start = names.partition_point(|name| *name <= search.last_job);
+        names.rotate_left(start);
+
+        for name in names {
             let path = znode::path::join(&self.group, &name);
-            let piece = HotStandby::new(session, path.clone()).with_options(self.options.clone());
-            let piece = piece.with_id(&*self.id);
-            match piece.take(client).await {
+            let job = HotStandby::new(session, path.clone())
+                .with_options(self.options.clone())
+                .with_id(&*self.id);
+
+            match job.try_acquire(client).await {
                 Ok(Some(guard)) => {
                     search.skipped.remove(&name);
-                    search.last = name;
-                    return Ok(Some((piece, guard)));
+                    search.last_job = name;
+                    return Ok(Some((job, guard)));
                 }
                 Ok(None) => {
                     search.skipped.remove(&name);
@@ -218,7 +229,8 @@ impl ColdStandby {
                 Err(error) if error.client_error().is_some_and(is_transient) => return Err(error),
                 // Other jobs may still be acquired.
                 Err(error) => {
-                    if search.skipped.insert(name) {
+                    let is_newly_skipped = search.skipped.insert(name);
+                    if is_newly_skipped {
                         tracing::warn!(
                             session_id = %client.session_id(),
                             path,
@@ -245,25 +257,27 @@ impl ColdStandby {
         client: &Client,
         changes: &mut PersistentWatcher,
     ) -> Result<(), LockError> {
-        let mut is_time = false;
-        while !is_time {
-            is_time = match changes.next().await {
-                Some(WatchUpdate::Event(event)) => match event.kind {
-                    EventType::NodeDeleted => true,
-                    EventType::NodeCreated => {
-                        znode::path::parent(&event.path) == Some(&*self.group)
+        loop {
+            match changes.next().await {
+                Some(WatchUpdate::Event(event)) => {
+                    let is_new_job = event.kind == EventType::NodeCreated
+                        && znode::path::parent(&event.path) == Some(&*self.group);
+                    // An instance that stops deletes its queue node.
+                    if is_new_job || event.kind == EventType::NodeDeleted {
+                        break;
                     }
-                    _ => false,
-                },
-                Some(WatchUpdate::Gap | WatchUpdate::Lagged(_)) => true,
+                }
+                // Events were missed, and one of them may have freed a job.
+                Some(WatchUpdate::Gap | WatchUpdate::Lagged(_)) => break,
                 // The watch was removed, the server does not support it, or the session is over.
                 // Setting the watch again returns the error, if there is one.
                 Some(_) | None => {
                     *changes = self.watch(client).await?;
-                    true
+                    break;
                 }
-            };
+            }
         }
+
         // The caller now reads all jobs, which covers all events up to now.
         while let Some(Some(_)) = changes.next().now_or_never() {}
         Ok(())

@@ -6,6 +6,7 @@ use znode::{Client, Supervisor};
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions, lock_order};
 use crate::lock::acquire::LockQueue;
+use crate::lock::wait::{Wait, granted};
 use crate::node::Mode;
 use crate::node::sequence::Naming;
 use crate::support::interruption::Interruption;
@@ -22,14 +23,14 @@ pub(super) struct Election {
 
 impl Election {
     pub(super) fn new(client: &Client, path: String, naming: Naming) -> Self {
-        Self::of(Sessions::of_client(client), path, naming)
+        Self::in_sessions(Sessions::of_client(client), path, naming)
     }
 
     pub(super) fn supervised(supervisor: &Supervisor, path: String, naming: Naming) -> Self {
-        Self::of(Sessions::of_supervisor(supervisor), path, naming)
+        Self::in_sessions(Sessions::of_supervisor(supervisor), path, naming)
     }
 
-    fn of(sessions: Sessions, path: String, naming: Naming) -> Self {
+    fn in_sessions(sessions: Sessions, path: String, naming: Naming) -> Self {
         let queue =
             LockQueue::new(sessions.client(), path, LockKind::Election, naming, Mode::Exclusive);
         Self { queue, sessions }
@@ -40,8 +41,8 @@ impl Election {
         self
     }
 
-    pub(super) fn with_terms(mut self, options: LockOptions) -> Self {
-        self.queue = self.queue.with_terms(options);
+    pub(super) fn with_options(mut self, options: LockOptions) -> Self {
+        self.queue = self.queue.with_options(options);
         self
     }
 
@@ -49,17 +50,18 @@ impl Election {
         &self.queue.path
     }
 
-    /// Returns the sessions in which this participant can take part, beginning with the present
+    /// Returns the sessions in which this participant can take part, beginning with the current
     /// one.
     pub(super) fn sessions(&self) -> Sessions {
         self.sessions.at_current_session()
     }
 
-    /// Returns the queue of the election, for a call that [only reads](Sessions::reader).
-    pub(super) async fn queue(&self) -> LockQueue {
+    /// Returns the election's queue, for a call that [only reads](Sessions::reader).
+    pub(super) async fn queue_for_reads(&self) -> LockQueue {
         self.queue.in_session(&self.sessions.reader().await)
     }
 
+    /// Returns the election's queue in the current session of `sessions`.
     pub(super) fn queue_in(&self, sessions: &Sessions) -> LockQueue {
         self.queue.in_session(sessions.client())
     }
@@ -76,20 +78,20 @@ impl Election {
     ///
     /// # Errors
     /// As [`wait_for_retry`](Self::wait_for_retry).
-    pub(super) async fn contend(
+    pub(super) async fn lead_with_retries(
         &self,
         interruption: &mut Interruption<LockError>,
     ) -> Result<Guard, LockError> {
         loop {
             match self.acquire(interruption.sessions()).await {
+                Ok(guard) => return Ok(guard),
                 Err(error) => self.wait_for_retry(interruption, error).await?,
-                leads => return leads,
             }
         }
     }
 
     /// Waits until another attempt makes sense: in the next session if this one has ended, and
-    /// otherwise after a pause. Logs each kind of refusal once.
+    /// otherwise after a backoff. Logs each kind of refusal once.
     ///
     /// # Errors
     /// Returns `error` if the participant is not supervised, if the path of the election is
@@ -100,7 +102,7 @@ impl Election {
         error: LockError,
     ) -> Result<(), LockError> {
         let session_id = interruption.sessions().client().session_id();
-        let log = |error: &LockError| {
+        let log_refusal = |error: &LockError| {
             // The end of the session is logged by the client.
             if !error.is_session_over() {
                 tracing::warn!(
@@ -111,25 +113,28 @@ impl Election {
                 );
             }
         };
-        interruption.end(error, log).await
+        interruption.end(error, log_refusal).await
     }
 
-    /// Waits until this participant leads, in this session or a later one.
+    /// Waits until this participant leads, in this session or a later one. Unlike
+    /// [`lead_with_retries`](Self::lead_with_retries), it returns a permanent error.
     pub(super) async fn lead(&self) -> Result<Guard, LockError> {
         let mut interruption = Interruption::new(self.sessions());
         loop {
             match self.acquire(interruption.sessions()).await {
+                Ok(guard) => return Ok(guard),
                 Err(error) => interruption.pass(error).await?,
-                leads => return leads,
             }
         }
     }
 
-    /// Waits in the present session until this participant leads.
+    /// Waits in the current session until this participant leads.
     async fn acquire(&self, sessions: &Sessions) -> Result<Guard, LockError> {
         self.until_opened(sessions).await;
         let queue = self.queue_in(sessions);
+
         // Boxed, because the future would take up memory for the whole leadership.
-        Box::pin(lock_order::independent(queue.acquire())).await
+        let acquiring = Box::pin(lock_order::independent(queue.acquire(Wait::UntilAcquired)));
+        acquiring.await.map(granted)
     }
 }

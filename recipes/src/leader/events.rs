@@ -27,18 +27,19 @@ use crate::guard::{LostReason, remaining};
 /// ```
 #[derive(Debug, Clone)]
 #[non_exhaustive]
+#[doc(alias = "isLeader", alias = "notLeader")]
 pub enum LeaderEvent {
     /// The candidate has become the leader.
     #[non_exhaustive]
     Elected {
-        /// The token of this leadership. It is higher than the tokens of all earlier leaderships.
+        /// The fencing token of this leadership. It is higher than those of all earlier ones.
         epoch: Zxid,
     },
     /// The connection is down, so it is unknown whether the candidate still leads. If the session
     /// survives, the candidate leads again.
     #[non_exhaustive]
     Suspect {
-        /// The token of this leadership.
+        /// The fencing token of this leadership.
         epoch: Zxid,
         /// Until this time no other client can lead, unless another client deletes the candidate's
         /// node.
@@ -47,14 +48,14 @@ pub enum LeaderEvent {
     /// The client is connected again, and the candidate leads as before.
     #[non_exhaustive]
     Reassured {
-        /// The token of this leadership.
+        /// The fencing token of this leadership.
         epoch: Zxid,
     },
     /// The candidate has lost the leadership. If the session still exists, the candidate joins the
     /// end of the queue.
     #[non_exhaustive]
     Deposed {
-        /// The token of the former leadership.
+        /// The fencing token of the former leadership.
         epoch: Zxid,
         /// The reason of the loss.
         reason: LostReason,
@@ -62,13 +63,13 @@ pub enum LeaderEvent {
     /// The candidate has given up the leadership, because it leaves the election.
     #[non_exhaustive]
     Resigned {
-        /// The token of the former leadership.
+        /// The fencing token of the former leadership.
         epoch: Zxid,
     },
     /// The candidate cannot take part in the election at the moment. Because it is
     /// [supervised](crate::LeaderLatch::supervised), it tries again: in the next session if this
-    /// session has ended, otherwise after growing pauses. Each kind of error is reported only once,
-    /// until the candidate leads or has a new session.
+    /// session has ended, otherwise with exponential backoff. Each kind of error is reported only
+    /// once, until the candidate leads or has a new session.
     #[non_exhaustive]
     Interrupted {
         /// The error that has interrupted the candidacy.
@@ -109,6 +110,7 @@ pub enum LeaderEvent {
 /// # }
 /// ```
 #[must_use = "streams do nothing unless polled"]
+#[doc(alias = "LeaderLatchListener")]
 pub struct LeaderEvents(pub(super) EventReceiver<LeaderEvent>);
 
 impl LeaderEvents {

@@ -22,10 +22,10 @@ use crate::node::sequence::Naming;
 /// to another recipe, the methods return the error
 /// [`OtherRecipe`](crate::LockErrorKind::OtherRecipe).
 ///
-/// The leader holds a [`Guard`], as the holder of a lock does. The guard's [token](Guard::token),
-/// here called the epoch, is higher than the tokens of all earlier leaders. Writes through the
-/// guard's [client](Guard::client) take effect only while the participant leads. The guard also
-/// reports the [loss](Guard::lost) of the leadership.
+/// The leader holds a [`Guard`], as the holder of a lock does. The guard's
+/// [fencing token](Guard::token), here called the epoch, is higher than the tokens of all earlier
+/// leaders. Writes through the guard's [client](Guard::client) take effect only while the
+/// participant leads. The guard also reports the [loss](Guard::lost) of the leadership.
 ///
 /// ```no_run
 /// # async fn lead(epoch: znode::Zxid) {}
@@ -64,6 +64,7 @@ use crate::node::sequence::Naming;
 /// A service that continues after its session has expired should use
 /// [`supervised`](Self::supervised).
 #[derive(Debug, Clone)]
+#[doc(alias = "Election", alias = "leader_election")]
 pub struct LeaderLatch {
     election: Election,
 }
@@ -111,7 +112,7 @@ impl LeaderLatch {
     /// [layout](LockOptions::layout) is always Curator's.
     #[must_use]
     pub fn with_options(mut self, options: LockOptions) -> Self {
-        self.election = self.election.with_terms(options.layout(crate::Layout::Curator));
+        self.election = self.election.with_options(options.layout(crate::Layout::Curator));
         self
     }
 
@@ -133,7 +134,8 @@ impl LeaderLatch {
     ///
     /// # Cancel safety
     /// If the future is dropped at any point, the participant leaves the election. Its node is
-    /// deleted in the background, even if its creation is still under way.
+    /// deleted in the background, even if its creation is still in flight.
+    #[doc(alias = "campaign")]
     pub fn lead(&self) -> impl Future<Output = Result<Guard, LockError>> + Send + use<> {
         let election = self.election.clone();
         async move { election.lead().await }
@@ -146,6 +148,7 @@ impl LeaderLatch {
     ///
     /// A [supervised](Self::supervised) candidacy continues after errors. It ends only when the
     /// candidate leaves the election, when the supervisor is closed, or if the path is invalid.
+    #[doc(alias = "start")]
     pub fn join(&self) -> Candidacy {
         Candidacy::new(self.election.clone())
     }
@@ -158,8 +161,9 @@ impl LeaderLatch {
     ///
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
+    #[doc(alias = "getParticipants", alias = "contenders")]
     pub async fn participants(&self) -> Result<Vec<Participant>, LockError> {
-        participant::all(&self.election.queue().await).await
+        participant::all(&self.election.queue_for_reads().await).await
     }
 
     /// Returns the leader of the election, if there is one.
@@ -169,11 +173,12 @@ impl LeaderLatch {
     ///
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
+    #[doc(alias = "getLeader")]
     pub async fn leader(&self) -> Result<Option<Participant>, LockError> {
-        participant::leader(&self.election.queue().await).await
+        participant::leader(&self.election.queue_for_reads().await).await
     }
 
-    /// Returns a stream of the present leader and each later leader. Use it in clients that need to
+    /// Returns a stream of the current leader and each later leader. Use it in clients that need to
     /// find the leader, but do not take part in the election. Each change takes one list request
     /// and two reads. The stream keeps one watch: on the leader's node or, if there is no leader,
     /// on the list of participants.
@@ -192,6 +197,7 @@ impl LeaderLatch {
     /// # Ok(())
     /// # }
     /// ```
+    #[doc(alias = "observe")]
     pub fn changes(&self) -> LeaderChanges {
         LeaderChanges::new(&self.election)
     }

@@ -8,9 +8,9 @@
 //! | [`HotStandby`] | continue the work of a leader that has crashed | [`LeaderSelector`] |
 //! | [`ColdStandby`] | distribute many jobs over few workers | [`HotStandby`], for each job |
 //!
-//! A leadership is a [`Guard`](crate::Guard), and its token is the epoch of the leader. Elections
-//! fail with a [`LockError`](crate::LockError). The [manual](znode::manual::leaders) has a whole
-//! program.
+//! A leadership is a [`Guard`](crate::Guard), and its fencing token is the leader's epoch.
+//! Elections fail with a [`LockError`](crate::LockError). The [manual](znode::manual::leaders) has
+//! a whole program.
 //!
 //! The types that belong to them:
 //!

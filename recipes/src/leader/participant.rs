@@ -24,15 +24,16 @@ use crate::support::retry::Pauses;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Participant {
-    /// The id of the participant; if none was set, empty, or the name that
-    /// [`for_service`](znode::ConnectOptions::for_service) gives it.
+    /// The id of the participant. If none was set, it is the name that
+    /// [`for_service`](znode::ConnectOptions::for_service) gives the client, or else empty.
     pub id: String,
     /// The path of the participant's node.
     pub path: String,
     /// The session of the participant.
     pub session: SessionId,
-    /// The token that the participant has when it leads, now or later. It is higher than the tokens
-    /// of all earlier leaders.
+    /// The fencing token that the participant has when it leads, now or later. It is higher than
+    /// the tokens of all earlier leaders.
+    #[doc(alias = "fencing_token")]
     pub epoch: Zxid,
     /// Whether the participant leads, because it was the first in the queue.
     pub is_leader: bool,
@@ -45,15 +46,19 @@ pub struct Participant {
 /// As [`LockQueue::contenders`].
 pub(super) async fn all(queue: &LockQueue) -> Result<Vec<Participant>, LockError> {
     let paths = queue.contenders(|_, path| path).await?;
-    let read = paths.into_iter().map(|path| read(queue, path));
-    let mut all = Vec::new();
-    for participant in join_all(read).await {
-        all.extend(participant?);
+    let reads = paths.into_iter().map(|path| read(queue, path));
+
+    let mut participants = Vec::new();
+    for result in join_all(reads).await {
+        if let Some(participant) = result? {
+            participants.push(participant);
+        }
     }
-    if let Some(first) = all.first_mut() {
-        first.is_leader = true;
+
+    if let Some(leader) = participants.first_mut() {
+        leader.is_leader = true;
     }
-    Ok(all)
+    Ok(participants)
 }
 
 /// Returns the leader of an election, if there is one.
@@ -61,19 +66,20 @@ pub(super) async fn all(queue: &LockQueue) -> Result<Vec<Participant>, LockError
 /// # Errors
 /// As [`LockQueue::contenders`].
 pub(super) async fn leader(queue: &LockQueue) -> Result<Option<Participant>, LockError> {
-    let mut races = Pauses::new();
+    let mut backoff = Pauses::new();
     loop {
-        let Some(path) = queue.contenders(|_, path| path).await?.into_iter().next() else {
-            return Ok(None);
-        };
+        let paths = queue.contenders(|_, path| path).await?;
+        let Some(path) = paths.into_iter().next() else { return Ok(None) };
+
         // The participant may have left since it was listed. In that case another one leads.
         if let Some(leader) = read(queue, path).await? {
             return Ok(Some(Participant { is_leader: true, ..leader }));
         }
-        races.next(&queue.client).await;
+        backoff.next(&queue.client).await;
     }
 }
 
+/// Reads a participant's node. Returns `None` if the participant has left.
 async fn read(queue: &LockQueue, path: String) -> Result<Option<Participant>, LockError> {
     match queue.client.retry_idempotent(|| queue.client.get_data(&path)).await {
         Ok((data, stat)) => Ok(Some(Participant {

@@ -10,7 +10,7 @@ use znode::{Client, Supervisor, Zxid};
 
 use super::election::Election;
 use super::participant::{self, Participant};
-use super::tenure::{Claim, Leaderships, Tenure};
+use super::tenure::{Leaderships, NodeKeeper, Tenure};
 use crate::error::{LockError, LockErrorKind};
 use crate::guard::lock_order;
 use crate::guard::validity::Validity;
@@ -19,9 +19,10 @@ use crate::node::sequence::Naming;
 use crate::support::debug::debug_fields;
 use crate::support::interruption::Interruption;
 
-/// An election whose leader runs some work. Several instances of a program wait in a queue, and the
-/// first one leads. An instance leads until its work returns or the leadership is lost. Then it
-/// joins the end of the queue again, unless the work has returned [`Break`](ControlFlow::Break).
+/// An election whose leader runs some work. Several instances of an application wait in a queue,
+/// and the first one leads. An instance leads until its work returns or the leadership is lost.
+/// Then it joins the end of the queue again, unless the work has returned
+/// [`Break`](ControlFlow::Break).
 ///
 /// It is compatible with Curator's `LeaderSelector`: the nodes of the participants are named like
 /// those of Curator's mutex, and the data of each node is the participant's id. With
@@ -58,6 +59,7 @@ use crate::support::interruption::Interruption;
 /// # }
 /// ```
 #[derive(Debug, Clone)]
+#[doc(alias = "Election", alias = "leader_election")]
 pub struct LeaderSelector {
     election: Election,
     leaderships: Leaderships,
@@ -92,7 +94,7 @@ pub struct Term {
     sequencer: Sequencer,
     validity: Validity,
     stopping: StopSignal,
-    _claim: Claim,
+    _keeper: NodeKeeper,
 }
 
 debug_fields!(Term: sequencer);
@@ -103,7 +105,7 @@ debug_fields!(Term: sequencer);
 type StopSignal = Option<Receiver<bool>>;
 
 impl Term {
-    fn of(tenure: &Tenure, stopping: StopSignal) -> Self {
+    fn new(tenure: &Tenure, stopping: StopSignal) -> Self {
         let guard = tenure.guard();
 
         Self {
@@ -111,12 +113,13 @@ impl Term {
             sequencer: guard.sequencer(),
             validity: guard.validity().clone(),
             stopping,
-            _claim: tenure.claim(),
+            _keeper: tenure.node_keeper(),
         }
     }
 
     /// Returns the epoch, which is the fencing token of this leadership. It is higher than the
     /// epochs of all earlier leaderships.
+    #[doc(alias = "fencing_token")]
     pub fn epoch(&self) -> Zxid {
         self.sequencer.token()
     }
@@ -139,7 +142,7 @@ impl Term {
         self.validity.lost()
     }
 
-    /// Returns the present state of this leadership, as [`Guard::state`] does. Blocking work cannot
+    /// Returns the current state of this leadership, as [`Guard::state`] does. Blocking work cannot
     /// be dropped, so it should call this between its steps.
     pub fn state(&self) -> GuardState {
         self.validity.state()
@@ -154,8 +157,9 @@ impl Term {
     /// Returns whether the work should end soon. The caller of [`LeaderSelector::run_until`] passes
     /// a future `stop`. After this future has resolved, the result is `true`.
     pub fn is_stopping(&self) -> bool {
-        let stopping = self.stopping.as_ref();
-        stopping.is_some_and(|stopping| *stopping.borrow() || stopping.has_changed().is_err())
+        let Some(stopping) = &self.stopping else { return false };
+        // `has_changed` fails if the channel is closed.
+        *stopping.borrow() || stopping.has_changed().is_err()
     }
 
     /// Waits until the work should end soon; see [`is_stopping`](Self::is_stopping).
@@ -163,27 +167,26 @@ impl Term {
     /// # Cancel safety
     /// The future can be dropped, and the method called again.
     pub async fn until_stopping(&self) {
-        match self.stopping.clone() {
-            Some(mut stopping) => drop(stopping.wait_for(|stop| *stop).await),
-            None => pending().await,
-        }
+        let Some(mut stopping) = self.stopping.clone() else { return pending().await };
+        // An error means that the channel is closed, so the work should end, too.
+        let _ = stopping.wait_for(|stop| *stop).await;
     }
 }
 
 impl LeaderSelector {
     /// Returns the election at `path`. An invalid path is reported by the first request.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        Self::of(Election::new(client, path.into(), Naming::LOCK))
+        Self::with_election(Election::new(client, path.into(), Naming::LOCK))
     }
 
     /// Returns the election at `path`, for an instance that joins the election again in each new
     /// session of a [`Supervisor`]. After a session has ended, [`run`](Self::run) continues in the
     /// next one.
     pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
-        Self::of(Election::supervised(supervisor, path.into(), Naming::LOCK))
+        Self::with_election(Election::supervised(supervisor, path.into(), Naming::LOCK))
     }
 
-    fn of(election: Election) -> Self {
+    fn with_election(election: Election) -> Self {
         Self { election, leaderships: Leaderships::default() }
     }
 
@@ -191,14 +194,14 @@ impl LeaderSelector {
     /// [`participants`](Self::participants).
     #[must_use]
     pub fn with_id(self, id: impl AsRef<str>) -> Self {
-        Self::of(self.election.with_id(id.as_ref()))
+        Self::with_election(self.election.with_id(id.as_ref()))
     }
 
     /// Sets the options of the lock that an instance holds while it leads. The option
     /// [data](LockOptions::data) has no effect: the data is always the id of this instance.
     #[must_use]
     pub fn with_options(mut self, options: LockOptions) -> Self {
-        self.election = self.election.with_terms(options);
+        self.election = self.election.with_options(options);
         self
     }
 
@@ -213,7 +216,7 @@ impl LeaderSelector {
 
     /// Returns whether this instance leads, as far as this client knows: whether
     /// [`run`](Self::run) or [`run_until`](Self::run_until) of this selector, or of a clone, runs
-    /// its work now. A clone that got an [id](Self::with_id) of its own is another instance.
+    /// its work now. A clone that got its own [id](Self::with_id) is another instance.
     ///
     /// Like [`Candidacy::is_leader`](crate::Candidacy::is_leader), it returns `false` while the
     /// connection is down or has been silent for too long, also if the runtime has not run since.
@@ -226,6 +229,7 @@ impl LeaderSelector {
     /// println!("we lead: {}", selector.is_leader()); // for a status page
     /// # }
     /// ```
+    #[doc(alias = "hasLeadership")]
     pub fn is_leader(&self) -> bool {
         self.leaderships.is_any_held()
     }
@@ -244,7 +248,7 @@ impl LeaderSelector {
     ///
     /// When the session of a [supervised](Self::supervised) instance ends, the instance does not
     /// return an error, but continues in the next session. If it cannot join the queue, for example
-    /// with `NoAuth`, it logs a warning, and tries again after growing pauses of up to a minute. It
+    /// with `NoAuth`, it logs a warning, and tries again with a backoff of up to a minute. It
     /// fails only if the path is invalid, if a server refuses to delete its node after the work has
     /// returned `Break`, or when the supervisor is closed.
     ///
@@ -256,6 +260,7 @@ impl LeaderSelector {
     ///
     /// # Panics
     /// If the work panics.
+    #[doc(alias = "takeLeadership", alias = "autoRequeue")]
     pub fn run<T, F, W>(&self, work: W) -> impl Future<Output = Result<T, LockError>> + use<T, F, W>
     where
         F: Future<Output = ControlFlow<T>>,
@@ -321,6 +326,7 @@ impl LeaderSelector {
     ///
     /// # Panics
     /// As [`run`](Self::run).
+    #[doc(alias = "graceful_shutdown")]
     pub fn run_until<T, F, W, S>(
         &self,
         stop: S,
@@ -331,18 +337,20 @@ impl LeaderSelector {
         W: FnMut(Term) -> F,
         S: Future<Output = ()>,
     {
-        let (asked, stopping) = watch::channel(false);
-        let asking = async move {
+        let (stop_sender, stopping) = watch::channel(false);
+        let forward_stop = async move {
             stop.await;
-            asked.send_replace(true);
+            stop_sender.send_replace(true);
+            // Never resolves, because that would interrupt the work.
             pending::<Infallible>().await
         };
-        let turns = take_turns(self.clone(), stopping, work);
+        let terms = run_terms(self.clone(), stopping, work);
+
         async move {
             tokio::select! {
                 biased;
-                never = asking => match never {},
-                ended = turns => ended,
+                never = forward_stop => match never {},
+                result = terms => result,
             }
         }
     }
@@ -355,8 +363,9 @@ impl LeaderSelector {
     ///
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
+    #[doc(alias = "getParticipants", alias = "contenders")]
     pub async fn participants(&self) -> Result<Vec<Participant>, LockError> {
-        participant::all(&self.election.queue().await).await
+        participant::all(&self.election.queue_for_reads().await).await
     }
 
     /// Returns the leader of the election, if there is one.
@@ -366,14 +375,15 @@ impl LeaderSelector {
     ///
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
+    #[doc(alias = "getLeader")]
     pub async fn leader(&self) -> Result<Option<Participant>, LockError> {
-        participant::leader(&self.election.queue().await).await
+        participant::leader(&self.election.queue_for_reads().await).await
     }
 }
 
 /// Runs the work under one leadership after the other, until the work returns `Break` or should
 /// stop.
-async fn take_turns<T, F>(
+async fn run_terms<T, F>(
     LeaderSelector { election, leaderships }: LeaderSelector,
     mut stopping: Receiver<bool>,
     mut work: impl FnMut(Term) -> F,
@@ -381,17 +391,20 @@ async fn take_turns<T, F>(
 where
     F: Future<Output = ControlFlow<T>>,
 {
-    let stop = Some(stopping.clone());
+    let stop_signal = Some(stopping.clone());
     let mut interruption = Interruption::new(election.sessions());
+
     loop {
         let guard = tokio::select! {
             biased;
             _ = stopping.wait_for(|stop| *stop) => return Ok(None),
-            leads = election.contend(&mut interruption) => leads?,
+            acquired = election.lead_with_retries(&mut interruption) => acquired?,
         };
         interruption.forget();
+
+        // `is_leader` sees the leadership as long as this value exists.
         let leadership = leaderships.add(&guard);
-        let turn = |term| {
+        let work_as_leader = |term| {
             let work = work(term);
             async move {
                 // Ends with the work, so before the node is deleted.
@@ -399,21 +412,23 @@ where
                 work.await
             }
         };
-        match serve(guard, stop.clone(), turn).await {
+
+        match run_term(guard, stop_signal.clone(), work_as_leader).await {
             Ok(Some(value)) => return Ok(Some(value)),
             Ok(None) => {}
+            // A supervised instance continues in the next session, or after a temporary error.
             Err(error) => tokio::select! {
                 biased;
                 _ = stopping.wait_for(|stop| *stop) => return Ok(None),
-                passed = interruption.pass(error) => passed?,
+                recovered = interruption.pass(error) => recovered?,
             },
         }
     }
 }
 
-/// Runs the work under one leadership, whose guard is `guard`. Returns `None` if the work should
-/// run again under another leadership.
-pub(super) async fn serve<T, F>(
+/// Runs the work under one leadership, whose guard is `guard`, and releases it. Returns `None` if
+/// the work should run again under another leadership.
+pub(super) async fn run_term<T, F>(
     guard: Guard,
     stopping: StopSignal,
     work: impl FnOnce(Term) -> F,
@@ -423,30 +438,38 @@ where
 {
     let tenure = Tenure::new(guard);
     let lost = tenure.guard().lost();
-    let work = lock_order::independent(work(Term::of(&tenure, stopping)));
-    let done = tokio::select! {
+    let work = lock_order::independent(work(Term::new(&tenure, stopping)));
+    let outcome = tokio::select! {
         biased;
         reason = lost => Err(LockError::lost(tenure.guard().lock_path(), reason)),
         flow = work => Ok(flow),
     };
-    match done {
-        Ok(flow) => {
-            let is_last = flow.is_break();
-            match tenure.end().release().await {
-                // The deletion is repeated in the background, and the next node waits for it.
-                Err(refused) if !is_last && !refused.is_session_over() => Ok(None),
-                // The result of the work counts, even if the leadership was lost at the time when
-                // the work returned it.
-                Err(error) if error.kind() != LockErrorKind::LockLost => Err(error),
-                Err(lost) if lost.is_session_over() && !is_last => Err(lost),
-                Ok(()) | Err(_) => Ok(flow.break_value()),
-            }
-        }
-        Err(lost) if lost.is_session_over() => Err(lost),
+
+    let flow = match outcome {
+        Ok(flow) => flow,
+        Err(lost) if lost.is_session_over() => return Err(lost),
         Err(lost) => {
-            let what = "leadership lost; trying to become the leader again";
-            tracing::debug!(path = tenure.guard().path(), error = %lost, "{what}");
-            Ok(None)
+            tracing::debug!(
+                path = tenure.guard().path(),
+                error = %lost,
+                "leadership lost; trying to become the leader again"
+            );
+            return Ok(None);
         }
+    };
+
+    let released = tenure.end().release().await;
+    match flow {
+        ControlFlow::Continue(()) => match released {
+            Err(error) if error.is_session_over() => Err(error),
+            // A refused deletion is repeated in the background, and the next node waits for it.
+            Ok(()) | Err(_) => Ok(None),
+        },
+        ControlFlow::Break(value) => match released {
+            Err(error) if error.kind() != LockErrorKind::LockLost => Err(error),
+            // The result of the work counts, even if the leadership was lost at the time when the
+            // work returned it.
+            Ok(()) | Err(_) => Ok(Some(value)),
+        },
     }
 }

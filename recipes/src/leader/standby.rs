@@ -3,17 +3,18 @@
 
 use std::future::Future;
 use std::ops::ControlFlow;
+use std::pin::pin;
 use std::sync::Arc;
 
 use znode::{Client, CreateMode, ErrorKind, Supervisor, Version, Zxid};
 
 use super::participant::{self, Participant};
-use super::selector::{LeaderSelector, Term, serve};
+use super::selector::{LeaderSelector, Term, run_term};
 use crate::error::LockError;
 use crate::guard::lock_order;
 use crate::guard::{Guard, LockOptions};
-use crate::lock::acquire::Wait;
-use crate::node::queue_node::QueueNode;
+use crate::lock::acquire::{Attempts, LockQueue, Turn};
+use crate::lock::wait::Wait;
 use crate::support::debug::debug_fields;
 use crate::support::interruption::Interruption;
 
@@ -22,8 +23,8 @@ const INSTANCES: &str = "instances";
 /// The name of the child of a job's node that contains the newest checkpoint.
 const CHECKPOINT: &str = "checkpoint";
 
-/// A job that one instance of a program runs, while other instances wait in a queue. When the
-/// running instance stops or crashes, the next one continues from the newest checkpoint.
+/// A job that one instance of an application runs, while other instances wait in a queue. When
+/// the running instance stops or crashes, the next one continues from the newest checkpoint.
 ///
 /// The instances wait in a queue at `<path>/instances`, like those of a [`LeaderSelector`]. The
 /// checkpoint is the data of `<path>/checkpoint`. Late writes of an earlier instance are refused,
@@ -66,6 +67,7 @@ const CHECKPOINT: &str = "checkpoint";
 /// # }
 /// ```
 #[derive(Debug, Clone)]
+#[doc(alias = "failover", alias = "active_passive")]
 pub struct HotStandby {
     selector: LeaderSelector,
     path: Arc<str>,
@@ -90,7 +92,7 @@ pub struct HotStandby {
 pub struct Shift {
     path: Arc<str>,
     term: Term,
-    saved: Option<Arc<[u8]>>,
+    checkpoint: Option<Arc<[u8]>>,
 }
 
 debug_fields!(Shift: path);
@@ -104,11 +106,12 @@ impl Shift {
     /// Returns the checkpoint from which this instance should continue: the newest one that existed
     /// when this period began. Returns `None` if the job had no checkpoint.
     pub fn checkpoint(&self) -> Option<&[u8]> {
-        self.saved.as_deref()
+        self.checkpoint.as_deref()
     }
 
     /// Returns the fencing token of the instance that runs the job. It is higher than the tokens of
     /// all instances that have run this job before.
+    #[doc(alias = "fencing_token")]
     pub fn epoch(&self) -> Zxid {
         self.term.epoch()
     }
@@ -132,21 +135,21 @@ impl Shift {
     /// # Cancel safety
     /// If the future is dropped, a request that was already submitted is still executed.
     pub async fn save(&self, data: impl AsRef<[u8]>) -> Result<(), LockError> {
-        let (client, path) = (self.term.client(), znode::path::join(&self.path, CHECKPOINT));
+        let client = self.term.client();
+        let path = znode::path::join(&self.path, CHECKPOINT);
         let data = data.as_ref();
+
         match client.set_data(&path, data, Version::ANY).await {
+            Ok(_) => Ok(()),
             // This is the first checkpoint of the job. No other client can create it at the same
             // time, since only the instance that runs the job writes checkpoints.
-            Err(error) if is_missing(&error) => {
-                client.create(&path, data, CreateMode::Persistent).await.map(drop)
+            Err(error) if is_no_node(&error) => {
+                client.create(&path, data, CreateMode::Persistent).await?;
+                Ok(())
             }
-            saved => saved.map(drop),
+            Err(error) => Err(error),
         }
     }
-}
-
-fn is_missing(error: &LockError) -> bool {
-    error.client_error().is_some_and(|error| error.kind() == ErrorKind::NoNode)
 }
 
 impl HotStandby {
@@ -211,19 +214,23 @@ impl HotStandby {
         F: Future<Output = ControlFlow<T>>,
         W: FnMut(Shift) -> F,
     {
-        let this = self.clone();
+        let job = self.clone();
         async move {
-            let election = this.selector.election();
+            let election = job.selector.election();
             let mut interruption = Interruption::new(election.sessions());
+
             loop {
-                let guard = election.contend(&mut interruption).await?;
-                match serve(guard, None, |term| this.on_shift(term, &mut work)).await {
+                let guard = election.lead_with_retries(&mut interruption).await?;
+                match run_term(guard, None, |term| job.run_shift(term, &mut work)).await {
+                    Ok(Some(Ok(value))) => return Ok(value),
                     // The checkpoint cannot be read, so the work has not begun.
                     Ok(Some(Err(error))) => {
                         election.wait_for_retry(&mut interruption, error).await?;
                     }
-                    Ok(Some(done)) => return done,
+                    // The work has returned `Continue`, or the leadership was lost.
                     Ok(None) => interruption.forget(),
+                    // A supervised instance continues in the next session, or after a temporary
+                    // error.
                     Err(error) => interruption.pass(error).await?,
                 }
             }
@@ -256,13 +263,13 @@ impl HotStandby {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn instances(&self) -> Result<Vec<Participant>, LockError> {
-        participant::all(&self.selector.election().queue().await).await
+        participant::all(&self.selector.election().queue_for_reads().await).await
     }
 
     /// Runs the work under the leadership `term`, with the newest checkpoint. This instance has
     /// seen that the node of the previous instance was deleted. So it also sees every checkpoint
     /// that was saved before that.
-    pub(super) async fn on_shift<T, F>(
+    pub(super) async fn run_shift<T, F>(
         &self,
         term: Term,
         work: &mut impl FnMut(Shift) -> F,
@@ -270,43 +277,79 @@ impl HotStandby {
     where
         F: Future<Output = ControlFlow<T>>,
     {
-        match self.checkpoint().await {
-            Ok(saved) => {
-                let (path, saved) = (Arc::clone(&self.path), saved.map(Arc::from));
-                work(Shift { path, term, saved }).await.map_break(Ok)
-            }
-            Err(error) => ControlFlow::Break(Err(error)),
+        let checkpoint = match self.checkpoint().await {
+            Ok(checkpoint) => checkpoint.map(Arc::from),
+            Err(error) => return ControlFlow::Break(Err(error)),
+        };
+
+        let shift = Shift { path: Arc::clone(&self.path), term, checkpoint };
+        work(shift).await.map_break(Ok)
+    }
+
+    /// Acquires the job if no other instance has it. Returns `None` if another instance has it, or
+    /// if it does not exist: a job that another client is deleting must not be created again.
+    /// Returns an error if the checkpoint cannot be read.
+    pub(super) async fn try_acquire(&self, client: &Client) -> Result<Option<Guard>, LockError> {
+        let queue = self.selector.election().queue_for_reads().await;
+        // List the instances first. Creating a queue node to find out would make all other waiting
+        // instances read the jobs again.
+        let instances = queue.contenders(|_, _| ()).await?;
+        if !instances.is_empty() {
+            return Ok(None);
+        }
+
+        // Without the checkpoint, this instance cannot run the job, so it does not acquire it. The
+        // checkpoint is read again later, since another instance can still write it now.
+        self.checkpoint().await?;
+
+        // Create the parent of the queue nodes, but not the job above it.
+        let parent = znode::path::join(&self.path, INSTANCES);
+        let created = client
+            .retry_idempotent(|| {
+                client.with_container_mode(|mode| client.create(&parent, "", mode))
+            })
+            .await;
+        match created {
+            Ok(_) => {}
+            Err(error) if error.kind() == ErrorKind::NodeExists => {}
+            Err(error) if error.kind() == ErrorKind::NoNode => return Ok(None),
+            Err(error) => return Err(LockError::client(&self.path, error)),
+        }
+
+        match lock_order::independent(try_lock_without_parents(&queue)).await {
+            // The parent was deleted meanwhile.
+            Err(error) if is_no_node(&error) => Ok(None),
+            acquired => acquired,
         }
     }
 }
 
-impl HotStandby {
-    /// Acquires the job if no other instance has it. Returns `None` if another instance has it, or
-    /// if it does not exist: a job that another client is deleting must not be created again.
-    /// Returns an error if the checkpoint cannot be read.
-    pub(super) async fn take(&self, client: &Client) -> Result<Option<Guard>, LockError> {
-        let queue = self.selector.election().queue().await;
-        // List the instances first. Creating a queue node to find out would make all other waiting
-        // instances read the jobs again.
-        if !queue.contenders(|_, _| ()).await?.is_empty() {
-            return Ok(None);
+/// Tries the lock as [`LockQueue::acquire`] does, but fails with `NoNode` if its path is missing.
+async fn try_lock_without_parents(queue: &LockQueue) -> Result<Option<Guard>, LockError> {
+    let acquiring = pin!(async {
+        let mut attempts = Attempts::new(queue)?;
+        loop {
+            let node = attempts.new_node().without_parents();
+            let limits = Wait::Never.queue_limits(queue.client.runtime());
+            let contender = queue.create_node(node, limits).await?;
+            let turn = queue.wait_until_first(contender, None).await?;
+            match turn {
+                Turn::First(node) => {
+                    if let Some(guard) = queue.build_guard(node).await? {
+                        return Ok(Some(guard));
+                    }
+                }
+                Turn::GaveUp => return Ok(None),
+                Turn::Deleted => {}
+            }
+
+            // Another client has deleted the node, so the instance joins the queue again.
+            attempts.count_deletion()?;
         }
-        // Without the checkpoint, this instance cannot run the job, so it does not acquire it. The
-        // checkpoint is read again later, since another instance can still write it now.
-        self.checkpoint().await?;
-        let failed = |error| LockError::client(&self.path, error);
-        let instances = znode::path::join(&self.path, INSTANCES);
-        let create = || client.with_container_mode(|mode| client.create(&instances, "", mode));
-        let made = client.retry_idempotent(create).await;
-        match made.map(drop) {
-            Err(error) if error.kind() == ErrorKind::NoNode => return Ok(None),
-            Err(error) if error.kind() != ErrorKind::NodeExists => return Err(failed(error)),
-            _ => {}
-        }
-        let acquiring = queue.acquire_prepared(Wait::Never, QueueNode::without_parents);
-        match lock_order::independent(acquiring).await {
-            Err(error) if is_missing(&error) => Ok(None),
-            acquired => acquired,
-        }
-    }
+    });
+    queue.instrument(Wait::Never, acquiring).await
+}
+
+fn is_no_node(error: &LockError) -> bool {
+    error.client_error().is_some_and(|error| error.kind() == ErrorKind::NoNode)
 }

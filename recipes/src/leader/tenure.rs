@@ -14,19 +14,25 @@ use crate::support::runtime::AbortOnDrop;
 /// The guard of a leader while its work runs.
 ///
 /// If this value is dropped, the leadership ends at once. But the node of a strict leader stays
-/// until all [`Claim`]s were dropped, at most until the guard's deadline.
+/// until all clones of its [`NodeKeeper`] were dropped, at most until the guard's deadline.
 pub(super) struct Tenure {
     /// `None` after [`end`](Self::end).
     guard: Option<Guard>,
-    claim: Claim,
+    keeper: NodeKeeper,
 }
 
 /// A part of each `Term`. It keeps the node of a leader whose work was dropped.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Claim(Arc<Mutex<Option<KeptNode>>>);
+pub(super) struct NodeKeeper(Arc<Mutex<Option<KeptNode>>>);
 
-/// The node of a claim, its session, and the task that drops all of this at the deadline.
-type KeptNode = (QueueNode, SessionHold, AbortOnDrop<()>);
+/// The node of a strict leader whose blocking work may still run.
+#[derive(Debug)]
+struct KeptNode {
+    _node: QueueNode,
+    _session: SessionHold,
+    /// The task that drops all of this at the deadline.
+    _expiry: AbortOnDrop<()>,
+}
 
 /// The leaderships under which the clones of a selector run work. There can be several, because
 /// lost ones stay until their futures are polled again.
@@ -39,29 +45,29 @@ impl Leaderships {
     /// Adds the leadership of `guard`, until the returned value is dropped.
     pub(super) fn add(&self, guard: &Guard) -> Arc<Validity> {
         let validity = Arc::new(guard.validity().clone());
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|earlier| earlier.strong_count() > 0);
-        all.push(Arc::downgrade(&validity));
+        let mut leaderships = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        leaderships.retain(|earlier| earlier.strong_count() > 0);
+        leaderships.push(Arc::downgrade(&validity));
         validity
     }
 
     pub(super) fn is_any_held(&self) -> bool {
-        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.iter().filter_map(Weak::upgrade).any(|validity| validity.state().is_held())
+        let leaderships = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        leaderships.iter().filter_map(Weak::upgrade).any(|validity| validity.state().is_held())
     }
 }
 
 impl Tenure {
     pub(super) fn new(guard: Guard) -> Self {
-        Self { guard: Some(guard), claim: Claim::default() }
+        Self { guard: Some(guard), keeper: NodeKeeper::default() }
     }
 
     pub(super) fn guard(&self) -> &Guard {
         self.guard.as_ref().expect("only `end` takes the guard")
     }
 
-    pub(super) fn claim(&self) -> Claim {
-        self.claim.clone()
+    pub(super) fn node_keeper(&self) -> NodeKeeper {
+        self.keeper.clone()
     }
 
     /// Returns the guard, after the work has finished.
@@ -72,30 +78,38 @@ impl Tenure {
 
 impl Drop for Tenure {
     fn drop(&mut self) {
-        let is_claimed = Arc::strong_count(&self.claim.0) > 1;
-        let guard = self.guard.take().filter(|guard| is_claimed && guard.validity().is_strict());
-        let Some(guard) = guard else { return };
+        let Some(guard) = self.guard.take() else { return };
+        let is_term_in_use = Arc::strong_count(&self.keeper.0) > 1;
+        if !is_term_in_use || !guard.validity().is_strict() {
+            // Dropping the guard deletes the node.
+            return;
+        }
+
+        // End the leadership, but keep its node and its session.
         let validity = guard.validity().clone();
         let runtime = guard.runtime();
-        let hold = validity.client().hold_session();
+        let session = validity.client().hold_session();
         let (node, _) = guard.disarm();
+
         let promised = validity.verdict().promised();
         let deadline = match validity.verdict().decided() {
+            // There is no node left to keep.
             Some(LostReason::Deleted | LostReason::SessionExpired) => None,
             Some(LostReason::Overdue) => promised,
             // The servers still keep the session, also after a refused identity.
             _ => promised.max(Some(validity.deadline())),
         };
         let Some(deadline) = deadline else { return };
-        // Locked first, because the deadline may have passed already.
-        let mut kept = self.claim.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let claim = Arc::downgrade(&self.claim.0);
+
+        // Locked before the task starts, because the deadline may have passed already.
+        let mut kept = self.keeper.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let keeper = Arc::downgrade(&self.keeper.0);
         let expiry = runtime.clone().spawn_owned(async move {
             runtime.sleep_until(deadline).await;
-            if let Some(claim) = claim.upgrade() {
-                drop(claim.lock().unwrap_or_else(PoisonError::into_inner).take());
+            if let Some(keeper) = keeper.upgrade() {
+                *keeper.lock().unwrap_or_else(PoisonError::into_inner) = None;
             }
         });
-        *kept = Some((node, hold, expiry));
+        *kept = Some(KeptNode { _node: node, _session: session, _expiry: expiry });
     }
 }
