@@ -17,6 +17,7 @@ use super::state::SharedState;
 use crate::error::{LockError, RecipeError};
 use crate::guard::Guard;
 use crate::lock::acquire::LockQueue;
+use crate::lock::wait::{Wait, granted};
 use crate::member::{NodeState, NodeStates, PersistentNode};
 use crate::support::interruption::Refusals;
 use crate::support::runtime::{AbortOnDrop, task_result};
@@ -259,7 +260,7 @@ async fn request_locks(
 ) -> LockAttempt {
     let mut refusals = Refusals::new();
     loop {
-        let acquired = queue.acquire().await;
+        let acquired = queue.acquire(Wait::UntilAcquired).await.map(granted);
         match (&acquired, &retries) {
             (Err(error), Some(shared)) if !error.is_session_over() && !error.is_invalid() => {
                 if refusals.is_news(error) {

@@ -14,7 +14,8 @@ use znode::{CreateMode, Error, ErrorKind, Op, Outcome, Parents, Resends};
 use super::session_shards::SessionShards;
 use super::shards::name;
 use crate::error::RecipeError;
-use crate::lock::acquire::{LockQueue, Wait};
+use crate::lock::acquire::LockQueue;
+use crate::lock::wait::Wait;
 use crate::node::Mode;
 use crate::node::sequence::Naming;
 use crate::support::per_session::SessionState;
@@ -162,7 +163,7 @@ impl SessionShards {
             Naming::LATCH,
             Mode::Exclusive,
         );
-        let leads = queue.acquire_with(Wait::Never).await;
+        let leads = queue.acquire(Wait::Never).await;
         let leads = leads.map_err(|error| RecipeError::of_lock(&error))?;
         let mut sizes = self.sizes().await?;
         if !self.update_sizes(&sizes) {
