@@ -32,21 +32,21 @@
 //! | keep a copy of nodes in memory | [`Cache`] | [`cache`] |
 //! | count, or get unique ids | [`Counter`], [`UniqueIds`] | [`counter`] |
 //! | know which processes are alive | [`Group`] | [`member`] |
-//! | offer and find services | `Discovery`, with the feature `discovery` | `discovery` |
+//! | offer and find services | `Discovery`, with the `discovery` feature | `discovery` |
 //! | divide work among processes | [`Partitioner`] | [`partition`] |
 //! | publish settings, and roll them back | [`Configuration`] | [`configuration`] |
 //! | wait for other processes | [`Barrier`], [`CountdownLatch`] | [`barrier`] |
 //! | apply a change in all processes, or in none | [`TwoPhaseCommit`] | [`transaction`] |
 //!
 //! Each type can also be imported from the root: `znode_recipes::Mutex` is
-//! `znode_recipes::lock::Mutex`. Most recipes use the same nodes as Apache Curator, so programs
-//! with either library can work together; the page of each module has the details. The
-//! [manual](znode::manual) teaches the recipes, beginning with [locks](znode::manual::locks).
+//! `znode_recipes::lock::Mutex`. Most recipes use the same nodes as Apache Curator, so
+//! applications with either library can work together; the page of each module has the details.
+//! The [manual](znode::manual) teaches the recipes, beginning with [locks](znode::manual::locks).
 //!
 //! # What all recipes guarantee
 //! - Futures are lazy and `Send`: nothing happens before they are polled. Futures that acquire
 //!   locks or leaderships are also `'static`; the others borrow their recipe. Dropping a future at
-//!   any await leaves no node, watch or waiter behind, even if its request is still under way.
+//!   any await leaves no node, watch or waiter behind, even if its request is still in flight.
 //! - A future that is not polled keeps at most what it has asked for: its lock, its permits or its
 //!   item. As with tokio's types, it blocks nothing else.
 //! - A handle from `new` works in one session, and one from `supervised` in all sessions of a
@@ -66,12 +66,12 @@
 //!
 //! # What may change
 //!
-//! The guide in the [manual](znode::manual) holds the promises. Where this documentation names an
-//! internal pause, a threshold or a number of requests, it describes the present version, and any
+//! The guide in the [manual](znode::manual) states the guarantees. Where this documentation names an
+//! internal delay, a threshold or a number of requests, it describes the current version, and any
 //! version may change it. The defaults of options are covered by semver.
 
-// docs.rs builds with a nightly compiler, which can show the feature that an item needs.
 #![forbid(unsafe_code)]
+// docs.rs builds with a nightly compiler, which can show the feature that an item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod barrier;
