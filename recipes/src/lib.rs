@@ -66,9 +66,9 @@
 //!
 //! # What may change
 //!
-//! The guide in the [manual](znode::manual) states the guarantees. Where this documentation names an
-//! internal delay, a threshold or a number of requests, it describes the current version, and any
-//! version may change it. The defaults of options are covered by semver.
+//! The guide in the [manual](znode::manual) states the guarantees. Where this documentation names
+//! an internal delay, a threshold or a number of requests, it describes the current version, and
+//! any version may change it. The defaults of options are covered by semver.
 
 #![forbid(unsafe_code)]
 // docs.rs builds with a nightly compiler, which can show the feature that an item needs.

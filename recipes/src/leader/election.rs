@@ -57,7 +57,7 @@ impl Election {
     }
 
     /// Returns the election's queue, for a call that [only reads](Sessions::reader).
-    pub(super) async fn queue_for_reads(&self) -> LockQueue {
+    pub(super) async fn current_queue(&self) -> LockQueue {
         self.queue.in_session(&self.sessions.reader().await)
     }
 

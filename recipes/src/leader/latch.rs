@@ -163,7 +163,7 @@ impl LeaderLatch {
     /// The method only reads, so its future can be dropped at any time.
     #[doc(alias = "getParticipants", alias = "contenders")]
     pub async fn participants(&self) -> Result<Vec<Participant>, LockError> {
-        participant::all(&self.election.queue_for_reads().await).await
+        participant::all(&self.election.current_queue().await).await
     }
 
     /// Returns the leader of the election, if there is one.
@@ -175,7 +175,7 @@ impl LeaderLatch {
     /// The method only reads, so its future can be dropped at any time.
     #[doc(alias = "getLeader")]
     pub async fn leader(&self) -> Result<Option<Participant>, LockError> {
-        participant::leader(&self.election.queue_for_reads().await).await
+        participant::leader(&self.election.current_queue().await).await
     }
 
     /// Returns a stream of the current leader and each later leader. Use it in clients that need to

@@ -365,7 +365,7 @@ impl LeaderSelector {
     /// The method only reads, so its future can be dropped at any time.
     #[doc(alias = "getParticipants", alias = "contenders")]
     pub async fn participants(&self) -> Result<Vec<Participant>, LockError> {
-        participant::all(&self.election.queue_for_reads().await).await
+        participant::all(&self.election.current_queue().await).await
     }
 
     /// Returns the leader of the election, if there is one.
@@ -377,7 +377,7 @@ impl LeaderSelector {
     /// The method only reads, so its future can be dropped at any time.
     #[doc(alias = "getLeader")]
     pub async fn leader(&self) -> Result<Option<Participant>, LockError> {
-        participant::leader(&self.election.queue_for_reads().await).await
+        participant::leader(&self.election.current_queue().await).await
     }
 }
 

@@ -263,7 +263,7 @@ impl HotStandby {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn instances(&self) -> Result<Vec<Participant>, LockError> {
-        participant::all(&self.selector.election().queue_for_reads().await).await
+        participant::all(&self.selector.election().current_queue().await).await
     }
 
     /// Runs the work under the leadership `term`, with the newest checkpoint. This instance has
@@ -290,7 +290,7 @@ impl HotStandby {
     /// if it does not exist: a job that another client is deleting must not be created again.
     /// Returns an error if the checkpoint cannot be read.
     pub(super) async fn try_acquire(&self, client: &Client) -> Result<Option<Guard>, LockError> {
-        let queue = self.selector.election().queue_for_reads().await;
+        let queue = self.selector.election().current_queue().await;
         // List the instances first. Creating a queue node to find out would make all other waiting
         // instances read the jobs again.
         let instances = queue.contenders(|_, _| ()).await?;

@@ -180,7 +180,7 @@ impl MultiLock {
     /// first.
     ///
     /// # Errors
-    /// [`Timeout`](crate::LockErrorKind::Timeout) after the timeout. Otherwise as
+    /// [`Timeout`](crate::LockErrorKind::Timeout) once the timeout has passed. Otherwise as
     /// [`lock`](Self::lock).
     ///
     /// # Cancel safety

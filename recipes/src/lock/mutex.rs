@@ -161,7 +161,7 @@ impl Mutex {
     /// The lock is then no longer granted in the order of all requests:
     ///
     /// - With more than four callers in a session, the lock is fair between sessions, not between
-    ///   calls. Enable the option in every busy process, or those without it get most of the grants.
+    ///   calls. Enable the option in every busy process, or those without it get most grants.
     /// - If the oldest caller is not polled for 100 ms after the grant, a later one can take the
     ///   lock. The oldest caller keeps its place. But a caller that has taken the lock keeps it,
     ///   also during the round trips for a strict guard or a lock-delay.
@@ -267,7 +267,7 @@ impl Mutex {
     /// The length of this extra time is free to change in any version.
     ///
     /// # Errors
-    /// [`Timeout`](crate::LockErrorKind::Timeout) after the timeout. Otherwise as
+    /// [`Timeout`](crate::LockErrorKind::Timeout) once the timeout has passed. Otherwise as
     /// [`lock`](Self::lock).
     ///
     /// A timeout does not always mean that another client does the work. If it has a

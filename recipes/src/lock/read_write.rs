@@ -198,7 +198,7 @@ impl ReadWriteLock {
     /// [`Mutex::lock_within`](crate::Mutex::lock_within).
     ///
     /// # Errors
-    /// [`Timeout`](crate::LockErrorKind::Timeout) after the timeout. Otherwise as
+    /// [`Timeout`](crate::LockErrorKind::Timeout) once the timeout has passed. Otherwise as
     /// [`read`](Self::read).
     ///
     /// # Cancel safety
@@ -233,7 +233,7 @@ impl ReadWriteLock {
     /// [`Mutex::lock_within`](crate::Mutex::lock_within).
     ///
     /// # Errors
-    /// [`Timeout`](crate::LockErrorKind::Timeout) after the timeout. Otherwise as
+    /// [`Timeout`](crate::LockErrorKind::Timeout) once the timeout has passed. Otherwise as
     /// [`write`](Self::write).
     ///
     /// # Cancel safety

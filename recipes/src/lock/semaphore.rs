@@ -36,8 +36,8 @@ use crate::support::telemetry::LockKind;
 /// free. A request for more permits than the current limit blocks no other request.
 /// (Curator acquires several permits one by one, and blocks all other requests meanwhile.)
 ///
-/// A request continues while its future is not polled. It then keeps the permits that it is granted,
-/// and blocks no other permits.
+/// A request continues while its future is not polled. It then keeps the permits that it is
+/// granted, and blocks no other permits.
 ///
 /// Each permit is a [`Guard`]: it has a fencing token, reports its loss, and allows guarded writes.
 /// Several permits can be held at the same time. So a token does not show that its holder is the
@@ -259,7 +259,7 @@ impl Semaphore {
     /// [`Mutex::lock_within`](crate::Mutex::lock_within).
     ///
     /// # Errors
-    /// [`Timeout`](crate::LockErrorKind::Timeout) after the timeout. Otherwise as
+    /// [`Timeout`](crate::LockErrorKind::Timeout) once the timeout has passed. Otherwise as
     /// [`acquire`](Self::acquire).
     ///
     /// # Cancel safety
