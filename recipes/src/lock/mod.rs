@@ -23,19 +23,18 @@
 
 pub(crate) mod acquire;
 mod exchange;
+mod give_up;
 mod ignored;
 mod leases;
 mod limit;
 mod local_queue;
 mod multi_lock;
 mod mutex;
-mod patience;
 mod permits;
 mod place;
 mod read_write;
 mod read_write_guards;
 mod semaphore;
-mod turn;
 pub(crate) mod wait;
 
 pub use multi_lock::{MultiGuard, MultiLock};
