@@ -37,9 +37,6 @@ const DELETIONS_MAX: usize = 3;
 /// time an operator may delete its node now and then.
 const DELETION_COUNTS_FOR: Duration = Duration::from_secs(60);
 
-/// The target of the log lines of a contender that waits for its turn. Log filters may name it.
-const LOG_TARGET: &str = "znode_recipes::lock::turn";
-
 /// The wait queue of a lock, and how this client joins it.
 #[derive(Clone)]
 pub(crate) struct LockQueue {
@@ -239,7 +236,6 @@ impl LockQueue {
                     drop(node.take_second_list());
 
                     tracing::debug!(
-                        target: LOG_TARGET,
                         session_id = %self.client.session_id(),
                         path = node.path(),
                         ahead = place.ahead,
@@ -460,7 +456,6 @@ impl LockQueue {
     #[cold]
     fn warn_of_node_without_session(&self, ahead: &str) {
         tracing::warn!(
-            target: LOG_TARGET,
             session_id = %self.client.session_id(),
             path = ahead,
             "a lock waits for this node, which belongs to no session and stays until a client \
