@@ -2,13 +2,13 @@
 //! for leadership, follow data and process queues while servers, connections and sessions fail.
 //! Afterwards everything is registered once, and nothing is left over.
 
+mod checker;
+mod exclusion;
 mod followers;
+mod injected_bugs;
 mod jobs;
-mod judge;
-mod mistakes;
 mod registrations;
 mod traffic;
-mod turns;
 mod worker;
 
 use std::time::Duration;
@@ -17,10 +17,10 @@ use futures::future::join_all;
 use tokio::time::sleep;
 use znode_testing::{ClusterSpec, Fault, Faults, InstanceSpec, Simulation, World};
 
+use self::checker::Judge;
+use self::exclusion::Turns;
+use self::injected_bugs::Mistake;
 use self::jobs::Jobs;
-use self::judge::Judge;
-use self::mistakes::Mistake;
-use self::turns::Turns;
 use self::worker::Worker;
 use crate::{SECOND, seeds, simulation};
 

@@ -14,7 +14,7 @@ use znode_recipes::{
 };
 use znode_testing::World;
 
-use super::turns::Turns;
+use super::exclusion::Turns;
 use crate::SECOND;
 
 /// A recipe that keeps a node for a client.

@@ -7,12 +7,12 @@ use tokio::time::timeout;
 use znode::{ConnectOptions, Supervisor};
 use znode_testing::World;
 
+use super::exclusion::Turns;
 use super::followers::Followers;
+use super::injected_bugs::Mistake;
 use super::jobs::Jobs;
-use super::mistakes::Mistake;
 use super::registrations::{Handle, Kind, Registrant, Running};
 use super::traffic::{BURST, Traffic};
-use super::turns::Turns;
 use super::{GIVEN_SERVERS, given_servers};
 use crate::SECOND;
 

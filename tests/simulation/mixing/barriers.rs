@@ -9,11 +9,11 @@ use znode_recipes::{Barrier, CountdownLatch, DoubleBarrier};
 use znode_testing::NodeView;
 
 use super::calls::Effect;
-use super::excuses::Excuse;
+use super::exemptions::Excuse;
+use super::existing_nodes::nested;
 use super::handles::make;
 use super::history::{History, counts};
-use super::past::nested;
-use super::program::Program;
+use super::process::Program;
 use super::views::data;
 use super::{POLL, Run, locked, rooted};
 

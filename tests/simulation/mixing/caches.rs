@@ -10,8 +10,8 @@ use znode_recipes::{Cache, CacheBuilder, CacheChange, CachedNode};
 use znode_testing::NodeView;
 
 use super::calls::{Stay, at_once};
-use super::facts::Committed;
-use super::program::Program;
+use super::ground_truth::Committed;
+use super::process::Program;
 use super::watches::{NODES, depth};
 use super::{POLL, rooted};
 use crate::SECOND;

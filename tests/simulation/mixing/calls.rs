@@ -12,8 +12,8 @@ use tokio::time::{sleep, timeout};
 use znode::{Client, Outcome};
 use znode_testing::Fault;
 
-use super::facts::Committed;
-use super::program::Program;
+use super::ground_truth::Committed;
+use super::process::Program;
 use super::{CALLS_END, POLL, WORK_ENDS};
 use crate::SECOND;
 

@@ -10,11 +10,11 @@ use znode::Zxid;
 use znode_recipes::{AbortReason, Ballot, Decision, RecipeErrorKind, TwoPhaseCommit, Vote};
 
 use super::calls::{Effect, Stay};
-use super::excuses::Excuse;
-use super::facts::Committed;
+use super::exemptions::Excuse;
+use super::ground_truth::Committed;
 use super::handles::make;
 use super::history::Life;
-use super::program::Program;
+use super::process::Program;
 use super::views::text;
 use super::{POLL, locked, rooted};
 use crate::SECOND;

@@ -13,12 +13,12 @@ use znode_recipes::{AtomicValue, CachedCounter, Counter, Layout, RecipeError, Un
 use znode_testing::NodeView;
 
 use super::calls::{Effect, Stay};
-use super::excuses::Excuse;
-use super::facts::Committed;
+use super::exemptions::Excuse;
+use super::existing_nodes::nested;
+use super::ground_truth::Committed;
 use super::handles::make;
 use super::history::History;
-use super::past::nested;
-use super::program::Program;
+use super::process::Program;
 use super::views::{data, is_compressed, text};
 use super::{Run, locked, rooted};
 
@@ -264,7 +264,7 @@ pub(super) async fn unique_numbers(program: &Program) -> Option<()> {
 }
 
 /// Returns whether the node of a number was deleted after a transaction.
-/// [`past::audit`](super::past::audit) checks that the operator has caused that.
+/// [`existing_nodes::audit`](super::existing_nodes::audit) checks that the operator has caused that.
 fn is_reset(run: &Run, below: &str, since: Zxid) -> bool {
     let Some(history) = run.history() else { return true };
     let is_deleted = history.since(&rooted(below), since).skip(1).any(|node| node.is_none());

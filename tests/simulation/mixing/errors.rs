@@ -7,8 +7,8 @@ use znode::{Client, Error, ErrorKind, State, StateChange, Zxid};
 use znode_recipes::{LockError, LockErrorKind, RecipeError, RecipeErrorKind};
 
 use super::calls::Effect;
-use super::excuses::Excuse;
-use super::program::Program;
+use super::exemptions::Excuse;
+use super::process::Program;
 
 /// The beginning of a call, or of several calls that build on each other.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use std::any::{Any, type_name};
 use std::collections::BTreeMap;
 
 use super::locked;
-use super::program::Program;
+use super::process::Program;
 
 /// The handles of a program by type and key, each with the generation of its first session.
 pub(super) type Handles = BTreeMap<(&'static str, String), (u64, Box<dyn Any + Send>)>;

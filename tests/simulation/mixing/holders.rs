@@ -10,10 +10,10 @@ use znode::{Version, Zxid};
 use znode_recipes::GuardedClient;
 use znode_testing::Holding;
 
-use super::excuses::Excuse;
-use super::facts::Committed;
+use super::exemptions::Excuse;
+use super::ground_truth::Committed;
 use super::history::{History, Life};
-use super::program::Program;
+use super::process::Program;
 use super::{Run, locked};
 use crate::now;
 

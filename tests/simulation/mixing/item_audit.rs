@@ -8,7 +8,7 @@ use znode::Zxid;
 use znode_recipes::Layout;
 
 use super::calls::Effect;
-use super::excuses::Excuse;
+use super::exemptions::Excuse;
 use super::history::{History, Life, counts};
 use super::items::{Delivered, Noted, Notes, State, claim_path, id, number, receipt};
 use super::queues::{DEAD, NEXT, QUEUE, SHARDED, SHARDS_MAX, SIMPLE};

@@ -9,9 +9,9 @@ use znode::{Client, SessionId, Zxid};
 use znode_recipes::{Delivery, Item, RecipeError, RecipeErrorKind};
 
 use super::calls::Effect;
-use super::excuses::Excuse;
+use super::exemptions::Excuse;
 use super::history::Life;
-use super::program::Program;
+use super::process::Program;
 use super::queues::{QUEUE, SHARDED, SIMPLE};
 use super::swarm::Order;
 use super::views::text;

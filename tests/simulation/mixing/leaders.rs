@@ -12,11 +12,11 @@ use znode_recipes::{
 };
 
 use super::ROOT;
-use super::excuses::Excuse;
+use super::exemptions::Excuse;
 use super::handles::make;
 use super::holders::{Access, Grant, Hold};
 use super::locks::{Kind, MUTEX, nodes, release, use_guards};
-use super::program::Program;
+use super::process::Program;
 use super::progress::outlast;
 use crate::SECOND;
 

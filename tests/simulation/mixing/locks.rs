@@ -14,10 +14,10 @@ use znode_tests::support::in_time;
 
 use super::ROOT;
 use super::calls::at_once;
-use super::excuses::Excuse;
+use super::exemptions::Excuse;
 use super::handles::make;
 use super::holders::{Access, Grant, Hold};
-use super::program::Program;
+use super::process::Program;
 use super::progress::outlast;
 use crate::SECOND;
 

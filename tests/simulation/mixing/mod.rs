@@ -29,8 +29,9 @@ mod calls;
 mod commits;
 mod counters;
 mod errors;
-mod excuses;
-mod facts;
+mod exemptions;
+mod existing_nodes;
+mod ground_truth;
 mod handles;
 mod history;
 mod holders;
@@ -39,8 +40,7 @@ mod items;
 mod leaders;
 mod locks;
 mod operator;
-mod past;
-mod program;
+mod process;
 mod progress;
 mod queues;
 mod registrations;
@@ -59,8 +59,8 @@ use futures::future::try_join_all;
 use znode_testing::{Fault, World};
 
 use crate::{SECOND, assert_per_seed, seeds};
-use excuses::Excuse;
-use facts::Facts;
+use exemptions::Excuse;
+use ground_truth::Facts;
 use history::History;
 use holders::Holders;
 use swarm::Swarm;
@@ -140,7 +140,7 @@ impl Run {
     fn audit(&self) {
         let Some(history) = self.history() else { return };
         views::audit(self, &history);
-        past::audit(self, &history);
+        existing_nodes::audit(self, &history);
         barriers::audit(self, &history);
         counters::audit(self, &history);
         holders::audit(self, &history);
@@ -171,7 +171,7 @@ async fn judge(world: World, swarm: Swarm) -> (u64, BTreeSet<Excuse>) {
     if swarm.has_outages {
         programs.clone().for_each(|client| drop(world.spawn(outages(world.clone(), client))));
     }
-    let programs = programs.map(|number| world.spawn(program::run(runs.clone(), number)));
+    let programs = programs.map(|number| world.spawn(process::run(runs.clone(), number)));
     let programs: Vec<_> = programs.collect();
     if swarm.has_operator {
         drop(world.spawn(operator::delete_neighbours(runs.clone())));

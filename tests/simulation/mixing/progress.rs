@@ -12,7 +12,7 @@ use znode_testing::Fault;
 use znode_tests::support::in_time;
 
 use super::locks::{Kind, shared_semaphore, use_guards, with_habits};
-use super::program::Program;
+use super::process::Program;
 use super::{FAULTS_END, POLL, locked, rooted};
 
 /// The first and highest value of the limit that changes, and its node.

@@ -13,11 +13,11 @@ use znode_recipes::{Delivery, Item, Queue, RecipeError, ShardedQueue, SimpleQueu
 use znode_testing::Fault;
 
 use super::calls::{Effect, Stay};
-use super::facts::Committed;
+use super::ground_truth::Committed;
 use super::handles::make;
 use super::history::{Life, counts};
 use super::items::{self, Asked, Batch, Handout};
-use super::program::Program;
+use super::process::Program;
 use super::swarm::Order;
 use super::views::{View, text};
 use super::{FAULTS_END, POLL, locked, rooted};

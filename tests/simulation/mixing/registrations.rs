@@ -9,9 +9,9 @@ use znode_recipes::{
 use znode_testing::__private::late_transactions;
 
 use super::POLL;
-use super::excuses::Excuse;
+use super::exemptions::Excuse;
 use super::handles::make;
-use super::program::Program;
+use super::process::Program;
 use super::views::text;
 use crate::SECOND;
 

@@ -11,10 +11,10 @@ use znode_recipes::{
 
 use super::calls::{Effect, Stay};
 use super::errors::Begun;
-use super::excuses::Excuse;
+use super::exemptions::Excuse;
 use super::handles::make;
 use super::history::{History, Life};
-use super::program::Program;
+use super::process::Program;
 use super::views::text;
 use super::{POLL, Run, locked, rooted};
 

@@ -4,9 +4,9 @@
 use znode::{ErrorKind, Parents, TransactionContext, Zxid};
 
 use super::calls::Effect;
-use super::excuses::Excuse;
+use super::exemptions::Excuse;
 use super::history::History;
-use super::program::Program;
+use super::process::Program;
 use super::views::text;
 use super::{Run, locked, rooted};
 

@@ -12,9 +12,9 @@ use znode_testing::NodeView;
 
 use super::caches::cache;
 use super::calls::{Stay, at_once};
-use super::facts::Committed;
+use super::ground_truth::Committed;
 use super::history::History;
-use super::program::Program;
+use super::process::Program;
 use super::rooted;
 use super::swarm::Recipe;
 

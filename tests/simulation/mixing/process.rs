@@ -11,14 +11,15 @@ use znode::{Client, ConnectOptions, Parents, Supervisor, Zxid};
 use znode_recipes::{Layout, LockOptions};
 use znode_testing::NodeView;
 
-use super::excuses::Excuse;
-use super::facts::Committed;
+use super::exemptions::Excuse;
+use super::ground_truth::Committed;
 use super::handles::Handles;
 use super::history::History;
 use super::swarm::{Chroot, Habits, Recipe};
 use super::{
-    CALLS_END, POLL, ROOT, Run, Runs, WORK_ENDS, barriers, commits, counters, leaders, locked,
-    locks, past, progress, queues, registrations, rooted, settings, transactions, views, watches,
+    CALLS_END, POLL, ROOT, Run, Runs, WORK_ENDS, barriers, commits, counters, existing_nodes,
+    leaders, locked, locks, progress, queues, registrations, rooted, settings, transactions, views,
+    watches,
 };
 use crate::SECOND;
 
@@ -100,7 +101,7 @@ impl Program {
     /// Returns `false` if the program has to be restarted.
     async fn work(&self) -> bool {
         let (world, recipes) = (&self.run.world, &self.run.swarm.recipes);
-        past::make_in_advance(self).await;
+        existing_nodes::make_in_advance(self).await;
         let tasks = recipes.iter().map(|recipe| world.spawn(self.clone().repeat(*recipe)));
         let tasks: Vec<_> = tasks.collect();
         let mut alive = (self.supervisor.generation(), *locked(&self.opened));

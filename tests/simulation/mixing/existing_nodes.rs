@@ -5,11 +5,11 @@ use znode::Parents;
 use znode_recipes::Mutex;
 use znode_testing::NodeView;
 
-use super::excuses::Excuse;
+use super::exemptions::Excuse;
 use super::handles::make;
 use super::history::{History, Life};
 use super::locks::{Kind, nodes, release, use_guards};
-use super::program::Program;
+use super::process::Program;
 use super::queues::SIMPLE;
 use super::swarm::Recipe;
 use super::{Run, rooted};
