@@ -70,7 +70,7 @@ async fn each_metric_of_the_manual_has_a_help_text_and_begins_at_zero() {
     assert_eq!(scene.metrics.value("znode_locks_lost_total{kind=mutex,reason=deleted}"), 0);
     assert_eq!(scene.metrics.value("znode_queue_deliveries_total{outcome=returned}"), 0);
 
-    let manual = include_str!("../../../../docs/logs.md").split('`');
+    let manual = include_str!("../../../../../docs/logs.md").split('`');
     let names = manual.filter_map(|code| code.split('{').next());
     let is_metric = |name: &&str| name.starts_with("znode_") && !name.contains(':');
     let listed = names.filter(is_metric).map(str::to_owned).collect();

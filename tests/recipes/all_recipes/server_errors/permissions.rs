@@ -11,7 +11,7 @@ use znode_testing::TestingServer;
 use znode_tests::catalogue::{TTL, USES};
 use znode_tests::support::Capture;
 
-const PAGE: &str = include_str!("../../../docs/security.md");
+const PAGE: &str = include_str!("../../../../docs/security.md");
 const PATH: &str = "/home/one";
 const SECOND: Duration = Duration::from_secs(1);
 

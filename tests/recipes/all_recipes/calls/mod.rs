@@ -1,0 +1,6 @@
+//! What holds for each call and each handle: errors, timeouts, threads, and futures that are not
+//! polled.
+
+mod auto_traits;
+mod basics;
+mod parked;

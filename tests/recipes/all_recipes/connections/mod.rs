@@ -1,0 +1,4 @@
+//! Recipes whose connection breaks, or whose requests are executed late.
+
+mod cuts;
+mod late_requests;

@@ -1,0 +1,6 @@
+//! What recipes show to an operator: metrics, log lines and `Debug` output.
+
+mod debug;
+#[cfg(feature = "metrics")]
+mod metrics;
+mod recovery_log;
