@@ -202,6 +202,16 @@ fn readme_is_short_and_links_to_every_page() {
     }
 }
 
+/// `.ci/run` calls the README's first test command. A quicker one in its place would leave most tests
+/// out, and the step would still pass.
+#[test]
+fn first_test_command_of_the_readme_runs_the_whole_suite() {
+    let readme = page("README.md").text;
+    let line = readme.lines().find(|line| line.starts_with("$ cargo test")).unwrap();
+    let command = line.split_once('#').map_or(line, |(command, _comment)| command);
+    assert_eq!(command.trim_end(), "$ cargo test");
+}
+
 /// In keys that contain a number, the page shows `N`. The keys `ssl.quorum.…` need no explanation
 /// of their own: they are the keys for clients with another prefix.
 #[test]
