@@ -32,3 +32,23 @@ jobs:
           # A fixed version, because each new one has new lints.
           rustup default 1.95.0
       - run: .ci/run
+
+  # rustdoc, the oldest supported compiler, and each package with and without its features.
+  long:
+    strategy:
+      fail-fast: false
+      matrix:
+        step: [docs, oldest-rust, packages]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Install Rust
+        run: |
+          rustup default 1.95.0
+          rustup component add clippy
+      - run: .ci/long "$STEP"
+        env:
+          STEP: ${{ matrix.step }}
