@@ -4,6 +4,8 @@
 # A step is a function. A script lists its steps in STEPS, each as "name  description", and calls
 # `run_steps` with the names from its command line.
 
+. .ci/cargo_test.sh
+
 readonly TARGET=${CARGO_TARGET_DIR:-$PWD/target}
 # Tools that are not installed for the whole system.
 readonly TOOLS=$TARGET/tools

@@ -101,10 +101,13 @@ pub const USES: &[Use] = uses![
     coordination::partitioner of "Partitioner" since 4,
 ];
 
-/// Returns the number of runs with two faults for the exploration of a recipe. `ZNODE_SIM_PAIRS`
-/// sets it.
+/// From this scale on, a [`sampled`] exploration has each single fault.
+const EXHAUSTIVE_SCALE: usize = 200;
+
+/// Returns the number of runs with two faults for the exploration of a recipe: the part of the scale
+/// that the single faults do not need.
 pub fn pair_count() -> usize {
-    std::env::var("ZNODE_SIM_PAIRS").map_or(0, |count| count.parse().expect("a number of runs"))
+    crate::support::scaled(1_usize).saturating_sub(EXHAUSTIVE_SCALE)
 }
 
 /// Returns the distance between the steps at which a test disturbs a use, one step in each run. The
@@ -113,11 +116,10 @@ pub fn stride() -> usize {
     crate::support::size(3, 1)
 }
 
-/// Limits an exploration to a sample. For each of `ZNODE_SIM_SEEDS`, or else for each of `seeds`, it
-/// has four runs with a plain fault and one with a delay. From 200 on, it has each single fault.
+/// Limits an exploration to a sample. For each of `seeds` times the scale, it has four runs with a
+/// plain fault and one with a delay. From 200 on, it has each single fault.
 pub fn sampled(simulation: Simulation, seeds: usize) -> Simulation {
-    let count = std::env::var("ZNODE_SIM_SEEDS");
-    let seeds = count.map_or(seeds, |count| count.parse().expect("a number of seeds"));
+    let seeds = crate::support::scaled(seeds);
     simulation.run_limit(4 * seeds).delay_limit(seeds).pair_limit(pair_count())
 }
 

@@ -10,6 +10,7 @@ use tokio::task::yield_now;
 use tokio::time::advance;
 use znode::{Client, CreateMode};
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster};
+use znode_tests::support::scaled;
 
 use super::{connect_to, followers, soon};
 
@@ -113,13 +114,12 @@ fn run_short_test(number: u64) {
     runtime.enable_all().build().unwrap().block_on(short_test(ClusterSpec::new(3).each(each)));
 }
 
-/// Runs short tests on several threads, as a test harness does. `ZNODE_TEST_SHORT_CLUSTERS` sets
-/// their number.
+/// Runs short tests on several threads, as a test harness does.
 #[test]
 fn short_tests_pass_side_by_side() {
     const THREADS: usize = 8;
 
-    let count = std::env::var("ZNODE_TEST_SHORT_CLUSTERS").map_or(8, |text| text.parse().unwrap());
+    let count: u64 = scaled(8);
     let next = AtomicU64::new(0);
     std::thread::scope(|scope| {
         for _ in 0..THREADS {

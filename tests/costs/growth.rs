@@ -30,8 +30,7 @@ pub(crate) const LINEAR_TRAFFIC: Needs =
 
 /// Returns the size N of a job that has this size in `cargo test`.
 pub(crate) fn scaled(size: u32) -> u32 {
-    let scale = std::env::var("ZNODE_TEST_COST_SCALE");
-    size * scale.map_or(1, |scale| scale.parse().expect("ZNODE_TEST_COST_SCALE is a number"))
+    size * znode_tests::support::scale()
 }
 
 impl Growth {

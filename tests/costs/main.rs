@@ -1,7 +1,7 @@
 //! The costs of all recipes, counted in simulated time: requests, bytes, ephemeral nodes and tasks.
 //!
 //! Most tests run a job at the sizes N and 10 N, and fail if a cost grows faster than the job needs.
-//! `ZNODE_TEST_COST_SCALE` multiplies N. Others compare the table of `docs/costs.md` with what they
+//! `ZNODE_TEST_SCALE` multiplies N. Others compare the table of `docs/costs.md` with what they
 //! count. `--nocapture` prints all figures.
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 #![allow(clippy::needless_pass_by_value, reason = "the lint exempts closures, but not async ones")]

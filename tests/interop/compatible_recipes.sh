@@ -1,22 +1,21 @@
 #!/usr/bin/env bash
 # Lets our counters, queues, barriers, parts, nodes, groups and services use the same nodes as
 # Curator's and kazoo's, and our counters and locks those of released revisions. Each test takes
-# SECONDS seconds.
-#
-#   compatible_recipes.sh SECONDS
+# five seconds times ZNODE_TEST_SCALE.
 
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+. .ci/cargo_test.sh
 . tests/interop/venv.sh
 
 make_venv
 tests/interop/curator.sh fetch
-export ZNODE_TEST_SECONDS="${1:?compatible_recipes.sh SECONDS}" ZNODE_TEST_PYTHON="$venv/bin/python"
+export ZNODE_TEST_PYTHON="$venv/bin/python"
 export ZNODE_TEST_RELEASED
 
 ZNODE_TEST_RELEASED=$(tests/released/programs.sh worker)
-cargo test --locked -q --test interop compatible_recipes:: -- --ignored --nocapture --test-threads=2
+cargo_test --locked -q --test interop compatible_recipes:: -- --ignored --nocapture --test-threads=2
 
 # The counters of 0.1.1 take no turns, unlike those of later releases.
 ZNODE_TEST_RELEASED=$(tests/released/programs.sh worker 0a5a0450)
-cargo test --locked -q --test interop our_counter_works_together_with_that_of_a_release -- --ignored --nocapture
+cargo_test --locked -q --test interop our_counter_works_together_with_that_of_a_release -- --ignored --nocapture

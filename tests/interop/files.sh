@@ -9,6 +9,7 @@
 
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+. .ci/cargo_test.sh
 
 dir="$(mktemp -d)"
 stop() {
@@ -18,7 +19,7 @@ stop() {
 trap stop EXIT
 
 lib="$(tests/interop/zookeeper.sh fetch | sed -n 's/^Apache ZooKeeper jars: //p')"
-ZNODE_TEST_FILES="$dir" cargo test --locked -q --test interop data_files:: -- --ignored
+ZNODE_TEST_FILES="$dir" cargo_test --locked -q --test interop data_files:: -- --ignored
 
 # Runs one of the tools, and fails if it reports any problem.
 tool() {

@@ -9,6 +9,7 @@
 
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+. .ci/cargo_test.sh
 
 readonly NEEDS=tests/interop/older_servers.txt
 readonly FULL_SUITES_SINCE=3.6
@@ -33,7 +34,7 @@ run_suite() {
             skips+=(--skip "$test")
         fi
     done < <(grep -v '^#' "$NEEDS")
-    cargo test --locked -q --test "$1" -- --exact "${skips[@]}"
+    cargo_test --locked -q --test "$1" -- --exact "${skips[@]}"
 }
 
 [ $# -gt 0 ] || set -- 3.4.14 3.5.10 3.6.4 3.8.0
@@ -43,7 +44,7 @@ export ZK_VERSION ZNODE_TEST_CONNECT
 for ZK_VERSION in "$@"; do
     echo "--- Apache ZooKeeper $ZK_VERSION"
     ZNODE_TEST_CONNECT=$(tests/interop/zookeeper.sh start "$dir" forceSync=no)
-    cargo test --locked -q --test interop older_servers:: -- --ignored
+    cargo_test --locked -q --test interop older_servers:: -- --ignored
     if ! is_before "$ZK_VERSION" "$FULL_SUITES_SINCE"; then
         run_suite client
         run_suite recipes

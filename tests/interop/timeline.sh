@@ -9,6 +9,7 @@
 set -euo pipefail
 picture="${1:+$(realpath "$1")}"
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
+. .ci/cargo_test.sh
 
 for program in chromium chromedriver; do
     if ! command -v "$program" >/dev/null; then
@@ -21,5 +22,5 @@ dir="$(mktemp -d)"
 trap 'rm -rf "$dir"' EXIT
 test=timeline::timeline_page_of_a_failed_run_shows_two_lock_holders
 ZNODE_SIMULATION_TIMELINE="$dir" \
-    cargo test --locked -q --test simulation -- --exact "$test"
+    cargo_test --locked -q --test simulation -- --exact "$test"
 python3 tests/interop/timeline.py "$dir/${test//:/-}-seed-1.html" ${picture:+"$picture"}

@@ -35,9 +35,9 @@ use znode_testing::{ClusterSpec, Config, Fault, Faults, InstanceSpec, Simulation
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Returns the number of seeds for each random test. `ZNODE_SIM_SEEDS` sets it.
+/// Returns the number of seeds for each random test. It grows with `ZNODE_TEST_SCALE`.
 fn seed_count() -> u64 {
-    std::env::var("ZNODE_SIM_SEEDS").map_or(3, |count| count.parse().expect("a number of seeds"))
+    znode_tests::support::scaled(3)
 }
 
 /// Returns a simulation with the behaviour of Apache. Even seeds have a short tick, so that more

@@ -4,6 +4,7 @@
 mod addresses;
 mod apache;
 mod capture;
+mod controls;
 mod link;
 pub mod pki;
 mod ports;
@@ -20,6 +21,7 @@ mod wire;
 pub use addresses::{Addresses, Silent};
 pub use apache::{Apache, ApacheEnsemble, zookeeper_script};
 pub use capture::{Capture, RecordedSpan};
+pub use controls::{given_seed, scale, scaled, size};
 pub use link::{disconnect, end_session, expire, readmit, reconnect, state_is};
 pub use ports::{reserved_address, reserved_port};
 pub use raw::Raw;
@@ -31,8 +33,3 @@ pub use waiting::{
     GUARD, Soon, Task, drop_at, ignore_stalls, in_time, is_pending, reach, soon, spawn,
 };
 pub use wire::{Handshake, Wire};
-
-/// Returns `small`, or `large` if `ZNODE_TEST_LARGE` is set, as in `.ci/long`.
-pub fn size<T>(small: T, large: T) -> T {
-    if std::env::var_os("ZNODE_TEST_LARGE").is_some() { large } else { small }
-}

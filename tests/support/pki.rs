@@ -12,12 +12,9 @@ use rcgen::{
 pub const BRIEF: Duration = Duration::from_secs(20);
 
 /// Returns how many certificates a test replaces, and the minimum time for which each is used. By
-/// default, a few are replaced without a pause; `ZNODE_TEST_CERTIFICATES` sets another number.
+/// default, a few are replaced without a pause. A scale above 1 is the number of certificates.
 pub fn replacements(few: usize) -> (usize, Duration) {
-    match std::env::var("ZNODE_TEST_CERTIFICATES") {
-        Ok(count) => (count.parse().expect("it is a number"), BRIEF / 2),
-        Err(_) => (few, Duration::ZERO),
-    }
+    super::size((few, Duration::ZERO), (super::scaled(1), BRIEF / 2))
 }
 
 /// A certificate authority.

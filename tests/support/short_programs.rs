@@ -1,6 +1,5 @@
 //! Runs programs that take the same lock one after the other, and end without closing their client.
 
-use std::env;
 use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
@@ -12,7 +11,7 @@ use tokio::time::timeout;
 use znode::Client;
 use znode_recipes::{LeaderLatch, Mutex};
 
-use super::soon;
+use super::{scaled, size, soon};
 
 /// The lock that each program takes.
 pub const LOCK: &str = "/locks/one";
@@ -39,14 +38,14 @@ const RUN_MAX: Duration = Duration::from_secs(10);
 /// sooner.
 const EARLY: Duration = Duration::from_millis(100);
 
-/// Returns the number in `ZNODE_TEST_PROGRAMS`, or 0.
+/// Returns the number of additional programs. Only the large form of a test has any.
 fn count() -> usize {
-    env::var("ZNODE_TEST_PROGRAMS").map_or(0, |count| count.parse().expect("a number"))
+    size(0, scaled(2))
 }
 
 /// Runs one program for each way to end and each flavor of runtime, also without a runtime, and
-/// then `ZNODE_TEST_PROGRAMS` programs that end with requests under way. Each program takes the
-/// lock that the previous one held, and must get it at once.
+/// at a scale above 1 twice that many programs that end with requests in flight. Each program takes
+/// the lock that the previous one held, and must get it at once.
 pub async fn take_turns(program: &str, connect: &str, roots: Option<&Path>) {
     let ways =
         FLAVORS.iter().flat_map(|flavor| ENDS.map(|(end, succeeds)| (flavor, end, succeeds)));
@@ -66,7 +65,7 @@ pub async fn take_turns(program: &str, connect: &str, roots: Option<&Path>) {
 }
 
 /// Runs programs whose runtime ends while blocking work holds a lock or leads: one for each kind of
-/// work and each flavor of runtime, or a quarter of `ZNODE_TEST_PROGRAMS`. `rival` must not get the
+/// work and each flavor of runtime, or half the scale if that is more. `rival` must not get the
 /// lock during the work, and must get it at once afterwards.
 pub async fn outlive_runtimes(program: &str, connect: &str, roots: Option<&Path>, rival: &Client) {
     let ways =

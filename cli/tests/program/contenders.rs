@@ -1,12 +1,9 @@
 //! Runs `znode lock` several times on one path, and kills, stops and continues its processes or
 //! cuts them off from the server, at random moments. The workers write their tokens to one file.
 
-use std::env;
-use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 use std::process::Stdio;
-use std::str::FromStr;
 use std::time::Duration;
 
 use nix::pty::openpty;
@@ -15,6 +12,7 @@ use tokio::time::{Instant, sleep};
 use znode::Random;
 use znode_recipes::Mutex;
 use znode_testing::FaultProxy;
+use znode_tests::support::{given_seed, scale, scaled, size};
 
 use crate::fixture::{Fixture, soon};
 
@@ -33,12 +31,6 @@ enum Blow {
     Signal(&'static str),
     Stop(Duration),
     CutOff(Duration),
-}
-
-fn setting<T: FromStr<Err: Display>>(name: &str, default: T) -> T {
-    env::var(name).map_or(default, |text| {
-        text.parse().unwrap_or_else(|error| panic!("{name}={text}: {error}"))
-    })
 }
 
 /// Returns the child of a `znode lock` process that holds the lock for this process.
@@ -97,10 +89,10 @@ fn tokens(file: &Path) -> Vec<i64> {
 /// Meanwhile, the processes that hold the lock or wait for it are killed, suspended and cut off.
 #[tokio::test]
 async fn two_locked_commands_never_run_at_the_same_time() {
-    let count: usize = setting("ZNODE_TEST_LOCK_PROCESSES", 4);
-    let time = Duration::from_secs(setting("ZNODE_TEST_LOCK_SECONDS", 5));
-    let seed = setting("ZNODE_TEST_SEED", u64::from(std::process::id()));
-    println!("ZNODE_TEST_SEED={seed}");
+    let count: usize = size(4, 20);
+    let time = Duration::from_secs(scaled(5));
+    let seed = given_seed().unwrap_or_else(|| u64::from(std::process::id()));
+    println!("ZNODE_TEST_SEED={seed} ZNODE_TEST_SCALE={}", scale());
     let mut random = Random::new(seed);
     let fixture = Fixture::start().await;
     let folder = tempfile::tempdir().unwrap();

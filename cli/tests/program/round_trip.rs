@@ -1,7 +1,6 @@
 //! Random trees are exported and imported, and the copies are compared with the originals.
 
 use std::collections::BTreeMap;
-use std::env;
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -10,6 +9,7 @@ use proptest::sample::{Index, select};
 use proptest::test_runner::Config;
 use znode::{Acl, Client, CreateMode, Op, Perms, Version, path};
 use znode_recipes::SimpleQueue;
+use znode_tests::support::scaled;
 
 use crate::fixture::{Fixture, run, soon};
 
@@ -138,7 +138,7 @@ async fn round_trip(nodes: &[Node], credentials: &str) {
 
 /// Each case starts three programs, so it takes far longer than those of other property tests.
 fn config() -> Config {
-    let cases = env::var("ZNODE_TEST_TREES").map_or(3, |cases| cases.parse().unwrap());
+    let cases = scaled(3);
     Config { cases, max_shrink_iters: 50, failure_persistence: None, ..Config::default() }
 }
 

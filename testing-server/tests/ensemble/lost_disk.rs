@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use znode::Random;
+use znode_tests::support::{given_seed, scale, scaled};
 
 use crate::judge::agree;
 use crate::load::{Load, retry_lost};
 use crate::mixed::FIXED;
-use crate::processes::{Ensemble, IMPATIENT, Kind, UNSYNCED, number, soon, turn, until};
+use crate::processes::{Ensemble, IMPATIENT, Kind, UNSYNCED, soon, turn, until};
 use crate::words;
 
 /// Enough time for two of our servers to start and to elect a leader, which they must not do here.
@@ -68,8 +69,8 @@ async fn lose_a_disk(ensemble: &mut Ensemble, load: &mut Load, random: &mut Rand
 /// Faults are derived from `ZNODE_TEST_SEED`.
 async fn rounds(kinds: [Kind; 3], rounds: u64) {
     let _turn = turn().await;
-    let seed = number("ZNODE_TEST_SEED", 20_261_219);
-    println!("ZNODE_TEST_SEED={seed} ZNODE_TEST_LOST_DISKS={rounds} {kinds:?}");
+    let seed = given_seed().unwrap_or(20_261_219);
+    println!("ZNODE_TEST_SEED={seed} ZNODE_TEST_SCALE={} {kinds:?}", scale());
     let mut random = Random::new(seed);
     for done in (0..rounds).step_by(ROUNDS_PER_ENSEMBLE.into()) {
         let rounds = (rounds - done).min(ROUNDS_PER_ENSEMBLE.into());
@@ -94,17 +95,16 @@ async fn rounds_on_one_ensemble(kinds: [Kind; 3], rounds: u64, random: &mut Rand
     agree(&mut ensemble, load).await;
 }
 
-/// `ZNODE_TEST_LOST_DISKS` sets the number of rounds.
 #[tokio::test]
 async fn no_acknowledged_write_is_lost_when_a_server_loses_its_disk() {
-    rounds([Kind::Ours; 3], number("ZNODE_TEST_LOST_DISKS", 3)).await;
+    rounds([Kind::Ours; 3], scaled(3)).await;
 }
 
 /// No acknowledged write is lost. Some of the servers are ours, and some are Apache's.
 #[tokio::test]
 #[ignore = "needs Apache ZooKeeper"]
 async fn a_mixed_ensemble_survives_the_loss_of_a_disk() {
-    let count = number("ZNODE_TEST_LOST_DISKS", 3);
+    let count = scaled(3);
     rounds([Kind::Ours, Kind::Apache, Kind::Apache], count).await;
     rounds([Kind::Apache, Kind::Ours, Kind::Ours], count).await;
 }

@@ -1,5 +1,7 @@
 //! Ensembles of both kinds of servers, in which each server leads once while clients write.
 
+use znode_tests::support::scaled;
+
 use crate::judge::{agree, no_mismatch};
 use crate::load::Load;
 use crate::processes::{Ensemble, Kind, turn};
@@ -59,13 +61,12 @@ async fn mix(voters: [Kind; 3]) {
     agree(&mut ensemble, load).await;
 }
 
-/// `ZNODE_TEST_MIXES` sets how many of the six combinations are tested. The default is one.
+/// The scale says how many of the six combinations are tested.
 #[tokio::test]
 #[ignore = "needs Apache ZooKeeper"]
 async fn our_and_apaches_servers_have_the_same_data_whichever_server_leads() {
     let _turn = turn().await;
-    let count = usize::try_from(crate::processes::number("ZNODE_TEST_MIXES", 1)).unwrap();
-    for voters in mixes().into_iter().cycle().skip(2).take(count) {
+    for voters in mixes().into_iter().cycle().skip(2).take(scaled(1)) {
         mix(voters).await;
     }
 }

@@ -43,12 +43,6 @@ pub(crate) async fn turn() -> MutexGuard<'static, ()> {
     TURN.lock().await
 }
 
-/// Returns the number in an environment variable, or the default.
-pub(crate) fn number(variable: &str, default: u64) -> u64 {
-    std::env::var(variable)
-        .map_or(default, |value| value.parse().expect("the variable is a number"))
-}
-
 /// Calls `look` again and again until it returns a value.
 #[track_caller]
 pub(crate) fn until<T>(mut look: impl AsyncFnMut() -> Option<T>) -> impl Future<Output = T> {

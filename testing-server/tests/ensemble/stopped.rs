@@ -2,11 +2,12 @@
 //! data after a `sync`.
 
 use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Version};
+use znode_tests::support::scaled;
 
 use crate::judge::agree;
 use crate::load::{Load, retry_lost};
 use crate::mixed::FIXED;
-use crate::processes::{Ensemble, IMPATIENT, Kind, SESSION, UNSYNCED, number, soon, turn};
+use crate::processes::{Ensemble, IMPATIENT, Kind, SESSION, UNSYNCED, soon, turn};
 
 /// Connects a client to one server, which is stopped afterwards.
 async fn connect_to(address: &str) -> Client {
@@ -71,13 +72,12 @@ async fn rounds(mut ensemble: Ensemble, leads: usize, rounds: u64) {
     agree(&mut ensemble, load).await;
 }
 
-/// `ZNODE_TEST_STOPS` sets the number of rounds.
 #[tokio::test]
 async fn our_leader_returns_no_old_data_after_its_process_was_suspended() {
     let _turn = turn().await;
     let ensemble =
         Ensemble::start(&[Kind::Ours; 3], 0, &[IMPATIENT[0], IMPATIENT[1], UNSYNCED]).await;
-    rounds(ensemble, 1, number("ZNODE_TEST_STOPS", 2)).await;
+    rounds(ensemble, 1, scaled(2)).await;
 }
 
 #[tokio::test]

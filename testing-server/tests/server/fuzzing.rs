@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use znode::Random;
 use znode_testing::fuzzing::TARGETS;
+use znode_tests::support::scaled;
 
 /// The folder with the programs for the fuzzer, and with the corpus.
 const FUZZ: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz");
@@ -15,9 +16,9 @@ const EDGES: [u8; 8] = [0, 1, 2, 0x7f, 0x80, 0xfe, 0xff, b'/'];
 /// The maximum length of a mutated input.
 const LEN_MAX: usize = 8 * 1024;
 
-/// Returns the number of mutations of each file. `ZNODE_FUZZ_RUNS` changes it.
+/// Returns the number of mutations of each file.
 fn runs() -> u64 {
-    std::env::var("ZNODE_FUZZ_RUNS").map_or(50, |runs| runs.parse().expect("a number of runs"))
+    scaled(50)
 }
 
 /// Applies one to four random changes. `other` is another file of the corpus, from which parts are

@@ -7,6 +7,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use znode::Random;
 use znode::{Client, CreateMode, Version};
+use znode_tests::support::{given_seed, scale, scaled};
 
 use crate::{Dir, Server, command};
 
@@ -18,10 +19,6 @@ const ACKS_MAX: u64 = 400;
 enum Ack {
     Created(String),
     Counted(u32, u64),
-}
-
-fn number(variable: &str, default: u64) -> u64 {
-    std::env::var(variable).map_or(default, |value| value.parse().expect("it is a number"))
 }
 
 /// Creates a node and increments a counter, again and again, until the server is killed.
@@ -62,12 +59,11 @@ async fn check(client: &Client, created: &[String], counted: &BTreeMap<u32, u64>
     }
 }
 
-/// `ZNODE_TEST_KILLS` sets the number of rounds, `ZNODE_TEST_SEED` the seed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_acknowledged_write_is_lost_when_the_server_is_killed() {
-    let seed = number("ZNODE_TEST_SEED", 20_261_120);
-    let rounds = number("ZNODE_TEST_KILLS", 5);
-    println!("ZNODE_TEST_SEED={seed} ZNODE_TEST_KILLS={rounds}");
+    let seed = given_seed().unwrap_or(20_261_120);
+    let rounds: u64 = scaled(5);
+    println!("ZNODE_TEST_SEED={seed} ZNODE_TEST_SCALE={}", scale());
     let mut random = Random::new(seed);
     let dir = Dir::new();
     let purge = "autopurge.purgeInterval=1\nautopurge.snapRetainCount=3\n";

@@ -2,8 +2,7 @@
 //! the leader of the ensemble are killed. A referee, which does not use ZooKeeper, checks that
 //! holders exclude each other, and that tokens only rise.
 //!
-//! `tests/interop/compatible_locks.sh` installs Curator and kazoo, and runs these tests. It sets
-//! `ZNODE_TEST_SECONDS` to the number of seconds for which the contenders of each test compete.
+//! `tests/interop/compatible_locks.sh` installs Curator and kazoo, and runs these tests.
 
 mod contender;
 mod referee;
@@ -14,7 +13,7 @@ use std::time::Duration;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep_until};
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster};
-use znode_tests::support::{Task, soon, spawn};
+use znode_tests::support::{Task, scaled, soon, spawn};
 
 use contender::contend;
 use referee::Referee;
@@ -60,9 +59,7 @@ fn start(others: Others, connect: &str, recipe: &str, path: &str, referee: &str)
 
 /// Returns for how long the contenders compete.
 fn duration() -> Duration {
-    let seconds = std::env::var("ZNODE_TEST_SECONDS")
-        .expect("tests/interop/compatible_locks.sh runs this test");
-    Duration::from_secs(seconds.parse().expect("a number of seconds"))
+    Duration::from_secs(scaled(10))
 }
 
 /// Lets contenders of both implementations compete at one path, with each of the recipes.

@@ -3,8 +3,7 @@
 //! barrier alone, no part has two owners, and all clients see all members.
 //!
 //! `tests/interop/compatible_recipes.sh` installs Curator and kazoo, builds a program of our newest
-//! release, and runs these tests. It sets `ZNODE_TEST_SECONDS` to the number of seconds for which
-//! each test repeats its work.
+//! release, and runs these tests. Each test repeats its work for five seconds times the scale.
 
 mod barriers;
 mod counters;
@@ -19,7 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use znode::{Client, CreateMode, Version};
 use znode_testing::{InstanceSpec, TestingServer};
-use znode_tests::support::soon;
+use znode_tests::support::{scaled, soon};
 
 use worker::{Others, Worker};
 
@@ -36,13 +35,10 @@ pub(crate) struct Fixture {
 impl Fixture {
     /// Starts a server.
     pub(crate) async fn open() -> Self {
-        let seconds = std::env::var("ZNODE_TEST_SECONDS")
-            .expect("tests/interop/compatible_recipes.sh runs this test");
-        let seconds = seconds.parse().expect("a number of seconds");
         let spec =
             InstanceSpec::new().container_checks(CHECK_INTERVAL).containers_per_minute(1_000_000);
         let server = TestingServer::start_with(spec).await.unwrap();
-        let ends = now() + Duration::from_secs(seconds);
+        let ends = now() + Duration::from_secs(scaled(5));
         let fixture = Self { server, ends, rounds: 0 };
         fixture.create_parent("/all").await;
         fixture

@@ -12,9 +12,8 @@
 //! | `words` | compares replies to four-letter words |
 //! | `shrink` | finds the shortest stream with a difference |
 //!
-//! `ZNODE_SEED` is the first seed (1 by default), `ZNODE_DIFF_SEEDS` is the number of seeds, and
-//! `ZNODE_DIFF_OPS` is the number of actions for each. `ZNODE_DIFF_PIPELINES` is the number of
-//! pipelines for a standalone server, and for each role in an ensemble.
+//! `ZNODE_TEST_SEED` is the first seed (1 by default). `ZNODE_TEST_SCALE` multiplies the numbers of
+//! seeds and of pipelines. At a scale above 1, each seed also has five times as many actions.
 //!
 //! Requests with known differences are never sent, or the differences are masked.
 //! `docs/differences.md` describes them for users. These are left out:
@@ -50,10 +49,9 @@ mod variations;
 mod weighted;
 mod words;
 
-use std::env;
-
 use servers::Settings;
 use shrink::{Pair, root};
+use znode_tests::support::{given_seed, scale, scaled, size};
 
 /// The number of pipelines for each seed. They use the same nodes and sessions.
 const STREAM_PIPELINES: usize = 25;
@@ -61,8 +59,8 @@ const STREAM_PIPELINES: usize = 25;
 /// The role of a server without an ensemble.
 const STANDALONE: &str = "standalone";
 
-fn setting(name: &str, default: u64) -> u64 {
-    env::var(name).map_or(default, |text| text.parse().expect("a decimal number"))
+fn first_seed() -> u64 {
+    given_seed().unwrap_or(1)
 }
 
 #[tokio::test]
@@ -71,8 +69,9 @@ async fn our_server_returns_the_same_replies_as_apaches_server() {
     let settings = Settings::in_memory();
     let server = settings.our_server().await;
     let apache = settings.apache_server();
-    let (first, seeds) = (setting("ZNODE_SEED", 1), setting("ZNODE_DIFF_SEEDS", 3));
-    let len = usize::try_from(setting("ZNODE_DIFF_OPS", 1000)).unwrap();
+    let first = first_seed();
+    let seeds: u64 = scaled(3);
+    let len = size(1000, 5000);
     let mut pair = Pair::new(apache.address.clone(), server.connect_string());
     // The second half of the streams sets quotas.
     let streams = [false, true]
@@ -82,7 +81,8 @@ async fn our_server_returns_the_same_replies_as_apaches_server() {
         let actions = generate::stream(seed, len, quotas);
         if let Some(difference) = pair.compare(&actions) {
             let shrunk = pair.shrink(&actions, &difference);
-            panic!("ZNODE_SEED={seed} ZNODE_DIFF_OPS={len}, quotas {quotas}:\n{shrunk}");
+            let scale = scale();
+            panic!("ZNODE_TEST_SEED={seed} ZNODE_TEST_SCALE={scale}, quotas {quotas}:\n{shrunk}");
         }
         println!("seed {seed}: {len} actions alike");
     }
@@ -116,14 +116,14 @@ async fn each_role_of_an_ensemble_answers_pipelines_as_apaches_servers_do() {
 }
 
 fn compare_pipelines(mut pair: Pair, role: &str) {
-    let count = usize::try_from(setting("ZNODE_DIFF_PIPELINES", 50)).unwrap();
+    let count: usize = scaled(50);
     let starts = (0..count).step_by(STREAM_PIPELINES);
-    for (seed, start) in (setting("ZNODE_SEED", 1)..).zip(starts) {
+    for (seed, start) in (first_seed()..).zip(starts) {
         let len = STREAM_PIPELINES.min(count - start);
         let actions = pipelines::stream(seed, len, role != STANDALONE);
         if let Some(difference) = pair.compare(&actions) {
             let shrunk = pair.shrink(&actions, &difference);
-            panic!("ZNODE_SEED={seed} ZNODE_DIFF_PIPELINES={len}, {role}:\n{shrunk}");
+            panic!("ZNODE_TEST_SEED={seed}, {role}:\n{shrunk}");
         }
     }
     println!("{role}: {count} pipelines alike; {pair}");

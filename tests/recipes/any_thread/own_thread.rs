@@ -3,7 +3,6 @@
 
 use std::any::Any;
 use std::cell::RefCell;
-use std::env;
 use std::ops::ControlFlow;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread::{self, ThreadId};
@@ -22,7 +21,7 @@ use znode_recipes::{
 };
 use znode_testing::TestingServer;
 use znode_tests::catalogue::USES;
-use znode_tests::support::{Wire, in_time};
+use znode_tests::support::{Wire, in_time, size};
 
 use super::{MOMENT, connect, on_plain_thread, runtime, start};
 use crate::fixture::LOCK;
@@ -51,10 +50,8 @@ impl Connector for ReportThread {
 
 /// Returns the session timeout and the duration of the blocking work.
 fn times() -> (Duration, Duration) {
-    match env::var("ZNODE_TEST_BLOCKING_SECONDS") {
-        Ok(seconds) => (Duration::from_secs(4), Duration::from_secs(seconds.parse().unwrap())),
-        Err(_) => (Duration::from_millis(1_500), Duration::from_millis(4_500)),
-    }
+    let timeout = Duration::from_millis(size(1_500, 4_000));
+    (timeout, 3 * timeout)
 }
 
 /// Blocks this thread while a rival tries in vain to get the lock.

@@ -11,7 +11,7 @@ use znode::{Client, ConnectOptions, CreateMode, ErrorKind, Outcome, Version, Zxi
 use znode_recipes::{Guard, LockErrorKind, Mutex, ReadWriteLock, Semaphore, Upgrade};
 
 use crate::fixture::{Fixture, LOCK, soon};
-use znode_tests::support::{Task, Wire, spawn};
+use znode_tests::support::{Task, Wire, given_seed, spawn};
 
 const CLIENTS: u64 = 4;
 const TURNS: u64 = 30;
@@ -203,10 +203,7 @@ async fn permits_are_limited_and_never_lost_while_connections_break() {
 /// Returns the seed in `ZNODE_TEST_SEED`, or else a random one, and prints it so that the run can
 /// be repeated.
 fn seed() -> u64 {
-    let seed = match std::env::var("ZNODE_TEST_SEED") {
-        Ok(seed) => seed.parse().expect("a number"),
-        Err(_) => RandomState::new().hash_one(()),
-    };
+    let seed = given_seed().unwrap_or_else(|| RandomState::new().hash_one(()));
     println!("ZNODE_TEST_SEED={seed}");
     seed
 }

@@ -10,11 +10,11 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use znode::CreateMode;
 use znode_recipes::{LockErrorKind, Mutex};
-use znode_tests::support::spawn;
+use znode_tests::support::{scaled, spawn};
 
 use crate::fixture::{Fixture, LOCK, SHORT, children_are, soon};
 
-/// The number of critical sections to complete. `ZNODE_TEST_SECTIONS` changes it.
+/// The number of critical sections to complete at scale 1.
 const SECTIONS: usize = 400;
 const HOLDERS: usize = 4;
 
@@ -139,8 +139,7 @@ async fn listen(mut output: Lines<BufReader<ChildStdout>>, tally: Arc<Tally>) {
 /// Processes that hold the lock are paused or killed.
 #[tokio::test]
 async fn critical_sections_under_a_lock_lose_no_update() {
-    let sections = std::env::var("ZNODE_TEST_SECTIONS");
-    let sections = sections.map_or(SECTIONS, |number| number.parse().expect("a number"));
+    let sections = scaled(SECTIONS);
     let fixture = Fixture::start().await;
     let client = fixture.connect().await;
     soon(client.create("/counter", "0", CreateMode::Persistent)).await.unwrap();

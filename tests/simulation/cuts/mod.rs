@@ -1,8 +1,8 @@
 //! Explores each recipe. After the fault, the recipe continues, or its future is dropped, or its
 //! session ends. No node and no watch is left over, and no other client is blocked.
 //!
-//! With few seeds, each exploration takes a sample. From `ZNODE_SIM_SEEDS=200` on, it has each
-//! single fault. `ZNODE_SIM_PAIRS` adds runs with two faults.
+//! With few seeds, each exploration takes a sample. From `ZNODE_TEST_SCALE=200` on, it has each
+//! single fault. Each unit above that adds a run with two faults.
 
 mod checks;
 mod pairs;

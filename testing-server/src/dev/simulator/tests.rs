@@ -1,10 +1,12 @@
 //! Runs the simulator with many seeds, and checks that it finds each injected bug.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use znode::Moment;
+use znode_tests::support::{given_seed, scale, scaled};
 
 use super::world::World;
 use crate::core::injected_bugs::Bug;
@@ -62,17 +64,21 @@ fn try_run(draw: Draw, seed: u64, injected: Option<Bug>) -> Result<Outcome, Stri
     })
 }
 
-fn number(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(default)
+/// Returns the seeds of a test that has `count` of them by default. A seed that is given without a
+/// scale is the only one, so that a transcript shows a single run.
+fn seeds(count: u64) -> Range<u64> {
+    let first = given_seed().unwrap_or(1);
+    let is_replay = given_seed().is_some() && scale() == 1;
+    if is_replay { first..first + 1 } else { first..first + scaled(count) }
 }
 
 #[test]
 fn seeds_with_random_faults_violate_no_guarantee() {
-    let first = number("ZNODE_SIM_SEED", 1);
-    let count = number("ZNODE_SIM_SEEDS", 10);
+    let seeds = seeds(10);
+    let count = seeds.end - seeds.start;
     let (mut committed, mut agreed, mut lasted) = (0, 0, Duration::ZERO);
     let mut violations = Vec::new();
-    for seed in first..first + count {
+    for seed in seeds {
         match try_run(World::new, seed, None) {
             Ok(ran) => {
                 committed += ran.committed;
@@ -83,10 +89,7 @@ fn seeds_with_random_faults_violate_no_guarantee() {
         }
     }
     let listed = violations.join("\n");
-    assert!(
-        violations.is_empty(),
-        "to repeat a run, set ZNODE_SIM_SEED=… ZNODE_SIM_SEEDS=1:\n{listed}"
-    );
+    assert!(violations.is_empty(), "to repeat a run, set only ZNODE_TEST_SEED:\n{listed}");
     println!("{count} seeds, {committed} transactions, {agreed} reconfigurations");
     println!("simulated seconds: {}", lasted.as_secs());
     assert!(committed > 0);
@@ -95,21 +98,18 @@ fn seeds_with_random_faults_violate_no_guarantee() {
 
 #[test]
 fn seeds_with_lost_connections_cause_no_late_write() {
-    let first = number("ZNODE_SIM_SEED", 1);
     // Each of these seeds takes as long as six of the others.
-    let count = number("ZNODE_SIM_SEEDS", 3);
+    let seeds = seeds(3);
+    let count = seeds.end - seeds.start;
     let (mut writes, mut violations) = (0, Vec::new());
-    for seed in first..first + count {
+    for seed in seeds {
         match try_run(World::with_lost_connections, seed, None) {
             Ok(ran) => writes += ran.committed,
             Err(text) => violations.push(format!("seed {seed}: {text}")),
         }
     }
     let listed = violations.join("\n");
-    assert!(
-        violations.is_empty(),
-        "to repeat a run, set ZNODE_SIM_SEED=<seed> ZNODE_SIM_SEEDS=1:\n{listed}"
-    );
+    assert!(violations.is_empty(), "to repeat a run, set only ZNODE_TEST_SEED:\n{listed}");
     println!("{count} seeds with lost connections, {writes} transactions");
     assert!(writes > 0);
 }
@@ -138,9 +138,8 @@ const OTHER_REQUEST: &str = "the reply belongs to another request";
 const LATE: &str = "a late write";
 
 /// Each bug, a seed that finds it, and the message of the violation. If that seed does not find the
-/// bug any more because the servers have changed, the test tries the first 60 seeds.
-/// `ZNODE_SIM_HUNT=N` searches the first `N` seeds instead, and `ZNODE_SIM_BUG=name` tests only one
-/// bug.
+/// bug any more because the servers have changed, the test tries the first 60 seeds, times
+/// `ZNODE_TEST_SCALE`, and prints the first that finds it.
 const BUGS: [(Bug, u64, &str); 15] = [
     (Bug::AckBeforeHistory, 4, TOO_FEW),
     (Bug::EpochBeforeHistory, 1, TOO_FEW),
@@ -168,7 +167,6 @@ const LATE_BUGS: [(Bug, u64, &str); 3] = [
 
 #[test]
 fn every_injected_bug_is_found_by_the_simulator() {
-    let seeds_max = number("ZNODE_SIM_HUNT", 0);
     // Panics in this thread are expected, so do not print them. Panics in other tests are still
     // printed.
     let (here, print_panic) = (std::thread::current().id(), std::panic::take_hook());
@@ -178,12 +176,10 @@ fn every_injected_bug_is_found_by_the_simulator() {
         }
     }));
     let mut missed = Vec::new();
-    let only = std::env::var("ZNODE_SIM_BUG").ok();
-    let chosen = |bug: &Bug| only.as_ref().is_none_or(|only| format!("{bug:?}") == *only);
     let bugs = BUGS.map(|bug| (false, bug)).into_iter().chain(LATE_BUGS.map(|bug| (true, bug)));
     // Whether a seed succeeds without a bug. Several bugs are found by the same seed.
     let mut succeeds = BTreeMap::new();
-    for (is_late, (bug, known, words)) in bugs.filter(|(_, (bug, ..))| chosen(bug)) {
+    for (is_late, (bug, known, words)) in bugs {
         let draw: Draw = if is_late { World::with_lost_connections } else { World::new };
         // The seed counts only if it fails with the expected message, and succeeds without the bug.
         let finds = |seed: &u64| {
@@ -191,10 +187,7 @@ fn every_injected_bug_is_found_by_the_simulator() {
             let without_bug = || try_run(draw, *seed, None).is_ok();
             found && *succeeds.entry((is_late, *seed)).or_insert_with(without_bug)
         };
-        let found = match seeds_max {
-            0 => std::iter::once(known).chain(1..=60).find(finds),
-            _ => (1..=seeds_max).find(finds),
-        };
+        let found = std::iter::once(known).chain(1..=scaled(60)).find(finds);
         match found {
             Some(seed) => println!("{bug:?}: {seed}"),
             None => missed.push(bug),

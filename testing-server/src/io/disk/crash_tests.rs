@@ -13,6 +13,7 @@ use znode::proto::{
     AclRecord, ConnectRequest, Encode, JutePut, OpCode, Perms, RequestHeader, SessionId, Version,
     Xid, Zxid,
 };
+use znode_tests::support::{given_seed, scale, scaled, size};
 
 use super::directory::{Kind, file, purge};
 use super::load::load;
@@ -304,16 +305,11 @@ impl Running {
     }
 }
 
-fn number(variable: &str, default: u64) -> u64 {
-    std::env::var(variable).map_or(default, |value| value.parse().expect("a number"))
-}
-
-/// `ZNODE_TEST_CRASHES` sets the number of power failures, `ZNODE_TEST_SEED` the first seed.
 #[test]
 fn no_acknowledged_write_is_lost_in_a_power_failure() {
-    let crashes = number("ZNODE_TEST_CRASHES", 500);
-    let first = number("ZNODE_TEST_SEED", 20_261_120);
-    println!("ZNODE_TEST_SEED={first} ZNODE_TEST_CRASHES={crashes}");
+    let crashes = scaled(500_u64);
+    let first = given_seed().unwrap_or(20_261_120);
+    println!("ZNODE_TEST_SEED={first} ZNODE_TEST_SCALE={}", scale());
     let (mut cuts, mut snapshots, mut failures, mut seed) = (0, 0, 0, first);
     while cuts < crashes {
         let mut crashing = Crashing::new(seed, InjectedDiskBug::Nothing);
@@ -399,7 +395,7 @@ fn every_flipped_bit_in_a_log_is_detected() {
     let bytes = crashing.disk.read(&log).unwrap();
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap() + 1;
     // The small form flips at least one bit of each byte.
-    for bit in (0..(used - 32) * 8).step_by(znode_tests::support::size(7, 1)) {
+    for bit in (0..(used - 32) * 8).step_by(size(7, 1)) {
         let mut bent = bytes.clone();
         bent[bit / 8] ^= 1 << (bit % 8);
         overwrite(&crashing.disk, &log, &bent);

@@ -15,9 +15,10 @@ use std::time::{Duration, Instant};
 
 use crate::judge::no_mismatch;
 use crate::mixed::FIXED;
-use crate::processes::{Ensemble, IMPATIENT, Kind, UNSYNCED, number, turn};
+use crate::processes::{Ensemble, IMPATIENT, Kind, UNSYNCED, turn};
 use record::Recorder;
 use znode::Random;
+use znode_tests::support::{given_seed, scale, scaled};
 
 /// The number of operations between two faults, and the number of faults in a history.
 const OPS: u64 = 150;
@@ -70,11 +71,11 @@ impl Fault {
     }
 }
 
-/// Records and checks one history after the other, for `ZNODE_TEST_HISTORY_SECONDS`.
+/// Records and checks one history after the other, for eight seconds times the scale.
 async fn histories(mut ensemble: Ensemble, faults: &[Fault]) {
-    let seed = number("ZNODE_TEST_SEED", 20_261_120);
-    let limit = Duration::from_secs(number("ZNODE_TEST_HISTORY_SECONDS", 8));
-    println!("ZNODE_TEST_SEED={seed} ZNODE_TEST_HISTORY_SECONDS={}", limit.as_secs());
+    let seed = given_seed().unwrap_or(20_261_120);
+    let limit = Duration::from_secs(scaled(8));
+    println!("ZNODE_TEST_SEED={seed} ZNODE_TEST_SCALE={}", scale());
     let mut random = Random::new(seed);
     #[expect(clippy::disallowed_methods, reason = "the environment sets the real time to run")]
     let began = Instant::now();
