@@ -1,4 +1,4 @@
-//! Groups of members: joining, leaving, and following who the members are.
+//! Groups of members: joining, leaving, and watching the member list.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,7 +11,7 @@ use znode::{Client, Parents, Path, Supervisor};
 
 use super::member_list::{Children, read_children};
 use super::member_names;
-use super::member_updates::{apply, member_updates};
+use super::member_updates::{apply_updates, member_updates};
 use super::node::PersistentNode;
 use super::node_status::NodeStates;
 use super::upkeep::NodeSpec;
@@ -37,9 +37,9 @@ use crate::support::sessions::{Sessions, in_each_session};
 /// ```
 ///
 /// Each member has an ephemeral node below the group's path. The name of this node is the member's
-/// id, and its data is the member's payload. If another client deletes the node, it is created
-/// again. A member leaves when its session ends. A service that runs longer than a session should
-/// use [`supervised`](Self::supervised), which lets the member join again.
+/// id, and its data is the member's payload. If another client deletes the node, it is recreated.
+/// A member leaves when its session ends. A service that runs longer than a session should use
+/// [`supervised`](Self::supervised), which lets the member rejoin.
 ///
 /// A group is compatible with Curator's `GroupMember`. With [`Layout::Kazoo`], it is compatible
 /// with kazoo's `Party`: there the node of a member is named `<hex>__party__`, and its data is the
@@ -56,6 +56,7 @@ use crate::support::sessions::{Sessions, in_each_session};
 /// # }
 /// ```
 #[derive(Debug, Clone)]
+#[doc(alias = "GroupMember", alias = "Party", alias = "membership")]
 pub struct Group {
     sessions: Sessions,
     path: Arc<str>,
@@ -84,7 +85,7 @@ pub struct Membership {
     layout: Layout,
 }
 
-/// A stream of the members of a [`Group`] with their payloads: first the present members, and then
+/// A stream of the members of a [`Group`] with their payloads: first the current members, and then
 /// all members again after each change. See [`Group::changes`]. The stream ends after an error,
 /// unless the group is [supervised](Group::supervised).
 ///
@@ -112,15 +113,15 @@ pub struct GroupChanges(BoxStream<'static, Result<BTreeMap<String, Vec<u8>>, Rec
 impl Group {
     /// Creates a handle for the group at `path`. The path is validated when it is first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        let (sessions, path) = (Sessions::of_client(client), path.into().into());
-        Self { sessions, path, layout: Layout::Curator }
+        let sessions = Sessions::of_client(client);
+        Self { sessions, path: Arc::from(path.into()), layout: Layout::Curator }
     }
 
     /// Creates a handle for the group at `path`, whose memberships and [`changes`](Self::changes)
     /// continue in each new session of the supervisor.
     ///
     /// In each new session, a member joins again with its newest payload, and
-    /// [`changes`](Self::changes) yields the present list of members. If the group's own node was
+    /// [`changes`](Self::changes) yields the current list of members. If the group's own node was
     /// deleted between two sessions, it is created again.
     ///
     /// ```no_run
@@ -142,8 +143,8 @@ impl Group {
     /// # }
     /// ```
     pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
-        let (sessions, path) = (Sessions::of_supervisor(supervisor), path.into().into());
-        Self { sessions, path, layout: Layout::Curator }
+        let sessions = Sessions::of_supervisor(supervisor);
+        Self { sessions, path: Arc::from(path.into()), layout: Layout::Curator }
     }
 
     /// Sets the format of the members' nodes, for compatibility with other libraries. In a kazoo
@@ -162,7 +163,7 @@ impl Group {
     /// Joins the group, and waits until the member's node exists.
     ///
     /// If a member of another session already has this id, first waits until the node of that
-    /// member is deleted. This happens, for example, after a restart of the program, while its
+    /// member is deleted. This happens, for example, after a restart of the process, while its
     /// previous session still exists. In a kazoo `Party`, several members can have the same id, so
     /// there is no such wait.
     ///
@@ -191,16 +192,18 @@ impl Group {
         payload: impl AsRef<[u8]>,
     ) -> Result<Membership, RecipeError> {
         let sessions = self.sessions.at_current_session();
-        let name = member_names::name(self.layout, id, &sessions.client().guid());
+        let name = member_names::node_name(self.layout, id, &sessions.client().guid());
         let path = child(&self.path, &name)?;
-        let data = member_names::data(self.layout, &self.path, id, payload.as_ref())?;
+        let data = member_names::node_data(self.layout, &self.path, id, payload.as_ref())?;
+
         let spec = match self.layout {
             Layout::Curator | Layout::GoZookeeper => NodeSpec::EPHEMERAL,
             // Kazoo cannot read compressed data, and does not delete an empty party.
-            Layout::Kazoo => NodeSpec::EPHEMERAL.plain().below(Parents::Persistent),
+            Layout::Kazoo => NodeSpec::EPHEMERAL.plain().with_parents(Parents::Persistent),
         };
         let node = PersistentNode::begin(sessions, path, data, spec)?;
         node.until_accepted().await?;
+
         Ok(Membership { node, id: id.into(), layout: self.layout })
     }
 
@@ -216,27 +219,33 @@ impl Group {
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
+    #[doc(alias = "getCurrentMembers")]
     pub async fn members(&self) -> Result<BTreeMap<String, Vec<u8>>, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
-        let client = reader(self.layout, &self.sessions.reader().await);
-        let read = read_children(&client, &self.path).await;
-        let read = read.map_err(|error| RecipeError::client(&self.path, error))?;
-        Ok(members(self.layout, read))
+
+        let client = reading_client(self.layout, &self.sessions.reader().await);
+        let children = read_children(&client, &self.path)
+            .await
+            .map_err(|error| RecipeError::client(&self.path, error))?;
+        Ok(payloads_by_id(self.layout, children))
     }
 
-    /// Returns a stream of all members with their payloads: first the present members, and then all
+    /// Returns a stream of all members with their payloads: first the current members, and then all
     /// members again after each change. The requests for a change
     /// [do not grow](znode::manual::recipes#large-groups) with the number of members.
+    #[doc(alias = "watch")]
     pub fn changes(&self) -> GroupChanges {
-        let (path, layout) = (Arc::clone(&self.path), self.layout);
-        let begin = move |client: &Client| {
+        let path = Arc::clone(&self.path);
+        let layout = self.layout;
+
+        let watch_in_session = move |client: &Client| {
             let mut children = Children::new();
-            member_updates(&reader(layout, client), &path).map(move |updates| {
-                apply(&mut children, updates?);
-                Ok(members(layout, children.clone()))
+            member_updates(&reading_client(layout, client), &path).map(move |updates| {
+                apply_updates(&mut children, updates?);
+                Ok(payloads_by_id(layout, children.clone()))
             })
         };
-        GroupChanges(in_each_session(self.sessions.at_current_session(), begin))
+        GroupChanges(in_each_session(self.sessions.at_current_session(), watch_in_session))
     }
 }
 
@@ -274,9 +283,10 @@ impl Membership {
     ///
     /// # Cancel safety
     /// As [`PersistentNode::set`].
+    #[doc(alias = "setThisData")]
     pub async fn set(&self, payload: impl AsRef<[u8]>) -> Result<(), RecipeError> {
         let group = znode::path::parent(self.path()).unwrap_or("/");
-        let data = member_names::data(self.layout, group, &self.id, payload.as_ref())?;
+        let data = member_names::node_data(self.layout, group, &self.id, payload.as_ref())?;
         self.node.set(data).await
     }
 
@@ -287,19 +297,20 @@ impl Membership {
     ///
     /// # Cancel safety
     /// If the future is dropped, the member still leaves the group.
+    #[doc(alias = "close")]
     pub async fn leave(self) -> Result<(), RecipeError> {
         self.node.remove().await
     }
 }
 
 /// Returns the payloads of the members by their ids, from the children of the group's node.
-fn members(layout: Layout, children: Children) -> BTreeMap<String, Vec<u8>> {
+fn payloads_by_id(layout: Layout, children: Children) -> BTreeMap<String, Vec<u8>> {
     let payloads = children.into_iter().map(|(name, child)| (name, child.data));
-    member_names::members(layout, payloads.collect())
+    member_names::decode_members(layout, payloads.collect())
 }
 
 /// Returns the client that reads the members. For a kazoo `Party` it does not decompress data.
-fn reader(layout: Layout, client: &Client) -> Client {
+fn reading_client(layout: Layout, client: &Client) -> Client {
     let client = client.without_deadline();
     match layout {
         Layout::Kazoo => client.without_compression(),
@@ -314,10 +325,11 @@ fn reader(layout: Layout, client: &Client) -> Client {
 /// valid node name.
 pub(crate) fn child(parent: &str, name: &str) -> Result<String, RecipeError> {
     znode::path::validate(parent).map_err(RecipeError::invalid_path)?;
+
     let path = znode::path::join(parent, name);
     if name.is_empty() || name.contains('/') || Path::parse(&path).is_err() {
-        let what = format!("{name:?} is not a valid node name");
-        return Err(RecipeError::invalid_argument(parent, what));
+        let message = format!("{name:?} is not a valid node name");
+        return Err(RecipeError::invalid_argument(parent, message));
     }
     Ok(path)
 }

@@ -1,4 +1,4 @@
-//! Maintains a node within one session: creates it, and creates it again whenever it was deleted.
+//! Maintains a node within one session: creates it, and recreates it whenever it is deleted.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::node::read_after_sync::read_after_sync;
 use crate::support::interruption::{Refusals, is_transient};
 use crate::support::retry::{ATTEMPTS_MAX, is_retryable};
 
-/// Maintains a node in one session: creates it, and creates it again whenever it was deleted.
+/// Maintains a node in one session: creates it, and recreates it whenever it is deleted.
 #[derive(Debug)]
 pub(super) struct Maintainer {
     client: Client,
@@ -27,7 +27,7 @@ pub(super) struct Maintainer {
     kind: Kind,
     parents: Parents,
     status: Arc<NodeStatus>,
-    losses: Losses,
+    connection_losses: ConnectionLosses,
 }
 
 #[derive(Debug)]
@@ -53,111 +53,141 @@ impl Maintainer {
             Lifetime::Persistent => Kind::Persistent,
             Lifetime::Ttl(ttl) => Kind::Ttl(Touch::new(&client, path, ttl)),
         };
-        let (path, status) = (Arc::clone(path), Arc::clone(status));
-        let losses = Losses::default();
-        Self { client, path, kind, parents: spec.parents, status, losses }
+
+        Self {
+            client,
+            path: Arc::clone(path),
+            kind,
+            parents: spec.parents,
+            status: Arc::clone(status),
+            connection_losses: ConnectionLosses::default(),
+        }
     }
 
     /// Maintains the node until a server refuses a request or the session ends, and returns the
     /// reason. After a refusal, this method can be called again.
-    pub(super) async fn keep(&mut self) -> RecipeError {
+    pub(super) async fn run(&mut self) -> RecipeError {
         let mut refusals = Refusals::new();
         loop {
-            let wanted = self.status.wanted();
-            let stands = match self.make(&wanted).await {
-                // Too many requests are pending, or no server accepts writes.
+            let requested = self.status.requested();
+
+            let established = match self.create(&requested).await {
+                Ok(Some(czxid)) => Ok(Some(czxid)),
+                Ok(None) => self.adopt_existing(&requested).await,
+                // Too many requests are pending, or no server accepts writes. Both can pass in
+                // this session, so the error is only recorded for the backoff, and not reported.
                 Err(error) if is_transient(&error) => {
-                    refusals.is_news(&self.failed(error));
+                    refusals.is_news(&self.recipe_error(error));
                     refusals.pause(&self.client).await;
                     continue;
                 }
-                Ok(Some(czxid)) => Ok(Some(czxid)),
-                Ok(None) => self.adopt_existing(&wanted).await,
-                Err(error) => Err(self.failed(error)),
+                Err(error) => Err(self.recipe_error(error)),
             };
-            let stayed = match stands {
+
+            let result = match established {
                 Ok(Some(czxid)) => {
                     refusals = Refusals::new();
                     self.log_recovery();
-                    self.status.report_existing(czxid, wanted.clone());
+                    self.status.report_existing(czxid, requested.clone());
                     self.status.report_session(&self.client);
                     self.maintain_until_deleted(czxid).await
                 }
+                // The node at the path has changed or is gone, so start over.
                 Ok(None) => Ok(()),
                 Err(error) => Err(error),
             };
-            match stayed {
-                Err(error) if !self.status.falls_back(&wanted, &error) => return error,
-                _ => {}
+
+            // If the node had other data before, the new data may be the cause of the error. Then
+            // the next iteration tries the previous data.
+            if let Err(error) = result
+                && !self.status.try_fall_back(&requested, &error)
+            {
+                return error;
             }
         }
     }
 
     /// Creates the node, and returns its `czxid`. Returns `None` if a node exists at this path, or
     /// existed a moment ago.
-    async fn make(&mut self, wanted: &RequestedData) -> Result<Option<Zxid>, Error> {
-        let (client, path, data) = (&self.client, &*self.path, &wanted.data);
+    async fn create(&mut self, requested: &RequestedData) -> Result<Option<Zxid>, Error> {
         let mode = self.kind.mode();
-        let made = match &mut self.kind {
+        let result = match &mut self.kind {
             Kind::Ephemeral(owned_node) => {
-                let entered = owned_node.enter(data, self.parents).await;
-                entered.map(|is_ours| is_ours.then(|| owned_node.czxid()))
+                match owned_node.enter(&requested.data, self.parents).await {
+                    Ok(is_ours) => Ok(is_ours.then(|| owned_node.czxid())),
+                    Err(error) => Err(error),
+                }
             }
-            Kind::Persistent | Kind::Ttl(_) => {
-                let made = client.create_with_parents(path, data, mode, self.parents).await;
-                made.map(|created| Some(created.stat.czxid))
-            }
+            Kind::Persistent | Kind::Ttl(_) => self
+                .client
+                .create_with_parents(&self.path, &requested.data, mode, self.parents)
+                .await
+                .map(|created| Some(created.stat.czxid)),
         };
-        match made {
+
+        match result {
             Err(error) if error.kind() == ErrorKind::NodeExists => Ok(None),
-            // `enter` has already retried this as often as allowed.
-            Err(error)
-                if error.kind() == ErrorKind::ConnectionLoss
-                    && matches!(self.kind, Kind::Ephemeral(_))
-                    && self.status.is_new(wanted) =>
-            {
-                Err(error)
+            Err(error) if error.kind() == ErrorKind::ConnectionLoss => {
+                // `enter` has already retried this as often as allowed.
+                if matches!(self.kind, Kind::Ephemeral(_)) && self.status.is_new(requested) {
+                    return Err(error);
+                }
+                // The next read shows whether the node was created.
+                self.record_connection_loss(requested, error)?;
+                Ok(None)
             }
-            // The next read shows whether the node was created.
-            Err(error) if error.kind() == ErrorKind::ConnectionLoss => self.lost(wanted, error),
-            made => made,
+            result => result,
         }
     }
 
-    /// Handles a lost connection during a write of the node. Returns `None` if the caller should
-    /// read the node to find out whether the write was executed. Returns the error if the
+    /// Records that the connection was lost during a write of the node. After `Ok`, the caller
+    /// should read the node to find out whether the write was executed. Returns the error if the
     /// connection was lost too often while the same data was written.
-    fn lost<T>(&mut self, wanted: &RequestedData, error: Error) -> Result<Option<T>, Error> {
-        let may_be_refused = error.outcome() == Outcome::Unknown && self.status.is_new(wanted);
-        match may_be_refused && self.losses.count_and_check_limit(wanted.number) {
-            true => Err(error),
-            false => Ok(None),
+    fn record_connection_loss(
+        &mut self,
+        requested: &RequestedData,
+        error: Error,
+    ) -> Result<(), Error> {
+        // A server refuses a request that is too large by closing the connection. That cannot be
+        // the cause if the request was not sent, or if the node has had this data before.
+        let may_be_refused = error.outcome() == Outcome::Unknown && self.status.is_new(requested);
+        if !may_be_refused {
+            return Ok(());
         }
+
+        let losses = self.connection_losses.increment(requested.number);
+        if losses >= ATTEMPTS_MAX { Err(error) } else { Ok(()) }
     }
 
     /// Uses the node that already exists at the path, if this client is allowed to use it, and
     /// returns its `czxid`. Otherwise waits until that node changes, and returns `None`.
     async fn adopt_existing(
         &mut self,
-        wanted: &RequestedData,
+        requested: &RequestedData,
     ) -> Result<Option<Zxid>, RecipeError> {
         let (Some(stat), watcher) = self.exists_watched().await? else { return Ok(None) };
-        if self.may_take(&stat) {
+
+        if self.may_adopt(&stat) {
             if let Kind::Ephemeral(owned_node) = &mut self.kind {
                 // Adopt the node before the first `await`, so that it is deleted if this future is
                 // dropped.
                 owned_node.adopt(stat.czxid);
             }
-            let taken = self.take_over(wanted, stat).await;
-            return taken.map_err(|error| self.failed(error));
+            let result = self.update_existing(requested, stat).await;
+            return result.map_err(|error| self.recipe_error(error));
         }
+
+        // A node that no session owns does not go away by itself, so waiting is pointless.
         if !belongs_to_session(&stat) {
-            let what =
-                "a node that is not ephemeral exists here; delete that node or use another path";
-            return Err(RecipeError::foreign(&self.path, what));
+            return Err(RecipeError::foreign(
+                &self.path,
+                "a node that is not ephemeral exists here; delete that node or use another path",
+            ));
         }
+
         self.report_occupied(stat.ephemeral_owner);
-        watcher.await.map(|_| None).map_err(|error| self.failed(error))
+        watcher.await.map_err(|error| self.recipe_error(error))?;
+        Ok(None)
     }
 
     /// Logs that the node exists, if the log has said that it is missing or its session has ended.
@@ -165,16 +195,19 @@ impl Maintainer {
         use NodeState::{Interrupted, Occupied, Resumed};
 
         if matches!(self.status.state(), Interrupted { .. } | Resumed { .. } | Occupied { .. }) {
-            let what = "this client's node exists, after an interruption";
-            tracing::info!(session_id = %self.client.session_id(), path = &*self.path, "{what}");
+            tracing::info!(
+                session_id = %self.client.session_id(),
+                path = &*self.path,
+                "this client's node exists, after an interruption"
+            );
         }
     }
 
     /// Reports that another session owns the node at the path, and logs it once for each owner. If
-    /// two running programs have the same name by mistake, the second one waits without an end.
+    /// two running processes have the same name by mistake, the second one waits forever.
     fn report_occupied(&self, owner: SessionId) {
         let is_logged = match self.status.state() {
-            NodeState::Occupied { owner: known } => known == owner,
+            NodeState::Occupied { owner: previous } => previous == owner,
             _ => false,
         };
         if !is_logged {
@@ -185,13 +218,14 @@ impl Maintainer {
                 "another session has a node at this path; waiting until that node is deleted"
             );
         }
+
         self.status.report(NodeState::Occupied { owner });
     }
 
     /// Returns whether this client is allowed to use a node that it has found at the path. An
     /// ephemeral node must belong to this session; such a node exists, for example, after the
     /// session was resumed.
-    fn may_take(&self, stat: &Stat) -> bool {
+    fn may_adopt(&self, stat: &Stat) -> bool {
         match self.kind {
             Kind::Ephemeral(_) => stat.ephemeral_owner == self.client.session_id(),
             // Servers do not report whether a node has a time to live (TTL).
@@ -201,34 +235,42 @@ impl Maintainer {
 
     /// Writes the requested data to a node that exists, and returns its `czxid`. Returns `None` if
     /// the node has changed in the meantime.
-    async fn take_over(
+    async fn update_existing(
         &mut self,
-        wanted: &RequestedData,
+        requested: &RequestedData,
         seen: Stat,
     ) -> Result<Option<Zxid>, Error> {
-        if self.status.was_written(wanted, seen.czxid) {
+        if self.status.was_written(requested, seen.czxid) {
             // This client created the node in an earlier session. Changes that other clients have
             // made since then stay.
             return Ok(Some(seen.czxid));
         }
-        let (client, path) = (&self.client, &*self.path);
-        let (found, stat) = match client.retry_idempotent(|| client.get_data(path)).await {
-            Ok((found, stat)) => (Some(found), stat),
-            // The data is not in the compression format of this client.
+
+        let client = &self.client;
+        let path = &*self.path;
+        let (current_data, stat) = match client.retry_idempotent(|| client.get_data(path)).await {
+            Ok((data, stat)) => (Some(data), stat),
+            // The data is not in this client's compression format, so it has to be replaced.
             Err(error) if error.kind() == ErrorKind::InvalidData => (None, seen),
             Err(error) if error.kind() == ErrorKind::NoNode => return Ok(None),
             Err(error) => return Err(error),
         };
+        // The node was replaced, and the caller has only checked the owner of the old one.
         if stat.czxid != seen.czxid {
             return Ok(None);
         }
+
         // Writing the same data again would notify all clients that watch the node, for no reason.
-        if found.is_some_and(|found| found == *wanted.data) {
+        if current_data.is_some_and(|data| data == *requested.data) {
             return Ok(Some(stat.czxid));
         }
-        match client.set_data(path, &wanted.data, stat.version).await {
+
+        match client.set_data(path, &requested.data, stat.version).await {
             Ok(stat) => Ok(Some(stat.czxid)),
-            Err(error) if error.kind() == ErrorKind::ConnectionLoss => self.lost(wanted, error),
+            Err(error) if error.kind() == ErrorKind::ConnectionLoss => {
+                self.record_connection_loss(requested, error)?;
+                Ok(None)
+            }
             Err(error) if needs_reread(&error) || is_retryable(&error) => Ok(None),
             Err(error) => Err(error),
         }
@@ -236,92 +278,116 @@ impl Maintainer {
 
     /// Maintains the node with this `czxid` until it is deleted.
     async fn maintain_until_deleted(&mut self, czxid: Zxid) -> Result<(), RecipeError> {
-        let mut touch_due = None;
+        let mut next_touch = None;
         loop {
             let (stat, mut watcher) = self.exists_watched().await?;
+            // With another `czxid`, the node was deleted and another one was created in its place.
             let Some(stat) = stat.filter(|stat| stat.czxid == czxid) else {
                 self.status.report(NodeState::Absent);
                 return Ok(());
             };
+
             tokio::select! {
                 biased;
-                event = &mut watcher => drop(event.map_err(|error| self.failed(error))?),
+                event = &mut watcher => {
+                    event.map_err(|error| self.recipe_error(error))?;
+                }
                 // The watch need not be removed, because the write fires it.
-                wanted = self.status.unsettled() => self.write(wanted, stat.version).await?,
-                error = self.touch(&mut touch_due) => return Err(error),
+                requested = self.status.until_pending_request() => {
+                    self.write(requested, stat.version).await?;
+                }
+                error = self.touch(&mut next_touch) => return Err(error),
             }
         }
     }
 
     /// Keeps a node with a time to live (TTL) from expiring. Returns the error when a server
     /// refuses a write. For nodes without a TTL, waits forever.
-    async fn touch(&self, due: &mut Option<Instant>) -> RecipeError {
+    async fn touch(&self, next_touch: &mut Option<Instant>) -> RecipeError {
         match &self.kind {
-            Kind::Ttl(touch) => touch.touch_periodically(due).await,
+            Kind::Ttl(touch) => touch.touch_periodically(next_touch).await,
             Kind::Ephemeral(_) | Kind::Persistent => pending().await,
         }
     }
 
     /// Writes new data to the node. If the node has changed since it was last read, does nothing,
     /// because the caller then reads the node again.
-    async fn write(&mut self, wanted: RequestedData, version: Version) -> Result<(), RecipeError> {
+    async fn write(
+        &mut self,
+        requested: RequestedData,
+        version: Version,
+    ) -> Result<(), RecipeError> {
         let mut resends = Resends::new();
-        let written = loop {
-            match self.client.set_data(&self.path, &wanted.data, version).await {
+        let result = loop {
+            match self.client.set_data(&self.path, &requested.data, version).await {
                 Err(error) if error.kind() == ErrorKind::Overloaded => {
-                    resends.pause(&self.client, error).await.map_err(|error| self.failed(error))?;
+                    resends
+                        .pause(&self.client, error)
+                        .await
+                        .map_err(|error| self.recipe_error(error))?;
                 }
-                written => break written,
+                result => break result,
             }
         };
-        let refused = match written {
+
+        let refusal = match result {
             Ok(_) => {
-                self.status.report_written(wanted);
+                self.status.report_written(requested);
                 return Ok(());
             }
             Err(error) if error.kind() == ErrorKind::ConnectionLoss => {
-                match self.lost::<()>(&wanted, error) {
-                    Ok(_) => return Ok(()),
+                match self.record_connection_loss(&requested, error) {
+                    // The request is still pending, so the caller reads the node and writes again.
+                    Ok(()) => return Ok(()),
                     Err(error) => error,
                 }
             }
             Err(error) if needs_reread(&error) => return Ok(()),
             Err(error) if error.is_session_over() => {
-                return Err(self.failed(error).but_unknown());
+                return Err(self.recipe_error(error).but_unknown());
             }
             Err(error) => error,
         };
-        self.status.report_refusal(wanted.number, &self.failed(refused));
+
+        // Only the call of `set` fails. The node is still maintained, with its previous data.
+        self.status.report_refusal(requested.number, &self.recipe_error(refusal));
         Ok(())
     }
 
     async fn exists_watched(&self) -> Result<(Option<Stat>, OneshotWatcher), RecipeError> {
-        let look = self.client.retry_idempotent(|| self.client.exists_watched(&self.path));
-        look.await.map_err(|error| self.failed(error))
+        self.client
+            .retry_idempotent(|| self.client.exists_watched(&self.path))
+            .await
+            .map_err(|error| self.recipe_error(error))
     }
 
-    /// Deletes the node, unless it belongs to another session. `earlier` are the previous sessions
-    /// of the supervisor. If one of them still owns the node, waits until it is deleted.
-    pub(super) async fn remove(mut self, earlier: &[SessionId]) -> Result<(), Error> {
-        if let Kind::Ephemeral(owned_node) = &mut self.kind {
-            return remove_ephemeral(&self.client, owned_node, earlier).await;
+    /// Deletes the node, unless it belongs to another session. If one of the supervisor's
+    /// `earlier_sessions` still owns the node, waits until it is deleted.
+    pub(super) async fn remove(mut self, earlier_sessions: &[SessionId]) -> Result<(), Error> {
+        match &mut self.kind {
+            Kind::Ephemeral(owned_node) => {
+                return remove_ephemeral(&self.client, owned_node, earlier_sessions).await;
+            }
+            // A node cannot be deleted while it has a child.
+            Kind::Ttl(touch) => touch.remove().await?,
+            Kind::Persistent => {}
         }
-        if let Kind::Ttl(touch) = &self.kind {
-            touch.remove().await?;
-        }
-        let (client, path) = (&self.client, &*self.path);
-        // A create request whose reply was lost may still be executed.
+
+        let client = &self.client;
+        let path = &*self.path;
+        // Sync first: a create request whose reply was lost may still be executed.
         match read_after_sync(client, path, || client.exists(path)).await? {
-            Some(stat) if self.may_take(&stat) => {}
+            Some(stat) if self.may_adopt(&stat) => {}
             _ => return Ok(()),
         }
+
         match client.delete_guaranteed(path).await {
             Err(error) if error.kind() != ErrorKind::NoNode => Err(error),
             _ => Ok(()),
         }
     }
 
-    fn failed(&self, error: Error) -> RecipeError {
+    fn recipe_error(&self, error: Error) -> RecipeError {
         RecipeError::client(&self.path, error)
     }
 }
@@ -336,59 +402,63 @@ impl Kind {
     }
 }
 
-/// Deletes the ephemeral node of this session, or waits until that of an `earlier` session is
-/// deleted. The second node is not deleted by a request: its session can end at any time, and
-/// another program can then create a node at the same path.
+/// Deletes this session's ephemeral node, or waits until the node of one of the `earlier_sessions`
+/// is deleted. No request deletes the latter: its session can end at any time, and another process
+/// can then create a node at the same path.
 async fn remove_ephemeral(
     client: &Client,
     owned_node: &mut OwnedNode,
-    earlier: &[SessionId],
+    earlier_sessions: &[SessionId],
 ) -> Result<(), Error> {
     if owned_node.leave().await? {
         return Ok(());
     }
+
     let path = owned_node.path().to_owned();
-    let mut found = read_after_sync(client, &path, || client.exists(&path)).await?;
-    while let Some(stat) = found {
+    let mut existing = read_after_sync(client, &path, || client.exists(&path)).await?;
+    while let Some(stat) = existing {
         if stat.ephemeral_owner == client.session_id() {
             // The maintenance was stopped before it could adopt this node.
             owned_node.adopt(stat.czxid);
-            return owned_node.leave().await.map(drop);
+            owned_node.leave().await?;
+            return Ok(());
         }
-        if !earlier.contains(&stat.ephemeral_owner) {
+        if !earlier_sessions.contains(&stat.ephemeral_owner) {
+            // The node belongs to another client.
             break;
         }
-        let (present, changed) = client.retry_idempotent(|| client.exists_watched(&path)).await?;
-        if present.is_some_and(|present| present.czxid == stat.czxid) {
-            changed.await?;
+
+        let (current, watcher) = client.retry_idempotent(|| client.exists_watched(&path)).await?;
+        if current.is_some_and(|current| current.czxid == stat.czxid) {
+            watcher.await?;
         } else {
-            found = present;
+            existing = current;
         }
     }
     Ok(())
 }
 
-/// Returns whether a write has failed because the node has changed before, so that it must be read
-/// again.
+/// Returns whether a write has failed because the node had changed, so that it must be read again.
 fn needs_reread(error: &Error) -> bool {
     matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NoNode)
 }
 
-/// How often in a row the connection was lost while the same data was written.
+/// Counts how often in a row the connection was lost while the same data was written.
 #[derive(Debug, Default)]
-struct Losses {
-    number: u64,
+struct ConnectionLosses {
+    /// The [number](RequestedData::number) of the data.
+    request_number: u64,
     count: usize,
 }
 
-impl Losses {
-    /// Counts another lost connection during the write of the data with this number. Returns
-    /// whether the maximum is reached.
-    fn count_and_check_limit(&mut self, number: u64) -> bool {
-        if self.number != number {
-            *self = Self { number, count: 0 };
+impl ConnectionLosses {
+    /// Counts another lost connection during the write of the data with this number. Returns the
+    /// new count.
+    fn increment(&mut self, request_number: u64) -> usize {
+        if self.request_number != request_number {
+            *self = Self { request_number, count: 0 };
         }
         self.count += 1;
-        self.count >= ATTEMPTS_MAX
+        self.count
     }
 }

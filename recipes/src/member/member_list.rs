@@ -1,4 +1,4 @@
-//! Follows the children of a node together with their data, by one-shot watches.
+//! Watches the children of a node together with their data, with one-shot watches.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -22,17 +22,17 @@ pub(crate) type Children = BTreeMap<String, ChildNode>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ChildNode {
     pub(crate) data: Vec<u8>,
-    /// The transaction that has created the child.
+    /// The transaction that created the child.
     pub(crate) czxid: Zxid,
 }
 
 impl ChildNode {
-    fn read(data: impl Into<Vec<u8>>, stat: &Stat) -> Self {
+    fn new(data: impl Into<Vec<u8>>, stat: &Stat) -> Self {
         Self { data: data.into(), czxid: stat.czxid }
     }
 }
 
-/// A stream of the children of a node with their data: first the present children, and then all
+/// A stream of the children of a node with their data: first the current children, and then all
 /// children again whenever a child was created, deleted or changed. The stream ends after an error.
 ///
 /// A new child appears only when its data was read; until then, the stream still reports the
@@ -44,143 +44,156 @@ impl ChildNode {
 pub(crate) struct MemberList {
     path: Arc<str>,
     /// The stream ends if the node has more children than this.
-    names_max: usize,
+    children_max: usize,
     names: BoxStream<'static, Result<Vec<String>, Error>>,
     /// Returns a stream of the data of the child with this name.
-    follow: Box<dyn Fn(&str) -> Values + Send>,
+    watch_child: Box<dyn Fn(&str) -> DataStream + Send>,
     /// The children in the most recent list of names. `None` before the first list.
     children: Option<BTreeMap<String, Child>>,
-    /// Whether something has changed since the stream has yielded its previous list.
+    /// Whether something has changed since the stream yielded its previous list.
     has_changed: bool,
     /// Whether the stream has yielded a list before.
     has_yielded: bool,
-    is_over: bool,
+    has_ended: bool,
 }
 
-/// A stream of the data of one child: the present data, and the new data after each change. It
+/// A stream of the data of one child: the current data, and the new data after each change. It
 /// yields `None` while the child does not exist.
-type Values = BoxStream<'static, Result<Option<ChildNode>, Error>>;
+type DataStream = BoxStream<'static, Result<Option<ChildNode>, Error>>;
 
 struct Child {
-    values: Values,
-    known: ChildData,
+    stream: DataStream,
+    state: ChildState,
     /// Whether a warning was already logged that this client cannot read the child.
     was_refused: bool,
 }
 
-enum ChildData {
-    NotYet,
+enum ChildState {
+    /// The first read is in flight.
+    Loading,
     /// There is no data: the child was deleted and the new list of names has not arrived yet, or
     /// this client cannot decompress the data.
-    Nothing,
+    NoData,
     /// This client cannot read the child, in most cases because it has no permission. No watch
     /// reports a change of permissions. So the child is read again with the next list of names. By
     /// then, its name may belong to a new node.
     Refused,
-    Data(ChildNode),
+    Loaded(ChildNode),
 }
 
 impl Child {
     fn is_refused(&self) -> bool {
-        matches!(self.known, ChildData::Refused)
+        matches!(self.state, ChildState::Refused)
     }
 
-    fn is_awaited(&self) -> bool {
-        matches!(self.known, ChildData::NotYet)
+    fn is_loading(&self) -> bool {
+        matches!(self.state, ChildState::Loading)
     }
 
     /// Returns whether the child belongs to the lists that the stream yields.
-    fn is_known(&self) -> bool {
-        matches!(self.known, ChildData::Data(_))
+    fn is_loaded(&self) -> bool {
+        matches!(self.state, ChildState::Loaded(_))
     }
 }
 
 impl MemberList {
     /// Returns a stream of the children of the node `path`, which need not exist.
-    pub(crate) fn new(client: &Client, path: &Arc<str>, names_max: usize) -> Self {
+    pub(crate) fn new(client: &Client, path: &Arc<str>, children_max: usize) -> Self {
         let names = client.watch_children(path).map(|list| {
             let names = list?.map(|(names, _)| names);
             Ok(names.unwrap_or_default())
         });
-        let (client, parent) = (client.clone(), Arc::clone(path));
-        let follow = move |name: &str| {
-            let values = client.watch_data(&znode::path::join(&parent, name));
-            values.map(|value| Ok(value?.map(|(data, stat)| ChildNode::read(data, &stat)))).boxed()
+
+        let client = client.clone();
+        let parent = Arc::clone(path);
+        let watch_child = move |name: &str| {
+            client
+                .watch_data(&znode::path::join(&parent, name))
+                .map(|value| Ok(value?.map(|(data, stat)| ChildNode::new(data, &stat))))
+                .boxed()
         };
-        Self { names_max, ..Self::of(path, names.boxed(), follow) }
+
+        Self { children_max, ..Self::from_streams(path, names.boxed(), watch_child) }
     }
 
-    fn of(
+    fn from_streams(
         path: &Arc<str>,
         names: BoxStream<'static, Result<Vec<String>, Error>>,
-        follow: impl Fn(&str) -> Values + Send + 'static,
+        watch_child: impl Fn(&str) -> DataStream + Send + 'static,
     ) -> Self {
-        let (path, follow) = (Arc::clone(path), Box::new(follow));
-        let (has_changed, has_yielded, is_over) = (false, false, false);
         Self {
-            path,
-            names_max: usize::MAX,
+            path: Arc::clone(path),
+            children_max: usize::MAX,
             names,
-            follow,
+            watch_child: Box::new(watch_child),
             children: None,
-            has_changed,
-            has_yielded,
-            is_over,
+            has_changed: false,
+            has_yielded: false,
+            has_ended: false,
         }
     }
 
-    fn list(&mut self, names: Vec<String>) {
-        let is_first = self.children.is_none();
-        let mut before = self.children.take().unwrap_or_default();
-        let children = names.into_iter().map(|name| {
-            let child = before.remove(&name);
-            let was_refused = child.as_ref().is_some_and(Child::is_refused);
-            let child = child.filter(|_| !was_refused).unwrap_or_else(|| Child {
-                values: (self.follow)(&name),
-                known: ChildData::NotYet,
-                was_refused,
-            });
-            (name, child)
-        });
-        self.children = Some(children.collect());
-        self.has_changed |= is_first || before.values().any(Child::is_known);
+    /// Processes a new list of names: watches the new children, and forgets the deleted ones.
+    fn update_names(&mut self, names: Vec<String>) {
+        let is_first_list = self.children.is_none();
+        let mut previous = self.children.take().unwrap_or_default();
+
+        let mut children = BTreeMap::new();
+        for name in names {
+            let existing = previous.remove(&name);
+            let was_refused = existing.as_ref().is_some_and(Child::is_refused);
+            // The stream of a refused child has ended, so that child needs a new one, too.
+            let child = match existing.filter(|child| !child.is_refused()) {
+                Some(child) => child,
+                None => {
+                    let stream = (self.watch_child)(&name);
+                    Child { stream, state: ChildState::Loading, was_refused }
+                }
+            };
+            children.insert(name, child);
+        }
+        self.children = Some(children);
+
+        // Only the deleted children are left in `previous`. A new child counts once it is loaded.
+        self.has_changed |= is_first_list || previous.values().any(Child::is_loaded);
     }
 
     /// Processes all changes that have arrived.
     fn apply_changes(&mut self, cx: &mut Context<'_>) -> Result<(), Error> {
         while let Poll::Ready(Some(list)) = self.names.poll_next_unpin(cx) {
             let names = list?;
-            if names.len() > self.names_max {
-                self.is_over = true;
+            if names.len() > self.children_max {
+                self.has_ended = true;
                 return Ok(());
             }
-            self.list(names);
+            self.update_names(names);
         }
+
         for (name, child) in self.children.iter_mut().flatten() {
             while !child.is_refused()
-                && let Poll::Ready(value) = child.values.poll_next_unpin(cx)
+                && let Poll::Ready(item) = child.stream.poll_next_unpin(cx)
             {
-                let was_known = child.is_known();
-                child.known = match value {
-                    Some(Ok(Some(data))) => ChildData::Data(data),
-                    Some(Ok(None)) => ChildData::Nothing,
+                let was_loaded = child.is_loaded();
+                child.state = match item {
+                    Some(Ok(Some(node))) => ChildState::Loaded(node),
+                    Some(Ok(None)) => ChildState::NoData,
                     Some(Err(error)) if is_unreadable(&error) => {
                         if !child.was_refused {
-                            let path = &*self.path;
                             tracing::warn!(
-                                path,
+                                path = &*self.path,
                                 name,
                                 %error,
                                 "cannot read the node of a group member; leaving this member out \
                                  of the list"
                             );
                         }
-                        ChildData::Nothing
+                        ChildState::NoData
                     }
                     Some(Err(error)) => return Err(error),
-                    None => ChildData::Refused,
+                    // The stream ends after a refusal, but continues after `InvalidData`.
+                    None => ChildState::Refused,
                 };
-                self.has_changed |= was_known || child.is_known();
+                self.has_changed |= was_loaded || child.is_loaded();
             }
         }
         Ok(())
@@ -188,17 +201,23 @@ impl MemberList {
 
     /// Returns all children whose data is known. Returns `None` if the stream should not yield a
     /// list now, because too much data is missing.
-    fn complete_list(&self) -> Option<Children> {
+    fn list_to_yield(&self) -> Option<Children> {
         let children = self.children.as_ref()?;
-        let data = |(name, child): (&String, &Child)| match &child.known {
-            ChildData::Data(data) => Some((name.clone(), data.clone())),
-            ChildData::NotYet | ChildData::Nothing | ChildData::Refused => None,
-        };
-        let known: Children = children.iter().filter_map(data).collect();
-        // If the last known child was deleted while a new one is still being read, an empty list
-        // would be wrong: wait for the new one's data.
-        let is_partial = self.has_yielded && !known.is_empty();
-        (is_partial || !children.values().any(Child::is_awaited)).then_some(known)
+        let loaded: Children = children
+            .iter()
+            .filter_map(|(name, child)| match &child.state {
+                ChildState::Loaded(node) => Some((name.clone(), node.clone())),
+                ChildState::Loading | ChildState::NoData | ChildState::Refused => None,
+            })
+            .collect();
+
+        // The first list has to be complete, and so does an empty one: if the last known child was
+        // deleted while a new one is still being read, an empty list would be wrong.
+        let must_be_complete = !self.has_yielded || loaded.is_empty();
+        if must_be_complete && children.values().any(Child::is_loading) {
+            return None;
+        }
+        Some(loaded)
     }
 }
 
@@ -206,22 +225,26 @@ impl Stream for MemberList {
     type Item = Result<Children, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if !self.is_over
+        if !self.has_ended
             && let Err(error) = self.apply_changes(cx)
         {
-            self.is_over = true;
+            self.has_ended = true;
             self.children = None;
             return Poll::Ready(Some(Err(error)));
         }
-        if self.is_over {
+        // `apply_changes` also ends the stream if there are too many children.
+        if self.has_ended {
             return Poll::Ready(None);
         }
-        let Some(whole) = self.has_changed.then(|| self.complete_list()).flatten() else {
+
+        if !self.has_changed {
             return Poll::Pending;
-        };
+        }
+        let Some(children) = self.list_to_yield() else { return Poll::Pending };
+
         self.has_changed = false;
         self.has_yielded = true;
-        Poll::Ready(Some(Ok(whole)))
+        Poll::Ready(Some(Ok(children)))
     }
 }
 
@@ -235,26 +258,37 @@ pub(crate) async fn read_children(client: &Client, path: &str) -> Result<Childre
         Err(error) if error.kind() == ErrorKind::NoNode => return Ok(Children::new()),
         names => names?,
     };
-    let reads = names.into_iter().map(|name| async move {
-        let child = znode::path::join(path, &name);
-        match client.retry_idempotent(|| client.get_data(&child)).await {
-            Ok((data, stat)) => Ok(Some((name, ChildNode::read(data, &stat)))),
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
-            Err(error) if is_unreadable(&error) => {
-                let session_id = client.session_id();
-                tracing::warn!(
-                    %session_id,
-                    path = child,
-                    %error,
-                    "cannot read the node of a group member; leaving this member out of the list"
-                );
-                Ok(None)
-            }
-            Err(error) => Err(error),
+
+    iter(names)
+        .map(|name| read_child(client, path, name))
+        .buffer_unordered(READS_MAX)
+        .try_filter_map(|child| ready(Ok(child)))
+        .try_collect()
+        .await
+}
+
+/// Returns the name and the data of a child. Returns `None` if the child was deleted or cannot be
+/// read.
+async fn read_child(
+    client: &Client,
+    parent: &str,
+    name: String,
+) -> Result<Option<(String, ChildNode)>, Error> {
+    let path = znode::path::join(parent, &name);
+    match client.retry_idempotent(|| client.get_data(&path)).await {
+        Ok((data, stat)) => Ok(Some((name, ChildNode::new(data, &stat)))),
+        Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
+        Err(error) if is_unreadable(&error) => {
+            tracing::warn!(
+                session_id = %client.session_id(),
+                path,
+                %error,
+                "cannot read the node of a group member; leaving this member out of the list"
+            );
+            Ok(None)
         }
-    });
-    let reads = iter(reads).buffer_unordered(READS_MAX).try_filter_map(|read| ready(Ok(read)));
-    reads.try_collect().await
+        Err(error) => Err(error),
+    }
 }
 
 #[cfg(test)]
@@ -268,26 +302,27 @@ mod tests {
 
     type ValueSender = UnboundedSender<Result<Option<ChildNode>, Error>>;
 
-    /// A simulated server for the tests, which decide when it answers.
+    /// A simulated server for the tests, which decide when it replies.
     struct Server {
         lists: UnboundedSender<Result<Vec<String>, Error>>,
-        /// The senders of the data of the children that are being followed, by name.
-        followed: Arc<Mutex<BTreeMap<String, ValueSender>>>,
+        /// The senders of the data of the children that are being watched, by name.
+        watched: Arc<Mutex<BTreeMap<String, ValueSender>>>,
         member_list: MemberList,
     }
 
     impl Server {
         fn new() -> Self {
             let (lists, names): (_, UnboundedReceiver<_>) = unbounded();
-            let followed = Arc::<Mutex<BTreeMap<_, _>>>::default();
-            let senders = Arc::clone(&followed);
-            let follow = move |name: &str| {
+            let watched = Arc::<Mutex<BTreeMap<_, _>>>::default();
+            let senders = Arc::clone(&watched);
+            let watch_child = move |name: &str| {
                 let (sender, values) = unbounded();
                 senders.lock().unwrap().insert(name.to_owned(), sender);
                 values.boxed()
             };
-            let member_list = MemberList::of(&"/group".into(), names.boxed(), follow);
-            Self { lists, followed, member_list }
+            let member_list =
+                MemberList::from_streams(&"/group".into(), names.boxed(), watch_child);
+            Self { lists, watched, member_list }
         }
 
         fn list(&self, names: &[&str]) {
@@ -295,16 +330,16 @@ mod tests {
             self.lists.unbounded_send(Ok(names)).unwrap();
         }
 
-        /// Answers a read of a child's data. The data is the name of the child. If `is_there` is
-        /// `false`, the answer is that the child does not exist.
-        fn answer(&self, name: &str, is_there: bool) {
-            let data = is_there.then(|| ChildNode::read(name, &Stat::default()));
-            self.followed.lock().unwrap()[name].unbounded_send(Ok(data)).unwrap();
+        /// Replies to a read of a child's data. The data is the name of the child. If `exists` is
+        /// `false`, the reply is that the child does not exist.
+        fn reply(&self, name: &str, exists: bool) {
+            let data = exists.then(|| ChildNode::new(name, &Stat::default()));
+            self.watched.lock().unwrap()[name].unbounded_send(Ok(data)).unwrap();
         }
 
         /// Ends the stream of a child's data.
         fn end(&self, name: &str) {
-            self.followed.lock().unwrap()[name].close_channel();
+            self.watched.lock().unwrap()[name].close_channel();
         }
 
         /// Returns all lists of children that the stream yields now, as text.
@@ -323,20 +358,20 @@ mod tests {
         assert_eq!(server.lists(), [""; 0]);
         server.list(&["a", "b"]);
         assert_eq!(server.lists(), [""; 0]);
-        server.answer("a", true);
+        server.reply("a", true);
         assert_eq!(server.lists(), [""; 0], "the first list must be complete");
-        server.answer("b", true);
+        server.reply("b", true);
         assert_eq!(server.lists(), ["a b"]);
         // Many members join, and one leaves.
         server.list(&["a", "b", "c"]);
         assert_eq!(server.lists(), [""; 0], "the new member is not read yet");
         server.list(&["a", "c", "d"]);
         assert_eq!(server.lists(), ["a"]);
-        server.answer("d", true);
+        server.reply("d", true);
         assert_eq!(server.lists(), ["a d"]);
-        server.answer("a", false);
+        server.reply("a", false);
         assert_eq!(server.lists(), ["d"]);
-        server.answer("c", true);
+        server.reply("c", true);
         assert_eq!(server.lists(), ["c d"]);
     }
 
@@ -345,16 +380,16 @@ mod tests {
         let mut server = Server::new();
         server.list(&["a"]);
         assert_eq!(server.lists(), [""; 0]);
-        server.answer("a", true);
+        server.reply("a", true);
         assert_eq!(server.lists(), ["a"]);
         server.list(&["b"]);
         assert_eq!(server.lists(), [""; 0]);
-        server.answer("b", true);
+        server.reply("b", true);
         assert_eq!(server.lists(), ["b"]);
         // The only new member is deleted before it could be read.
         server.list(&["c"]);
         assert_eq!(server.lists(), [""; 0]);
-        server.answer("c", false);
+        server.reply("c", false);
         assert_eq!(server.lists(), [""]);
         server.list(&[]);
         assert_eq!(server.lists(), [""; 0], "the list has not changed");
@@ -365,12 +400,12 @@ mod tests {
         let mut server = Server::new();
         server.list(&["a", "b"]);
         assert_eq!(server.lists(), [""; 0]);
-        server.answer("b", true);
+        server.reply("b", true);
         server.end("a");
         assert_eq!(server.lists(), ["b"]);
         server.list(&["a", "b"]);
         assert_eq!(server.lists(), [""; 0]);
-        server.answer("a", true);
+        server.reply("a", true);
         assert_eq!(server.lists(), ["a b"]);
     }
 }

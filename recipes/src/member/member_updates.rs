@@ -1,4 +1,4 @@
-//! Follows the members of a group or service in the way that suits their number.
+//! Watches the members of a group or service, with the method that suits their number.
 //!
 //! A [`MemberList`] reads all names for each change. A [`Cache`] reads only what has changed, but
 //! needs a persistent watch: servers before ZooKeeper 3.6 close the connection when they are asked
@@ -19,17 +19,18 @@ use crate::cache::{Cache, CacheChange, CacheChanges, CachedNode};
 use crate::error::RecipeError;
 
 /// The maximum number of members for which a list of names is about as cheap as an event.
-const FEW: usize = 16;
-/// How often the number of members in a cache is compared with that at the server.
-const COUNT_PERIOD: Duration = Duration::from_secs(5);
+const SMALL_GROUP_MAX: usize = 16;
+/// How often the number of members in a cache is compared with the server's count.
+const COUNT_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The members that have changed, by the names of their nodes. `None` stands for one that has left.
 pub(crate) type Updates = BTreeMap<String, Option<ChildNode>>;
 
-struct Members {
+/// The state of the stream that [`member_updates`] returns.
+struct MemberWatcher {
     client: Client,
     path: Arc<str>,
-    /// The members after all updates so far. `None` before the first ones.
+    /// The members after all updates so far. `None` before the first update.
     known: Option<Children>,
     source: Source,
 }
@@ -49,81 +50,111 @@ enum Source {
 struct LacksPersistentWatches(AtomicBool);
 
 /// Returns a stream of the changes of the children of `path`, which need not exist. The first item
-/// has all children. No item leaves the group empty unless it is. The stream ends after an error.
+/// has all children. No item empties the group unless it really is empty. The stream ends after an
+/// error.
 pub(crate) fn member_updates(
     client: &Client,
     path: &Arc<str>,
 ) -> BoxStream<'static, Result<Updates, RecipeError>> {
-    let source = Source::Listed(MemberList::new(client, path, FEW));
-    let members = Members { client: client.clone(), path: Arc::clone(path), known: None, source };
-    let next = |mut members: Members| async move { Ok(Some((members.next().await?, members))) };
-    try_unfold(members, next).boxed()
+    let watcher = MemberWatcher {
+        client: client.clone(),
+        path: Arc::clone(path),
+        known: None,
+        source: Source::Listed(MemberList::new(client, path, SMALL_GROUP_MAX)),
+    };
+    try_unfold(watcher, |mut watcher| async move {
+        let updates = watcher.next().await?;
+        Ok(Some((updates, watcher)))
+    })
+    .boxed()
 }
 
 /// Applies updates to a list of members.
-pub(crate) fn apply(children: &mut Children, updates: Updates) {
+pub(crate) fn apply_updates(children: &mut Children, updates: Updates) {
     for (name, child) in updates {
-        match child {
-            Some(child) => children.insert(name, child),
-            None => children.remove(&name),
-        };
+        if let Some(child) = child {
+            children.insert(name, child);
+        } else {
+            children.remove(&name);
+        }
     }
 }
 
-impl Members {
+impl MemberWatcher {
     async fn next(&mut self) -> Result<Updates, RecipeError> {
         loop {
-            let Some(updates) = self.read().await? else { continue };
+            let Some(updates) = self.read_source().await? else { continue };
+            // The first item is yielded even if the group is empty.
             if !updates.is_empty() || self.known.is_none() {
-                apply(self.known.get_or_insert_default(), updates.clone());
+                apply_updates(self.known.get_or_insert_default(), updates.clone());
                 return Ok(updates);
             }
         }
     }
 
     /// Waits for updates from the source. Returns `None` if the source was replaced instead.
-    async fn read(&mut self) -> Result<Option<Updates>, RecipeError> {
-        let failed = |error| RecipeError::client(&self.path, error);
+    async fn read_source(&mut self) -> Result<Option<Updates>, RecipeError> {
         let (cache, changes, incomplete) = match &mut self.source {
             Source::Cached { cache, changes, incomplete } => (cache, changes, incomplete),
-            Source::Listed(list) => match list.next().await.transpose().map_err(failed)? {
-                Some(children) => return Ok(Some(self.differences(children))),
+            Source::Listed(list) => match list.next().await {
+                Some(Ok(children)) => return Ok(Some(self.differences(children))),
+                Some(Err(error)) => return Err(RecipeError::client(&self.path, error)),
+                // The list ends without an error when the group has become too large for it.
                 None => return Box::pin(self.start_cache()).await,
             },
         };
-        let mut next = tokio::select! {
+
+        let mut next_change = tokio::select! {
             biased;
-            ended = incomplete => return self.stop_caching(ended.err().map(failed)),
+            result = incomplete => {
+                let error = result.err().map(|error| RecipeError::client(&self.path, error));
+                return self.stop_caching(error);
+            }
             Some(change) = changes.next() => Some(change),
         };
+
+        // Collect all changes that are ready into one item.
         let mut updates = Updates::new();
-        while let Some(change) = next {
+        while let Some(change) = next_change {
             match change {
-                Ok(CacheChange::Deleted(node)) => drop(updates.insert(name(&node), None)),
+                Ok(CacheChange::Deleted(node)) => {
+                    updates.insert(node_name(&node), None);
+                }
+                // Changes were dropped, so compare the whole cache with the known members.
                 Ok(CacheChange::Lagged) => {
                     let cache = cache.clone();
                     return Ok(self.subscribe(cache));
                 }
-                Ok(change) => updates.extend(change.node().map(|it| (name(it), Some(child(it))))),
+                Ok(change) => {
+                    if let Some(node) = change.node() {
+                        updates.insert(node_name(node), Some(child_node(node)));
+                    }
+                }
                 Err(error) => return self.stop_caching(Some(error)),
             }
-            next = changes.next().now_or_never().flatten();
+            next_change = changes.next().now_or_never().flatten();
         }
-        Ok(self.unless_emptied(updates))
+        Ok(self.accept_unless_emptied(updates))
     }
 
+    /// Replaces the source by a cache, or by a list without a limit if a cache cannot be used.
     async fn start_cache(&mut self) -> Result<Option<Updates>, RecipeError> {
         let lacks_watches = self.client.session_local::<LacksPersistentWatches>();
+        // If the session ends with its connection, it would not survive an unknown operation.
         if lacks_watches.0.load(Ordering::Relaxed) || self.client.ends_with_connection() {
             self.start_list(usize::MAX);
             return Ok(None);
         }
+
         match Cache::children(&self.client, &*self.path).jitter(Duration::ZERO).start().await {
             Ok(cache) if cache.unreadable_paths().is_empty() => Ok(self.subscribe(cache)),
+            // Servers withhold the events of the unreadable nodes from a persistent watch.
             Ok(_) => self.stop_caching(None),
             Err(error) => {
-                let kind = error.client_error().map(Error::kind);
-                lacks_watches.0.fetch_or(kind == Some(ErrorKind::Unimplemented), Ordering::Relaxed);
+                // Each further attempt in this session would close the connection again.
+                if error.client_error().map(Error::kind) == Some(ErrorKind::Unimplemented) {
+                    lacks_watches.0.store(true, Ordering::Relaxed);
+                }
                 self.stop_caching(Some(error))
             }
         }
@@ -134,18 +165,23 @@ impl Members {
         let (nodes, changes) = cache.nodes_and_changes();
         let incomplete = until_incomplete(self.client.clone(), self.path.clone(), cache.clone());
         self.source = Source::Cached { cache, changes, incomplete: incomplete.boxed() };
-        let children = nodes.iter().map(|node| (name(node), child(node)));
-        self.unless_emptied(self.differences(children.collect()))
+
+        let children = nodes.iter().map(|node| (node_name(node), child_node(node))).collect();
+        let updates = self.differences(children);
+        self.accept_unless_emptied(updates)
     }
 
     /// Returns the updates of a cache, unless they leave no member. The cache may still be reading
-    /// new members, so a list has to confirm that.
-    fn unless_emptied(&mut self, updates: Updates) -> Option<Updates> {
-        let mut known = self.known.iter().flat_map(Children::keys);
-        if updates.values().any(Option::is_some) || known.any(|name| !updates.contains_key(name)) {
+    /// new members, so in that case a list becomes the source, and has to confirm it.
+    fn accept_unless_emptied(&mut self, updates: Updates) -> Option<Updates> {
+        let mut known_names = self.known.iter().flat_map(Children::keys);
+        let has_members = updates.values().any(Option::is_some)
+            || known_names.any(|name| !updates.contains_key(name));
+        if has_members {
             return Some(updates);
         }
-        self.start_list(FEW);
+
+        self.start_list(SMALL_GROUP_MAX);
         None
     }
 
@@ -162,43 +198,59 @@ impl Members {
             reason,
             "cannot follow the members with a persistent watch; listing all of them for each change"
         );
+
         self.start_list(usize::MAX);
         Ok(None)
     }
 
-    fn start_list(&mut self, names_max: usize) {
-        self.source = Source::Listed(MemberList::new(&self.client, &self.path, names_max));
+    fn start_list(&mut self, children_max: usize) {
+        self.source = Source::Listed(MemberList::new(&self.client, &self.path, children_max));
     }
 
     /// Returns the updates that turn the known members into `children`.
     fn differences(&self, children: Children) -> Updates {
-        let none = Children::new();
-        let known = self.known.as_ref().unwrap_or(&none);
-        let left = known.keys().filter(|name| !children.contains_key(*name));
-        let mut updates: Updates = left.map(|name| (name.clone(), None)).collect();
-        let changed = children.into_iter().filter(|(name, child)| known.get(name) != Some(child));
-        updates.extend(changed.map(|(name, child)| (name, Some(child))));
+        let empty = Children::new();
+        let known = self.known.as_ref().unwrap_or(&empty);
+
+        let mut updates = Updates::new();
+        for name in known.keys() {
+            if !children.contains_key(name) {
+                updates.insert(name.clone(), None);
+            }
+        }
+        for (name, child) in children {
+            if known.get(&name) != Some(&child) {
+                updates.insert(name, Some(child));
+            }
+        }
         updates
     }
 }
 
-/// Waits until the server counts another number of members than the cache, while neither changes.
+/// Waits until the server and the cache disagree on the number of members, while neither changes.
 async fn until_incomplete(client: Client, path: Arc<str>, cache: Cache) -> Result<(), Error> {
-    let read_parent = || client.retry_idempotent(|| client.exists(&path));
     loop {
-        client.runtime().sleep(COUNT_PERIOD).await;
-        let parent = read_parent().await?;
-        let count = parent.map_or(0, |stat| stat.num_children.unsigned_abs() as usize);
-        if cache.settled_len().is_some_and(|len| len != count) && read_parent().await? == parent {
+        client.runtime().sleep(COUNT_CHECK_INTERVAL).await;
+
+        let parent = client.retry_idempotent(|| client.exists(&path)).await?;
+        let server_count = parent.map_or(0, |stat| stat.num_children.unsigned_abs() as usize);
+        let Some(cached_count) = cache.settled_len() else { continue };
+        if cached_count == server_count {
+            continue;
+        }
+
+        // The counts also differ if a member has just joined or left. Then the parent has changed.
+        let parent_afterwards = client.retry_idempotent(|| client.exists(&path)).await?;
+        if parent_afterwards == parent {
             return Ok(());
         }
     }
 }
 
-fn name(node: &CachedNode) -> String {
+fn node_name(node: &CachedNode) -> String {
     znode::path::name(&node.path).to_owned()
 }
 
-fn child(node: &CachedNode) -> ChildNode {
+fn child_node(node: &CachedNode) -> ChildNode {
     ChildNode { data: node.data.to_vec(), czxid: node.stat.czxid }
 }

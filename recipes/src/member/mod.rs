@@ -1,9 +1,9 @@
-//! Group membership, and nodes that are created again when they are deleted.
+//! Group membership, and nodes that are recreated when they are deleted.
 //!
 //! | recipe | purpose | compatible with |
 //! |---|---|---|
 //! | [`Group`] | join a group, and list its members | Curator's `GroupMember`; kazoo's `Party` |
-//! | [`PersistentNode`] | a node that is created again if deleted | Curator's `PersistentNode` |
+//! | [`PersistentNode`] | a node that is recreated if deleted | Curator's `PersistentNode` |
 //! | [`TtlNode`] | a node that outlives its session for a time | Curator's `PersistentTtlNode` |
 //!
 //! The types that belong to them:

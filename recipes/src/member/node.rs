@@ -1,4 +1,4 @@
-//! `PersistentNode`: a node that is created again whenever it was deleted.
+//! `PersistentNode`: a node that is recreated whenever it is deleted.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use crate::error::RecipeError;
 use crate::support::runtime::{AbortOnDrop, task_result};
 use crate::support::sessions::Sessions;
 
-/// A node that is created again whenever another client deletes it. A background task does this
-/// until the handle is dropped. The new node has the data that was most recently [set](Self::set)
-/// with this handle.
+/// A node that is recreated whenever another client deletes it. A background task does this until
+/// the handle is dropped. The new node has the data that was most recently [set](Self::set) with
+/// this handle.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -37,10 +37,10 @@ use crate::support::sessions::Sessions;
 /// If another client replaces the data of the node, the task keeps the new data until the node is
 /// created again or [`set`](Self::set) is called.
 ///
-/// It is possible that an ephemeral node already exists at the path when the task starts. If that
+/// An ephemeral node may already exist at the path when the task starts. If that
 /// node belongs to this session, for example after [`resume`](znode::ConnectOptions::resume), the
 /// task uses it. If the existing node belongs to another session, the task waits until this node is
-/// deleted, and then creates a new one. This happens, for example, after a restart of the program,
+/// deleted, and then creates a new one. This happens, for example, after a restart of the process,
 /// while its previous session still exists. (Curator uses the node of the other session, and loses
 /// it when that session ends.)
 ///
@@ -48,16 +48,17 @@ use crate::support::sessions::Sessions;
 /// the task first finds out whether the node exists, so it does not create the node twice. While
 /// the node exists, the task needs only one watch, and sends no requests, even after a reconnect.
 #[must_use = "dropping it deletes an ephemeral node"]
+#[doc(alias = "PersistentEphemeralNode")]
 pub struct PersistentNode {
     path: Arc<str>,
     status: Arc<NodeStatus>,
     /// Makes the task delete the node and end.
-    remove: Option<oneshot::Sender<()>>,
+    remove_tx: Option<oneshot::Sender<()>>,
     task: AbortOnDrop<Result<(), RecipeError>>,
 }
 
 impl PersistentNode {
-    /// Starts a background task that creates an ephemeral node at `path`, and creates it again
+    /// Starts a background task that creates an ephemeral node at `path`, and recreates it
     /// whenever another client deletes it. Missing parents are created as containers. To wait until
     /// the node exists, call [`until_created`](Self::until_created).
     ///
@@ -72,7 +73,7 @@ impl PersistentNode {
         Self::begin(sessions, path.into(), data.as_ref(), NodeSpec::EPHEMERAL)
     }
 
-    /// Starts a background task that creates a persistent node at `path`, and creates it again
+    /// Starts a background task that creates a persistent node at `path`, and recreates it
     /// whenever another client deletes it. The node stays when the session ends. If the node
     /// already exists with other data, the task replaces this data.
     ///
@@ -99,7 +100,7 @@ impl PersistentNode {
     }
 
     /// Starts a background task that creates an ephemeral node at `path` in each session of the
-    /// supervisor, and creates it again whenever another client deletes it. The node has the data
+    /// supervisor, and recreates it whenever another client deletes it. The node has the data
     /// that was [set](Self::set) most recently. Each time the task creates the node, it also
     /// creates missing parents, as containers.
     ///
@@ -138,7 +139,7 @@ impl PersistentNode {
     }
 
     /// Starts a background task that creates a [persistent](Self::persistent) node at `path`, and
-    /// creates it again whenever another client deletes it. The task continues in each new session
+    /// recreates it whenever another client deletes it. The task continues in each new session
     /// of the supervisor. Data that other clients have written to the node stays when a new session
     /// begins.
     ///
@@ -169,6 +170,7 @@ impl PersistentNode {
         Self::begin(sessions, path.into(), data.as_ref(), NodeSpec::PERSISTENT)
     }
 
+    /// Validates the path, and spawns the task that maintains the node.
     pub(crate) fn begin(
         sessions: Sessions,
         path: String,
@@ -181,25 +183,29 @@ impl PersistentNode {
                 "the root always exists and cannot be created; use a path below it",
             ));
         }
+
         let path: Arc<str> = path.into();
         let status = Arc::new(NodeStatus::new(data));
-        let (remove, removal) = oneshot::channel();
+        let (remove_tx, remove_rx) = oneshot::channel();
+
         let runtime = sessions.client().runtime().clone();
-        let task = runtime.spawn_owned(Upkeep::new(sessions, &path, spec, &status).run(removal));
-        Ok(Self { path, status, remove: Some(remove), task })
+        let upkeep = Upkeep::new(sessions, &path, spec, &status);
+        let task = runtime.spawn_owned(upkeep.run(remove_rx));
+        Ok(Self { path, status, remove_tx: Some(remove_tx), task })
     }
 
     /// Returns the path of the node.
+    #[doc(alias = "getActualPath")]
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// Returns the present state of the node, as far as the client knows it.
+    /// Returns the current state of the node, as far as the client knows it.
     pub fn state(&self) -> NodeState {
         self.status.state()
     }
 
-    /// Returns a stream of the node's states, which begins with the present one.
+    /// Returns a stream of the node's states, which begins with the current one.
     ///
     /// ```no_run
     /// # use znode_recipes::{PersistentNode, RecipeError};
@@ -220,49 +226,51 @@ impl PersistentNode {
         self.status.states()
     }
 
-    /// Waits until the node exists. Returns the id of the transaction that has created the node.
+    /// Waits until the node exists. Returns the id of the transaction that created the node.
     ///
     /// # Errors
     /// The error that has ended the background task:
     /// - `Client` with the client's own error, such as `NoAuth` or the end of the session.
     ///   `ConnectionLoss` means that 10 attempts in a row to write new data have failed, because
-    ///   the connection was lost each time. It is possible that the data exceeds the size limit of
-    ///   the server, which then closes the connection;
+    ///   the connection was lost each time. The data may exceed the server's size limit, in which
+    ///   case the server closes the connection;
     /// - `Foreign` if this node is ephemeral, and a node that is not ephemeral exists at its path;
     /// - `Lost` if the tokio runtime of the client has ended.
     ///
     /// # Cancel safety
     /// Cancel safe: the node is still maintained.
+    #[doc(alias = "waitForInitialCreate")]
     pub async fn until_created(&self) -> Result<Zxid, RecipeError> {
-        self.status.existing().await
+        self.status.until_created().await
     }
 
     /// Waits until the node exists, in this session or a later one. Returns the id of the
-    /// transaction that has created the node.
+    /// transaction that created the node.
     ///
     /// # Errors
-    /// As [`until_created`](Self::until_created). Also returns the refusal of a server if the node
+    /// As [`until_created`](Self::until_created). Also returns a server's refusal if the node
     /// is supervised, because the caller has no handle yet that could report it.
     ///
     /// # Cancel safety
     /// Cancel safe: the node is still maintained.
     pub(crate) async fn until_accepted(&self) -> Result<Zxid, RecipeError> {
-        self.status.accepted().await
+        self.status.until_accepted().await
     }
 
     /// Replaces the data of the node, and waits until the node has the new data. If the node is
     /// created again later, it also gets the new data. If several calls run at the same time,
-    /// possibly only the data of the most recent call is written.
+    /// the task may write only the data of the most recent call.
     ///
     /// # Errors
     /// As [`until_created`](Self::until_created). If a server refuses the new data, the task
     /// continues to maintain the node with its previous data. The task does the same after 10
     /// failed attempts in a row to write the new data, if the connection was lost each time. In
-    /// that case, the [outcome](RecipeError::outcome) of the error is `Unknown`: it is possible
-    /// that the node has the new data until the task creates it again.
+    /// that case, the [outcome](RecipeError::outcome) of the error is `Unknown`: the node may have
+    /// the new data until the task recreates it.
     ///
     /// # Cancel safety
     /// After the first poll, the data is changed even if the future is dropped.
+    #[doc(alias = "setData")]
     pub async fn set(&self, data: impl AsRef<[u8]>) -> Result<(), RecipeError> {
         self.status.request_data(data.as_ref(), &self.path).await
     }
@@ -288,14 +296,20 @@ impl PersistentNode {
     ///
     /// # Panics
     /// Panics if the task that maintains the node has panicked.
+    #[doc(alias = "close", alias = "delete")]
     pub async fn remove(mut self) -> Result<(), RecipeError> {
-        if let Some(remove) = self.remove.take() {
+        if let Some(remove_tx) = self.remove_tx.take() {
             // The task may already have ended with an error.
-            let _ = remove.send(());
+            let _ = remove_tx.send(());
         }
-        let what = "the node may still exist: the tokio runtime of its task has ended";
-        task_result((&mut self.task).await)
-            .unwrap_or_else(|| Err(RecipeError::lost(&self.path, what)))
+
+        match task_result((&mut self.task).await) {
+            Some(result) => result,
+            None => Err(RecipeError::lost(
+                &self.path,
+                "the node may still exist: the tokio runtime of its task has ended",
+            )),
+        }
     }
 }
 

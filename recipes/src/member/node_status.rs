@@ -1,5 +1,5 @@
-//! The state that the task that maintains a node shares with the user's handle. The task reports
-//! the state of the node, and the handle requests new data for it.
+//! The state that a node's background task shares with the user's handle. The task reports the
+//! state of the node, and the handle requests new data for it.
 
 use std::fmt;
 use std::pin::Pin;
@@ -40,12 +40,12 @@ pub enum NodeState {
     /// when that other node is deleted.
     #[non_exhaustive]
     Occupied {
-        /// The session that owns the existing node: often that of the same program before its
+        /// The session that owns the existing node: often that of the same application before its
         /// restart.
         owner: SessionId,
     },
-    /// The node exists, as far as the client knows. If the connection is down, it is possible that
-    /// the session has expired and the server has deleted the node.
+    /// The node exists, as far as the client knows. If the connection is down, the session may have
+    /// expired, and the server may have deleted the node.
     #[non_exhaustive]
     Standing {
         /// The id of the transaction that created the node. It changes each time the node is
@@ -53,8 +53,8 @@ pub enum NodeState {
         czxid: Zxid,
     },
     /// The node is not maintained for now, because its session has ended or a request was refused.
-    /// The node is [supervised](crate::PersistentNode::supervised), so it is created again: in the
-    /// next session or, after a refusal, in a retry. The pauses between retries grow up to a
+    /// The node is [supervised](crate::PersistentNode::supervised), so it is recreated: in the
+    /// next session or, after a refusal, in a retry. The backoff between retries grows up to a
     /// minute. Until the node exists again, each kind of error is reported only once.
     #[non_exhaustive]
     Interrupted {
@@ -95,7 +95,7 @@ impl fmt::Display for NodeState {
     }
 }
 
-/// A stream of the states of a maintained node: the present state, and then each new one. See
+/// A stream of the states of a maintained node: the current state, and then each new one. See
 /// [`PersistentNode::states`](crate::PersistentNode::states).
 ///
 /// If the state changes quickly, the stream can skip some states, but never the newest one. It also
@@ -117,14 +117,15 @@ impl fmt::Display for NodeState {
 #[must_use = "streams do nothing unless polled"]
 pub struct NodeStates(BoxStream<'static, NodeState>);
 
-/// The data that the node should have. Each request for other data has a number, in the order of
-/// the requests.
+/// The data that the node should have. Requests for new data are numbered in the order in which
+/// they were made.
 #[derive(Debug, Clone)]
 pub(super) struct RequestedData {
     pub(super) number: u64,
     pub(super) data: Arc<[u8]>,
 }
 
+/// The state that the task and the handle share.
 #[derive(Debug)]
 pub(super) struct NodeStatus(Observed<Inner>);
 
@@ -139,26 +140,28 @@ struct Inner {
     /// change. The streams yield them even if the node exists again before they are read.
     interruption: Vec<(u64, NodeState)>,
     /// The error for calls that come after the end of the maintenance. `None` until then.
-    over: Option<RecipeError>,
-    wanted: RequestedData,
+    end_error: Option<RecipeError>,
+    requested: RequestedData,
     /// The newest data that the node certainly had, if any.
     written: Option<Arc<[u8]>>,
-    /// The id of the most recent transaction that has created the node. Zero if the node has not
+    /// The id of the most recent transaction that created the node. Zero if the node has not
     /// existed yet.
-    created: Zxid,
-    /// The highest number of a request for other data whose result is known.
-    settled: u64,
-    /// The callers that wait for the result of their request for other data, with the numbers of
-    /// the requests, in order.
-    waiting: Vec<(u64, oneshot::Sender<Outcome>)>,
+    czxid: Zxid,
+    /// The highest number of a request for new data whose result is known.
+    last_completed: u64,
+    /// The callers that wait for the result of their request for new data, with the numbers of the
+    /// requests, in order.
+    waiters: Vec<(u64, oneshot::Sender<WriteResult>)>,
 }
 
-/// The result of a request for other data.
-type Outcome = Result<(), RecipeError>;
+/// The result of a request for new data.
+type WriteResult = Result<(), RecipeError>;
 
 impl Inner {
     fn change_to(&mut self, state: NodeState) {
         self.changes += 1;
+
+        // Only the most recent interruption is kept, so a new one replaces it.
         let is_interrupted = matches!(state, NodeState::Interrupted { .. });
         if is_interrupted && !matches!(self.state, NodeState::Interrupted { .. }) {
             self.interruption.clear();
@@ -166,68 +169,79 @@ impl Inner {
         if is_interrupted || matches!(state, NodeState::Resumed { .. }) {
             self.interruption.push((self.changes, state.clone()));
         }
-        (self.state, self.session) = (state, None);
+
+        self.state = state;
+        self.session = None;
     }
 
     /// Returns the next state for a stream that has yielded the state change with the number
     /// `last`. The result has the same meaning as that of [`next_state`].
-    fn next(&self, last: Option<u64>) -> Option<Option<(NodeState, u64)>> {
-        let is_news = |(number, _): &&(u64, NodeState)| last.is_some_and(|last| *number > last);
-        if let Some((number, state)) = self.interruption.iter().find(is_news) {
+    fn state_after(&self, last: Option<u64>) -> Option<Option<(NodeState, u64)>> {
+        // A new stream begins with the current state, and not with a past interruption.
+        if let Some(last) = last
+            && let Some((number, state)) =
+                self.interruption.iter().find(|(number, _)| *number > last)
+        {
             return Some(Some((state.clone(), *number)));
         }
-        next_state(last, (self.changes, || self.state.clone()), self.over.is_some())
+        next_state(last, (self.changes, || self.state.clone()), self.end_error.is_some())
     }
 
     /// Returns the result for a caller that waits until the node exists. Returns `None` if the
     /// caller has to wait longer.
-    fn existing(&self) -> Option<Result<Zxid, RecipeError>> {
-        match self.present() {
+    fn creation_result(&self) -> Option<Result<Zxid, RecipeError>> {
+        match self.current_state() {
             NodeState::Standing { czxid } => Some(Ok(czxid)),
             NodeState::Failed(error) => Some(Err(error)),
             _ => None,
         }
     }
 
-    /// Returns the state for the user's handle. If that outlives the task, the runtime has ended,
-    /// and the last reported state is out of date.
-    fn present(&self) -> NodeState {
-        match (&self.state, &self.over) {
+    /// Returns the state for the user's handle. If the handle outlives the task, the runtime has
+    /// ended, and the last reported state is out of date.
+    fn current_state(&self) -> NodeState {
+        match (&self.state, &self.end_error) {
             (NodeState::Failed(_), _) | (_, None) => self.state.clone(),
             (_, Some(error)) => NodeState::Failed(error.clone()),
         }
     }
 
-    /// Reports the result of a request for other data to its caller. Reports it also to the callers
-    /// of all earlier requests, which this one has replaced.
-    fn settle(&mut self, number: u64, outcome: &Outcome) {
-        self.settled = self.settled.max(number);
-        let later = self.waiting.partition_point(|(asked, _)| *asked <= number);
-        for (_, waiting) in self.waiting.drain(..later) {
+    /// Reports the result of a request for new data to its caller, and to the callers of all
+    /// earlier requests, which this one has replaced.
+    fn complete(&mut self, number: u64, result: &WriteResult) {
+        self.last_completed = self.last_completed.max(number);
+
+        let completed = self.waiters.partition_point(|(request, _)| *request <= number);
+        for (_, waiter) in self.waiters.drain(..completed) {
             // The caller may have stopped waiting.
-            let _ = waiting.send(outcome.clone());
+            let _ = waiter.send(result.clone());
         }
     }
 
     /// Reports the end of the maintenance to all waiting callers, if it has ended.
-    fn end_waits(&mut self) {
+    fn fail_waiters_if_ended(&mut self) {
         if let NodeState::Failed(error) = &self.state {
-            let failed = Err(error.clone());
-            self.settle(self.wanted.number, &failed);
-        } else if self.over.is_some() {
-            self.waiting.clear();
+            let result = Err(error.clone());
+            self.complete(self.requested.number, &result);
+        } else if self.end_error.is_some() {
+            // `request_data` turns the closed channel into an error.
+            self.waiters.clear();
         }
     }
 
-    fn write(&mut self, written: RequestedData) {
+    fn record_write(&mut self, written: RequestedData) {
         self.written = Some(written.data);
-        self.settle(written.number, &Ok(()));
+        self.complete(written.number, &Ok(()));
     }
 
-    fn refuse(&mut self, number: u64, error: &RecipeError) {
-        self.settle(number, &Err(error.clone()));
-        if let Some(written) = self.written.as_ref().filter(|_| self.wanted.number == number) {
-            self.wanted.data = Arc::clone(written);
+    fn record_refusal(&mut self, number: u64, error: &RecipeError) {
+        self.complete(number, &Err(error.clone()));
+
+        // Go back to the previous data, unless a newer request has replaced the refused one.
+        if self.requested.number == number
+            && let Some(written) = &self.written
+        {
+            self.requested.data = Arc::clone(written);
         }
     }
 }
@@ -235,18 +249,18 @@ impl Inner {
 impl NodeStatus {
     /// Creates the status of a node that does not exist yet, and that should have this data.
     pub(super) fn new(data: &[u8]) -> Self {
-        let wanted = RequestedData { number: 1, data: data.into() };
+        let requested = RequestedData { number: 1, data: data.into() };
         let inner = Inner {
             state: NodeState::Absent,
             changes: 0,
             session: None,
             interruption: Vec::new(),
-            over: None,
-            wanted,
+            end_error: None,
+            requested,
             written: None,
-            created: Zxid::ZERO,
-            settled: 0,
-            waiting: Vec::new(),
+            czxid: Zxid::ZERO,
+            last_completed: 0,
+            waiters: Vec::new(),
         };
         Self(Observed::new(inner))
     }
@@ -256,95 +270,109 @@ impl NodeStatus {
     pub(super) fn state(&self) -> NodeState {
         let inner = self.0.lock();
         // After a pause of the process, the task may not have noticed the end of its session yet.
-        let has_expired = inner.session.as_ref().is_some_and(|it| it.state() == State::Expired);
-        if has_expired { NodeState::Absent } else { inner.present() }
+        if let Some(client) = &inner.session
+            && client.state() == State::Expired
+        {
+            return NodeState::Absent;
+        }
+        inner.current_state()
     }
 
-    /// Returns a stream of the node's states, which begins with the present one.
+    /// Returns a stream of the node's states, which begins with the current one.
     pub(super) fn states(self: &Arc<Self>) -> NodeStates {
         let inner = self.0.lock();
-        if inner.over.is_some() {
-            return NodeStates(futures::stream::iter([inner.present()]).boxed());
+        if inner.end_error.is_some() {
+            return NodeStates(futures::stream::iter([inner.current_state()]).boxed());
         }
         drop(inner);
-        let from = (Arc::clone(self), None);
-        let states = unfold(from, |(status, last): (Arc<Self>, Option<u64>)| async move {
-            let (state, changes) = status.0.until(|inner| inner.next(last)).await?;
-            Some((state, (status, Some(changes))))
+
+        let start = (Arc::clone(self), None);
+        let states = unfold(start, |(status, last): (Arc<Self>, Option<u64>)| async move {
+            let (state, number) = status.0.until(|inner| inner.state_after(last)).await?;
+            Some((state, (status, Some(number))))
         });
         NodeStates(states.fuse().boxed())
     }
 
-    /// Waits until the node exists. Returns the id of the transaction that has created the node.
-    pub(super) async fn existing(&self) -> Result<Zxid, RecipeError> {
-        self.0.until(|inner| inner.existing()).await
+    /// Waits until the node exists. Returns the id of the transaction that created the node.
+    pub(super) async fn until_created(&self) -> Result<Zxid, RecipeError> {
+        self.0.until(|inner| inner.creation_result()).await
     }
 
     /// Waits until the node exists, if necessary in the next session. Returns the id of the
-    /// transaction that has created the node, or an error if a server refuses a request.
-    pub(super) async fn accepted(&self) -> Result<Zxid, RecipeError> {
-        let accepted = self.0.until(|inner| match &inner.state {
-            NodeState::Interrupted { error } if !error.is_session_over() => {
-                Some(Err(error.clone()))
-            }
-            _ => inner.existing(),
-        });
-        accepted.await
+    /// transaction that created the node, or an error if a server refuses a request.
+    pub(super) async fn until_accepted(&self) -> Result<Zxid, RecipeError> {
+        self.0
+            .until(|inner| match &inner.state {
+                NodeState::Interrupted { error } if !error.is_session_over() => {
+                    Some(Err(error.clone()))
+                }
+                _ => inner.creation_result(),
+            })
+            .await
     }
 
-    /// Requests other data for the node, and waits for the result.
+    /// Requests new data for the node, and waits for the result.
     ///
     /// # Cancel safety
     /// After the first poll, the request remains even if the future is dropped.
-    pub(super) async fn request_data(&self, data: &[u8], path: &str) -> Outcome {
-        let over = |_| Err(RecipeError::lost(path, NOT_MAINTAINED));
-        self.ask(data).await.unwrap_or_else(over)
+    pub(super) async fn request_data(&self, data: &[u8], path: &str) -> WriteResult {
+        match self.submit(data).await {
+            Ok(result) => result,
+            Err(_) => Err(RecipeError::lost(path, NOT_MAINTAINED)),
+        }
     }
 
-    fn ask(&self, data: &[u8]) -> oneshot::Receiver<Outcome> {
-        let (sender, outcome) = oneshot::channel();
+    /// Requests new data for the node. Returns the receiver of the result.
+    fn submit(&self, data: &[u8]) -> oneshot::Receiver<WriteResult> {
+        let (sender, receiver) = oneshot::channel();
         self.0.change(|inner| {
-            let number = inner.wanted.number + 1;
-            inner.wanted = RequestedData { number, data: data.into() };
-            inner.waiting.retain(|(_, waiting)| !waiting.is_closed());
-            inner.waiting.push((number, sender));
-            inner.end_waits();
+            let number = inner.requested.number + 1;
+            inner.requested = RequestedData { number, data: data.into() };
+
+            inner.waiters.retain(|(_, waiter)| !waiter.is_closed());
+            inner.waiters.push((number, sender));
+            inner.fail_waiters_if_ended();
         });
-        outcome
+        receiver
     }
 
     // ---- for the task that maintains the node -------------------------------------------------
 
-    pub(super) fn wanted(&self) -> RequestedData {
-        self.0.lock().wanted.clone()
+    pub(super) fn requested(&self) -> RequestedData {
+        self.0.lock().requested.clone()
     }
 
-    /// Waits until other data was requested that is not written yet, and returns it.
-    pub(super) async fn unsettled(&self) -> RequestedData {
-        let is_new = |inner: &Inner| inner.wanted.number > inner.settled;
-        self.0.until(|inner| is_new(inner).then(|| inner.wanted.clone())).await
+    /// Waits until there is a request for new data that has no result yet, and returns it.
+    pub(super) async fn until_pending_request(&self) -> RequestedData {
+        self.0
+            .until(|inner| {
+                let is_pending = inner.requested.number > inner.last_completed;
+                is_pending.then(|| inner.requested.clone())
+            })
+            .await
     }
 
-    /// Waits until other data was requested after the request with this number.
-    pub(super) async fn until_other_data(&self, number: u64) {
-        self.0.until(|inner| (inner.wanted.number != number).then_some(())).await;
+    /// Waits until new data was requested after the request with this number.
+    pub(super) async fn until_newer_request(&self, number: u64) {
+        self.0.until(|inner| (inner.requested.number != number).then_some(())).await;
     }
 
     /// Returns whether this data was already written to the node with this `czxid`.
-    pub(super) fn was_written(&self, wanted: &RequestedData, czxid: Zxid) -> bool {
+    pub(super) fn was_written(&self, requested: &RequestedData, czxid: Zxid) -> bool {
         let inner = self.0.lock();
-        inner.created == czxid && wanted.number <= inner.settled
+        inner.czxid == czxid && requested.number <= inner.last_completed
     }
 
-    /// Returns whether this data was possibly never written to the node.
-    pub(super) fn is_new(&self, wanted: &RequestedData) -> bool {
-        self.0.lock().written.as_ref() != Some(&wanted.data)
+    /// Returns whether this data may never have been written to the node.
+    pub(super) fn is_new(&self, requested: &RequestedData) -> bool {
+        self.0.lock().written.as_ref() != Some(&requested.data)
     }
 
     pub(super) fn report(&self, state: NodeState) {
         self.0.change(|inner| {
             inner.change_to(state);
-            inner.end_waits();
+            inner.fail_waiters_if_ended();
         });
     }
 
@@ -352,30 +380,32 @@ impl NodeStatus {
     pub(super) fn report_existing(&self, czxid: Zxid, written: RequestedData) {
         self.0.change(|inner| {
             inner.change_to(NodeState::Standing { czxid });
-            inner.created = czxid;
-            inner.write(written);
+            inner.czxid = czxid;
+            inner.record_write(written);
         });
     }
 
     pub(super) fn report_written(&self, written: RequestedData) {
-        self.0.change(|inner| inner.write(written));
+        self.0.change(|inner| inner.record_write(written));
     }
 
     /// Reports to the handle that a server has refused the data with this number. The node keeps
     /// its previous data.
     pub(super) fn report_refusal(&self, number: u64, error: &RecipeError) {
-        self.0.change(|inner| inner.refuse(number, error));
+        self.0.change(|inner| inner.record_refusal(number, error));
     }
 
     /// Decides what happens if the node could not be created with the requested data. Returns
     /// `true` if it should be created with its previous data instead. In this case, the caller that
     /// has requested the new data gets the error.
-    pub(super) fn falls_back(&self, wanted: &RequestedData, error: &RecipeError) -> bool {
+    pub(super) fn try_fall_back(&self, requested: &RequestedData, error: &RecipeError) -> bool {
         self.0.change(|inner| {
-            let is_news = inner.written.is_some() && wanted.number > inner.settled;
-            let falls_back = is_news && !error.is_session_over();
+            let has_previous_data = inner.written.is_some();
+            let is_pending = requested.number > inner.last_completed;
+            // The end of the session says nothing about the data.
+            let falls_back = has_previous_data && is_pending && !error.is_session_over();
             if falls_back {
-                inner.refuse(wanted.number, error);
+                inner.record_refusal(requested.number, error);
             }
             falls_back
         })
@@ -389,9 +419,9 @@ impl NodeStatus {
     /// Reports to the handle that the node is not maintained any more.
     pub(super) fn end(&self, path: &str) {
         self.0.change(|inner| {
-            inner.over = Some(RecipeError::lost(path, NOT_MAINTAINED));
+            inner.end_error = Some(RecipeError::lost(path, NOT_MAINTAINED));
             inner.session = None;
-            inner.end_waits();
+            inner.fail_waiters_if_ended();
         });
     }
 }
@@ -430,9 +460,9 @@ mod tests {
 
     use super::*;
 
-    /// Returns whether a request for other data has succeeded, or `None` if its result is not known
+    /// Returns whether a request for new data has succeeded, or `None` if its result is not known
     /// yet.
-    fn result(outcome: &mut oneshot::Receiver<Outcome>) -> Option<bool> {
+    fn result(outcome: &mut oneshot::Receiver<WriteResult>) -> Option<bool> {
         match outcome.try_recv() {
             Ok(outcome) => Some(outcome.is_ok()),
             Err(TryRecvError::Closed) => Some(false),
@@ -447,21 +477,21 @@ mod tests {
     #[test]
     fn each_request_to_change_the_data_gets_its_own_result() {
         let status = NodeStatus::new(b"first");
-        status.report_existing(Zxid(7), status.wanted());
-        let (mut passed_over, mut written) = (status.ask(b"second"), status.ask(b"third"));
-        let third = status.wanted();
-        let mut later = status.ask(b"fourth");
+        status.report_existing(Zxid(7), status.requested());
+        let (mut superseded, mut written) = (status.submit(b"second"), status.submit(b"third"));
+        let third = status.requested();
+        let mut later = status.submit(b"fourth");
         status.report_written(third);
-        assert_eq!([&mut passed_over, &mut written].map(result), [Some(true); 2]);
+        assert_eq!([&mut superseded, &mut written].map(result), [Some(true); 2]);
         assert_eq!(result(&mut later), None);
-        let mut last = status.ask(b"fifth");
-        status.report_refusal(status.wanted().number, &refusal("a server has refused it"));
+        let mut last = status.submit(b"fifth");
+        status.report_refusal(status.requested().number, &refusal("a server has refused it"));
         assert_eq!([&mut later, &mut last].map(result), [Some(false); 2]);
         // If the node is created again, it gets its previous data.
-        assert_eq!(&status.wanted().data[..], b"third");
-        let mut never = status.ask(b"sixth");
+        assert_eq!(&status.requested().data[..], b"third");
+        let mut never = status.submit(b"sixth");
         status.end("/node");
-        assert_eq!([result(&mut never), result(&mut status.ask(b"seventh"))], [Some(false); 2]);
+        assert_eq!([result(&mut never), result(&mut status.submit(b"seventh"))], [Some(false); 2]);
     }
 
     #[test]
@@ -484,7 +514,7 @@ mod tests {
                 status.report(NodeState::Interrupted { error: RecipeError::lost(path, "") });
             }
             status.report(NodeState::Resumed { generation });
-            status.report_existing(Zxid(7), status.wanted());
+            status.report_existing(Zxid(7), status.requested());
         }
         assert_eq!(seen(), ["/b", "/c", "2", "stands"]);
         status.report(NodeState::Absent);
@@ -525,21 +555,21 @@ mod tests {
     #[test]
     fn refused_data_is_not_reported_as_written() {
         let status = NodeStatus::new(b"first");
-        status.report_existing(Zxid(7), status.wanted());
-        let mut waiting = [status.ask(b"second"), status.ask(b"third")];
+        status.report_existing(Zxid(7), status.requested());
+        let mut waiting = [status.submit(b"second"), status.submit(b"third")];
         status.report(NodeState::Absent);
-        assert!(status.falls_back(&status.wanted(), &refusal("a server has refused it")));
-        status.report_existing(Zxid(8), status.wanted());
+        assert!(status.try_fall_back(&status.requested(), &refusal("a server has refused it")));
+        status.report_existing(Zxid(8), status.requested());
         assert_eq!(waiting.each_mut().map(result), [Some(false); 2]);
     }
 
     #[test]
     fn each_refused_request_gets_its_own_error() {
         let status = NodeStatus::new(b"first");
-        status.report_existing(Zxid(7), status.wanted());
+        status.report_existing(Zxid(7), status.requested());
         let waiting = ["one", "other"].map(|what| {
-            let outcome = status.ask(what.as_bytes());
-            status.report_refusal(status.wanted().number, &refusal(what));
+            let outcome = status.submit(what.as_bytes());
+            status.report_refusal(status.requested().number, &refusal(what));
             outcome
         });
         for (mut outcome, what) in waiting.into_iter().zip(["one", "other"]) {
@@ -552,11 +582,17 @@ mod tests {
     fn refused_data_is_replaced_by_the_previous_data() {
         let status = NodeStatus::new(b"first");
         let refused = refusal("a server has refused it");
-        assert!(!status.falls_back(&status.wanted(), &refused), "the node has no previous data");
-        status.report_existing(Zxid(7), status.wanted());
-        let mut second = status.ask(b"second");
-        assert!(status.falls_back(&status.wanted(), &refused));
-        assert_eq!((result(&mut second), &status.wanted().data[..]), (Some(false), &b"first"[..]));
-        assert!(!status.falls_back(&status.wanted(), &refused), "this data is refused, too");
+        assert!(
+            !status.try_fall_back(&status.requested(), &refused),
+            "the node has no previous data"
+        );
+        status.report_existing(Zxid(7), status.requested());
+        let mut second = status.submit(b"second");
+        assert!(status.try_fall_back(&status.requested(), &refused));
+        assert_eq!(
+            (result(&mut second), &status.requested().data[..]),
+            (Some(false), &b"first"[..])
+        );
+        assert!(!status.try_fall_back(&status.requested(), &refused), "this data is refused, too");
     }
 }

@@ -13,22 +13,23 @@ use crate::support::retry::races;
 
 /// The name of the child that is written to keep its parent from expiring. Curator uses the same
 /// name.
-const NAME: &str = "touch";
-/// How often the child is written during one time to live of the node. Curator does it as often.
-const TOUCHES: u32 = 2;
+const CHILD_NAME: &str = "touch";
+/// The number of writes to the child during one TTL. Curator uses the same number.
+const TOUCHES_PER_TTL: u32 = 2;
 
 /// Keeps a node with a time to live (TTL) from expiring, by regular writes to its child node
 /// `touch`.
 #[derive(Debug)]
 pub(super) struct Touch {
     client: Client,
+    /// The path of the child.
     path: String,
     ttl: Duration,
 }
 
 impl Touch {
     pub(super) fn new(client: &Client, node: &str, ttl: Duration) -> Self {
-        Self { client: client.without_deadline(), path: znode::path::join(node, NAME), ttl }
+        Self { client: client.without_deadline(), path: znode::path::join(node, CHILD_NAME), ttl }
     }
 
     /// Returns the mode in which the node and its child `touch` are created.
@@ -36,80 +37,93 @@ impl Touch {
         CreateMode::PersistentTtl { ttl: self.ttl }
     }
 
-    /// Writes to the child regularly. Returns the error when a server refuses a write. The first
-    /// write is at the time `due`, or now if `due` is `None`.
+    /// Writes to the child periodically. Returns the error when a server refuses a write. The first
+    /// write is at the time `next_write`, or now if that is `None`.
     ///
     /// # Cancel safety
-    /// Cancel safe: `due` is the time of the next write, and a new call continues from there.
-    pub(super) async fn touch_periodically(&self, due: &mut Option<Instant>) -> RecipeError {
+    /// Cancel safe: `next_write` is kept up to date, and a new call continues from there.
+    pub(super) async fn touch_periodically(&self, next_write: &mut Option<Instant>) -> RecipeError {
         loop {
-            let touched = match *due {
-                None => self.make().await,
-                Some(at) => {
-                    self.client.runtime().sleep_until(at).await;
+            let result = match *next_write {
+                None => self.create().await,
+                Some(deadline) => {
+                    self.client.runtime().sleep_until(deadline).await;
                     self.write().await
                 }
             };
-            match touched {
-                Ok(()) => *due = Some(self.client.runtime().now() + self.ttl / TOUCHES),
-                Err(error) => return error,
+            if let Err(error) = result {
+                return error;
             }
+
+            *next_write = Some(self.client.runtime().now() + self.ttl / TOUCHES_PER_TTL);
         }
     }
 
     /// Creates the child, or uses an existing one. Does nothing if the parent does not exist,
-    /// because the task that maintains the parent will create it again.
-    async fn make(&self) -> Result<(), RecipeError> {
-        let mut races = races();
+    /// because the task that maintains the parent will recreate it.
+    async fn create(&self) -> Result<(), RecipeError> {
+        let client = &self.client;
+        let mut retries = races();
         loop {
-            let make = || self.client.create(&self.path, "", self.mode());
-            match self.client.retry_idempotent_write(make).await {
+            match client.retry_idempotent_write(|| client.create(&self.path, "", self.mode())).await
+            {
                 Ok(_) => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::NodeExists => {
-                    races.pause(&self.client, self.failed(error)).await?;
+                    retries.pause(client, self.recipe_error(error)).await?;
                 }
-                Err(error) => return Err(self.failed(error)),
+                Err(error) => return Err(self.recipe_error(error)),
             }
-            let look = self.client.retry_idempotent(|| self.client.exists(&self.path));
-            match look.await.map_err(|error| self.failed(error))? {
+
+            let existing = client
+                .retry_idempotent(|| client.exists(&self.path))
+                .await
+                .map_err(|error| self.recipe_error(error))?;
+            match existing {
                 Some(stat) if belongs_to_session(&stat) => {
-                    let what =
-                        "an ephemeral node exists here; delete that node or use another path";
-                    return Err(RecipeError::foreign(&self.path, what));
+                    return Err(RecipeError::foreign(
+                        &self.path,
+                        "an ephemeral node exists here; delete that node or use another path",
+                    ));
                 }
+                // The existing child may be about to expire, so restart its TTL now.
                 Some(_) => return self.write().await,
+                // The child was deleted since the create request, so try again.
                 None => {}
             }
         }
     }
 
-    /// Writes to the child, which restarts the time to live of both nodes. This write can be
-    /// repeated without harm.
+    /// Writes to the child, which restarts the TTL of both nodes. This write is idempotent.
     async fn write(&self) -> Result<(), RecipeError> {
-        let write = || self.client.set_data(&self.path, "", Version::ANY);
-        match self.client.retry_idempotent_write(write).await {
+        let result = self
+            .client
+            .retry_idempotent_write(|| self.client.set_data(&self.path, "", Version::ANY))
+            .await;
+        match result {
             Ok(_) => Ok(()),
-            Err(error) if error.kind() == ErrorKind::NoNode => Box::pin(self.make()).await,
-            Err(error) => Err(self.failed(error)),
+            // Boxed, because `create` and `write` call each other.
+            Err(error) if error.kind() == ErrorKind::NoNode => Box::pin(self.create()).await,
+            Err(error) => Err(self.recipe_error(error)),
         }
     }
 
-    /// Deletes the child, unless it is an ephemeral node of another client.
+    /// Deletes the child, unless it is another client's ephemeral node.
     pub(super) async fn remove(&self) -> Result<(), Error> {
-        // A create request whose reply was lost may still be executed, and then the child would
-        // remain.
+        // Sync first: a create request whose reply was lost may still be executed, and then the
+        // child would remain.
         match read_after_sync(&self.client, &self.path, || self.client.exists(&self.path)).await? {
             Some(stat) if !belongs_to_session(&stat) => {}
             _ => return Ok(()),
         }
+
         match self.client.delete_guaranteed(&self.path).await {
             Err(error) if error.kind() != ErrorKind::NoNode => Err(error),
             _ => Ok(()),
         }
     }
 
-    fn failed(&self, error: Error) -> RecipeError {
+    fn recipe_error(&self, error: Error) -> RecipeError {
         RecipeError::client(&self.path, error)
     }
 }

@@ -12,7 +12,7 @@ use crate::error::RecipeError;
 use crate::support::sessions::Sessions;
 
 /// A node with a time to live (TTL) that a background task keeps from expiring. The node remains
-/// when the session ends or the program restarts, and it can have children. If no client keeps the
+/// when the session ends or the process restarts, and it can have children. If no client keeps the
 /// node from expiring any more, the server deletes it after the TTL.
 ///
 /// ```no_run
@@ -34,7 +34,7 @@ use crate::support::sessions::Sessions;
 /// Servers must support nodes with a TTL: Apache ZooKeeper does so since 3.5.3, with
 /// `extendedTypesEnabled=true`.
 ///
-/// As for a [`PersistentNode`], the task creates the node again whenever another client deletes it.
+/// As for a [`PersistentNode`], the task recreates the node whenever another client deletes it.
 /// The task ends when the session ends, unless the node is [supervised](Self::supervised). A later
 /// `TtlNode` at the same path, for example in the next session, uses the existing node. Several
 /// clients can keep the same node from expiring at the same time.
@@ -46,6 +46,7 @@ use crate::support::sessions::Sessions;
 /// time after the end of the TTL, depending on how often the server checks for expired nodes
 /// (`znode.container.checkIntervalMs`, one minute by default).
 #[must_use = "dropping it lets the node expire"]
+#[doc(alias = "PersistentTtlNode", alias = "lease", alias = "keepalive")]
 pub struct TtlNode {
     node: PersistentNode,
     ttl: Duration,
@@ -67,7 +68,7 @@ impl TtlNode {
         ttl: Duration,
         data: impl AsRef<[u8]>,
     ) -> Result<Self, RecipeError> {
-        Self::begin(Sessions::of_client(client), path.into(), ttl, data.as_ref())
+        Self::start(Sessions::of_client(client), path.into(), ttl, data.as_ref())
     }
 
     /// Starts a background task that creates a node with a TTL at `path`, and keeps it from
@@ -101,21 +102,22 @@ impl TtlNode {
         ttl: Duration,
         data: impl AsRef<[u8]>,
     ) -> Result<Self, RecipeError> {
-        Self::begin(Sessions::of_supervisor(supervisor), path.into(), ttl, data.as_ref())
+        Self::start(Sessions::of_supervisor(supervisor), path.into(), ttl, data.as_ref())
     }
 
-    fn begin(
+    fn start(
         sessions: Sessions,
         path: String,
         ttl: Duration,
         data: &[u8],
     ) -> Result<Self, RecipeError> {
         if ttl < Duration::from_millis(1) || ttl > TTL_MAX {
-            let what = format!(
+            let message = format!(
                 "a time to live of {ttl:?} is not possible; allowed are 1 ms to {TTL_MAX:?}"
             );
-            return Err(RecipeError::invalid_argument(&path, what));
+            return Err(RecipeError::invalid_argument(&path, message));
         }
+
         let node = PersistentNode::begin(sessions, path, data, NodeSpec::with_ttl(ttl))?;
         Ok(Self { node, ttl })
     }
@@ -131,12 +133,12 @@ impl TtlNode {
         self.ttl
     }
 
-    /// Returns the present state of the node, as far as the client knows it.
+    /// Returns the current state of the node, as far as the client knows it.
     pub fn state(&self) -> NodeState {
         self.node.state()
     }
 
-    /// Returns a stream of the node's states, which begins with the present one.
+    /// Returns a stream of the node's states, which begins with the current one.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -158,7 +160,7 @@ impl TtlNode {
         self.node.states()
     }
 
-    /// Waits until the node exists. Returns the id of the transaction that has created the node.
+    /// Waits until the node exists. Returns the id of the transaction that created the node.
     ///
     /// # Errors
     /// The error that has ended the background task:
@@ -169,6 +171,7 @@ impl TtlNode {
     ///
     /// # Cancel safety
     /// Cancel safe: the node is still maintained.
+    #[doc(alias = "waitForInitialCreate")]
     pub async fn until_created(&self) -> Result<Zxid, RecipeError> {
         self.node.until_created().await
     }
@@ -182,6 +185,7 @@ impl TtlNode {
     ///
     /// # Cancel safety
     /// After the first poll, the data is changed even if the future is dropped.
+    #[doc(alias = "setData")]
     pub async fn set(&self, data: impl AsRef<[u8]>) -> Result<(), RecipeError> {
         self.node.set(data).await
     }
@@ -200,6 +204,7 @@ impl TtlNode {
     ///
     /// # Panics
     /// Panics if the task that maintains the node has panicked.
+    #[doc(alias = "delete", alias = "revoke")]
     pub async fn remove(self) -> Result<(), RecipeError> {
         self.node.remove().await
     }

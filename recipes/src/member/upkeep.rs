@@ -24,8 +24,8 @@ pub(crate) struct NodeSpec {
     pub(super) lifetime: Lifetime,
     /// The kind of node that is created for a missing parent.
     pub(super) parents: Parents,
-    /// Whether the data must not be compressed, because programs read it that cannot decompress it.
-    is_plain: bool,
+    /// Whether the data must not be compressed, because some of its readers cannot decompress it.
+    is_uncompressed: bool,
 }
 
 /// How long a maintained node exists after its owner has stopped maintaining it.
@@ -40,32 +40,31 @@ pub(super) enum Lifetime {
 }
 
 impl NodeSpec {
-    pub(crate) const EPHEMERAL: Self = Self::of(Lifetime::Ephemeral);
-    pub(crate) const PERSISTENT: Self = Self::of(Lifetime::Persistent);
+    pub(crate) const EPHEMERAL: Self = Self::new(Lifetime::Ephemeral);
+    pub(crate) const PERSISTENT: Self = Self::new(Lifetime::Persistent);
 
     pub(super) const fn with_ttl(ttl: Duration) -> Self {
-        Self::of(Lifetime::Ttl(ttl))
+        Self::new(Lifetime::Ttl(ttl))
     }
 
-    const fn of(lifetime: Lifetime) -> Self {
-        Self { lifetime, parents: Parents::Container, is_plain: false }
+    const fn new(lifetime: Lifetime) -> Self {
+        Self { lifetime, parents: Parents::Container, is_uncompressed: false }
     }
 
-    /// Returns the same description of a node, but its data is never compressed.
+    /// Returns the same spec, but the node's data is never compressed.
     pub(crate) const fn plain(self) -> Self {
-        Self { is_plain: true, ..self }
+        Self { is_uncompressed: true, ..self }
     }
 
-    /// Returns the same description of a node, but missing parents are created as nodes of the kind
-    /// `parents`.
-    pub(super) const fn below(self, parents: Parents) -> Self {
+    /// Returns the same spec, but missing parents are created as nodes of the kind `parents`.
+    pub(super) const fn with_parents(self, parents: Parents) -> Self {
         Self { parents, ..self }
     }
 
-    /// Returns the client that writes the node in the session of the client `session`.
-    fn client(self, session: &Client) -> Client {
-        let client = session.without_deadline();
-        if self.is_plain { client.without_compression() } else { client }
+    /// Returns the client that writes the node in the session of `client`.
+    fn writing_client(self, client: &Client) -> Client {
+        let client = client.without_deadline();
+        if self.is_uncompressed { client.without_compression() } else { client }
     }
 }
 
@@ -81,7 +80,7 @@ pub(super) struct Upkeep {
     /// The errors since the node was last maintained successfully.
     refusals: Refusals<RecipeError>,
     /// Reports the end of the maintenance, even if the task has never run.
-    _over: EndOnDrop,
+    _end_on_drop: EndOnDrop,
 }
 
 impl Upkeep {
@@ -91,73 +90,98 @@ impl Upkeep {
         spec: NodeSpec,
         status: &Arc<NodeStatus>,
     ) -> Self {
-        let over = EndOnDrop(Arc::clone(status), Arc::clone(path));
-        let (path, status) = (Arc::clone(path), Arc::clone(status));
-        let refusals = Refusals::new();
-        Self { sessions, session_ids: Vec::new(), path, spec, status, refusals, _over: over }
+        Self {
+            sessions,
+            session_ids: Vec::new(),
+            path: Arc::clone(path),
+            spec,
+            status: Arc::clone(status),
+            refusals: Refusals::new(),
+            _end_on_drop: EndOnDrop { status: Arc::clone(status), path: Arc::clone(path) },
+        }
     }
 
-    /// Maintains the node until `remove` is sent, or until the maintenance fails.
-    pub(super) async fn run(mut self, remove: oneshot::Receiver<()>) -> Result<(), RecipeError> {
-        let mut removal = pin!(async move {
-            if remove.await.is_err() {
+    /// Maintains the node until the handle requests its removal, or until the maintenance fails.
+    pub(super) async fn run(mut self, remove_rx: oneshot::Receiver<()>) -> Result<(), RecipeError> {
+        let mut removal_requested = pin!(async move {
+            if remove_rx.await.is_err() {
                 // The handle was dropped, which also aborts this task.
                 pending::<()>().await;
             }
         });
+
         tokio::select! {
             biased;
             () = self.sessions.until_opened() => {}
-            () = &mut removal => return match self.spec.lifetime {
-                Lifetime::Ephemeral => Ok(()),
-                // An earlier run of the program may have created the node.
-                _ => self.remove(self.maintainer(self.sessions.client())).await,
-            },
-        }
-        loop {
-            if self.session_ids.len() == SESSION_IDS_MAX {
-                self.session_ids.remove(0);
+            () = &mut removal_requested => {
+                // Without a session, there is no ephemeral node to delete.
+                if self.spec.lifetime == Lifetime::Ephemeral {
+                    return Ok(());
+                }
+                // An earlier run of the application may have created the node.
+                return self.remove(self.maintainer(self.sessions.client())).await;
             }
-            let session_id = self.sessions.client().session_id();
-            // `NONE` is the owner of all nodes that are not ephemeral.
-            self.session_ids.extend((session_id != SessionId::NONE).then_some(session_id));
+        }
+
+        // Each iteration is one session.
+        loop {
+            self.remember_session_id();
             let mut maintainer = self.maintainer(self.sessions.client());
-            let ended = tokio::select! {
+
+            let result = tokio::select! {
                 biased;
-                () = &mut removal => return self.remove(maintainer).await,
-                ended = self.keep(&mut maintainer) => ended,
+                () = &mut removal_requested => return self.remove(maintainer).await,
+                result = self.maintain_in_session(&mut maintainer) => result,
             };
-            if let Err(error) = ended {
-                self.log_end(&error);
+            if let Err(error) = result {
+                self.log_failure(&error);
                 self.status.report(NodeState::Failed(error.clone()));
                 return Err(error);
             }
         }
     }
 
-    /// Returns a maintainer for the node in the session of `client`.
-    fn maintainer(&self, client: &Client) -> Maintainer {
-        Maintainer::new(self.spec.client(client), &self.path, self.spec, &self.status)
+    /// Remembers the current session as a possible owner of the node.
+    fn remember_session_id(&mut self) {
+        if self.session_ids.len() == SESSION_IDS_MAX {
+            self.session_ids.remove(0);
+        }
+
+        let session_id = self.sessions.client().session_id();
+        // `NONE` is the owner of all nodes that are not ephemeral.
+        if session_id != SessionId::NONE {
+            self.session_ids.push(session_id);
+        }
     }
 
-    /// Maintains the node in the present session. Returns when there is a new session.
+    /// Returns a maintainer for the node in the session of `client`.
+    fn maintainer(&self, client: &Client) -> Maintainer {
+        Maintainer::new(self.spec.writing_client(client), &self.path, self.spec, &self.status)
+    }
+
+    /// Maintains the node in the current session. Returns when there is a new session.
     ///
     /// # Errors
     /// The error that has ended the maintenance.
-    async fn keep(&mut self, maintainer: &mut Maintainer) -> Result<(), RecipeError> {
+    async fn maintain_in_session(
+        &mut self,
+        maintainer: &mut Maintainer,
+    ) -> Result<(), RecipeError> {
         loop {
-            let number = self.status.wanted().number;
-            let error = maintainer.keep().await;
+            let request_number = self.status.requested().number;
+            let error = maintainer.run().await;
             if !self.sessions.is_supervised() || self.sessions.is_final(&error) {
                 return Err(error);
             }
-            self.report(&error);
+
+            self.report_interruption(&error);
             if error.is_session_over() {
                 self.sessions.next_after(error).await?;
                 let generation = self.sessions.generation();
                 self.status.report(NodeState::Resumed { generation });
                 return Ok(());
             }
+
             // The maintainer returns this error only after several writes have each broken the
             // connection. The server may be refusing the data in this way.
             if error.client_error().map(znode::Error::kind) == Some(ErrorKind::ConnectionLoss) {
@@ -167,21 +191,23 @@ impl Upkeep {
                 biased;
                 () = self.refusals.pause(self.sessions.client()) => {}
                 // The server may accept other data.
-                () = self.status.until_other_data(number) => {}
+                () = self.status.until_newer_request(request_number) => {}
             }
         }
     }
 
     /// Reports why the node is not maintained for now. Each kind of error is reported once, until
     /// the node is maintained again.
-    fn report(&mut self, error: &RecipeError) {
+    fn report_interruption(&mut self, error: &RecipeError) {
+        // Any other state means that the previous interruption is over.
         if !matches!(self.status.state(), NodeState::Interrupted { .. }) {
             self.refusals = Refusals::new();
         }
         if !self.refusals.is_news(error) {
             return;
         }
-        // The end of the session is logged by the client.
+
+        // The client logs the end of the session.
         if !error.is_session_over() {
             tracing::warn!(
                 session_id = %self.sessions.client().session_id(),
@@ -193,9 +219,9 @@ impl Upkeep {
         self.status.report(NodeState::Interrupted { error: error.clone() });
     }
 
-    /// Logs why the node is not maintained any more, because a program may never ask for the state
-    /// of its node. If the session has ended, the client has already logged that.
-    fn log_end(&self, error: &RecipeError) {
+    /// Logs why the node is not maintained any more, because an application may never ask for the
+    /// state of its node. If the session has ended, the client has already logged that.
+    fn log_failure(&self, error: &RecipeError) {
         if !error.is_session_over() {
             tracing::warn!(
                 session_id = %self.sessions.client().session_id(),
@@ -209,19 +235,25 @@ impl Upkeep {
 
     /// Deletes the node. If the session ends before that, continues in the next session.
     async fn remove(&self, maintainer: Maintainer) -> Result<(), RecipeError> {
-        let earlier = &self.session_ids;
-        let again = |client| self.maintainer(&client).remove(earlier);
-        let removed = self.sessions.clone().delete_in_time(maintainer.remove(earlier), again).await;
-        removed.map_err(|error| RecipeError::client(&self.path, error))
+        let earlier_sessions = &self.session_ids;
+        let remove_in_next_session = |client| self.maintainer(&client).remove(earlier_sessions);
+        self.sessions
+            .clone()
+            .delete_in_time(maintainer.remove(earlier_sessions), remove_in_next_session)
+            .await
+            .map_err(|error| RecipeError::client(&self.path, error))
     }
 }
 
 /// Reports that the node is not maintained any more, when this value is dropped.
 #[derive(Debug)]
-struct EndOnDrop(Arc<NodeStatus>, Arc<str>);
+struct EndOnDrop {
+    status: Arc<NodeStatus>,
+    path: Arc<str>,
+}
 
 impl Drop for EndOnDrop {
     fn drop(&mut self) {
-        self.0.end(&self.1);
+        self.status.end(&self.path);
     }
 }
