@@ -1,4 +1,4 @@
-//! `Allocator`: gets the parts for one member, within one session. It follows the list of members,
+//! `Allocator`: acquires the parts for one member, within one session. It watches the member list,
 //! divides the parts, and acquires those that the division assigns to this member.
 
 use std::collections::BTreeMap;
@@ -22,14 +22,14 @@ use crate::support::interruption::Refusals;
 use crate::support::runtime::{AbortOnDrop, task_result};
 use crate::support::sessions::SessionError;
 
-/// After this many times the settling time, the parts are divided even if the list of members still
-/// changes. Otherwise no member would get the parts of a member that has left, as long as another
-/// one crashes and restarts again and again.
+/// After this many settling times, the parts are divided even if the member list still changes.
+/// Otherwise no member would get the parts of a member that has left, as long as another one is in
+/// a crash loop.
 const SETTLINGS_MAX: u32 = 10;
 
 /// The settings of a member of a partitioner, which are the same in all its sessions.
 #[derive(Debug)]
-pub(super) struct Member {
+pub(super) struct MemberConfig {
     /// The id of the member, which need not be unique.
     pub(super) id: String,
     /// The path of the node whose children are the members' nodes.
@@ -37,26 +37,26 @@ pub(super) struct Member {
     /// The path of the member's own node. It is the same in each session, so the other members
     /// recognise the member.
     pub(super) node: String,
-    /// The queue of the locks' parent node. The queue for the lock of a part is below it.
+    /// The wait queue at the locks' parent node. The queue for each part's lock is below it.
     pub(super) locks: LockQueue,
-    pub(super) terms: Terms,
+    pub(super) settings: DivisionSettings,
     /// Whether the member requests the lock of a part again after a refusal.
     pub(super) is_supervised: bool,
 }
 
 /// How the parts are divided among the members, and when.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Terms {
+pub(super) struct DivisionSettings {
     pub(super) division: Division,
     /// How long the list of members must stay the same before the parts are divided again.
     pub(super) settling: Duration,
 }
 
-/// Gets the parts for one member, in one session. When this value is dropped, the member leaves in
-/// the background.
+/// Acquires the parts for one member, in one session. When this value is dropped, the member leaves
+/// in the background.
 #[derive(Debug)]
 pub(super) struct Allocator {
-    member: Arc<Member>,
+    member: Arc<MemberConfig>,
     locks: LockQueue,
     membership: PersistentNode,
     /// The states of the member's own node.
@@ -64,11 +64,12 @@ pub(super) struct Allocator {
     /// The names of all members' nodes, as a stream.
     names: Watched<Names>,
     /// The newest list of members, if the parts are not divided among them yet.
-    undivided: Option<PendingMembers>,
+    pending_members: Option<PendingMembers>,
     /// Tasks that each wait for the lock of one part. No task takes more than one lock, so they
     /// cannot block each other.
-    seeking: FuturesUnordered<AbortOnDrop<LockAttempt>>,
-    seekers: BTreeMap<Arc<str>, AbortHandle>,
+    lock_tasks: FuturesUnordered<AbortOnDrop<LockAttempt>>,
+    /// The handles that abort these tasks, by the names of the parts.
+    abort_handles: BTreeMap<Arc<str>, AbortHandle>,
     shared: Arc<SharedState>,
 }
 
@@ -77,9 +78,9 @@ pub(super) struct Allocator {
 struct PendingMembers {
     members: Members,
     /// When the list first changed after the last division.
-    since: Instant,
-    /// When the parts will be divided. `None` if the clock has no such time.
-    settles: Option<Instant>,
+    first_change: Instant,
+    /// When the parts will be divided. `None` if an `Instant` cannot represent this time.
+    deadline: Option<Instant>,
 }
 
 /// The names of all members' nodes, and the metadata of their parent.
@@ -91,43 +92,52 @@ type LockAttempt = (Arc<str>, Result<Guard, LockError>);
 impl Allocator {
     /// Creates the member's node in the session of `client`, and reads the list of members.
     pub(super) async fn join(
-        member: &Arc<Member>,
+        member: &Arc<MemberConfig>,
         client: &Client,
         shared: &Arc<SharedState>,
     ) -> Result<Self, RecipeError> {
-        let (party, locks) = (&member.party, member.locks.in_session(client));
-        for parent in [party, &locks.path] {
-            // kazoo's members do not create these nodes again after the server has deleted them, so
+        let locks = member.locks.in_session(client);
+        for parent in [&member.party, &locks.path] {
+            // kazoo's members do not recreate these nodes after the server has deleted them, so
             // they must not be containers.
-            let make = || locks.client.ensure_path(parent, Parents::Persistent);
-            let made = locks.client.retry_idempotent_write(make).await;
-            made.map_err(|error| RecipeError::client(parent, error))?;
+            locks
+                .client
+                .retry_idempotent_write(|| locks.client.ensure_path(parent, Parents::Persistent))
+                .await
+                .map_err(|error| RecipeError::client(parent, error))?;
         }
-        // Other programs cannot decompress the data: this client does not compress it.
+
+        // Other applications cannot decompress the data, and the locks' client does not compress.
         let membership = PersistentNode::ephemeral(&locks.client, &member.node, &member.id)?;
         membership.until_created().await?;
-        let (states, names) = (membership.states(), locks.client.watch_children(party));
+
+        let states = membership.states();
+        let names = locks.client.watch_children(&member.party);
         let mut allocator = Self {
             member: Arc::clone(member),
             locks,
             membership,
             states,
             names,
-            undivided: None,
-            seeking: FuturesUnordered::new(),
-            seekers: BTreeMap::new(),
+            pending_members: None,
+            lock_tasks: FuturesUnordered::new(),
+            abort_handles: BTreeMap::new(),
             shared: Arc::clone(shared),
         };
-        let names = allocator.names.next().await;
-        allocator.update_members(names)?;
+
+        let first_list = allocator.names.next().await;
+        allocator.update_members(first_list)?;
         Ok(allocator)
     }
 
     /// Stops waiting for the locks of parts, then deletes the member's node in this session.
     pub(super) async fn leave(self) -> Result<(), RecipeError> {
-        let Self { membership, mut seeking, .. } = self;
-        seeking.iter().for_each(AbortOnDrop::abort);
-        while seeking.next().await.is_some() {}
+        let Self { membership, mut lock_tasks, .. } = self;
+        for task in &lock_tasks {
+            task.abort();
+        }
+        while lock_tasks.next().await.is_some() {}
+
         membership.remove().await
     }
 
@@ -136,64 +146,71 @@ impl Allocator {
     pub(super) async fn allocate(&mut self) -> RecipeError {
         loop {
             self.reconcile();
-            let settles = self.undivided.as_ref().and_then(|undivided| undivided.settles);
+
+            let deadline = self.pending_members.as_ref().and_then(|members| members.deadline);
             let runtime = self.locks.client.runtime().clone();
-            let settled = async {
-                match settles {
-                    Some(settles) => runtime.sleep_until(settles).await,
+            let members_settled = async {
+                match deadline {
+                    Some(deadline) => runtime.sleep_until(deadline).await,
                     None => pending().await,
                 }
             };
-            let done = tokio::select! {
+
+            let result = tokio::select! {
                 biased;
-                state = self.states.next() => match state {
-                    Some(NodeState::Failed(error)) => Err(error),
-                    Some(_) => Ok(()),
-                    None => {
-                        let what = "this member gives up its parts, because its background task \
-                                    has ended";
-                        Err(RecipeError::lost(&self.member.party, what))
-                    }
-                },
+                state = self.states.next() => self.check_own_node(state),
                 names = self.names.next() => self.update_members(names),
-                Some(sought) = self.seeking.next(), if !self.seeking.is_empty() => {
-                    self.take(sought)
+                Some(joined) = self.lock_tasks.next(), if !self.lock_tasks.is_empty() => {
+                    self.handle_lock_result(joined)
                 }
-                () = self.shared.needs_lock() => Ok(()),
-                () = settled => {
+                // The next iteration requests the lock.
+                () = self.shared.until_lock_needed() => Ok(()),
+                () = members_settled => {
                     self.divide();
                     Ok(())
                 }
             };
-            if let Err(error) = done {
+            if let Err(error) = result {
                 return error;
             }
+        }
+    }
+
+    /// Returns an error if the member's own node is not maintained any more.
+    fn check_own_node(&self, state: Option<NodeState>) -> Result<(), RecipeError> {
+        match state {
+            Some(NodeState::Failed(error)) => Err(error),
+            // If the node was deleted, its task recreates it.
+            Some(_) => Ok(()),
+            None => Err(RecipeError::lost(
+                &self.member.party,
+                "this member gives up its parts, because its background task has ended",
+            )),
         }
     }
 
     /// Starts a task for each part whose lock is needed, and stops those whose locks are not needed
     /// any more.
     fn reconcile(&mut self) {
-        let (sought, given_up) = self.shared.reconcile();
-        for part in given_up {
-            if let Some(seeker) = self.seekers.remove(&part) {
-                seeker.abort();
+        let (to_request, to_cancel) = self.shared.reconcile();
+
+        for part in to_cancel {
+            if let Some(handle) = self.abort_handles.remove(&part) {
+                handle.abort();
             }
         }
-        for part in sought {
+
+        for part in to_request {
             let path = znode::path::join(&self.locks.path, &part);
             let queue = LockQueue { path: path.into(), ..self.locks.clone() };
-            let seek = request_locks(queue, Arc::clone(&part), self.retries());
-            let seeker = self.locks.client.runtime().spawn_owned(seek);
-            self.seekers.insert(part, seeker.abort_handle());
-            self.seeking.push(seeker);
-        }
-    }
+            // Only a supervised member retries after a refusal.
+            let report_to = self.member.is_supervised.then(|| Arc::clone(&self.shared));
+            let acquire = acquire_lock(queue, Arc::clone(&part), report_to);
 
-    /// Returns the state to which refusals are reported, if the member requests refused locks
-    /// again.
-    fn retries(&self) -> Option<Arc<SharedState>> {
-        self.member.is_supervised.then(|| Arc::clone(&self.shared))
+            let task = self.locks.client.runtime().spawn_owned(acquire);
+            self.abort_handles.insert(part, task.abort_handle());
+            self.lock_tasks.push(task);
+        }
     }
 
     /// Processes a new list of members.
@@ -201,72 +218,97 @@ impl Allocator {
         &mut self,
         names: Option<Result<Option<Names>, znode::Error>>,
     ) -> Result<(), RecipeError> {
-        let party = &self.member.party;
         let names = match names {
-            Some(Ok(names)) => names.map_or_else(Vec::new, |(names, _)| names),
-            Some(Err(error)) => return Err(RecipeError::client(party, error)),
+            Some(Ok(Some((names, _)))) => names,
+            // The parent node does not exist.
+            Some(Ok(None)) => Vec::new(),
+            Some(Err(error)) => return Err(RecipeError::client(&self.member.party, error)),
             None => {
-                let what = "this member gives up its parts, because it can no longer watch the \
-                            other members";
-                return Err(RecipeError::lost(party, what));
+                return Err(RecipeError::lost(
+                    &self.member.party,
+                    "this member gives up its parts, because it can no longer watch the other \
+                     members",
+                ));
             }
         };
-        let (settling, now) = (self.member.terms.settling, self.locks.client.runtime().now());
-        let since = self.undivided.as_ref().map_or(now, |undivided| undivided.since);
-        let settles = settles_at(settling, since, now);
-        self.undivided = Some(PendingMembers { members: Members::of(names), since, settles });
+
+        // Each change restarts the settling time, but the upper limit counts from the first one.
+        let settling = self.member.settings.settling;
+        let now = self.locks.client.runtime().now();
+        let first_change = self.pending_members.as_ref().map_or(now, |list| list.first_change);
+        self.pending_members = Some(PendingMembers {
+            members: Members::from_names(names),
+            first_change,
+            deadline: division_deadline(settling, first_change, now),
+        });
+
         if settling.is_zero() {
             self.divide();
         }
         Ok(())
     }
 
+    /// Divides the parts among the newest list of members, unless that was already done.
     fn divide(&mut self) {
-        let node = znode::path::name(self.membership.path());
-        if let Some(PendingMembers { members, .. }) = self.undivided.take() {
-            self.shared.divide(self.member.terms.division, &members, node);
+        let own_node = znode::path::name(self.membership.path());
+        if let Some(PendingMembers { members, .. }) = self.pending_members.take() {
+            self.shared.divide(self.member.settings.division, &members, own_node);
         }
     }
 
-    /// Processes the result of waiting for the lock of a part. Releases the lock if the part is not
+    /// Processes the result of waiting for a part's lock. Releases the lock if the part is not
     /// assigned to this member any more.
-    fn take(&mut self, sought: Result<LockAttempt, JoinError>) -> Result<(), RecipeError> {
-        let Some((part, acquired)) = task_result(sought) else { return Ok(()) };
+    fn handle_lock_result(
+        &mut self,
+        joined: Result<LockAttempt, JoinError>,
+    ) -> Result<(), RecipeError> {
+        // An aborted task has no result.
+        let Some((part, acquired)) = task_result(joined) else { return Ok(()) };
         let guard = acquired.map_err(|error| RecipeError::of_lock(&error))?;
-        if let Some(seeker) = self.seekers.remove(&part) {
+
+        if let Some(handle) = self.abort_handles.remove(&part) {
             // The task in the map may be a later one for the same part.
-            seeker.abort();
+            handle.abort();
         }
         self.shared.grant(&part, guard);
         Ok(())
     }
 }
 
-/// Returns when the parts will be divided, if the list of members has just changed, and has first
-/// changed at `since`. Returns `None` if the clock has no such time.
-fn settles_at(settling: Duration, since: Instant, now: Instant) -> Option<Instant> {
-    let longest = settling.checked_mul(SETTLINGS_MAX);
-    let latest = longest.and_then(|longest| since.checked_add(longest));
-    now.checked_add(settling).into_iter().chain(latest).min()
+/// Returns when the parts will be divided, if the member list has changed at `first_change` and
+/// again `now`. Returns `None` if an `Instant` cannot represent this time.
+fn division_deadline(settling: Duration, first_change: Instant, now: Instant) -> Option<Instant> {
+    let settled = now.checked_add(settling);
+    let latest =
+        settling.checked_mul(SETTLINGS_MAX).and_then(|limit| first_change.checked_add(limit));
+    match (settled, latest) {
+        (Some(settled), Some(latest)) => Some(settled.min(latest)),
+        _ => settled.or(latest),
+    }
 }
 
-/// Waits for the lock of a part. If `retries` contains a state, a refusal is reported there, once
-/// for each kind of error, and the lock is requested again after growing pauses.
-async fn request_locks(
+/// Waits for a part's lock. If `report_to` contains a state, a refusal is reported there, once for
+/// each kind of error, and the lock is requested again with backoff.
+async fn acquire_lock(
     queue: LockQueue,
     part: Arc<str>,
-    retries: Option<Arc<SharedState>>,
+    report_to: Option<Arc<SharedState>>,
 ) -> LockAttempt {
     let mut refusals = Refusals::new();
     loop {
-        let acquired = queue.acquire().await;
-        match (&acquired, &retries) {
-            (Err(error), Some(shared)) if !error.is_session_over() && !error.is_invalid() => {
-                if refusals.is_news(error) {
-                    shared.report_refusal(&part, RecipeError::of_lock(error));
-                }
-            }
-            _ => return (part, acquired),
+        let error = match queue.acquire().await {
+            Ok(guard) => return (part, Ok(guard)),
+            Err(error) => error,
+        };
+
+        let Some(shared) = &report_to else { return (part, Err(error)) };
+        // No retry in this session can fix these errors.
+        if error.is_session_over() || error.is_invalid() {
+            return (part, Err(error));
+        }
+
+        if refusals.is_news(&error) {
+            shared.report_refusal(&part, RecipeError::of_lock(&error));
         }
         refusals.pause(&queue.client).await;
     }

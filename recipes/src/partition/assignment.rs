@@ -22,6 +22,7 @@ use std::sync::Arc;
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
+#[doc(alias = "assignor", alias = "partition_func")]
 pub enum Division {
     /// The rule of kazoo's `SetPartitioner`: members and parts are sorted, and the members get one
     /// part each in turn, until all parts are assigned. When a member joins or leaves, most parts
@@ -32,6 +33,7 @@ pub enum Division {
     /// in this order that has room for another part. When a member joins or leaves, hardly more
     /// parts than necessary move. The time to compute the division grows with the number of parts
     /// times the number of members.
+    #[doc(alias = "sticky", alias = "rendezvous")]
     Stable,
 }
 
@@ -50,12 +52,12 @@ struct Member {
 impl Members {
     /// Creates the list of members from the names of the group's children. As in kazoo, every child
     /// is a member, and its name is `<hex>-<id>`.
-    pub(super) fn of(names: Vec<String>) -> Self {
-        let member = |node: String| {
+    pub(super) fn from_names(names: Vec<String>) -> Self {
+        let mut members = Vec::with_capacity(names.len());
+        for node in names {
             let id = node.split_once('-').map_or(&*node, |(_, id)| id).to_owned();
-            Member { id, node }
-        };
-        let mut members: Vec<_> = names.into_iter().map(member).collect();
+            members.push(Member { id, node });
+        }
         members.sort_unstable();
         Self(members)
     }
@@ -65,71 +67,87 @@ impl Members {
     }
 
     /// Returns the index of the member whose node has the name `node`.
-    pub(super) fn place(&self, node: &str) -> Option<usize> {
+    pub(super) fn index_of(&self, node: &str) -> Option<usize> {
         self.0.iter().position(|member| member.node == node)
     }
 
-    /// Returns a number that identifies the member at the index `place`, even after a restart. It
+    /// Returns a number that identifies the member at `index`, even after a restart. It
     /// depends on the id, and on the number of members before this one that have the same id.
-    fn seed(&self, place: usize) -> u64 {
-        let id = &self.0[place].id;
-        let before = self.0[..place].iter().rev().take_while(|other| other.id == *id).count();
-        hash(before as u64, id.as_bytes())
+    fn seed(&self, index: usize) -> u64 {
+        let id = &self.0[index].id;
+        // The list is sorted, so members with the same id are adjacent.
+        let duplicates = self.0[..index].iter().rev().take_while(|other| other.id == *id).count();
+        hash(duplicates as u64, id.as_bytes())
     }
 }
 
 impl Division {
-    /// Returns the parts that are assigned to the member at the index `place`.
-    pub(super) fn due(
+    /// Returns the parts that are assigned to the member at `index`.
+    pub(super) fn assigned_parts(
         self,
         parts: &BTreeSet<Arc<str>>,
         members: &Members,
-        place: usize,
+        index: usize,
     ) -> BTreeSet<Arc<str>> {
         match self {
             Self::RoundRobin => {
-                parts.iter().skip(place).step_by(members.0.len()).map(Arc::clone).collect()
+                parts.iter().skip(index).step_by(members.0.len()).map(Arc::clone).collect()
             }
             Self::Stable => {
-                let owners = stable(parts, members);
-                let ours = parts.iter().zip(owners).filter(|(_, owner)| *owner == place);
-                ours.map(|(part, _)| Arc::clone(part)).collect()
+                let owners = stable_owners(parts, members);
+                parts
+                    .iter()
+                    .zip(owners)
+                    .filter(|(_, owner)| *owner == index)
+                    .map(|(part, _)| Arc::clone(part))
+                    .collect()
             }
         }
     }
 }
 
-/// Returns the index of the member that gets each part, by the rule [`Division::Stable`].
-fn stable(parts: &BTreeSet<Arc<str>>, members: &Members) -> Vec<usize> {
-    let count = members.0.len();
-    let each = parts.len() / count;
-    // This many members get one part more.
-    let mut more = parts.len() % count;
-    let seeds: Vec<u64> = (0..count).map(|place| members.seed(place)).collect();
-    let mut load = vec![0; count];
-    let mut owners = vec![0; parts.len()];
+/// Returns the index of the member that gets each part, by the rule [`Division::Stable`]. This is
+/// rendezvous hashing with a limit on each member's load.
+fn stable_owners(parts: &BTreeSet<Arc<str>>, members: &Members) -> Vec<usize> {
+    let member_count = members.0.len();
+    let base_load = parts.len() / member_count;
+    // The number of members that can still get one part more than `base_load`.
+    let mut extra_slots = parts.len() % member_count;
+    let seeds: Vec<u64> = (0..member_count).map(|member| members.seed(member)).collect();
+
     // In the order of hashes, not of names, because the last parts have the least choice.
-    let mut order: Vec<(u64, usize)> =
-        parts.iter().enumerate().map(|(i, part)| (hash(0, part.as_bytes()), i)).collect();
-    order.sort_unstable();
-    for (part, i) in order {
-        let has_room = |place: &usize| load[*place] < each || load[*place] == each && more > 0;
-        let preferred = (0..count).filter(has_room).max_by_key(|place| mix(part ^ seeds[*place]));
-        let owner = preferred.expect("the members have room for all parts");
-        more -= usize::from(load[owner] == each);
+    let mut hashed_parts: Vec<(u64, usize)> = parts
+        .iter()
+        .enumerate()
+        .map(|(part_index, part)| (hash(0, part.as_bytes()), part_index))
+        .collect();
+    hashed_parts.sort_unstable();
+
+    let mut load = vec![0; member_count];
+    let mut owners = vec![0; parts.len()];
+    for (part_hash, part_index) in hashed_parts {
+        let load_max = if extra_slots > 0 { base_load + 1 } else { base_load };
+        let owner = (0..member_count)
+            .filter(|&member| load[member] < load_max)
+            .max_by_key(|&member| mix(part_hash ^ seeds[member]))
+            .expect("the members have room for all parts");
+
+        if load[owner] == base_load {
+            extra_slots -= 1;
+        }
         load[owner] += 1;
-        owners[i] = owner;
+        owners[part_index] = owner;
     }
     owners
 }
 
 /// Returns a hash of `bytes` (FNV-1a). It must be the same in all versions of this library.
 fn hash(seed: u64, bytes: &[u8]) -> u64 {
-    let begin = mix(seed ^ 0xcbf2_9ce4_8422_2325);
-    let hashed = bytes
-        .iter()
-        .fold(begin, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3));
-    mix(hashed)
+    let mut state = mix(seed ^ 0xcbf2_9ce4_8422_2325);
+    for &byte in bytes {
+        state = (state ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
+    }
+    mix(state)
 }
 
 /// Changes all bits of a number so that each depends on all others. Similar names then lead to very
@@ -152,15 +170,18 @@ mod tests {
     }
 
     fn members<'a>(ids: impl IntoIterator<Item = &'a str>) -> Members {
-        Members::of(ids.into_iter().enumerate().map(|(i, id)| format!("{i:032x}-{id}")).collect())
+        Members::from_names(
+            ids.into_iter().enumerate().map(|(i, id)| format!("{i:032x}-{id}")).collect(),
+        )
     }
 
     /// Returns the index of the member that gets each part, in the order of the parts.
     fn owners(division: Division, parts: &BTreeSet<Arc<str>>, members: &Members) -> Vec<usize> {
-        let due: Vec<_> =
-            (0..members.0.len()).map(|place| division.due(parts, members, place)).collect();
+        let assigned: Vec<_> = (0..members.0.len())
+            .map(|index| division.assigned_parts(parts, members, index))
+            .collect();
         let owner = |part| {
-            let mut owners = (0..due.len()).filter(|place| due[*place].contains(part));
+            let mut owners = (0..assigned.len()).filter(|index| assigned[*index].contains(part));
             let owner = owners.next().expect("each part has an owner");
             assert_eq!(owners.next(), None, "{part} has two owners");
             owner
@@ -191,7 +212,9 @@ mod tests {
             nodes in btree_set("[0-9a-f]{2}-?[a-c]{0,2}", 1..9).prop_map(Vec::from_iter)
                 .prop_flat_map(|nodes| (Just(nodes.clone()), Just(nodes).prop_shuffle())),
         ) {
-            let (parts, listed, again) = (parts(names), Members::of(nodes.0), Members::of(nodes.1));
+            let parts = parts(names);
+            let listed = Members::from_names(nodes.0);
+            let again = Members::from_names(nodes.1);
             prop_assert_eq!(&listed, &again);
             for division in BOTH {
                 prop_assert_eq!(
@@ -205,24 +228,27 @@ mod tests {
     #[test]
     fn round_robin_assigns_parts_as_kazoo_does() {
         // kazoo's documentation of its default function: sorted(parts)[i::len(members)].
-        let due = |id: &str| {
-            let members = Members::of(vec!["1-b".into(), "3-a".into(), "2-c".into()]);
-            let place = members.ids().position(|other| other == id).unwrap();
+        let assigned = |id: &str| {
+            let members = Members::from_names(vec!["1-b".into(), "3-a".into(), "2-c".into()]);
+            let index = members.ids().position(|other| other == id).unwrap();
             let parts = parts(["q5", "q1", "q3", "q2", "q4"]);
-            Division::RoundRobin.due(&parts, &members, place).into_iter().collect::<Vec<_>>()
+            Division::RoundRobin
+                .assigned_parts(&parts, &members, index)
+                .into_iter()
+                .collect::<Vec<_>>()
         };
         let named = |names: &[&str]| names.iter().map(|name| Arc::from(*name)).collect::<Vec<_>>();
-        assert_eq!(due("a"), named(&["q1", "q4"]));
-        assert_eq!(due("b"), named(&["q2", "q5"]));
-        assert_eq!(due("c"), named(&["q3"]));
+        assert_eq!(assigned("a"), named(&["q1", "q4"]));
+        assert_eq!(assigned("b"), named(&["q2", "q5"]));
+        assert_eq!(assigned("c"), named(&["q3"]));
     }
 
     #[test]
     fn member_names_are_parsed_as_in_kazoo() {
-        let members = Members::of(vec!["f-host-1".into(), "stranger".into(), "0-".into()]);
+        let members = Members::from_names(vec!["f-host-1".into(), "stranger".into(), "0-".into()]);
         assert_eq!(members.ids().collect::<Vec<_>>(), ["", "host-1", "stranger"]);
-        assert_eq!(members.place("f-host-1"), Some(1));
-        assert_eq!(members.place("e-host-1"), None);
+        assert_eq!(members.index_of("f-host-1"), Some(1));
+        assert_eq!(members.index_of("e-host-1"), None);
     }
 
     /// Tests members that are started again with new nodes. Members with the same id get different
@@ -230,13 +256,14 @@ mod tests {
     #[test]
     fn stable_division_gives_a_restarted_member_the_same_parts() {
         let parts = parts((0..100).map(|i| format!("part-{i}")));
-        let before = Members::of(vec!["1-a".into(), "2-b".into(), "3-b".into()]);
-        let after = Members::of(vec!["9-a".into(), "8-b".into(), "3-b".into()]);
-        let due = |members: &Members, place| Division::Stable.due(&parts, members, place);
-        for place in 0..3 {
-            assert_eq!(due(&before, place), due(&after, place));
+        let before = Members::from_names(vec!["1-a".into(), "2-b".into(), "3-b".into()]);
+        let after = Members::from_names(vec!["9-a".into(), "8-b".into(), "3-b".into()]);
+        let assigned =
+            |members: &Members, index| Division::Stable.assigned_parts(&parts, members, index);
+        for index in 0..3 {
+            assert_eq!(assigned(&before, index), assigned(&after, index));
         }
-        assert_ne!(due(&before, 1), due(&before, 2));
+        assert_ne!(assigned(&before, 1), assigned(&before, 2));
     }
 
     /// Returns how many of a thousand parts move when a member joins, and how many have to.
@@ -244,8 +271,8 @@ mod tests {
         let parts = parts((0..1_000).map(|i| format!("part-{i}")));
         let ids: Vec<String> = (0..=count).map(|i| format!("host-{i}")).collect();
         // The names are chosen so that the new member is the last one.
-        let of = |count: usize| members(ids.iter().take(count).map(|id| &**id));
-        let (few, many) = (of(count), of(count + 1));
+        let first_members = |count: usize| members(ids.iter().take(count).map(|id| &**id));
+        let (few, many) = (first_members(count), first_members(count + 1));
         let named = |members: &Members| -> Vec<String> {
             let owners = owners(division, &parts, members);
             owners.into_iter().map(|owner| members.0[owner].id.clone()).collect()

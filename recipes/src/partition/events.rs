@@ -1,4 +1,4 @@
-//! `ShareEvent`: reports interruptions of a member, and refusals.
+//! `ShareEvent`: reports a member's interruptions, and refused requests.
 
 use std::fmt;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use znode::event_queue::EventReceiver;
 use crate::error::RecipeError;
 
 /// An event of a member of a [`Partitioner`](crate::Partitioner): for example, an error has
-/// interrupted the member, or a server has refused the request for the lock of a part. New parts
+/// interrupted the member, or a server has refused the request for a part's lock. New parts
 /// are not events: the [`Share`](crate::Share) yields them. See
 /// [`Share::events`](crate::Share::events).
 ///
@@ -32,7 +32,7 @@ pub enum ShareEvent {
     /// An error has interrupted the member, so no parts are assigned to it for now. If its session
     /// has ended, its parts are lost. Otherwise, the member should release them. Because the member
     /// is [supervised](crate::Partitioner::supervised), it joins again: in the next session if this
-    /// one has ended, otherwise after growing pauses of up to a minute. Until then, each kind of
+    /// one has ended, otherwise after a backoff of up to a minute. Until then, each kind of
     /// error is reported only once.
     #[non_exhaustive]
     Interrupted {
@@ -42,17 +42,17 @@ pub enum ShareEvent {
     /// The member has joined again, and acquires the parts that are assigned to it.
     #[non_exhaustive]
     Resumed {
-        /// The number of sessions that the supervisor had before the present one.
+        /// The number of sessions that the supervisor had before the current one.
         generation: u64,
     },
-    /// A server has refused the request for the lock of one part. Because the member is
+    /// A server has refused the request for one part's lock. Because the member is
     /// [supervised](crate::Partitioner::supervised), it keeps its other parts, and requests this
-    /// lock again after growing pauses of up to a minute.
+    /// lock again after a backoff of up to a minute.
     #[non_exhaustive]
     PartRefused {
         /// The name of the part.
         part: String,
-        /// The reason of the refusal.
+        /// The reason for the refusal.
         error: RecipeError,
     },
     /// This error has ended the membership, so the member gets no more parts. No more events

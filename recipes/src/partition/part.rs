@@ -28,14 +28,15 @@ use crate::guard::Guard;
 ///
 /// A part is protected by a lock. If the session of this member expires, another member can get the
 /// part before this member knows that its session has expired. So write data that belongs to the
-/// part through the [client of its guard](Guard::client), and send the [token](Self::token) with
-/// requests to other systems, so that these systems can reject the requests of a former holder.
+/// part through [its guard's client](Guard::client), and send the [fencing token](Self::token) with
+/// requests to other systems, so that these systems can reject a former holder's requests.
 ///
 /// If the member releases a part that is still assigned to it, the [`Share`](crate::Share) yields
-/// the part again, with a higher token. A part that was lost with its session is also yielded
-/// again, if the member is [supervised](crate::Partitioner::supervised). This happens only after
-/// the old `Part` is dropped, so that no two tasks of a program work on the same part.
+/// the part again, with a higher fencing token. A part that was lost with its session is also
+/// yielded again, if the member is [supervised](crate::Partitioner::supervised). This happens only
+/// after the old `Part` is dropped, so that no two tasks of a process work on the same part.
 #[must_use = "dropping a part releases it"]
+#[doc(alias = "partition", alias = "shard")]
 pub struct Part {
     name: Arc<str>,
     /// `None` only while the part is being released.
@@ -69,6 +70,7 @@ impl Part {
     /// send("order 1", part.token()).await; // the receiver rejects a lower token than before
     /// # }
     /// ```
+    #[doc(alias = "fencing_token")]
     pub fn token(&self) -> Zxid {
         self.guard().token()
     }
@@ -118,8 +120,9 @@ impl Part {
     ///
     /// # Cancel safety
     /// Cancel safe: it can be called again.
+    #[doc(alias = "revoked")]
     pub fn recalled(&self) -> impl Future<Output = ()> + Send + use<> {
-        Arc::clone(&self.shared).recalled(Arc::clone(&self.name), self.interruptions)
+        Arc::clone(&self.shared).until_recalled(Arc::clone(&self.name), self.interruptions)
     }
 
     /// Runs `work` until it is complete, and returns its result. If the part is
@@ -127,8 +130,8 @@ impl Part {
     /// part is lost before that, drops `work` and returns an error.
     ///
     /// Requests that the work has already sent are not withdrawn. So the work should write through
-    /// the [client of the guard](Guard::client), and send the [token](Self::token) with requests to
-    /// other systems.
+    /// the [guard's client](Guard::client), and send the [fencing token](Self::token) with requests
+    /// to other systems.
     ///
     /// # Errors
     /// `LockLost` if the lock of the part was lost before the work was complete; the work was
@@ -142,7 +145,7 @@ impl Part {
             tokio::select! {
                 biased;
                 () = recalled => None,
-                done = work => Some(done),
+                output = work => Some(output),
             }
         };
         self.guard().run(until_recalled).await
@@ -164,8 +167,8 @@ impl Part {
 
 impl Drop for Part {
     fn drop(&mut self) {
-        // The lock is released first: if this member requests it again, it joins the queue behind
-        // the others.
+        // The lock is released first: if this member requests it again, it joins the wait queue
+        // behind the other contenders.
         drop(self.guard.take());
         self.shared.record_release(&self.name);
     }

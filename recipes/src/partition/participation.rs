@@ -6,9 +6,9 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
-use znode::{Client, ErrorKind};
+use znode::{Client, Error, ErrorKind};
 
-use super::allocator::{Allocator, Member};
+use super::allocator::{Allocator, MemberConfig};
 use super::state::SharedState;
 use crate::error::RecipeError;
 use crate::support::interruption::Interruption;
@@ -18,10 +18,10 @@ use crate::support::sessions::Sessions;
 /// background.
 #[derive(Debug)]
 pub(super) struct Participation {
-    member: Arc<Member>,
+    member: Arc<MemberConfig>,
     interruption: Interruption<RecipeError>,
     allocator: Allocator,
-    shared: EndOnDrop,
+    end_on_drop: EndOnDrop,
 }
 
 impl Participation {
@@ -31,8 +31,8 @@ impl Participation {
     /// # Errors
     /// A server's refusal, even if the member is supervised, because the caller has no handle yet
     /// that could report it.
-    pub(super) async fn begin(
-        member: Member,
+    pub(super) async fn join(
+        member: MemberConfig,
         mut sessions: Sessions,
         shared: &Arc<SharedState>,
     ) -> Result<Self, RecipeError> {
@@ -43,42 +43,48 @@ impl Participation {
                 Err(error) => sessions.next_after(error).await?,
             }
         };
-        let shared = EndOnDrop(Arc::clone(shared));
-        Ok(Self { member, interruption: Interruption::new(sessions), allocator, shared })
+
+        let end_on_drop = EndOnDrop(Arc::clone(shared));
+        Ok(Self { member, interruption: Interruption::new(sessions), allocator, end_on_drop })
     }
 
-    /// Acquires and gives up parts until `leave` is sent, or until the member cannot join again
-    /// after an error.
-    pub(super) async fn run(self, leave: oneshot::Receiver<()>) -> Result<(), RecipeError> {
-        let Self { member, mut interruption, mut allocator, shared: over } = self;
-        let shared = &over.0;
-        let mut leave = pin!(async move {
-            if leave.await.is_err() {
+    /// Acquires and gives up parts until the share asks the member to leave, or until the member
+    /// cannot rejoin after an error.
+    pub(super) async fn run(self, leave_rx: oneshot::Receiver<()>) -> Result<(), RecipeError> {
+        let Self { member, mut interruption, mut allocator, end_on_drop } = self;
+        let shared = &end_on_drop.0;
+        let mut leave_requested = pin!(async move {
+            if leave_rx.await.is_err() {
                 // The share was dropped, which also aborts this task.
                 pending::<()>().await;
             }
         });
+
         loop {
             let error = tokio::select! {
                 biased;
-                () = &mut leave => {
+                () = &mut leave_requested => {
                     shared.end(None);
                     return leave_party(&member, interruption.sessions(), Some(allocator)).await;
                 }
                 error = allocator.allocate() => error,
             };
+
+            // Recall all parts. Dropping the allocator then stops the waits for locks, and deletes
+            // the member's node in the background.
             shared.interrupt();
             drop(allocator);
-            let again = tokio::select! {
+
+            let rejoined = tokio::select! {
                 biased;
-                () = &mut leave => {
+                () = &mut leave_requested => {
                     shared.end(None);
                     return leave_party(&member, interruption.sessions(), None).await;
                 }
-                again = rejoin(&member, &mut interruption, shared, error) => again,
+                rejoined = rejoin(&member, &mut interruption, shared, error) => rejoined,
             };
-            match again {
-                Ok(joined) => allocator = joined,
+            match rejoined {
+                Ok(new_allocator) => allocator = new_allocator,
                 Err(error) => {
                     shared.end(Some(error.clone()));
                     return Err(error);
@@ -91,28 +97,36 @@ impl Participation {
 /// Deletes the member's node, whichever session of the supervisor owns it. `allocator` is `None`
 /// while the member is interrupted.
 async fn leave_party(
-    member: &Member,
+    member: &MemberConfig,
     sessions: &Sessions,
     allocator: Option<Allocator>,
 ) -> Result<(), RecipeError> {
-    // No other member has a node with this name.
-    let delete = |client: Client| async move {
-        match client.delete_guaranteed(&member.node).await {
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(()),
-            deleted => deleted,
-        }
-    };
-    let first = async {
+    let first_attempt = async {
         if let Some(allocator) = allocator {
             let Err(error) = allocator.leave().await else { return Ok(()) };
+            // `delete_in_time` needs the client's error to see whether the session has ended.
             if let Some(error) = error.client_error() {
                 return Err(error.clone());
             }
         }
-        delete(sessions.client().clone()).await
+        // No task maintains the node any more, so none will delete it.
+        delete_member_node(sessions.client().clone(), member).await
     };
-    let left = sessions.clone().delete_in_time(first, delete).await;
-    left.map_err(|error| RecipeError::client(&member.node, error))
+
+    sessions
+        .clone()
+        .delete_in_time(first_attempt, |client| delete_member_node(client, member))
+        .await
+        .map_err(|error| RecipeError::client(&member.node, error))
+}
+
+/// Deletes the member's node if it exists. Its owner need not be checked, because no other member
+/// has a node with this name.
+async fn delete_member_node(client: Client, member: &MemberConfig) -> Result<(), Error> {
+    match client.delete_guaranteed(&member.node).await {
+        Err(error) if error.kind() == ErrorKind::NoNode => Ok(()),
+        result => result,
+    }
 }
 
 /// Waits until another attempt makes sense, in this session or the next one, and creates the member
@@ -121,13 +135,14 @@ async fn leave_party(
 /// # Errors
 /// The reason why the member cannot join again.
 async fn rejoin(
-    member: &Arc<Member>,
+    member: &Arc<MemberConfig>,
     interruption: &mut Interruption<RecipeError>,
     shared: &Arc<SharedState>,
     mut error: RecipeError,
 ) -> Result<Allocator, RecipeError> {
     loop {
         interruption.end(error, |error| shared.report_interruption(&member.party, error)).await?;
+
         match Allocator::join(member, interruption.sessions().client(), shared).await {
             Ok(allocator) => {
                 interruption.forget();
@@ -139,7 +154,7 @@ async fn rejoin(
                 shared.report_resumption(interruption.sessions().generation());
                 return Ok(allocator);
             }
-            Err(next) => error = next,
+            Err(next_error) => error = next_error,
         }
     }
 }

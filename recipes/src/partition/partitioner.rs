@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use znode::{Client, Supervisor};
 
-use super::allocator::{Member, Terms};
+use super::allocator::{DivisionSettings, MemberConfig};
 use super::assignment::Division;
 use super::participation::Participation;
 use super::share::Share;
@@ -26,7 +26,7 @@ use crate::support::telemetry::LockKind;
 
 /// The default of [`Partitioner::with_settling`]. If many members start together, this is usually
 /// long enough that the parts are divided only once.
-const SETTLING: Duration = Duration::from_secs(1);
+const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 
 /// A set of named parts that are divided among several members. The parts can be queues for
 /// workers, or tables for servers. Each part belongs to at most one session at a time, even while
@@ -55,9 +55,9 @@ const SETTLING: Duration = Duration::from_secs(1);
 /// A service that runs longer than its session should use [`supervised`](Self::supervised).
 ///
 /// When the session of a member expires, other members can get its parts before this member knows
-/// that its session has expired. So write data that belongs to a part through the [client of its
-/// guard](crate::Guard::client), and send its [token](crate::Part::token) with requests to other
-/// systems.
+/// that its session has expired. So write data that belongs to a part through
+/// [its guard's client](crate::Guard::client), and send its [fencing token](crate::Part::token)
+/// with requests to other systems.
 ///
 /// When members join or leave, each member computes the new division by itself. It keeps the parts
 /// that are still assigned to it, and should release the parts that are now assigned to other
@@ -94,12 +94,13 @@ const SETTLING: Duration = Duration::from_secs(1);
 /// A member has one watch on the list of members, and each part costs what a
 /// [`Mutex`](crate::Mutex) does.
 #[derive(Clone)]
+#[doc(alias = "SetPartitioner", alias = "sharding", alias = "rebalance")]
 pub struct Partitioner {
     sessions: Sessions,
     path: Arc<str>,
     parts: BTreeSet<Arc<str>>,
     options: LockOptions,
-    terms: Terms,
+    settings: DivisionSettings,
 }
 
 debug_fields!(Partitioner: path, sessions);
@@ -115,7 +116,7 @@ impl Partitioner {
         path: impl Into<String>,
         parts: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Self, RecipeError> {
-        Self::of(Sessions::of_client(client), path.into(), parts)
+        Self::with_sessions(Sessions::of_client(client), path.into(), parts)
     }
 
     /// Creates a partitioner for these parts, with its nodes below `path`. Its members join again
@@ -126,7 +127,7 @@ impl Partitioner {
     /// session, with the same id, and the stream yields the parts that are then assigned to it.
     /// [`Share::events`] reports that the member was interrupted, and later that it has joined
     /// again. It also reports if a server refuses a request, for example with `NoAuth`. The member
-    /// then repeats the request, with growing pauses. The share ends when the supervisor is closed.
+    /// then retries the request with backoff. The share ends when the supervisor is closed.
     ///
     /// ```no_run
     /// # async fn read(queue: &str) {}
@@ -162,37 +163,47 @@ impl Partitioner {
         path: impl Into<String>,
         parts: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Self, RecipeError> {
-        Self::of(Sessions::of_supervisor(supervisor), path.into(), parts)
+        Self::with_sessions(Sessions::of_supervisor(supervisor), path.into(), parts)
     }
 
-    fn of(
+    fn with_sessions(
         sessions: Sessions,
         path: String,
         parts: impl IntoIterator<Item = impl Into<String>>,
     ) -> Result<Self, RecipeError> {
         let path: Arc<str> = path.into();
         znode::path::validate(&path).map_err(RecipeError::invalid_path)?;
-        let mut all = BTreeSet::new();
+
+        let mut names = BTreeSet::new();
         for part in parts {
             let part = part.into();
+            // The name of a part becomes the name of its lock's node.
             child(&path, &part)?;
-            if !all.insert(Arc::from(&*part)) {
-                let what = format!("the list of parts contains {part:?} twice");
-                return Err(RecipeError::invalid_argument(&path, what));
+            if !names.insert(Arc::from(&*part)) {
+                let message = format!("the list of parts contains {part:?} twice");
+                return Err(RecipeError::invalid_argument(&path, message));
             }
         }
-        if all.is_empty() {
+        if names.is_empty() {
             return Err(RecipeError::invalid_argument(&path, "the list of parts is empty"));
         }
-        let terms = Terms { division: Division::default(), settling: SETTLING };
-        let options = LockOptions::new();
-        Ok(Self { sessions, path, parts: all, options, terms })
+
+        Ok(Self {
+            sessions,
+            path,
+            parts: names,
+            options: LockOptions::new(),
+            settings: DivisionSettings {
+                division: Division::default(),
+                settling: DEFAULT_SETTLING,
+            },
+        })
     }
 
     /// Sets the rule by which the parts are divided among the members.
     #[must_use]
     pub fn with_division(mut self, division: Division) -> Self {
-        self.terms.division = division;
+        self.settings.division = division;
         self
     }
 
@@ -203,8 +214,9 @@ impl Partitioner {
     /// member. If the list never stays the same for so long, the parts are divided after ten times
     /// this time.
     #[must_use]
+    #[doc(alias = "time_boundary", alias = "debounce")]
     pub fn with_settling(mut self, settling: Duration) -> Self {
-        self.terms.settling = settling;
+        self.settings.settling = settling;
         self
     }
 
@@ -243,39 +255,42 @@ impl Partitioner {
     /// # Cancel safety
     /// Cancel safe: if the future is dropped, the member leaves in the background.
     pub async fn join(&self, id: &str) -> Result<Share, RecipeError> {
-        RecipeSpan::begin("join", &self.path).run(pin!(self.begin_participation(id))).await
+        RecipeSpan::begin("join", &self.path).run(pin!(self.start_member(id))).await
     }
 
-    async fn begin_participation(&self, id: &str) -> Result<Share, RecipeError> {
-        let (sessions, party) = (self.sessions.at_current_session(), self.below("party"));
+    /// Creates the member's node, and spawns the task that acquires its parts.
+    async fn start_member(&self, id: &str) -> Result<Share, RecipeError> {
+        let sessions = self.sessions.at_current_session();
         let client = sessions.client();
+
+        // These names are those of kazoo's `SetPartitioner`.
+        let party = znode::path::join(&self.path, "party");
         let name = format!("{}-{id}", client.guid().replace('-', ""));
         let node = child(&party, &name)?;
+
         let options = self.options.clone().layout(Layout::Kazoo).data(id);
         let locks = LockQueue::new(
             client,
-            self.below("locks"),
+            znode::path::join(&self.path, "locks"),
             LockKind::Partition,
             Naming::LOCK,
             Mode::Exclusive,
         );
-        let member = Member {
+        let member = MemberConfig {
             id: id.to_owned(),
             party: party.into(),
             node,
             locks: LockQueue { options, ..locks },
-            terms: self.terms,
+            settings: self.settings,
             is_supervised: sessions.is_supervised(),
         };
+
         let shared = Arc::new(SharedState::new(self.parts.clone()));
         let runtime = client.runtime().clone();
-        let participation = Participation::begin(member, sessions, &shared).await?;
-        let (leave, left) = oneshot::channel();
-        let task = runtime.spawn_owned(participation.run(left));
-        Ok(Share::new(id, &self.path, &shared, leave, task))
-    }
+        let participation = Participation::join(member, sessions, &shared).await?;
 
-    fn below(&self, name: &str) -> String {
-        znode::path::join(&self.path, name)
+        let (leave_tx, leave_rx) = oneshot::channel();
+        let task = runtime.spawn_owned(participation.run(leave_rx));
+        Ok(Share::new(id, &self.path, &shared, leave_tx, task))
     }
 }

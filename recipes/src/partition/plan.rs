@@ -1,5 +1,5 @@
 //! `Plan`: which parts are assigned to a member, which ones it holds, and which ones it waits for.
-//! From this it decides which locks the member requests and gives up next.
+//! From this it decides which locks the member requests next, and which requests it cancels.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,22 +11,21 @@ use super::assignment::{Division, Members};
 pub(super) struct Plan {
     parts: BTreeSet<Arc<str>>,
     /// The parts that the most recent division has assigned to this member.
-    due: BTreeSet<Arc<str>>,
+    assigned: BTreeSet<Arc<str>>,
     /// The parts whose locks this member holds, whether they are assigned to it or not.
     held: BTreeSet<Arc<str>>,
     /// The parts whose locks this member waits for. None of them is held.
-    sought: BTreeSet<Arc<str>>,
+    requested: BTreeSet<Arc<str>>,
 }
 
 impl Plan {
     /// Creates the plan of a member that has no parts, and to which none are assigned.
     pub(super) fn new(parts: BTreeSet<Arc<str>>) -> Self {
-        let nothing = BTreeSet::new;
-        Self { parts, due: nothing(), held: nothing(), sought: nothing() }
+        Self { parts, assigned: BTreeSet::new(), held: BTreeSet::new(), requested: BTreeSet::new() }
     }
 
-    pub(super) fn due(&self) -> &BTreeSet<Arc<str>> {
-        &self.due
+    pub(super) fn assigned(&self) -> &BTreeSet<Arc<str>> {
+        &self.assigned
     }
 
     #[cfg(test)]
@@ -35,55 +34,56 @@ impl Plan {
     }
 
     pub(super) fn is_assigned(&self, part: &str) -> bool {
-        self.due.contains(part)
+        self.assigned.contains(part)
     }
 
     /// Divides the parts again among these members. If the member's own node is not in the list,
-    /// the member keeps its parts: another client has deleted the node, and it will be created
-    /// again.
+    /// the member keeps its parts: another client has deleted the node, and it will be
+    /// recreated.
     pub(super) fn divide(&mut self, division: Division, members: &Members, node: &str) {
-        if let Some(place) = members.place(node) {
-            self.due = division.due(&self.parts, members, place);
+        if let Some(index) = members.index_of(node) {
+            self.assigned = division.assigned_parts(&self.parts, members, index);
         }
     }
 
     /// Records that no parts are assigned to this member any more.
     pub(super) fn clear_assignment(&mut self) {
-        self.due.clear();
+        self.assigned.clear();
     }
 
     /// Returns whether this member lacks a part: the part is assigned to it, but it neither holds
     /// the part's lock nor waits for it.
     pub(super) fn needs_lock(&self) -> bool {
-        self.due.iter().any(|part| self.is_missing(part))
+        self.assigned.iter().any(|part| self.is_missing(part))
     }
 
     fn is_missing(&self, part: &str) -> bool {
-        !self.held.contains(part) && !self.sought.contains(part)
+        !self.held.contains(part) && !self.requested.contains(part)
     }
 
     /// Returns the parts whose locks must be requested now, and records that they are.
     pub(super) fn request_locks(&mut self) -> Vec<Arc<str>> {
-        let lacking = self.due.iter().filter(|part| self.is_missing(part));
-        let lacking: Vec<_> = lacking.map(Arc::clone).collect();
-        self.sought.extend(lacking.iter().map(Arc::clone));
-        lacking
+        let missing: Vec<_> =
+            self.assigned.iter().filter(|part| self.is_missing(part)).map(Arc::clone).collect();
+        self.requested.extend(missing.iter().map(Arc::clone));
+        missing
     }
 
     /// Returns the parts whose locks are not needed any more, and records that the member stops
     /// waiting for them.
-    pub(super) fn give_up(&mut self) -> Vec<Arc<str>> {
-        let sought = std::mem::take(&mut self.sought);
-        let (kept, given_up) = sought.into_iter().partition(|part| self.due.contains(part));
-        self.sought = kept;
-        Vec::from_iter::<BTreeSet<_>>(given_up)
+    pub(super) fn cancel_unneeded(&mut self) -> Vec<Arc<str>> {
+        let unneeded: Vec<_> = self.requested.difference(&self.assigned).map(Arc::clone).collect();
+        for part in &unneeded {
+            self.requested.remove(part);
+        }
+        unneeded
     }
 
     /// Records that the member has acquired the lock of a part. Returns `false` if the part is not
     /// assigned to the member any more, or if the member already holds it.
     pub(super) fn grant(&mut self, part: &Arc<str>) -> bool {
-        self.sought.remove(part);
-        self.due.contains(part) && self.held.insert(Arc::clone(part))
+        self.requested.remove(part);
+        self.assigned.contains(part) && self.held.insert(Arc::clone(part))
     }
 
     /// Records that the lock of a part was released.
@@ -106,72 +106,76 @@ mod tests {
     enum Step {
         Sees(usize, BTreeSet<usize>),
         Acts(usize),
-        LetsGo(usize, usize),
-        Resigns(usize),
+        Releases(usize, usize),
+        LosesAssignment(usize),
     }
 
     fn step() -> impl Strategy<Value = Step> {
-        let who = 0..3_usize;
+        let member = 0..3_usize;
         prop_oneof![
-            2 => (who.clone(), btree_set(0..3_usize, 0..=3))
-                .prop_map(|(who, others)| Step::Sees(who, others)),
-            4 => who.clone().prop_map(Step::Acts),
-            2 => (who.clone(), 0..5_usize).prop_map(|(who, part)| Step::LetsGo(who, part)),
-            1 => who.prop_map(Step::Resigns),
+            2 => (member.clone(), btree_set(0..3_usize, 0..=3))
+                .prop_map(|(member, others)| Step::Sees(member, others)),
+            4 => member.clone().prop_map(Step::Acts),
+            2 => (member.clone(), 0..5_usize)
+                .prop_map(|(member, part)| Step::Releases(member, part)),
+            1 => member.prop_map(Step::LosesAssignment),
         ]
     }
 
-    fn node(who: usize) -> String {
-        format!("{who}-{who}")
+    fn node(member: usize) -> String {
+        format!("{member}-{member}")
     }
 
-    /// The three members of the tests, and the queue for each lock, with its holder first.
-    struct Table {
+    /// The three members of the tests, and the wait queue of each lock, with its holder first.
+    struct Model {
         plans: [Plan; 3],
         queues: BTreeMap<Arc<str>, Vec<usize>>,
     }
 
-    impl Table {
+    impl Model {
         fn new() -> Self {
             let parts: BTreeSet<Arc<str>> = (0..5).map(|part| format!("{part}").into()).collect();
             let queues = parts.iter().map(|part| (Arc::clone(part), Vec::new())).collect();
             Self { plans: [(); 3].map(|()| Plan::new(parts.clone())), queues }
         }
 
-        fn sees(&mut self, who: usize, others: &BTreeSet<usize>) {
-            let members = Members::of(others.iter().map(|who| node(*who)).collect());
-            let before = self.plans[who].due().clone();
-            self.plans[who].divide(Division::RoundRobin, &members, &node(who));
-            if !others.contains(&who) {
-                assert_eq!(before, *self.plans[who].due());
+        fn sees(&mut self, member: usize, others: &BTreeSet<usize>) {
+            let members = Members::from_names(others.iter().map(|member| node(*member)).collect());
+            let before = self.plans[member].assigned().clone();
+            self.plans[member].divide(Division::RoundRobin, &members, &node(member));
+            if !others.contains(&member) {
+                assert_eq!(before, *self.plans[member].assigned());
             }
         }
 
         /// Lets a member request and give up locks, as the allocator does.
-        fn acts(&mut self, who: usize) {
-            let plan = &mut self.plans[who];
-            for part in plan.give_up() {
+        fn acts(&mut self, member: usize) {
+            let plan = &mut self.plans[member];
+            for part in plan.cancel_unneeded() {
                 let queue = self.queues.get_mut(&part).unwrap();
-                let place = queue.iter().position(|one| *one == who).expect("it was in the queue");
-                queue.remove(place);
+                let index = queue
+                    .iter()
+                    .position(|contender| *contender == member)
+                    .expect("it was in the queue");
+                queue.remove(index);
             }
             for part in plan.request_locks() {
                 let queue = self.queues.get_mut(&part).unwrap();
-                assert!(!queue.contains(&who), "it is in the queue already");
-                queue.push(who);
+                assert!(!queue.contains(&member), "it is in the queue already");
+                queue.push(member);
             }
             assert!(!plan.needs_lock());
             for (part, queue) in &mut self.queues {
-                if queue.first() == Some(&who) && !plan.held().contains(part) {
+                if queue.first() == Some(&member) && !plan.held().contains(part) {
                     assert!(plan.grant(part), "the plan should have released it");
                 }
             }
         }
 
-        fn lets_go(&mut self, who: usize, part: &str) {
-            if self.plans[who].held().contains(part) {
-                self.plans[who].record_release(part);
-                assert_eq!(self.queues.get_mut(part).unwrap().remove(0), who);
+        fn releases(&mut self, member: usize, part: &str) {
+            if self.plans[member].held().contains(part) {
+                self.plans[member].record_release(part);
+                assert_eq!(self.queues.get_mut(part).unwrap().remove(0), member);
             }
         }
 
@@ -179,14 +183,14 @@ mod tests {
         /// not assigned to them.
         fn settles(&mut self) {
             let all = BTreeSet::from([0, 1, 2]);
-            (0..3).for_each(|who| self.sees(who, &all));
+            (0..3).for_each(|member| self.sees(member, &all));
             for _ in 0..3 {
-                for who in 0..3 {
-                    let held = self.plans[who].held().clone();
-                    for part in held.difference(&self.plans[who].due().clone()) {
-                        self.lets_go(who, part);
+                for member in 0..3 {
+                    let held = self.plans[member].held().clone();
+                    for part in held.difference(&self.plans[member].assigned().clone()) {
+                        self.releases(member, part);
                     }
-                    self.acts(who);
+                    self.acts(member);
                 }
             }
         }
@@ -198,21 +202,21 @@ mod tests {
         fn no_part_ever_has_two_holders(
             steps in vec(step(), 0..60),
         ) {
-            let mut table = Table::new();
+            let mut model = Model::new();
             for step in steps {
                 match step {
-                    Step::Sees(who, others) => table.sees(who, &others),
-                    Step::Acts(who) => table.acts(who),
-                    Step::LetsGo(who, part) => table.lets_go(who, &part.to_string()),
-                    Step::Resigns(who) => table.plans[who].clear_assignment(),
+                    Step::Sees(member, others) => model.sees(member, &others),
+                    Step::Acts(member) => model.acts(member),
+                    Step::Releases(member, part) => model.releases(member, &part.to_string()),
+                    Step::LosesAssignment(member) => model.plans[member].clear_assignment(),
                 }
-                let held = table.plans.iter().map(|plan| plan.held().len()).sum::<usize>();
+                let held = model.plans.iter().map(|plan| plan.held().len()).sum::<usize>();
                 let all: BTreeSet<_> =
-                    table.plans.iter().flat_map(|plan| plan.held().clone()).collect();
+                    model.plans.iter().flat_map(|plan| plan.held().clone()).collect();
                 prop_assert_eq!(held, all.len(), "two members hold a part");
             }
-            table.settles();
-            let held = table.plans.each_ref().map(|plan| plan.held().len());
+            model.settles();
+            let held = model.plans.each_ref().map(|plan| plan.held().len());
             prop_assert_eq!(held, [2, 2, 1]);
         }
     }
@@ -221,10 +225,10 @@ mod tests {
     fn plan_rejects_unneeded_locks() {
         let part: Arc<str> = "a".into();
         let mut plan = Plan::new(BTreeSet::from([Arc::clone(&part)]));
-        let alone = Members::of(vec!["1-1".into()]);
+        let alone = Members::from_names(vec!["1-1".into()]);
         plan.divide(Division::RoundRobin, &alone, "1-1");
         assert_eq!(plan.request_locks(), ["a".into()]);
-        assert!(plan.request_locks().is_empty() && plan.give_up().is_empty());
+        assert!(plan.request_locks().is_empty() && plan.cancel_unneeded().is_empty());
         plan.clear_assignment();
         assert!(!plan.grant(&part));
         plan.divide(Division::RoundRobin, &alone, "1-1");

@@ -41,6 +41,7 @@ use crate::support::runtime::{AbortOnDrop, task_result};
 /// # }
 /// ```
 #[must_use = "dropping it makes the member leave"]
+#[doc(alias = "assignment")]
 pub struct Share {
     id: Arc<str>,
     path: Arc<str>,
@@ -48,7 +49,7 @@ pub struct Share {
     /// The mutex is never locked. It makes the handle `Sync`.
     parts: Mutex<BoxStream<'static, Result<Part, RecipeError>>>,
     /// Makes the task delete the member's node and end.
-    leave: Option<oneshot::Sender<()>>,
+    leave_tx: Option<oneshot::Sender<()>>,
     task: AbortOnDrop<Result<(), RecipeError>>,
 }
 
@@ -85,7 +86,7 @@ pub struct ShareState {
     pub held: BTreeSet<String>,
 }
 
-/// A stream of the [states](ShareState) of a member of a partitioner: first the present state, and
+/// A stream of the [states](ShareState) of a member of a partitioner: first the current state, and
 /// then the new state after each change. See [`Share::states`]. The stream ends when the member has
 /// left, or when an error has ended its membership.
 ///
@@ -107,6 +108,7 @@ pub struct ShareStates(BoxStream<'static, ShareState>);
 
 impl ShareState {
     /// Returns whether the member has exactly the parts that are assigned to it.
+    #[doc(alias = "acquired")]
     pub fn is_settled(&self) -> bool {
         self.due == self.held
     }
@@ -128,7 +130,7 @@ impl Share {
     /// acquired:
     /// - `Client` with the client's own error, such as `NoAuth` or the end of the session;
     /// - `Foreign` if another recipe uses the path of a lock;
-    /// - `Lost` if other clients have repeatedly deleted the member's node in the queue for a lock;
+    /// - `Lost` if other clients have repeatedly deleted the member's node in a lock's wait queue;
     /// - `Exhausted` if the sequence numbers below a lock are used up.
     ///
     /// A [supervised](crate::Partitioner::supervised) member continues after these errors, and
@@ -144,14 +146,21 @@ impl Share {
         id: &str,
         path: &Arc<str>,
         shared: &Arc<SharedState>,
-        leave: oneshot::Sender<()>,
+        leave_tx: oneshot::Sender<()>,
         task: AbortOnDrop<Result<(), RecipeError>>,
     ) -> Self {
         let parts = unfold(Arc::clone(shared), |shared| async move {
-            Some((Arc::clone(&shared).next().await?, shared))
+            let part = Arc::clone(&shared).next_part().await?;
+            Some((part, shared))
         });
-        let (path, shared, leave) = (Arc::clone(path), Arc::clone(shared), Some(leave));
-        Self { id: id.into(), path, shared, parts: Mutex::new(parts.fuse().boxed()), leave, task }
+        Self {
+            id: id.into(),
+            path: Arc::clone(path),
+            shared: Arc::clone(shared),
+            parts: Mutex::new(parts.fuse().boxed()),
+            leave_tx: Some(leave_tx),
+            task,
+        }
     }
 
     /// Returns the id of this member.
@@ -176,13 +185,13 @@ impl Share {
         self.shared.state()
     }
 
-    /// Returns a stream of the [states](Self::state) of this member: first the present state, and
+    /// Returns a stream of the [states](Self::state) of this member: first the current state, and
     /// then the new state after each change.
     pub fn states(&self) -> ShareStates {
-        let from = (Arc::clone(&self.shared), None);
-        let states = unfold(from, |(shared, last): (Arc<SharedState>, _)| async move {
-            let (state, changes) = shared.next_state(last).await?;
-            Some((state, (shared, Some(changes))))
+        let start = (Arc::clone(&self.shared), None);
+        let states = unfold(start, |(shared, last): (Arc<SharedState>, _)| async move {
+            let (state, number) = shared.next_state(last).await?;
+            Some((state, (shared, Some(number))))
         });
         ShareStates(states.fuse().boxed())
     }
@@ -229,14 +238,20 @@ impl Share {
     ///
     /// # Panics
     /// Panics if the background task of the member has panicked.
+    #[doc(alias = "finish")]
     pub async fn leave(mut self) -> Result<(), RecipeError> {
-        if let Some(leave) = self.leave.take() {
-            // The task may have ended before.
-            let _ = leave.send(());
+        if let Some(leave_tx) = self.leave_tx.take() {
+            // The task may already have ended.
+            let _ = leave_tx.send(());
         }
-        let what = "the member's node may still exist: the tokio runtime of its task has ended";
-        task_result((&mut self.task).await)
-            .unwrap_or_else(|| Err(RecipeError::lost(self.path(), what)))
+
+        match task_result((&mut self.task).await) {
+            Some(result) => result,
+            None => Err(RecipeError::lost(
+                self.path(),
+                "the member's node may still exist: the tokio runtime of its task has ended",
+            )),
+        }
     }
 }
 
@@ -257,7 +272,7 @@ impl Stream for Share {
 }
 
 impl ShareStates {
-    /// Waits for the next state. The first call returns the present state at once. Returns `None`
+    /// Waits for the next state. The first call returns the current state at once. Returns `None`
     /// once the member has left, or an error has ended its membership.
     ///
     /// # Cancel safety

@@ -32,7 +32,7 @@ struct State {
     /// How often the member was interrupted. A part that was acquired before an interruption must
     /// be released, even if the same part is assigned to the member again.
     interruptions: u64,
-    /// The error that interrupts the member at present, if any.
+    /// The error that currently interrupts the member, if any.
     interrupted: Option<RecipeError>,
     listeners: Vec<EventSender<ShareEvent>>,
     end: Option<End>,
@@ -52,25 +52,42 @@ struct End {
 
 impl State {
     fn share_state(&self) -> ShareState {
-        let due = self.plan.due().iter().map(|part| (**part).into()).collect();
+        let due = self.plan.assigned().iter().map(|part| (**part).into()).collect();
         ShareState { members: self.members.clone(), due, held: self.held() }
     }
 
     /// Returns the parts that the member holds now, as far as the client can know.
     fn held(&self) -> BTreeSet<String> {
-        let held = self.validities.iter().filter(|(_, validity)| !validity.state().is_lost());
-        held.map(|(part, _)| (**part).into()).collect()
+        self.validities
+            .iter()
+            .filter(|(_, validity)| !validity.state().is_lost())
+            .map(|(part, _)| (**part).into())
+            .collect()
+    }
+
+    /// Returns whether the member should keep a part that it acquired after `interruptions`
+    /// interruptions.
+    fn is_assigned(&self, part: &str, interruptions: u64) -> bool {
+        self.interruptions == interruptions && self.plan.is_assigned(part)
     }
 
     /// Removes parts that are not assigned to the member any more and that the stream has not
-    /// yielded yet. Returns the guards of their locks.
+    /// yielded yet. Returns the guards of their locks, which the caller drops after it has
+    /// unlocked the state.
     fn withdraw_unassigned(&mut self) -> Vec<Guard> {
-        let plan = &self.plan;
-        let back: Vec<Arc<str>> =
-            self.ready.keys().filter(|part| !plan.is_assigned(part)).cloned().collect();
-        back.iter().filter_map(|part| self.record_release(part)).collect()
+        let unassigned: Vec<Arc<str>> =
+            self.ready.keys().filter(|part| !self.plan.is_assigned(part)).cloned().collect();
+
+        let mut guards = Vec::new();
+        for part in &unassigned {
+            if let Some(guard) = self.record_release(part) {
+                guards.push(guard);
+            }
+        }
+        guards
     }
 
+    /// Forgets a held part. Returns its guard if the stream has not yielded the part yet.
     fn record_release(&mut self, part: &str) -> Option<Guard> {
         self.plan.record_release(part);
         self.validities.remove(part);
@@ -79,16 +96,18 @@ impl State {
 
     /// Returns the next item of the stream of parts. `Some(None)` is its end; `None` means that the
     /// stream has to wait.
-    fn next(&mut self) -> Option<Option<Acquired>> {
+    fn next_acquired(&mut self) -> Option<Option<Acquired>> {
         if let Some(ready) = self.ready.pop_first() {
             return Some(Some(Ok(ready)));
         }
+
         let end = self.end.as_mut()?;
         let reason = if end.is_reported { None } else { end.reason.clone() };
         end.is_reported = true;
         Some(reason.map(Err))
     }
 
+    /// Sends an event to all listeners, and forgets those whose streams were dropped.
     fn report(&mut self, event: &ShareEvent) {
         self.listeners.retain(|listener| listener.send(event.clone()));
     }
@@ -120,15 +139,21 @@ impl SharedState {
 
     /// Waits for the next part that the member acquires. Returns `None` after the end of the
     /// membership.
-    pub(super) async fn next(self: Arc<Self>) -> Option<Result<Part, RecipeError>> {
+    pub(super) async fn next_part(self: Arc<Self>) -> Option<Result<Part, RecipeError>> {
         loop {
-            let next = self.0.until(|state| Some((state.next()?, state.interruptions)));
-            let (next, interruptions) = next.await;
-            match next?.map(|(part, guard)| Part::new(part, guard, interruptions, &self)) {
-                // The lock was lost while the part was waiting here. The task acquires it again.
-                Ok(part) if part.guard().lost_by_now().is_some() => drop(part),
-                next => return Some(next),
+            let (acquired, interruptions) =
+                self.0.until(|state| Some((state.next_acquired()?, state.interruptions))).await;
+            let part = match acquired? {
+                Ok((name, guard)) => Part::new(name, guard, interruptions, &self),
+                Err(error) => return Some(Err(error)),
+            };
+
+            if part.guard().lost_by_now().is_none() {
+                return Some(Ok(part));
             }
+            // The lock was lost while the part was waiting here. Dropping the part makes the task
+            // acquire it again.
+            drop(part);
         }
     }
 
@@ -140,10 +165,11 @@ impl SharedState {
     /// the new state with the number of its newest change. Returns `None` after the end of the
     /// membership.
     pub(super) async fn next_state(&self, last: Option<u64>) -> Option<(ShareState, u64)> {
-        let next = self.0.until(|state| {
-            next_state(last, (state.changes, || state.share_state()), state.end.is_some())
-        });
-        next.await
+        self.0
+            .until(|state| {
+                next_state(last, (state.changes, || state.share_state()), state.end.is_some())
+            })
+            .await
     }
 
     /// Returns the parts that the member holds now, as far as the client can know.
@@ -155,11 +181,13 @@ impl SharedState {
     /// at the time of the call, the stream begins with that interruption.
     pub(super) fn events(&self) -> ShareEvents {
         let (sender, receiver) = event_queue(Keep::Newest, ShareEvent::Lagged);
+
         let state = &mut *self.0.lock();
         match (&state.end, &state.interrupted) {
             (Some(End { reason: Some(error), .. }), _) => {
                 sender.end_with(ShareEvent::Failed(error.clone()));
             }
+            // The member has left. Dropping the sender ends the stream.
             (Some(End { reason: None, .. }), _) => {}
             (None, interrupted) => {
                 if let Some(error) = interrupted.clone() {
@@ -173,41 +201,39 @@ impl SharedState {
 
     // ---- for a part ---------------------------------------------------------------------------
 
-    /// Returns whether the member should keep a part that it has acquired after `interruptions`
+    /// Returns whether the member should keep a part that it acquired after `interruptions`
     /// interruptions.
     pub(super) fn is_assigned(&self, part: &str, interruptions: u64) -> bool {
-        let state = self.0.lock();
-        state.interruptions == interruptions && state.plan.is_assigned(part)
+        self.0.lock().is_assigned(part, interruptions)
     }
 
-    /// Waits until the member should release a part that it has acquired after `interruptions`
+    /// Waits until the member should release a part that it acquired after `interruptions`
     /// interruptions.
-    pub(super) async fn recalled(self: Arc<Self>, part: Arc<str>, interruptions: u64) {
-        let is_assigned =
-            |state: &State| state.interruptions == interruptions && state.plan.is_assigned(&part);
-        self.0.until(|state| (!is_assigned(state)).then_some(())).await;
+    pub(super) async fn until_recalled(self: Arc<Self>, part: Arc<str>, interruptions: u64) {
+        self.0.until(|state| (!state.is_assigned(&part, interruptions)).then_some(())).await;
     }
 
     /// Records that the lock of a part was released.
     pub(super) fn record_release(&self, part: &str) {
-        drop(self.change(|state| state.record_release(part)));
+        let guard = self.change(|state| state.record_release(part));
+        drop(guard);
     }
 
     // ---- for the member's task ----------------------------------------------------------------
 
     pub(super) fn divide(&self, division: Division, members: &Members, node: &str) {
-        let back = self.change(|state| {
+        let withdrawn = self.change(|state| {
             state.members = members.ids().map(str::to_owned).collect();
             state.plan.divide(division, members, node);
             state.withdraw_unassigned()
         });
         // Dropping the guards only queues the deletion of their nodes. The state is no longer
         // locked here.
-        drop(back);
+        drop(withdrawn);
     }
 
     /// Waits until the member must request the lock of a part.
-    pub(super) async fn needs_lock(&self) {
+    pub(super) async fn until_lock_needed(&self) {
         self.0.until(|state| state.plan.needs_lock().then_some(())).await;
     }
 
@@ -215,8 +241,9 @@ impl SharedState {
     /// does not need any more.
     pub(super) fn reconcile(&self) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
         let plan = &mut self.0.lock().plan;
-        let given_up = plan.give_up();
-        (plan.request_locks(), given_up)
+        let to_cancel = plan.cancel_unneeded();
+        let to_request = plan.request_locks();
+        (to_request, to_cancel)
     }
 
     /// Processes the acquired lock of a part: the stream yields the part. If the part is not
@@ -234,14 +261,14 @@ impl SharedState {
 
     /// Interrupts the member: no parts are assigned to it, and it should release all its parts.
     pub(super) fn interrupt(&self) {
-        let back = self.change(|state| {
+        let withdrawn = self.change(|state| {
             state.interruptions += 1;
             state.plan.clear_assignment();
             // The tasks that waited for these locks have stopped.
-            state.plan.give_up();
+            state.plan.cancel_unneeded();
             state.withdraw_unassigned()
         });
-        drop(back);
+        drop(withdrawn);
     }
 
     pub(super) fn report_interruption(&self, party: &str, error: &RecipeError) {
@@ -250,6 +277,7 @@ impl SharedState {
             %error,
             "this member of a partitioner gets no parts until it has joined again"
         );
+
         let event = ShareEvent::Interrupted { error: error.clone() };
         self.change(|state| {
             state.interrupted = Some(error.clone());
@@ -274,13 +302,15 @@ impl SharedState {
             "cannot acquire the lock of a part that the partitioner has assigned to this member; \
              retrying"
         );
+
         let event = ShareEvent::PartRefused { part: part.to_owned(), error };
         self.change(|state| state.report(&event));
     }
 
     /// Ends the membership: the member acquires no more parts, and should release all that it has.
     pub(super) fn end(&self, reason: Option<RecipeError>) {
-        let back = self.change(|state| {
+        let withdrawn = self.change(|state| {
+            // The task and the share both call this. The first reason counts.
             if state.end.is_none() {
                 for listener in state.listeners.drain(..) {
                     if let Some(error) = &reason {
@@ -289,9 +319,10 @@ impl SharedState {
                 }
                 state.end = Some(End { reason, is_reported: false });
             }
+
             state.plan.clear_assignment();
             state.withdraw_unassigned()
         });
-        drop(back);
+        drop(withdrawn);
     }
 }
