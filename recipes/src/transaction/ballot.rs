@@ -119,11 +119,11 @@ impl Ballot {
     ///
     /// # Cancel safety
     /// If the future is dropped, a vote that was already submitted is still cast.
+    #[doc(alias = "prepare")]
     pub async fn vote(&self, vote: Vote) -> Result<Voted, RecipeError> {
-        let vote = pin!(self.io.settle(Intent::Vote(vote)));
-        let settled = RecipeSpan::begin("vote", self.io.path()).run(vote).await?;
-        let io = self.io.clone();
-        Ok(Voted { io, cast: settled.cast, decision: settled.decision })
+        let voting = pin!(self.io.execute(Intent::Vote(vote)));
+        let known = RecipeSpan::begin("vote", self.io.path()).run(voting).await?;
+        Ok(Voted { io: self.io.clone(), cast: known.own_vote, decision: known.decision })
     }
 }
 
@@ -139,9 +139,9 @@ impl Voted {
         self.cast
     }
 
-    /// Waits for the decision. If there is none within the patience (timeout) of the transaction,
-    /// this method decides: it commits the transaction if all participants have voted yes, and
-    /// aborts it otherwise.
+    /// Waits for the decision. If there is none within the transaction's
+    /// [timeout](crate::TwoPhaseCommit::with_patience), this method decides: it commits the
+    /// transaction if all participants have voted yes, and aborts it otherwise.
     ///
     /// # Errors
     /// As [`Ballot::vote`], except `Conflict`.
@@ -154,17 +154,17 @@ impl Voted {
     }
 
     /// Waits for the decision as [`decision`](Self::decision) does, but with this timeout instead
-    /// of the patience of the transaction.
+    /// of the one that is stored in the transaction.
     ///
     /// # Errors
     /// As [`decision`](Self::decision).
     ///
     /// # Cancel safety
     /// As [`decision`](Self::decision).
-    pub async fn decision_within(&self, patience: Duration) -> Result<Decided, RecipeError> {
+    pub async fn decision_within(&self, timeout: Duration) -> Result<Decided, RecipeError> {
         let decision = match &self.decision {
             Some(decision) => decision.clone(),
-            None => self.io.decision(patience).await?,
+            None => self.io.wait_for_decision(timeout).await?,
         };
         Ok(Decided { io: self.io.clone(), decision })
     }
@@ -200,8 +200,11 @@ impl Decided {
     ///
     /// # Cancel safety
     /// If the future is dropped, a request that was already submitted is still executed.
+    #[doc(alias = "ack", alias = "acknowledge")]
     pub async fn applied(&self) -> Result<(), RecipeError> {
-        let left = coordinator_node::leave(self.io.client(), self.io.own()).await;
-        left.map_err(|error| RecipeError::client(self.io.own(), error))
+        let own_node = self.io.own_node();
+        coordinator_node::delete_child(self.io.client(), own_node)
+            .await
+            .map_err(|error| RecipeError::client(own_node, error))
     }
 }

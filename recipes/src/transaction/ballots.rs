@@ -13,7 +13,7 @@ use znode::{Client, Error, Path, Stat, Watched, Zxid};
 
 use super::ballot::Ballot;
 use super::decision::TransactionRole;
-use super::participant_io::{ParticipantIo, decode, found};
+use super::participant_io::{ParticipantIo, decode_record, read_node};
 use super::record::decode_vote;
 use super::retention;
 use crate::error::RecipeError;
@@ -30,7 +30,7 @@ use crate::support::retry::is_unreadable;
 /// again.
 ///
 /// The stream of a [supervised](crate::TwoPhaseCommit::supervised) handle begins again by itself,
-/// with the unfinished transactions: in each new session, and with a growing pause after an error.
+/// with the unfinished transactions: in each new session, and with backoff after an error.
 /// It ends when the supervisor is closed, or after `InvalidPath`.
 ///
 /// ```no_run
@@ -52,10 +52,12 @@ pub struct Ballots(pub(super) BoxStream<'static, Result<Ballot, RecipeError>>);
 /// The sorted names of all transactions, and the metadata of their parent node.
 type Names = (Vec<String>, Stat);
 
-struct BallotSources {
+/// The state of the stream of ballots in one session.
+struct StreamState {
     names: Watched<Names>,
-    clerk: BallotFinder,
-    next: VecDeque<Ballot>,
+    finder: BallotFinder,
+    /// The ballots that were found but not yielded yet, oldest first.
+    ready: VecDeque<Ballot>,
 }
 
 /// Finds the transactions that this participant has not seen yet.
@@ -68,7 +70,7 @@ struct BallotFinder {
     /// What is known about the listed nodes, by their names.
     known: BTreeMap<String, KnownTransaction>,
     /// When the retention of each listed transaction has to be checked, by the servers' clock.
-    checks: BTreeMap<String, i64>,
+    retention_checks: BTreeMap<String, i64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -97,76 +99,112 @@ impl Ballots {
         if let Err(invalid) = Path::parse(path) {
             return Self(once(ready(Err(RecipeError::invalid_path(invalid)))).boxed());
         }
-        let (client, path, names) = (client.clone(), path.into(), client.watch_children(path));
-        let (listed, known, checks) = Default::default();
-        let clerk = BallotFinder { client, path, participant, listed, known, checks };
-        let desks = BallotSources { names, clerk, next: VecDeque::new() };
-        Self(try_unfold(desks, BallotSources::next).boxed())
+
+        let names = client.watch_children(path);
+        let finder = BallotFinder {
+            client: client.clone(),
+            path: path.into(),
+            participant,
+            listed: Names::default(),
+            known: BTreeMap::new(),
+            retention_checks: BTreeMap::new(),
+        };
+        let state = StreamState { names, finder, ready: VecDeque::new() };
+        Self(try_unfold(state, StreamState::next).boxed())
     }
 }
 
-impl BallotSources {
+impl StreamState {
     async fn next(mut self) -> Result<Option<(Ballot, Self)>, RecipeError> {
         loop {
             // A ballot of an ended session is useless, and the next list reports that end.
-            if !self.clerk.client.state().is_terminal()
-                && let Some(ballot) = self.next.pop_front()
+            if !self.finder.client.state().is_terminal()
+                && let Some(ballot) = self.ready.pop_front()
             {
                 return Ok(Some((ballot, self)));
             }
-            let path = Arc::clone(&self.clerk.path);
-            let failed = |error| RecipeError::client(&path, error);
-            let Some(listed) = self.names.recv().await else { return Ok(None) };
-            let listed = listed.map_err(failed)?.unwrap_or_default();
-            let ballots = self.clerk.new_ballots(listed).await.map_err(failed)?;
-            self.next.extend(ballots.into_values());
+
+            let listed = match self.names.recv().await {
+                // If the parent node does not exist, there are no transactions.
+                Some(Ok(listed)) => listed.unwrap_or_default(),
+                Some(Err(error)) => return Err(RecipeError::client(&self.finder.path, error)),
+                None => return Ok(None),
+            };
+
+            match self.finder.new_ballots(listed).await {
+                Ok(ballots) => self.ready.extend(ballots.into_values()),
+                Err(error) => return Err(RecipeError::client(&self.finder.path, error)),
+            }
         }
     }
 }
 
 impl BallotFinder {
-    /// Returns the ballots for those of the listed transactions that are new and that this
-    /// participant takes part in.
+    /// Returns the ballots for the listed transactions that are new and that this participant takes
+    /// part in. The keys are their `czxid`s, so they are in the order in which they were proposed.
     async fn new_ballots(&mut self, listed: Names) -> Result<BTreeMap<Zxid, Ballot>, Error> {
-        let may_differ = may_have_recreated(&self.listed, &listed);
-        let standing: BTreeSet<_> = listed.0.iter().collect();
-        self.known.retain(|name, _| standing.contains(name));
-        self.checks.retain(|name, _| standing.contains(name));
-        let looked = join_all(listed.0.iter().map(|name| self.read_if_new(name, may_differ))).await;
-        let mut fresh = BTreeMap::new();
+        let (names, parent) = &listed;
+        let may_be_recreated = may_have_recreated(&self.listed, &listed);
+
+        let existing: BTreeSet<_> = names.iter().collect();
+        self.known.retain(|name, _| existing.contains(name));
+        self.retention_checks.retain(|name, _| existing.contains(name));
+
+        let reads =
+            join_all(names.iter().map(|name| self.read_if_new(name, may_be_recreated))).await;
+
+        let mut ballots = BTreeMap::new();
         // The servers' clock has shown at least the time at which a new transaction was created.
-        let mut now = i64::MIN;
-        for (name, looked) in listed.0.iter().zip(looked) {
-            let Some((known, ballot)) = looked? else { continue };
+        let mut server_time = i64::MIN;
+        for (name, read) in names.iter().zip(reads) {
+            let Some((known, ballot)) = read? else { continue };
+            let KnownTransaction::Read { czxid, ctime } = known else {
+                self.known.insert(name.clone(), known);
+                continue;
+            };
+
             // The id was used again after the list. The next list has this transaction, and also
             // those that were proposed before it.
-            if matches!(known, KnownTransaction::Read { czxid, .. } if czxid > listed.1.pzxid) {
+            if czxid > parent.pzxid {
                 self.known.remove(name);
                 continue;
             }
+
             self.known.insert(name.clone(), known);
-            if let KnownTransaction::Read { czxid, ctime } = known {
-                fresh.extend(ballot.map(|ballot| (czxid, ballot)));
-                self.checks.insert(name.clone(), ctime.saturating_add(retention::CHECK_AFTER_MS));
-                now = now.max(ctime);
+            if let Some(ballot) = ballot {
+                ballots.insert(czxid, ballot);
             }
+            let check_at = ctime.saturating_add(retention::CHECK_AFTER_MS);
+            self.retention_checks.insert(name.clone(), check_at);
+            server_time = server_time.max(ctime);
         }
+
         self.listed = listed;
-        self.expire(now).await;
-        Ok(fresh)
+        self.expire(server_time).await;
+        Ok(ballots)
     }
 
     /// Deletes the transactions that are kept only for a coordinator, if their retention has passed
     /// at the time `now` of the servers' clock.
     async fn expire(&mut self, now: i64) {
-        let due = self.checks.iter().filter(|(_, at)| **at <= now);
-        let due: Vec<_> = due.map(|(name, _)| znode::path::join(&self.path, name)).collect();
-        let checked = due.iter().map(|path| retention::expire(&self.client, path, now));
-        for (path, checked) in due.iter().zip(join_all(checked).await) {
+        let due_paths: Vec<_> = self
+            .retention_checks
+            .iter()
+            .filter(|(_, check_at)| **check_at <= now)
+            .map(|(name, _)| znode::path::join(&self.path, name))
+            .collect();
+        let results =
+            join_all(due_paths.iter().map(|path| retention::expire(&self.client, path, now))).await;
+
+        for (path, result) in due_paths.iter().zip(results) {
             let name = znode::path::name(path);
-            self.checks.remove(name);
-            match checked {
-                Ok(next) => self.checks.extend(next.map(|at| (name.to_owned(), at))),
+            self.retention_checks.remove(name);
+            match result {
+                Ok(Some(check_at)) => {
+                    self.retention_checks.insert(name.to_owned(), check_at);
+                }
+                Ok(None) => {}
+                // The next list reports the end of the session.
                 Err(error) if error.is_session_over() => {}
                 Err(error) => tracing::warn!(
                     session_id = %self.client.session_id(),
@@ -179,26 +217,29 @@ impl BallotFinder {
     }
 
     /// Reads a transaction if it is new to this participant. Returns `None` if it is not, or if its
-    /// node was deleted. `may_differ` says whether a known name may belong to a new node.
+    /// node was deleted. `may_be_recreated` says whether a known name may belong to a new node.
     async fn read_if_new(
         &self,
         name: &str,
-        may_differ: bool,
+        may_be_recreated: bool,
     ) -> Result<Option<(KnownTransaction, Option<Ballot>)>, Error> {
         let path = znode::path::join(&self.path, name);
         let known = self.known.get(name).copied();
+
         if let Some(KnownTransaction::Read { czxid, .. }) = known {
-            if !may_differ {
+            if !may_be_recreated {
                 return Ok(None);
             }
+            // Only the `czxid` tells the known transaction from a new one with the same id.
             let stat = self.client.retry_idempotent(|| self.client.exists(&path)).await?;
             if stat.is_some_and(|stat| stat.czxid == czxid) {
                 return Ok(None);
             }
         }
+
         match self.read(&path).await {
             Ok(read) => Ok(read),
-            // The permissions may change later, so this node is read again after the next change.
+            // The ACL may change later, so this node is read again after the next change.
             Err(error) if is_unreadable(&error) => {
                 if known != Some(KnownTransaction::Unreadable) {
                     self.log_ignored(&path, &error);
@@ -210,28 +251,32 @@ impl BallotFinder {
     }
 
     fn log_ignored(&self, path: &str, error: &dyn Display) {
-        let session_id = self.client.session_id();
         tracing::warn!(
-            %session_id,
+            session_id = %self.client.session_id(),
             path,
             %error,
             "cannot read a two-phase-commit transaction; ignoring it"
         );
     }
 
-    /// Reads a new transaction. Returns when its node was created, and the ballot of this
-    /// participant, if it has one. Returns `None` if the node was deleted.
+    /// Reads a new transaction. Returns when its node was created, and this participant's ballot,
+    /// if it has one. Returns `None` if the node was deleted.
     async fn read(&self, path: &str) -> Result<Option<(KnownTransaction, Option<Ballot>)>, Error> {
-        let read = self.client.retry_idempotent(|| self.client.get_data(path)).await;
-        let Some((data, stat)) = found(read)? else { return Ok(None) };
+        let Some((data, stat)) = read_node(&self.client, path).await? else { return Ok(None) };
         let known = KnownTransaction::Read { czxid: stat.czxid, ctime: stat.ctime };
-        Ok(Some((known, self.ballot(path, &data, &stat).await?)))
+        let ballot = self.read_ballot(path, &data, &stat).await?;
+        Ok(Some((known, ballot)))
     }
 
-    /// Returns the ballot of this participant for a transaction. Returns `None` if the participant
-    /// does not take part in the transaction, or has already applied the decision.
-    async fn ballot(&self, path: &str, data: &[u8], stat: &Stat) -> Result<Option<Ballot>, Error> {
-        let record = match decode(path, data, stat) {
+    /// Returns this participant's ballot for a transaction. Returns `None` if the participant does
+    /// not take part in the transaction, or has already applied the decision.
+    async fn read_ballot(
+        &self,
+        path: &str,
+        data: &[u8],
+        stat: &Stat,
+    ) -> Result<Option<Ballot>, Error> {
+        let record = match decode_record(path, data, stat) {
             Ok(record) => record,
             Err(error) => {
                 self.log_ignored(path, &error);
@@ -242,25 +287,34 @@ impl BallotFinder {
         if !header.participants.contains(&self.participant) {
             return Ok(None);
         }
-        let own = znode::path::join(path, &header.node_of(&self.participant));
-        let read = self.client.retry_idempotent(|| self.client.get_data(&own)).await;
-        let Some((data, _)) = found(read)? else { return Ok(None) };
-        let Some(cast) = decode_vote(&data) else {
-            self.log_ignored(&own, &"the node contains neither a yes nor a no vote");
+
+        // A participant deletes its node when it has applied the decision.
+        let own_node = header.node_path(path, &self.participant);
+        let Some((data, _)) = read_node(&self.client, &own_node).await? else { return Ok(None) };
+        let Some(vote) = decode_vote(&data) else {
+            self.log_ignored(&own_node, &"the node contains neither a yes nor a no vote");
             return Ok(None);
         };
+
         let role = TransactionRole::Participant(self.participant.clone());
-        Ok(Some(Ballot::new(ParticipantIo::new(&self.client, path, header, role, own), cast)))
+        let io = ParticipantIo::new(&self.client, path, header, role, own_node);
+        Ok(Some(Ballot::new(io, vote)))
     }
 }
 
-/// Returns whether a node that is in both lists may have been deleted and created again in between.
-fn may_have_recreated(before: &Names, now: &Names) -> bool {
-    let [old, new] = [before, now].map(|(names, _)| names.iter().collect::<BTreeSet<_>>());
-    let differences = old.symmetric_difference(&new).count();
-    // The server counts each creation and each deletion of a child.
-    let changes = now.1.cversion.wrapping_sub(before.1.cversion);
-    before.1.czxid != now.1.czxid || usize::try_from(changes) != Ok(differences)
+/// Returns whether a node that is in both lists may have been deleted and recreated in between.
+fn may_have_recreated(old: &Names, new: &Names) -> bool {
+    let (old_names, old_parent) = old;
+    let (new_names, new_parent) = new;
+
+    let old_names: BTreeSet<_> = old_names.iter().collect();
+    let new_names: BTreeSet<_> = new_names.iter().collect();
+    let differences = old_names.symmetric_difference(&new_names).count();
+
+    // The server counts each creation and each deletion of a child, so a recreated child adds two
+    // changes but no difference. The count starts again if the parent itself is recreated.
+    let changes = new_parent.cversion.wrapping_sub(old_parent.cversion);
+    old_parent.czxid != new_parent.czxid || usize::try_from(changes) != Ok(differences)
 }
 
 impl Stream for Ballots {

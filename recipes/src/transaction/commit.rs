@@ -25,9 +25,9 @@ use crate::support::recipe_span::RecipeSpan;
 /// The first [`Vote::No`](crate::Vote::No) aborts the transaction. When all participants vote yes,
 /// the transaction is committed. So the transaction is decided even if the coordinator crashes
 /// after the proposal. If votes are still missing when a participant has waited for the
-/// [patience](Self::with_patience) (timeout) of the transaction, this participant aborts the
-/// transaction. So no participant waits forever. All participants get the same decision, even if
-/// several clients try to decide at the same time.
+/// transaction's [timeout](Self::with_patience), this participant aborts the transaction. So no
+/// participant waits forever. All participants get the same decision, even if several clients try
+/// to decide at the same time.
 ///
 /// A proposal takes one request. A vote takes two round trips: one reads all nodes of the
 /// transaction, and one writes the vote. If this vote does not decide the transaction, a third
@@ -47,8 +47,8 @@ use crate::support::recipe_span::RecipeSpan;
 /// # }
 /// ```
 ///
-/// The following example shows a participant. After a restart, a participant gets all transactions
-/// again that it has not finished. It can also process several transactions concurrently.
+/// The following example shows a participant. After a restart, a participant gets all its
+/// unfinished transactions again. It can also process several transactions concurrently.
 ///
 /// ```no_run
 /// # fn reserve(order: &[u8]) -> bool { true }
@@ -77,6 +77,7 @@ use crate::support::recipe_span::RecipeSpan;
 /// # }
 /// ```
 #[derive(Debug, Clone)]
+#[doc(alias = "2PC", alias = "two_phase_commit")]
 pub struct TwoPhaseCommit(PerSession<Coordinator>);
 
 impl TwoPhaseCommit {
@@ -95,14 +96,14 @@ impl TwoPhaseCommit {
     /// calls [`recover`](Self::recover). A participant continues to read its stream, which yields
     /// the unfinished transactions again.
     pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
-        Self(Self::new(&supervisor.client(), path).0.supervised(supervisor))
+        let Self(per_session) = Self::new(&supervisor.client(), path);
+        Self(per_session.supervised(supervisor))
     }
 
-    /// Sets the patience (timeout) of the transactions that the returned handle proposes. If a
-    /// client (the coordinator or a participant) has waited this long for a decision, and votes are
-    /// still missing, this client aborts the transaction. The default is 30 seconds. The patience
-    /// is stored in whole milliseconds. For each client, the time begins when this client starts to
-    /// wait.
+    /// Sets the timeout of the transactions that the returned handle proposes. If a client (the
+    /// coordinator or a participant) has waited this long for a decision, and votes are still
+    /// missing, this client aborts the transaction. The default is 30 seconds. The timeout is
+    /// stored in whole milliseconds. For each client, it begins when this client starts to wait.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -116,9 +117,10 @@ impl TwoPhaseCommit {
     /// # }
     /// ```
     #[must_use]
-    pub fn with_patience(self, patience: Duration) -> Self {
-        let ms = u64::try_from(patience.as_millis()).unwrap_or(u64::MAX);
-        Self(self.0.with(|it| it.patience = Duration::from_millis(ms)))
+    #[doc(alias = "with_timeout", alias = "timeout")]
+    pub fn with_patience(self, timeout: Duration) -> Self {
+        let millis = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        Self(self.0.with(|coordinator| coordinator.timeout = Duration::from_millis(millis)))
     }
 
     /// Sets how long a decision is kept if no coordinator has seen it, for the transactions that
@@ -131,7 +133,7 @@ impl TwoPhaseCommit {
     /// So use zero if coordinators do not ask for the outcome.
     #[must_use]
     pub fn with_retention(self, retention: Duration) -> Self {
-        Self(self.0.with(|it| it.retention = retention))
+        Self(self.0.with(|coordinator| coordinator.retention = retention))
     }
 
     /// Returns the path of the parent node of the transactions.
@@ -165,6 +167,7 @@ impl TwoPhaseCommit {
     /// If the future is dropped, the transaction is created either completely or not at all. If it
     /// is created, the participants vote on it without a coordinator. Use
     /// [`recover`](Self::recover) to get the decision.
+    #[doc(alias = "begin")]
     pub async fn propose<N: Into<String>>(
         &self,
         id: &str,
@@ -172,8 +175,8 @@ impl TwoPhaseCommit {
         payload: impl AsRef<[u8]>,
     ) -> Result<Proposal, RecipeError> {
         let coordinator = self.0.current().await?;
-        let proposed = pin!(coordinator.propose(id, participants, payload));
-        RecipeSpan::begin("propose", self.path()).run(proposed).await
+        let proposing = pin!(coordinator.propose(id, participants, payload));
+        RecipeSpan::begin("propose", self.path()).run(proposing).await
     }
 
     /// Makes this client a coordinator of an existing transaction. Other coordinators can exist at
@@ -241,6 +244,8 @@ impl TwoPhaseCommit {
     /// is sent, and the stream yields `InvalidPath`.
     pub fn ballots(&self, participant: impl Into<String>) -> Ballots {
         let participant = participant.into();
-        Ballots(self.0.stream(move |it| Ballots::new(it.client(), it.path(), participant.clone())))
+        Ballots(self.0.stream(move |coordinator| {
+            Ballots::new(coordinator.client(), coordinator.path(), participant.clone())
+        }))
     }
 }

@@ -1,16 +1,18 @@
-//! `Coordinator`: proposes transactions, lists them, and continues them after a crash.
+//! `Coordinator`: proposes transactions, lists them, and recovers them after a crash.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use znode::{Client, CreateMode, Error, ErrorKind, Op, Outcome, Parents, Version};
+use znode::{Client, CreateMode, ErrorKind, Op, Outcome, Parents, Version};
 
 use super::coordinator_node::CoordinatorNode;
 use super::decision::TransactionRole;
-use super::limits::check;
-use super::participant_io::{LOSSES_MAX, ParticipantIo, commit, decode, found, sync};
+use super::limits::check_limits;
+use super::participant_io::{
+    CONNECTION_LOSSES_MAX, ParticipantIo, decode_record, read_node, send_multi, sync,
+};
 use super::proposal::Proposal;
 use super::record::{Header, Record, decode_vote, encode_vote};
 use super::retention;
@@ -21,16 +23,16 @@ use crate::support::per_session::SessionState;
 use crate::support::retry::{Pauses, is_unreadable, races};
 
 /// The default timeout for a decision.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// The default time for which a decision is kept that no coordinator has seen.
-const RETENTION: Duration = Duration::from_secs(60 * 60);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// The default time for which a decision is kept if no coordinator has seen it.
+const DEFAULT_RETENTION: Duration = Duration::from_secs(60 * 60);
 
 /// A two-phase commit in one session.
 #[derive(Debug, Clone)]
 pub(super) struct Coordinator {
     client: Client,
     path: Arc<str>,
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     pub(super) retention: Duration,
 }
 
@@ -39,7 +41,7 @@ impl Coordinator {
         // Without compression, so that clients with and without compression can read each other's
         // data.
         let client = client.without_deadline().without_compression();
-        Self { client, path, patience: PATIENCE, retention: RETENTION }
+        Self { client, path, timeout: DEFAULT_TIMEOUT, retention: DEFAULT_RETENTION }
     }
 
     pub(super) async fn propose<N: Into<String>>(
@@ -52,85 +54,71 @@ impl Coordinator {
         let participants = participants.into_iter().map(Into::into).collect();
         let header = Header {
             guid: self.client.guid(),
-            patience: self.patience,
+            patience: self.timeout,
             participants,
             payload: payload.as_ref().to_vec(),
         };
-        check(self.client.chroot().as_str().len() + path.len(), &path, &header)?;
-        let nodes = header.participants.iter();
-        let nodes: Vec<_> =
-            nodes.map(|name| znode::path::join(&path, &header.node_of(name))).collect();
+        let full_path_len = self.client.chroot().as_str().len() + path.len();
+        check_limits(full_path_len, &path, &header)?;
+
         let record = Record { header, decision: None };
-        let coordinator = CoordinatorNode::new(&self.client, &path);
-        let coordinator = coordinator.map_err(|error| RecipeError::client(&path, error))?;
-        // As a container, the node is deleted by the server when it is empty, even if all clients
-        // that should have deleted it have failed.
-        let ops = |mode| {
-            let mut ops = vec![Op::create(&path, record.encode(), mode)];
-            let none = encode_vote(None);
-            ops.extend(nodes.iter().map(|node| Op::create(node, none, CreateMode::Persistent)));
-            ops.push(Op::create(coordinator.path(), "", CreateMode::Ephemeral));
-            ops.extend(retention::mark(&path, &record.header.guid, self.retention));
-            ops
-        };
-        self.make(&path, ops, &coordinator).await?;
-        let own = coordinator.path().to_owned();
-        let io = ParticipantIo::new(
-            &self.client,
-            &path,
-            Arc::new(record.header),
-            TransactionRole::Coordinator,
-            own,
-        );
-        Ok(Proposal::new(io, coordinator))
+        let coordinator = CoordinatorNode::new(&self.client, &path)
+            .map_err(|error| RecipeError::client(&path, error))?;
+        self.create(&path, &record, &coordinator).await?;
+
+        Ok(self.proposal(&path, record.header, coordinator))
     }
 
     pub(super) async fn recover(&self, id: &str) -> Result<Option<Proposal>, RecipeError> {
         let path = child(&self.path, id)?;
-        let client = &self.client;
-        let failed = |error| RecipeError::client(&path, error);
+
         // Read first: nothing must be created below a node that is not a transaction.
-        if self.read(&path).await?.is_none() {
+        if self.read_record(&path).await?.is_none() {
             // The connected server may be behind and not have the transaction yet.
-            sync(client, &path).await.map_err(failed)?;
-            if self.read(&path).await?.is_none() {
+            sync(&self.client, &path).await.map_err(|error| RecipeError::client(&path, error))?;
+            if self.read_record(&path).await?.is_none() {
                 return Ok(None);
             }
         }
-        let mut coordinator = CoordinatorNode::unproven(client, &path).map_err(failed)?;
-        match client.create_proven(coordinator.path(), "", CreateMode::Ephemeral).await {
+
+        let mut coordinator = CoordinatorNode::with_unverified_parent(&self.client, &path)
+            .map_err(|error| RecipeError::client(&path, error))?;
+        match self.client.create_proven(coordinator.path(), "", CreateMode::Ephemeral).await {
             Ok(_) => {}
+            // The transaction was deleted since it was read.
             Err(error) if error.kind() == ErrorKind::NoNode => {
-                coordinator.forget();
+                coordinator.mark_absent();
                 return Ok(None);
             }
-            Err(error) => return Err(failed(error)),
+            Err(error) => return Err(RecipeError::client(&path, error)),
         }
+
         // The transaction cannot be deleted while this client's node exists below it, so what is
         // read now stays valid.
-        let Some((record, _)) = self.read(&path).await? else { return Ok(None) };
-        coordinator.prove();
-        let (header, own) = (Arc::new(record.header), coordinator.path().to_owned());
-        let io = ParticipantIo::new(client, &path, header, TransactionRole::Coordinator, own);
-        Ok(Some(Proposal::new(io, coordinator)))
+        let Some((record, _)) = self.read_record(&path).await? else { return Ok(None) };
+        coordinator.mark_parent_verified();
+        Ok(Some(self.proposal(&path, record.header, coordinator)))
     }
 
     pub(super) async fn transactions(&self) -> Result<Vec<Transaction>, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
-        let failed = |error| RecipeError::client(&self.path, error);
+
         let listed = self.client.retry_idempotent(|| self.client.get_children(&self.path)).await;
         let mut ids = match listed {
+            Ok(ids) => ids,
             Err(error) if error.kind() == ErrorKind::NoNode => Vec::new(),
-            listed => listed.map_err(failed)?,
+            Err(error) => return Err(RecipeError::client(&self.path, error)),
         };
         ids.sort_unstable();
-        let read = ids.into_iter().map(|id| self.transaction(id));
-        let mut all = Vec::new();
-        for transaction in join_all(read).await {
-            match transaction {
-                // A transaction that all participants have applied is finished, even if its node
-                // still exists.
-                Ok(found) => all.extend(found.filter(|it| !it.is_over())),
+
+        let reads = join_all(ids.into_iter().map(|id| self.read_transaction(id))).await;
+        let mut unfinished = Vec::new();
+        for read in reads {
+            match read {
+                Ok(Some(transaction)) if !transaction.is_finished() => unfinished.push(transaction),
+                // The transaction was deleted, or all participants have applied it. Then it is
+                // finished, even if its node still exists.
+                Ok(_) => {}
                 Err(error) if is_fatal(&error) => return Err(error),
                 Err(error) => tracing::warn!(
                     session_id = %self.client.session_id(),
@@ -140,113 +128,162 @@ impl Coordinator {
                 ),
             }
         }
-        Ok(all)
+        Ok(unfinished)
     }
 
-    async fn make(
+    /// Returns the handle for a transaction below which the coordinator's node exists.
+    fn proposal(&self, path: &str, header: Header, coordinator: CoordinatorNode) -> Proposal {
+        let own_node = coordinator.path().to_owned();
+        let role = TransactionRole::Coordinator;
+        let io = ParticipantIo::new(&self.client, path, Arc::new(header), role, own_node);
+        Proposal::new(io, coordinator)
+    }
+
+    /// Creates all nodes of a new transaction, exactly once even if replies are lost.
+    async fn create(
         &self,
         path: &str,
-        ops: impl Fn(CreateMode) -> Vec<Op>,
+        record: &Record,
         coordinator: &CoordinatorNode,
     ) -> Result<(), RecipeError> {
         let client = &self.client;
-        let failed = |error| RecipeError::client(path, error);
-        let mut losses = 0;
-        let (mut races, mut unsent) = (races(), Pauses::new());
+        let mut connection_losses = 0;
+        let mut race_retries = races();
+        let mut unsent_backoff = Pauses::new();
+
         loop {
-            let committed = client.with_container_mode(|mode| {
-                let ops = ops(mode);
-                async move { commit(client, &ops).await }
-            });
-            let Err(error) = committed.await else { return Ok(()) };
+            // As a container, the node is deleted by the server when it is empty, even if all
+            // clients that should have deleted it have failed.
+            let result = client
+                .with_container_mode(|mode| {
+                    let ops = self.create_ops(path, record, mode, coordinator);
+                    async move { send_multi(client, &ops).await }
+                })
+                .await;
+            let Err(error) = result else { return Ok(()) };
+
+            // The operation with the index 0 creates the transaction's own node.
             match (error.kind(), error.op_index()) {
                 (ErrorKind::ConnectionLoss, _) if error.outcome() == Outcome::NotSent => {
-                    unsent.next(client).await;
+                    unsent_backoff.next(client).await;
                 }
                 (ErrorKind::ConnectionLoss, _) => {
-                    let looked = coordinator.is_taken().await;
-                    if looked.map_err(|error| failed(error).but_unknown())? {
+                    if was_created(path, coordinator).await? {
                         return Ok(());
                     }
-                    losses += 1;
-                    // Nothing would keep a late request from proposing the transaction again.
-                    if losses == LOSSES_MAX || coordinator.may_be_late() {
-                        return Err(failed(error));
+                    connection_losses += 1;
+                    // Do not retry if the lost request may be executed late: nothing would keep it
+                    // from proposing the transaction a second time.
+                    if connection_losses == CONNECTION_LOSSES_MAX || coordinator.may_be_late() {
+                        return Err(RecipeError::client(path, error));
                     }
                 }
+                // The parent is missing. If it is the root, the client's chroot does not exist, and
+                // the user has to create it.
                 (ErrorKind::NoNode, Some(0)) if &*self.path != "/" => {
-                    races.pause(client, failed(error)).await?;
-                    let make = || client.ensure_path(&self.path, Parents::Container);
-                    client.retry_idempotent(make).await.map_err(failed)?;
+                    race_retries.pause(client, RecipeError::client(path, error)).await?;
+                    client
+                        .retry_idempotent(|| client.ensure_path(&self.path, Parents::Container))
+                        .await
+                        .map_err(|error| RecipeError::client(path, error))?;
                 }
                 (ErrorKind::NodeExists, Some(0)) => {
                     // `with_container_mode` may have repeated a request that had lost its reply.
-                    let looked = coordinator.is_taken().await;
-                    if looked.map_err(|error| failed(error).but_unknown())? {
+                    if was_created(path, coordinator).await? {
                         return Ok(());
                     }
-                    if let Err(error) = self.clear(path).await {
-                        coordinator.forget();
+                    if let Err(error) = self.delete_finished(path).await {
+                        coordinator.mark_absent();
                         return Err(error);
                     }
-                    races.pause(client, failed(error)).await?;
+                    race_retries.pause(client, RecipeError::client(path, error)).await?;
                 }
                 _ => {
+                    // If the outcome is unknown, the coordinator's node may need to be deleted.
                     if error.outcome() != Outcome::Unknown {
-                        coordinator.forget();
+                        coordinator.mark_absent();
                     }
-                    return Err(failed(error));
+                    return Err(RecipeError::client(path, error));
                 }
             }
         }
     }
 
-    /// Deletes the node of a transaction that all participants have applied, if the coordinator
-    /// crashed before it could delete the node.
-    async fn clear(&self, path: &str) -> Result<(), RecipeError> {
-        let stands = || RecipeError::conflict(path, "a transaction with this id already exists");
-        let Some((record, version)) = self.read(path).await? else { return Ok(()) };
-        if record.decision.is_none() {
-            return Err(stands());
+    /// Returns the operations that create a transaction's node in this `mode`, and its children.
+    fn create_ops(
+        &self,
+        path: &str,
+        record: &Record,
+        mode: CreateMode,
+        coordinator: &CoordinatorNode,
+    ) -> Vec<Op> {
+        let header = &record.header;
+        let mut ops = vec![Op::create(path, record.encode(), mode)];
+        for name in &header.participants {
+            let node = header.node_path(path, name);
+            ops.push(Op::create(node, encode_vote(None), CreateMode::Persistent));
         }
+        ops.push(Op::create(coordinator.path(), "", CreateMode::Ephemeral));
+        if let Some(create_marker) = retention::marker_op(path, &header.guid, self.retention) {
+            ops.push(create_marker);
+        }
+        ops
+    }
+
+    /// Deletes the node of a transaction that all participants have applied, if the coordinator
+    /// crashed before it could delete the node. Returns `Conflict` if the node is still in use.
+    async fn delete_finished(&self, path: &str) -> Result<(), RecipeError> {
+        let Some((record, version)) = self.read_record(path).await? else { return Ok(()) };
+        if record.decision.is_none() {
+            return Err(already_exists_error(path));
+        }
+
         match self.client.retry_idempotent(|| self.client.delete(path, version)).await {
-            Err(error) if error.kind() == ErrorKind::NotEmpty => Err(stands()),
+            Ok(()) => Ok(()),
+            Err(error) if error.kind() == ErrorKind::NotEmpty => Err(already_exists_error(path)),
             // Another client has deleted the node, and may have proposed a new transaction with
             // this id.
             Err(error) if matches!(error.kind(), ErrorKind::NoNode | ErrorKind::BadVersion) => {
                 Ok(())
             }
-            cleared => cleared.map(drop).map_err(|error| RecipeError::client(path, error)),
+            Err(error) => Err(RecipeError::client(path, error)),
         }
     }
 
     /// Reads the data of a transaction's node, and the version of the node. Returns `None` if the
     /// node does not exist.
-    async fn read(&self, path: &str) -> Result<Option<(Record, Version)>, RecipeError> {
-        let read = self.client.retry_idempotent(|| self.client.get_data(path)).await;
-        let read = found(read).map_err(|error| RecipeError::client(path, error))?;
-        let record = read.map(|(data, stat)| Ok((decode(path, &data, &stat)?, stat.version)));
-        record.transpose()
+    async fn read_record(&self, path: &str) -> Result<Option<(Record, Version)>, RecipeError> {
+        let node = read_node(&self.client, path)
+            .await
+            .map_err(|error| RecipeError::client(path, error))?;
+        let Some((data, stat)) = node else { return Ok(None) };
+
+        let record = decode_record(path, &data, &stat)?;
+        Ok(Some((record, stat.version)))
     }
 
     /// Reads the state of the transaction with this id. Returns `None` if the node does not exist.
-    async fn transaction(&self, id: String) -> Result<Option<Transaction>, RecipeError> {
+    async fn read_transaction(&self, id: String) -> Result<Option<Transaction>, RecipeError> {
         let path = znode::path::join(&self.path, &id);
-        let Some((record, _)) = self.read(&path).await? else { return Ok(None) };
-        let nodes = record.header.participants.iter().map(|name| async {
-            let node = znode::path::join(&path, &record.header.node_of(name));
-            let read = self.client.retry_idempotent(|| self.client.get_data(&node)).await;
-            Ok::<_, Error>((name.clone(), found(read)?))
-        });
+        let Some((record, _)) = self.read_record(&path).await? else { return Ok(None) };
+
+        let header = &record.header;
+        let nodes: Vec<_> =
+            header.participants.iter().map(|name| header.node_path(&path, name)).collect();
+        let reads = join_all(nodes.iter().map(|node| read_node(&self.client, node))).await;
+
         let mut votes = BTreeMap::new();
-        for node in join_all(nodes).await {
-            let (name, node) = node.map_err(|error| RecipeError::client(&path, error))?;
+        for (name, read) in header.participants.iter().zip(reads) {
+            let node = read.map_err(|error| RecipeError::client(&path, error))?;
+            // A participant deletes its node when it has applied the decision.
             let Some((data, _)) = node else { continue };
-            let vote = decode_vote(&data);
-            let what =
-                || format!("the node of participant {name:?} contains neither a yes nor a no vote");
-            let foreign = || RecipeError::foreign(&path, what());
-            votes.insert(name.clone(), vote.ok_or_else(foreign)?);
+            let Some(vote) = decode_vote(&data) else {
+                let message = format!(
+                    "the node of participant {name:?} contains neither a yes nor a no vote"
+                );
+                return Err(RecipeError::foreign(&path, message));
+            };
+            votes.insert(name.clone(), vote);
         }
         Ok(Some(Transaction { id, record, votes }))
     }
@@ -265,11 +302,21 @@ impl SessionState for Coordinator {
 
     fn in_session(&self, client: &Client) -> Self {
         Self {
-            patience: self.patience,
+            timeout: self.timeout,
             retention: self.retention,
             ..Self::new(client, Arc::clone(&self.path))
         }
     }
+}
+
+/// Returns whether a request whose reply was lost has created the transaction. The coordinator's
+/// node proves that, because the same request creates it.
+async fn was_created(path: &str, coordinator: &CoordinatorNode) -> Result<bool, RecipeError> {
+    coordinator.exists().await.map_err(|error| RecipeError::client(path, error).but_unknown())
+}
+
+fn already_exists_error(path: &str) -> RecipeError {
+    RecipeError::conflict(path, "a transaction with this id already exists")
 }
 
 /// Returns whether an error that occurred with one transaction affects all others, too. An

@@ -11,7 +11,7 @@ use crate::node::sweep_refused;
 use crate::support::retry::Pauses;
 
 /// The prefix of a coordinator's node name. A GUID follows.
-pub(super) const COORDINATOR: &str = "coordinator";
+pub(super) const COORDINATOR_PREFIX: &str = "coordinator";
 
 /// The ephemeral node of a coordinator. The transaction is not deleted while this node exists, so
 /// that the coordinator can still read the decision. Dropping this value deletes the node in the
@@ -22,9 +22,9 @@ pub(super) struct CoordinatorNode {
     path: String,
     /// Whether the parent node is known to be a transaction. If so, the transaction is deleted
     /// together with its last child. Otherwise, only the coordinator's node is deleted.
-    is_proven: bool,
+    is_parent_verified: bool,
     /// Whether the coordinator's node was already deleted, or never created.
-    is_empty: AtomicBool,
+    is_absent: AtomicBool,
     reservation: Reservation,
     /// A moment before the request that creates the node.
     created_after: SendMark,
@@ -34,26 +34,35 @@ impl CoordinatorNode {
     /// Chooses the path of the coordinator's node for a new transaction. The caller has to create
     /// the node in the same request as the transaction.
     pub(super) fn new(client: &Client, transaction: &str) -> Result<Self, Error> {
-        let mut coordinator = Self::unproven(client, transaction)?;
-        coordinator.prove();
+        let mut coordinator = Self::with_unverified_parent(client, transaction)?;
+        coordinator.mark_parent_verified();
         Ok(coordinator)
     }
 
     /// Chooses the path of the coordinator's node for an existing transaction. The caller has to
     /// create the node. Before that, the transaction may be replaced by another node with the same
     /// path.
-    pub(super) fn unproven(client: &Client, transaction: &str) -> Result<Self, Error> {
-        let path = znode::path::join(transaction, &format!("{COORDINATOR}-{}", client.guid()));
-        let (client, is_empty) = (client.clone(), AtomicBool::new(false));
-        let reservation = Reservation::node(&client, &path)?;
-        let created_after = SendMark::new(&client);
-        Ok(Self { client, path, is_proven: false, is_empty, reservation, created_after })
+    pub(super) fn with_unverified_parent(
+        client: &Client,
+        transaction: &str,
+    ) -> Result<Self, Error> {
+        let path =
+            znode::path::join(transaction, &format!("{COORDINATOR_PREFIX}-{}", client.guid()));
+        let reservation = Reservation::node(client, &path)?;
+        Ok(Self {
+            client: client.clone(),
+            path,
+            is_parent_verified: false,
+            is_absent: AtomicBool::new(false),
+            reservation,
+            created_after: SendMark::new(client),
+        })
     }
 
     /// Records that the parent node is a transaction. The caller must have read the parent after it
     /// has created the coordinator's node.
-    pub(super) fn prove(&mut self) {
-        self.is_proven = true;
+    pub(super) fn mark_parent_verified(&mut self) {
+        self.is_parent_verified = true;
     }
 
     pub(super) fn path(&self) -> &str {
@@ -62,56 +71,69 @@ impl CoordinatorNode {
 
     /// Returns whether the coordinator's node exists. Waits until the server has executed all
     /// earlier requests.
-    pub(super) async fn is_taken(&self) -> Result<bool, Error> {
-        find_own(&self.client, &self.path).await.map(|found| found.is_some())
+    pub(super) async fn exists(&self) -> Result<bool, Error> {
+        Ok(find_own(&self.client, &self.path).await?.is_some())
     }
 
-    /// Returns whether a request that creates the node, and has lost its reply, may be executed late.
+    /// Returns whether a create request whose reply was lost may be executed late.
     pub(super) fn may_be_late(&self) -> bool {
         self.created_after.may_be_late(&self.client)
     }
 
     /// Records that the coordinator's node does not exist, because the server has refused to create
     /// it.
-    pub(super) fn forget(&self) {
-        self.is_empty.store(true, Ordering::Relaxed);
+    pub(super) fn mark_absent(&self) {
+        self.is_absent.store(true, Ordering::Relaxed);
     }
 
     /// Deletes the coordinator's node, unless it was already deleted.
-    pub(super) async fn leave(&self) -> Result<(), Error> {
-        if self.is_empty.load(Ordering::Relaxed) {
+    pub(super) async fn delete(&self) -> Result<(), Error> {
+        if self.is_absent.load(Ordering::Relaxed) {
             return Ok(());
         }
-        leave(&self.client, &self.path).await?;
-        self.forget();
+        delete_child(&self.client, &self.path).await?;
+        self.mark_absent();
         Ok(())
     }
 }
 
 impl Drop for CoordinatorNode {
     fn drop(&mut self) {
-        if *self.is_empty.get_mut() || self.client.state().is_terminal() {
+        if *self.is_absent.get_mut() || self.client.state().is_terminal() {
             return;
         }
-        let (client, path) = (self.client.for_background(), std::mem::take(&mut self.path));
-        let (is_proven, reservation) = (self.is_proven, std::mem::take(&mut self.reservation));
+
+        let client = self.client.for_background();
+        let path = std::mem::take(&mut self.path);
+        let is_parent_verified = self.is_parent_verified;
+        let reservation = std::mem::take(&mut self.reservation);
         let created_after = self.created_after;
-        drop(self.client.runtime().spawn(async move {
-            let left = match client.retry_idempotent_write(|| find_own(&client, &path)).await {
-                Ok(Some(_)) if is_proven => leave(&client, &path).await,
-                Ok(Some(_)) => client
-                    .retry_idempotent_write(|| client.delete(&path, Version::ANY))
-                    .await
-                    .map(drop),
-                Ok(None) if created_after.may_be_late(&client) => {
-                    return OrphanNode::late(&client, &path, reservation).sweep();
+
+        let cleanup = async move {
+            // The reply to the create request may be lost, so look for the node first.
+            let result = match client.retry_idempotent_write(|| find_own(&client, &path)).await {
+                Ok(Some(_)) if is_parent_verified => delete_child(&client, &path).await,
+                // The parent may not be a transaction, so it must not be deleted.
+                Ok(Some(_)) => {
+                    client.retry_idempotent_write(|| client.delete(&path, Version::ANY)).await
                 }
-                found => found.map(drop),
+                // The node may still appear, so the sweeper has to look for it.
+                Ok(None) if created_after.may_be_late(&client) => {
+                    OrphanNode::late(&client, &path, reservation).sweep();
+                    return;
+                }
+                Ok(None) => Ok(()),
+                Err(error) => Err(error),
             };
-            if let Some(error) = left.err().filter(|error| error.kind() != ErrorKind::NoNode) {
+
+            if let Err(error) = result
+                && error.kind() != ErrorKind::NoNode
+            {
                 sweep_refused(&client, OrphanNode::refused(&client, &path, reservation), &error);
             }
-        }));
+        };
+        // Dropping the handle detaches the task.
+        drop(self.client.runtime().spawn(cleanup));
     }
 }
 
@@ -121,26 +143,29 @@ impl Drop for CoordinatorNode {
 /// Whether it is the last child is read first, and checked in the same ZooKeeper transaction as the
 /// deletion. So if two clients delete the last two children at the same time, one of them also
 /// deletes the transaction.
-pub(super) async fn leave(client: &Client, own: &str) -> Result<(), Error> {
-    let (parent, name) = znode::path::split(own).unwrap_or(("/", own));
-    let mut races = Pauses::new();
+pub(super) async fn delete_child(client: &Client, path: &str) -> Result<(), Error> {
+    let (parent, name) = znode::path::split(path).unwrap_or(("/", path));
+    let mut backoff = Pauses::new();
     loop {
-        let listed = match client.retry_idempotent(|| client.get_children(parent)).await {
+        let children = match client.retry_idempotent(|| client.get_children(parent)).await {
+            Ok(children) => children,
             Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
-            listed => listed?,
+            Err(error) => return Err(error),
         };
-        let last = match listed.iter().find(|other| *other != name) {
-            Some(other) => Op::check(znode::path::join(parent, other), Version::ANY),
+
+        let check_sibling_or_delete_parent = match children.iter().find(|child| *child != name) {
+            Some(sibling) => Op::check(znode::path::join(parent, sibling), Version::ANY),
             None => Op::delete(parent, Version::ANY),
         };
-        let ops = [Op::delete(own, Version::ANY), last];
-        let left = client.retry_idempotent_write(|| client.multi(ops.clone())).await;
-        let Err(error) = left else { return Ok(()) };
+        let ops = [Op::delete(path, Version::ANY), check_sibling_or_delete_parent];
+        let result = client.retry_idempotent_write(|| client.multi(ops.clone())).await;
+
+        let Err(error) = result else { return Ok(()) };
         match (error.kind(), error.op_index()) {
+            // The child is already deleted, possibly by an attempt whose reply was lost.
             (ErrorKind::NoNode, Some(0)) => return Ok(()),
-            (ErrorKind::NoNode | ErrorKind::NotEmpty, Some(1)) => {
-                races.next(client).await;
-            }
+            // The other children have changed since they were listed.
+            (ErrorKind::NoNode | ErrorKind::NotEmpty, Some(1)) => backoff.next(client).await,
             _ => return Err(error),
         }
     }

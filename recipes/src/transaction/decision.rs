@@ -1,4 +1,4 @@
-//! Votes and decisions, and their texts.
+//! Votes and decisions, and how they are displayed.
 
 use std::fmt;
 
@@ -86,6 +86,7 @@ pub enum AbortReason {
     /// A participant has voted no.
     Refused,
     /// Votes were still missing when a client that waited for the decision reached its timeout.
+    #[doc(alias = "timeout")]
     Late {
         /// The participants that had not voted at that time.
         missing: Vec<String>,
@@ -147,8 +148,8 @@ impl fmt::Display for AbortReason {
             Self::Late { missing } => {
                 f.write_str("no vote in time from ")?;
                 for (index, name) in missing.iter().enumerate() {
-                    let comma = if index == 0 { "" } else { ", " };
-                    write!(f, "{comma}{name:?}")?;
+                    let separator = if index == 0 { "" } else { ", " };
+                    write!(f, "{separator}{name:?}")?;
                 }
                 Ok(())
             }

@@ -1,12 +1,12 @@
 //! The size limits of a transaction.
 //!
-//! No IO.
+//! This module is sans-IO.
 
 use std::collections::BTreeSet;
 
 use znode::proto::FRAME_LEN_MAX;
 
-use super::coordinator_node::COORDINATOR;
+use super::coordinator_node::COORDINATOR_PREFIX;
 use super::decision::{AbortReason, Decision, TransactionRole};
 use super::record::{Header, Record};
 use crate::error::RecipeError;
@@ -22,47 +22,60 @@ const PAYLOAD_MAX: usize = 512 * 1024;
 const NAMES_MAX: usize = 64 * 1024;
 /// An upper limit for the number of bytes that an operation on a node adds to a request, besides
 /// its path and data. The exact number is at most 21.
-const OP_LEN: usize = 24;
+const OP_OVERHEAD: usize = 24;
 
 /// Returns an error if the participants or the size of a transaction exceed the limits. `path_len`
 /// is the length of the transaction's path including the chroot.
-pub(super) fn check(path_len: usize, path: &str, header: &Header) -> Result<(), RecipeError> {
-    let refused = |what: String| Err(RecipeError::invalid_argument(path, what));
+pub(super) fn check_limits(
+    path_len: usize,
+    path: &str,
+    header: &Header,
+) -> Result<(), RecipeError> {
     let count = header.participants.len();
     if count == 0 || count > PARTICIPANTS_MAX {
-        return refused(format!(
-            "there are {count} participants; allowed are 1 to {PARTICIPANTS_MAX}"
-        ));
+        let message =
+            format!("there are {count} participants; allowed are 1 to {PARTICIPANTS_MAX}");
+        return Err(RecipeError::invalid_argument(path, message));
     }
+
     let bytes: usize = header.participants.iter().map(String::len).sum();
     if bytes > NAMES_MAX {
-        return refused(format!(
+        let message = format!(
             "the names of all participants together have {bytes} bytes; allowed are {NAMES_MAX}"
-        ));
+        );
+        return Err(RecipeError::invalid_argument(path, message));
     }
+
     let bytes = header.payload.len();
     if bytes > PAYLOAD_MAX {
-        return refused(format!("the payload has {bytes} bytes; allowed are {PAYLOAD_MAX}"));
+        let message = format!("the payload has {bytes} bytes; allowed are {PAYLOAD_MAX}");
+        return Err(RecipeError::invalid_argument(path, message));
     }
+
     let mut names = BTreeSet::new();
     for name in &header.participants {
-        if name.is_empty() || child(path, &header.node_of(name)).is_err() {
-            return refused(format!(
+        // The GUID suffix would make a valid node name even of an empty name.
+        if name.is_empty() || child(path, &header.node_name(name)).is_err() {
+            let message = format!(
                 "{name:?} is not a valid name of a participant; expected text that can be part of \
                  a node's name"
-            ));
+            );
+            return Err(RecipeError::invalid_argument(path, message));
         }
         if !names.insert(name) {
-            return refused(format!("the list of participants contains {name:?} twice"));
+            let message = format!("the list of participants contains {name:?} twice");
+            return Err(RecipeError::invalid_argument(path, message));
         }
     }
+
     let bytes = decision_len_max(path_len, header);
     if bytes > FRAME_LEN_MAX {
-        return refused(format!(
+        let message = format!(
             "the transaction is too large: the request with its decision could have {bytes} \
              bytes, but only {FRAME_LEN_MAX} are allowed; use fewer participants, shorter names or \
              a smaller payload"
-        ));
+        );
+        return Err(RecipeError::invalid_argument(path, message));
     }
     Ok(())
 }
@@ -70,18 +83,30 @@ pub(super) fn check(path_len: usize, path: &str, header: &Header) -> Result<(), 
 /// Returns the maximum size of the request with the decision. It is largest if no participant has
 /// voted in time: then the decision lists all of them, and the request checks all nodes.
 fn decision_len_max(path_len: usize, header: &Header) -> usize {
-    let Header { guid, patience, participants, payload } = header;
-    let (guid, missing) = (guid.clone(), participants.clone());
-    let longest = participants.iter().max_by_key(|name| name.len()).cloned().unwrap_or_default();
-    let (by, reason) = (TransactionRole::Participant(longest), AbortReason::Late { missing });
-    let decision = Some(Decision::Aborted { by, reason });
-    let (patience, participants) = (*patience, participants.clone());
-    let head = Header { guid, patience, participants, payload: Vec::new() };
-    let record = Record { header: head, decision }.encode().len() + payload.len();
-    let nodes = header.participants.iter().map(|name| header.node_of(name));
-    let nodes = nodes.chain([header.node_of(COORDINATOR)]);
-    let nodes: usize = nodes.map(|node| path_len + 1 + node.len() + OP_LEN).sum();
-    record + path_len + OP_LEN + nodes + OP_LEN
+    let participants = &header.participants;
+    let longest_name = participants.iter().max_by_key(|name| name.len()).cloned();
+    let decision = Decision::Aborted {
+        by: TransactionRole::Participant(longest_name.unwrap_or_default()),
+        reason: AbortReason::Late { missing: participants.clone() },
+    };
+
+    // The payload is stored as it is, so its length can be added without copying it.
+    let without_payload = Header {
+        guid: header.guid.clone(),
+        patience: header.patience,
+        participants: participants.clone(),
+        payload: Vec::new(),
+    };
+    let record = Record { header: without_payload, decision: Some(decision) };
+    let write_len = path_len + record.encode().len() + header.payload.len() + OP_OVERHEAD;
+
+    // There is a check for the node of each participant, and one for the coordinator's.
+    let mut checks_len = 0;
+    for name in participants.iter().map(String::as_str).chain([COORDINATOR_PREFIX]) {
+        checks_len += path_len + "/".len() + header.node_name(name).len() + OP_OVERHEAD;
+    }
+
+    write_len + checks_len + OP_OVERHEAD
 }
 
 #[cfg(test)]
@@ -100,13 +125,13 @@ mod tests {
     #[test]
     fn too_large_transaction_is_refused() {
         let largest = header(65, PARTICIPANTS_MAX, PAYLOAD_MAX);
-        assert!(check(64, "/transactions/4711", &largest).is_ok());
+        assert!(check_limits(64, "/transactions/4711", &largest).is_ok());
         // The decision could list all names as missing, and its request would repeat the long path
         // for each of them.
-        let refused = check(300, "/transactions/4711", &largest).unwrap_err();
+        let refused = check_limits(300, "/transactions/4711", &largest).unwrap_err();
         assert_eq!(refused.kind(), crate::RecipeErrorKind::InvalidArgument);
         for few in [header(65, 100, PAYLOAD_MAX), header(65, PARTICIPANTS_MAX, 0)] {
-            assert!(check(300, "/transactions/4711", &few).is_ok());
+            assert!(check_limits(300, "/transactions/4711", &few).is_ok());
         }
     }
 }

@@ -10,7 +10,7 @@ use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome, RetryPolicy, Stat, 
 
 use super::decision::{Decision, TransactionRole, Vote};
 use super::record::{Header, Record, decode_vote, encode_vote};
-use super::rules::{Intent, Plan, Step, StoredVote, View, next};
+use super::rules::{Intent, Plan, Step, StoredVote, View, next_step};
 use crate::error::RecipeError;
 use crate::node::read_after_sync::read_after_sync;
 use crate::support::debug::debug_fields;
@@ -18,14 +18,14 @@ use crate::support::retry::Pauses;
 
 /// How often the connection may be lost during one write before the caller gets an error. The write
 /// itself may be the reason: a server closes the connection if the data exceeds the server's limit.
-pub(super) const LOSSES_MAX: usize = 10;
-/// The shortest pause before a write is retried because the client has too many pending requests.
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-/// The longest pause before a write is retried because the client has too many pending requests.
-const PAUSE_MAX: Duration = Duration::from_secs(4);
+pub(super) const CONNECTION_LOSSES_MAX: usize = 10;
+/// The shortest backoff before a write is retried because the client has too many pending requests.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+/// The longest backoff before a write is retried because the client has too many pending requests.
+const BACKOFF_MAX: Duration = Duration::from_secs(4);
 
 /// The data and the stat of a node, or `None` if the node does not exist.
-type Read = Option<(Vec<u8>, Stat)>;
+type NodeData = Option<(Vec<u8>, Stat)>;
 
 /// Sends the requests of one participant, or of the coordinator, in a transaction.
 #[derive(Clone)]
@@ -38,16 +38,16 @@ pub(super) struct ParticipantIo {
     /// The path of this client's own node below the transaction. The transaction cannot be deleted
     /// while this node exists. So every write also checks this node, and cannot change a later
     /// transaction with the same id.
-    own: Arc<str>,
+    own_node: Arc<str>,
 }
 
 debug_fields!(ParticipantIo: path);
 
-/// What a client knows about a transaction after it has done what it wanted to do.
+/// What a client knows about a transaction after it has executed its [`Intent`].
 #[derive(Debug, Clone)]
-pub(super) struct Settled {
-    /// The vote of this client. `None` if the client has not voted, or is the coordinator.
-    pub(super) cast: Option<Vote>,
+pub(super) struct KnownState {
+    /// `None` if the client has not voted, or is the coordinator.
+    pub(super) own_vote: Option<Vote>,
     pub(super) decision: Option<Decision>,
 }
 
@@ -57,10 +57,15 @@ impl ParticipantIo {
         path: &str,
         header: Arc<Header>,
         role: TransactionRole,
-        own: String,
+        own_node: String,
     ) -> Self {
-        let (client, role) = (client.clone(), Arc::new(role));
-        Self { client, path: path.into(), header, role, own: own.into() }
+        Self {
+            client: client.clone(),
+            path: path.into(),
+            header,
+            role: Arc::new(role),
+            own_node: own_node.into(),
+        }
     }
 
     pub(super) fn client(&self) -> &Client {
@@ -71,64 +76,78 @@ impl ParticipantIo {
         &self.path
     }
 
-    pub(super) fn own(&self) -> &str {
-        &self.own
+    pub(super) fn own_node(&self) -> &str {
+        &self.own_node
     }
 
     pub(super) fn header(&self) -> &Header {
         &self.header
     }
 
-    /// Waits for the decision until `patience` has passed. Then tries to decide the transaction
+    /// Waits for the decision until `timeout` has passed. Then tries to decide the transaction
     /// itself.
     ///
     /// # Errors
-    /// As [`settle`](Self::settle).
-    pub(super) async fn decision(&self, patience: Duration) -> Result<Decision, RecipeError> {
-        let until = self.client.runtime().now().checked_add(patience);
+    /// As [`execute`](Self::execute).
+    pub(super) async fn wait_for_decision(
+        &self,
+        timeout: Duration,
+    ) -> Result<Decision, RecipeError> {
+        // `None` if the timeout is too long for an `Instant`. Then there is no deadline.
+        let deadline = self.client.runtime().now().checked_add(timeout);
+
         // All votes can be yes without a decision: if the last participants voted at the same time,
         // and crashed before they counted the votes.
-        if let Some(decision) = self.settle(Intent::Await).await?.decision {
+        if let Some(decision) = self.execute(Intent::Await).await?.decision {
             return Ok(decision);
         }
+
         let mut changes = self.client.watch_data(&self.path);
         loop {
-            let change = match until {
-                Some(until) => self.client.runtime().timeout_at(until, changes.recv()).await.ok(),
-                None => Some(changes.recv().await),
+            let change = if let Some(deadline) = deadline {
+                match self.client.runtime().timeout_at(deadline, changes.recv()).await {
+                    Ok(change) => change,
+                    Err(_) => break,
+                }
+            } else {
+                changes.recv().await
             };
-            let Some(change) = change else { break };
-            let Some(read) = change else { return Err(self.node_deleted_error()) };
-            let read = read.map_err(|error| RecipeError::client(&self.path, error))?;
-            let record = self.record(read.as_ref().map(|(data, stat)| (&data[..], stat)))?;
-            if let Some(decision) = record.decision {
+
+            let (data, stat) = match change {
+                Some(Ok(Some(node))) => node,
+                Some(Ok(None)) | None => return Err(self.node_deleted_error()),
+                Some(Err(error)) => return Err(self.recipe_error(error)),
+            };
+            if let Some(decision) = self.decode_own_record(&data, &stat)?.decision {
                 return Ok(decision);
             }
         }
+
+        // The deadline has passed. This loop ends once the votes could be read completely.
         loop {
-            // This loop ends once the votes could be read completely.
-            if let Some(decision) = self.settle(Intent::GiveUp).await?.decision {
+            if let Some(decision) = self.execute(Intent::ForceDecision).await?.decision {
                 return Ok(decision);
             }
         }
     }
 
-    /// Does what this client wants to do in the transaction, exactly once even if replies are lost.
+    /// Executes this client's intent in the transaction, exactly once even if replies are lost.
     ///
     /// # Errors
     /// Returns `Lost` if this client's own node was deleted, `Conflict` if the participant has
     /// already cast the other vote, `Foreign` if a node has data of another format, and `Client`
     /// with the client's own error.
-    pub(super) async fn settle(&self, intent: Intent) -> Result<Settled, RecipeError> {
-        let (settled, has_written) = self.execute(intent).await?;
-        if !has_written || settled.decision.is_some() {
-            return Ok(settled);
+    pub(super) async fn execute(&self, intent: Intent) -> Result<KnownState, RecipeError> {
+        let (known, has_written) = self.read_and_write(intent).await?;
+        if !has_written || known.decision.is_some() {
+            return Ok(known);
         }
+
         // Two participants that vote at the same time do not see each other's vote, and each
         // considers the other one missing. So read the votes again: the participant whose vote was
         // written last now sees both.
-        match self.execute(Intent::Await).await {
-            Ok((Settled { decision, .. }, _)) => Ok(Settled { decision, ..settled }),
+        match self.read_and_write(Intent::Await).await {
+            Ok((KnownState { decision, .. }, _)) => Ok(KnownState { decision, ..known }),
             Err(error) => {
                 // The vote is stored, so this is not an error of the vote. A caller that waits for
                 // the decision gets the error.
@@ -138,7 +157,7 @@ impl ParticipantIo {
                     %error,
                     "the vote is stored, but the votes cannot be counted"
                 );
-                Ok(settled)
+                Ok(known)
             }
         }
     }
@@ -146,79 +165,102 @@ impl ParticipantIo {
     /// Reads the votes and the decision, and writes what follows from them for this intent. If
     /// another client has changed something in the meantime, starts again. Also returns whether the
     /// server has confirmed a write.
-    async fn execute(&self, intent: Intent) -> Result<(Settled, bool), RecipeError> {
-        let mut is_doubtful = intent == Intent::GiveUp;
-        let (mut may_be_done, mut losses, mut races) = (false, 0, Pauses::new());
-        let but_maybe = |error: RecipeError, may_be_done| match may_be_done {
-            true => error.but_unknown(),
-            false => error,
-        };
+    async fn read_and_write(&self, intent: Intent) -> Result<(KnownState, bool), RecipeError> {
+        // A forced decision depends on which votes are missing, and a lagging server may lack some.
+        let mut needs_sync = intent == Intent::ForceDecision;
+        // Counts only the writes that were sent, and so may have been executed.
+        let mut lost_replies = 0;
+        let mut backoff = Pauses::new();
+
         loop {
-            let view = self.view(is_doubtful).await;
-            let view = view.map_err(|error| but_maybe(error, may_be_done))?;
-            let own = match &*self.role {
-                TransactionRole::Participant(name) => view.ballots.get(name),
-                TransactionRole::Coordinator => None,
+            let view = match self.read_view(needs_sync).await {
+                Ok(view) => view,
+                Err(error) if lost_replies > 0 => return Err(error.but_unknown()),
+                Err(error) => return Err(error),
             };
-            let cast = own.and_then(|cast| cast.vote);
-            let plan = match next(&view, &self.role, intent) {
+
+            let own_vote = view.stored_vote(&self.role).and_then(|stored| stored.vote);
+            let plan = match next_step(&view, &self.role, intent) {
                 Step::Decided(decision) => {
-                    return Ok((Settled { cast, decision: Some(decision) }, false));
+                    return Ok((KnownState { own_vote, decision: Some(decision) }, false));
                 }
-                Step::Wait => return Ok((Settled { cast, decision: None }, false)),
-                Step::Contradicts(before) => {
-                    let what = format!("{} has already voted {before}", self.role);
-                    return Err(RecipeError::conflict(&self.path, what));
+                Step::Wait => return Ok((KnownState { own_vote, decision: None }, false)),
+                Step::Contradicts(previous) => {
+                    let message = format!("{} has already voted {previous}", self.role);
+                    return Err(RecipeError::conflict(&self.path, message));
                 }
                 Step::Write(plan) => plan,
             };
-            is_doubtful = true;
-            match commit(&self.client, &self.ops(&view, &plan)).await {
+
+            match send_multi(&self.client, &self.plan_ops(&view, &plan)).await {
                 Ok(_) => {
-                    let cast = plan.vote.map(|(vote, _)| vote).or(cast);
-                    return Ok((Settled { cast, decision: plan.decision }, true));
+                    let own_vote = plan.vote.map(|(vote, _)| vote).or(own_vote);
+                    return Ok((KnownState { own_vote, decision: plan.decision }, true));
                 }
-                Err(error) if error.kind() == ErrorKind::ConnectionLoss && losses < LOSSES_MAX => {
-                    losses += usize::from(error.outcome() == Outcome::Unknown);
-                    may_be_done |= error.outcome() == Outcome::Unknown;
+                Err(error)
+                    if error.kind() == ErrorKind::ConnectionLoss
+                        && lost_replies < CONNECTION_LOSSES_MAX =>
+                {
+                    if error.outcome() == Outcome::Unknown {
+                        lost_replies += 1;
+                    }
                 }
                 // Another client has written first.
                 Err(error) if is_conflict(&error) => {}
-                Err(error) => {
-                    let error = RecipeError::client(&self.path, error);
-                    return Err(but_maybe(error, may_be_done));
+                Err(error) if lost_replies > 0 => {
+                    return Err(self.recipe_error(error).but_unknown());
                 }
+                Err(error) => return Err(self.recipe_error(error)),
             }
-            races.next(&self.client).await;
+
+            // The next view has to show the other client's write, or whether this client's write
+            // was executed.
+            needs_sync = true;
+            backoff.next(&self.client).await;
         }
     }
 
-    /// Reads the decision and all votes. If `is_doubtful` is set, waits first until the server has
+    /// Reads the decision and all votes. If `needs_sync` is set, waits first until the server has
     /// executed all earlier requests.
-    async fn view(&self, is_doubtful: bool) -> Result<View, RecipeError> {
-        let failed = |error| RecipeError::client(&self.path, error);
-        if is_doubtful {
-            sync(&self.client, &self.path).await.map_err(failed)?;
+    async fn read_view(&self, needs_sync: bool) -> Result<View, RecipeError> {
+        if needs_sync {
+            sync(&self.client, &self.path).await.map_err(|error| self.recipe_error(error))?;
         }
-        let (record, coordinator, nodes) = self.read().await.map_err(failed)?;
-        let record = self.record(record.as_ref().map(|(data, stat)| (&data[..], stat)))?;
-        let mut ballots = BTreeMap::new();
-        for (name, node) in self.header.participants.iter().zip(nodes) {
+        let (transaction_node, coordinator_node, participant_nodes) = self
+            .client
+            .retry_idempotent(|| self.read_nodes())
+            .await
+            .map_err(|error| self.recipe_error(error))?;
+
+        let Some((data, stat)) = transaction_node else { return Err(self.node_deleted_error()) };
+        let record = self.decode_own_record(&data, &stat)?;
+
+        let mut votes = BTreeMap::new();
+        for (name, node) in self.header.participants.iter().zip(participant_nodes) {
+            // A participant deletes its node when it has applied the decision.
             let Some((data, stat)) = node else { continue };
-            let path = znode::path::join(&self.path, &self.header.node_of(name));
-            let Some(vote) = decode_vote(&data).filter(|_| stat.version != Version::ANY) else {
-                return Err(RecipeError::foreign(
-                    &path,
-                    "the node contains neither a yes nor a no vote",
-                ));
-            };
-            ballots.insert(name.clone(), StoredVote { vote, version: stat.version.0 });
+            match decode_vote(&data) {
+                // A check for the version `ANY` always passes, so it could not protect a plan.
+                Some(vote) if stat.version != Version::ANY => {
+                    votes.insert(name.clone(), StoredVote { vote, version: stat.version.0 });
+                }
+                _ => {
+                    return Err(RecipeError::foreign(
+                        &self.header.node_path(&self.path, name),
+                        "the node contains neither a yes nor a no vote",
+                    ));
+                }
+            }
         }
-        let stands = match &*self.role {
-            TransactionRole::Participant(name) => ballots.contains_key(name),
-            TransactionRole::Coordinator => coordinator.is_some(),
+
+        let own_node_exists = match &*self.role {
+            TransactionRole::Participant(name) => votes.contains_key(name),
+            TransactionRole::Coordinator => coordinator_node.is_some(),
         };
-        if stands { Ok(View { record, ballots }) } else { Err(self.node_deleted_error()) }
+        if !own_node_exists {
+            return Err(self.node_deleted_error());
+        }
+        Ok(View { record, votes })
     }
 
     /// Reads the transaction's own node, the coordinator's node if this client is the coordinator,
@@ -226,62 +268,72 @@ impl ParticipantIo {
     ///
     /// The reads of the child nodes are retried one by one, because all of them together may be
     /// more than the client's limit of pending requests. If the transaction's own node cannot be
-    /// read, everything is read again. So no child node is older than the decision in the
-    /// transaction's node, which is returned without another check.
-    async fn read(&self) -> Result<(Read, Read, Vec<Read>), Error> {
-        let read = async |path: &str| {
-            found(self.client.retry_idempotent(|| self.client.get_data(path)).await)
+    /// read, the caller has to read everything again. So no child node is older than the decision
+    /// in the transaction's node, which is returned without another check.
+    async fn read_nodes(&self) -> Result<(NodeData, NodeData, Vec<NodeData>), Error> {
+        let read_transaction = async { none_if_missing(self.client.get_data(&self.path).await) };
+        let read_coordinator = async {
+            match *self.role {
+                TransactionRole::Coordinator => read_node(&self.client, &self.own_node).await,
+                TransactionRole::Participant(_) => Ok(None),
+            }
         };
-        let all = async || {
-            let record = async { found(self.client.get_data(&self.path).await) };
-            let coordinator = async {
-                match *self.role {
-                    TransactionRole::Coordinator => read(&self.own).await,
-                    TransactionRole::Participant(_) => Ok(None),
-                }
-            };
-            let nodes = self.header.participants.iter().map(async |name| {
-                read(&znode::path::join(&self.path, &self.header.node_of(name))).await
-            });
-            let (record, coordinator, nodes) = join3(record, coordinator, join_all(nodes)).await;
-            Ok((record?, coordinator?, nodes.into_iter().collect::<Result<_, _>>()?))
-        };
-        self.client.retry_idempotent(all).await
+        let read_participants =
+            join_all(self.header.participants.iter().map(|name| self.read_participant_node(name)));
+
+        let (transaction, coordinator, participants) =
+            join3(read_transaction, read_coordinator, read_participants).await;
+        Ok((transaction?, coordinator?, participants.into_iter().collect::<Result<_, _>>()?))
+    }
+
+    async fn read_participant_node(&self, name: &str) -> Result<NodeData, Error> {
+        read_node(&self.client, &self.header.node_path(&self.path, name)).await
     }
 
     /// Decodes the data of the transaction's node, and checks that it belongs to this transaction
     /// and not to a later one with the same id.
-    fn record(&self, read: Option<(&[u8], &Stat)>) -> Result<Record, RecipeError> {
-        let (data, stat) = read.ok_or_else(|| self.node_deleted_error())?;
-        let record = decode(&self.path, data, stat)?;
+    fn decode_own_record(&self, data: &[u8], stat: &Stat) -> Result<Record, RecipeError> {
+        let record = decode_record(&self.path, data, stat)?;
         if record.header.guid != self.header.guid {
             return Err(self.node_deleted_error());
         }
         Ok(record)
     }
 
-    fn ops(&self, view: &View, plan: &Plan) -> Vec<Op> {
-        let node = |name: &str| znode::path::join(&self.path, &self.header.node_of(name));
-        let vote = plan.vote.map(|(vote, version)| {
-            Op::set_data(&*self.own, encode_vote(Some(vote)), Version(version))
-        });
-        let checks = plan.checks.iter().map(|(name, v)| Op::check(node(name), Version(*v)));
-        let coordinator = matches!(*self.role, TransactionRole::Coordinator)
-            .then(|| Op::check(&*self.own, Version::ANY));
+    /// Returns the operations that write a plan, and check everything that it is based on.
+    fn plan_ops(&self, view: &View, plan: &Plan) -> Vec<Op> {
+        let mut ops = Vec::new();
+        if let Some((vote, version)) = plan.vote {
+            ops.push(Op::set_data(&*self.own_node, encode_vote(Some(vote)), Version(version)));
+        }
+
+        for (name, version) in &plan.checks {
+            ops.push(Op::check(self.header.node_path(&self.path, name), Version(*version)));
+        }
+        // A plan covers only the nodes of participants.
+        if *self.role == TransactionRole::Coordinator {
+            ops.push(Op::check(&*self.own_node, Version::ANY));
+        }
+
         // The node of an undecided transaction still has the version with which it was created.
-        let record = match &plan.decision {
+        match &plan.decision {
             Some(decision) => {
-                let (header, decision) = (view.record.header.clone(), Some(decision.clone()));
-                Op::set_data(&*self.path, Record { header, decision }.encode(), UNDECIDED)
+                let header = view.record.header.clone();
+                let record = Record { header, decision: Some(decision.clone()) };
+                ops.push(Op::set_data(&*self.path, record.encode(), UNDECIDED));
             }
-            None => Op::check(&*self.path, UNDECIDED),
-        };
-        vote.into_iter().chain(checks).chain(coordinator).chain([record]).collect()
+            None => ops.push(Op::check(&*self.path, UNDECIDED)),
+        }
+        ops
+    }
+
+    fn recipe_error(&self, error: Error) -> RecipeError {
+        RecipeError::client(&self.path, error)
     }
 
     fn node_deleted_error(&self) -> RecipeError {
         RecipeError::lost(
-            &self.own,
+            &self.own_node,
             "this client's node in the transaction was deleted, so the client cannot find out the \
              decision; check whether the transaction's changes were made",
         )
@@ -305,12 +357,11 @@ pub(super) async fn sync(client: &Client, path: &str) -> Result<(), Error> {
 ///
 /// # Errors
 /// As [`Client::multi`], except `Overloaded`.
-pub(super) async fn commit(client: &Client, ops: &[Op]) -> Result<Vec<OpResult>, Error> {
-    // The pauses vary. With fixed pauses, other tasks that send requests at the same rate could
-    // take the free space each time.
-    let policy = RetryPolicy::exponential(PAUSE_MIN, PAUSE_MAX);
-    let is_full = |error: &Error| error.kind() == ErrorKind::Overloaded;
-    policy.run_if(client, is_full, || client.multi(ops.iter().cloned())).await
+pub(super) async fn send_multi(client: &Client, ops: &[Op]) -> Result<Vec<OpResult>, Error> {
+    // The backoff has jitter. With fixed delays, other tasks that send requests at the same rate
+    // could take the free space each time.
+    let policy = RetryPolicy::exponential(BACKOFF_MIN, BACKOFF_MAX);
+    policy.run_if(client, is_overloaded, || client.multi(ops.iter().cloned())).await
 }
 
 /// Decodes the data of a transaction's node.
@@ -318,22 +369,35 @@ pub(super) async fn commit(client: &Client, ops: &[Op]) -> Result<Vec<OpResult>,
 /// # Errors
 /// Returns `Foreign` if the data is not a transaction, or if another client has written to a
 /// transaction that is not decided yet.
-pub(super) fn decode(path: &str, data: &[u8], stat: &Stat) -> Result<Record, RecipeError> {
-    let record = Record::decode(data)
-        .ok_or("the node's data is not a record of a two-phase-commit transaction");
-    let record = record.and_then(|record| match record.decision {
-        None if stat.version != UNDECIDED => {
-            Err("another program has written to this node, so the transaction can neither be \
-                 committed nor aborted")
-        }
-        _ => Ok(record),
-    });
-    record.map_err(|what| RecipeError::foreign(path, what))
+pub(super) fn decode_record(path: &str, data: &[u8], stat: &Stat) -> Result<Record, RecipeError> {
+    let Some(record) = Record::decode(data) else {
+        return Err(RecipeError::foreign(
+            path,
+            "the node's data is not a record of a two-phase-commit transaction",
+        ));
+    };
+
+    // Every write of a vote or a decision requires the version `UNDECIDED`, so all would fail.
+    if record.decision.is_none() && stat.version != UNDECIDED {
+        return Err(RecipeError::foreign(
+            path,
+            "another program has written to this node, so the transaction can neither be \
+             committed nor aborted",
+        ));
+    }
+    Ok(record)
 }
 
-/// Converts the result of reading a node: returns `None` if the node does not exist, and not an
-/// error.
-pub(super) fn found(read: Result<(impl AsRef<[u8]>, Stat), Error>) -> Result<Read, Error> {
+/// Reads a node, with retries. Returns `None` if the node does not exist.
+///
+/// # Errors
+/// Returns the client's error if a server refuses the request or the session ends.
+pub(super) async fn read_node(client: &Client, path: &str) -> Result<NodeData, Error> {
+    none_if_missing(client.retry_idempotent(|| client.get_data(path)).await)
+}
+
+/// Converts the result of reading a node: the error `NoNode` becomes `None`.
+fn none_if_missing(read: Result<(impl AsRef<[u8]>, Stat), Error>) -> Result<NodeData, Error> {
     match read {
         Ok((data, stat)) => Ok(Some((data.as_ref().to_vec(), stat))),
         Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
@@ -344,6 +408,9 @@ pub(super) fn found(read: Result<(impl AsRef<[u8]>, Stat), Error>) -> Result<Rea
 /// Returns whether a write was refused because another client has changed or deleted a node since
 /// it was read.
 fn is_conflict(error: &Error) -> bool {
-    let kinds = [ErrorKind::BadVersion, ErrorKind::NoNode];
-    error.op_index().is_some() && kinds.contains(&error.kind())
+    error.op_index().is_some() && matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NoNode)
+}
+
+fn is_overloaded(error: &Error) -> bool {
+    error.kind() == ErrorKind::Overloaded
 }

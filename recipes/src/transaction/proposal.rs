@@ -36,15 +36,15 @@ pub struct Proposal {
     io: ParticipantIo,
     coordinator: CoordinatorNode,
     decision: OnceLock<Decision>,
-    /// Has run once the caller has got the decision.
-    seen: Once,
+    /// Releases the retention marker, the first time that a caller gets the decision.
+    release_marker: Once,
 }
 
 debug_fields!(Proposal: io);
 
 impl Proposal {
     pub(super) fn new(io: ParticipantIo, coordinator: CoordinatorNode) -> Self {
-        Self { io, coordinator, decision: OnceLock::new(), seen: Once::new() }
+        Self { io, coordinator, decision: OnceLock::new(), release_marker: Once::new() }
     }
 
     /// Returns the id of the transaction.
@@ -52,9 +52,9 @@ impl Proposal {
         znode::path::name(self.io.path())
     }
 
-    /// Waits for the decision. If there is none within the patience (timeout) of the transaction,
-    /// this method decides: it commits the transaction if all participants have voted yes, and
-    /// aborts it otherwise.
+    /// Waits for the decision. If there is none within the transaction's
+    /// [timeout](crate::TwoPhaseCommit::with_patience), this method decides: it commits the
+    /// transaction if all participants have voted yes, and aborts it otherwise.
     ///
     /// # Errors
     /// - `Lost` if another client has deleted the ephemeral node of this coordinator, which is a
@@ -68,12 +68,13 @@ impl Proposal {
     /// # Cancel safety
     /// If the future is dropped, a decision that was already submitted is still written. The method
     /// can be called again.
+    #[doc(alias = "decision")]
     pub async fn outcome(&self) -> Result<Decision, RecipeError> {
         self.outcome_within(self.io.header().patience).await
     }
 
-    /// Waits for the decision as [`outcome`](Self::outcome) does, but uses `patience` as the
-    /// timeout, and not the patience that is stored in the transaction.
+    /// Waits for the decision as [`outcome`](Self::outcome) does, but with this timeout instead of
+    /// the one that is stored in the transaction.
     ///
     /// ```no_run
     /// # use znode_recipes::{Proposal, RecipeError};
@@ -90,12 +91,13 @@ impl Proposal {
     ///
     /// # Cancel safety
     /// As [`outcome`](Self::outcome).
-    pub async fn outcome_within(&self, patience: Duration) -> Result<Decision, RecipeError> {
+    pub async fn outcome_within(&self, timeout: Duration) -> Result<Decision, RecipeError> {
         if let Some(decision) = self.decision.get() {
             return Ok(self.finish(decision.clone()).await);
         }
-        let decision = pin!(self.io.decision(patience));
-        let decision = RecipeSpan::begin("outcome", self.io.path()).run(decision).await?;
+
+        let waiting = pin!(self.io.wait_for_decision(timeout));
+        let decision = RecipeSpan::begin("outcome", self.io.path()).run(waiting).await?;
         Ok(self.finish(decision).await)
     }
 
@@ -116,14 +118,18 @@ impl Proposal {
     ///
     /// # Cancel safety
     /// As [`outcome`](Self::outcome).
+    #[doc(alias = "rollback")]
     pub async fn abort(&self) -> Result<Decision, RecipeError> {
         if let Some(decision) = self.decision.get() {
             return Ok(self.finish(decision.clone()).await);
         }
-        let settled = self.io.settle(Intent::Withdraw).await?;
+
+        let known = self.io.execute(Intent::Withdraw).await?;
         // A withdrawal always writes a decision, whatever the votes are.
-        let (by, reason) = (TransactionRole::Coordinator, AbortReason::Withdrawn);
-        let decision = settled.decision.unwrap_or(Decision::Aborted { by, reason });
+        let decision = known.decision.unwrap_or(Decision::Aborted {
+            by: TransactionRole::Coordinator,
+            reason: AbortReason::Withdrawn,
+        });
         Ok(self.finish(decision).await)
     }
 
@@ -132,15 +138,20 @@ impl Proposal {
     /// call was dropped before the node was deleted.
     async fn finish(&self, decision: Decision) -> Decision {
         let decision = self.decision.get_or_init(|| decision).clone();
-        if let Err(error) = self.coordinator.leave().await {
+
+        if let Err(error) = self.coordinator.delete().await {
             // The node is deleted when this value is dropped, or when the session ends.
-            let what =
-                "cannot delete the coordinator's node of a decided transaction; retrying later";
-            tracing::debug!(path = self.coordinator.path(), %error, "{what}");
+            tracing::debug!(
+                path = self.coordinator.path(),
+                %error,
+                "cannot delete the coordinator's node of a decided transaction; retrying later"
+            );
         }
-        // Nothing is awaited after this, so the caller gets the decision.
-        let io = &self.io;
-        self.seen.call_once(|| retention::release(io.client(), io.path(), &io.header().guid));
+
+        // Nothing is awaited after this, so the caller is certain to get the decision.
+        self.release_marker.call_once(|| {
+            retention::release(self.io.client(), self.io.path(), &self.io.header().guid);
+        });
         decision
     }
 }

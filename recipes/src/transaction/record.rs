@@ -1,16 +1,16 @@
 //! The data format of a transaction's nodes: lines of text that an operator can read, then the
 //! payload.
 //!
-//! No IO. Released revisions refuse a record with a line that they do not know, so new state goes
-//! into child nodes.
+//! This module is sans-IO. Released revisions refuse a record with a line that they do not know, so
+//! new state goes into child nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::decision::{AbortReason, Decision, TransactionRole, Vote};
 
 /// The first line of a transaction's node, with the version of the format.
-const FIRST: &str = "znode-transaction-1";
+const FORMAT_LINE: &str = "znode-transaction-1";
 
 /// The part of a transaction's data that never changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,8 +18,8 @@ pub(super) struct Header {
     /// Distinguishes this transaction from an earlier one with the same id. It is the suffix of the
     /// names of the child nodes.
     pub(super) guid: String,
-    /// How long a client waits for the decision before it aborts the transaction, in whole
-    /// milliseconds.
+    /// The timeout: how long a client waits for the decision before it aborts the transaction, in
+    /// whole milliseconds.
     pub(super) patience: Duration,
     /// The names of the participants: at least one, without duplicates.
     pub(super) participants: Vec<String>,
@@ -35,20 +35,31 @@ pub(super) struct Record {
 
 impl Header {
     /// Returns the name of the node that belongs to this participant.
-    pub(super) fn node_of(&self, participant: &str) -> String {
+    pub(super) fn node_name(&self, participant: &str) -> String {
         format!("{participant}-{}", self.guid)
+    }
+
+    /// Returns the path of this participant's node, below the node at the path `transaction`.
+    pub(super) fn node_path(&self, transaction: &str, participant: &str) -> String {
+        znode::path::join(transaction, &self.node_name(participant))
     }
 }
 
 impl Record {
     pub(super) fn encode(&self) -> Vec<u8> {
         let Header { guid, patience, participants, payload } = &self.header;
-        let mut lines = vec![FIRST.to_owned(), format!("guid {guid}")];
-        lines.push(format!("patience-ms {}", patience.as_millis()));
-        lines.extend(participants.iter().map(|name| format!("participant {name}")));
+        let mut lines = vec![
+            FORMAT_LINE.to_owned(),
+            format!("guid {guid}"),
+            format!("patience-ms {}", patience.as_millis()),
+        ];
+        for name in participants {
+            lines.push(format!("participant {name}"));
+        }
+
         if let Some(decision) = &self.decision {
-            let word = if decision.is_committed() { "committed" } else { "aborted" };
-            lines.push(format!("decision {word}"));
+            let verdict = if decision.is_committed() { "committed" } else { "aborted" };
+            lines.push(format!("decision {verdict}"));
             lines.push(match decision.by() {
                 TransactionRole::Coordinator => "by-coordinator".to_owned(),
                 TransactionRole::Participant(name) => format!("by-participant {name}"),
@@ -57,6 +68,8 @@ impl Record {
                 lines.extend(reason_lines(reason));
             }
         }
+
+        // An empty line separates the text from the payload.
         let mut data = lines.join("\n").into_bytes();
         data.extend_from_slice(b"\n\n");
         data.extend_from_slice(payload);
@@ -65,27 +78,37 @@ impl Record {
 
     /// Decodes the data of a transaction's node. Returns `None` if the data is not in this format.
     pub(super) fn decode(data: &[u8]) -> Option<Self> {
-        let end = data.windows(2).position(|two| two == b"\n\n")?;
-        let (head, payload) = (std::str::from_utf8(&data[..end]).ok()?, &data[end + 2..]);
-        let mut lines = Lines(head.split('\n').collect());
-        if lines.next()? != FIRST {
+        // The first empty line ends the text. The payload can contain any bytes.
+        let text_len = data.windows(2).position(|pair| pair == b"\n\n")?;
+        let text = std::str::from_utf8(&data[..text_len]).ok()?;
+        let payload = &data[text_len + 2..];
+
+        let mut lines = Lines(text.split('\n').collect());
+        if lines.next()? != FORMAT_LINE {
             return None;
         }
-        let guid = lines.value("guid").filter(|guid| is_name(guid))?.to_owned();
-        let ms = lines.value("patience-ms")?.parse().ok()?;
+        let guid = lines.value("guid").filter(|guid| is_valid_name(guid))?.to_owned();
+        let patience = Duration::from_millis(lines.value("patience-ms")?.parse().ok()?);
+
         let participants = lines.values("participant");
-        let once: BTreeSet<_> = participants.iter().collect();
-        let are_names = participants.iter().all(|name| is_name(name));
-        if participants.is_empty() || !are_names || once.len() != participants.len() {
+        let distinct: BTreeSet<_> = participants.iter().collect();
+        let has_duplicates = distinct.len() != participants.len();
+        let are_valid = participants.iter().all(|name| is_valid_name(name));
+        if participants.is_empty() || !are_valid || has_duplicates {
             return None;
         }
+
         let decision = match lines.value("decision") {
             None => None,
-            Some(word) => Some(lines.decision(word, &participants)?),
+            Some(verdict) => Some(lines.decision(verdict, &participants)?),
         };
-        let (patience, payload) = (Duration::from_millis(ms), payload.to_vec());
-        let header = Header { guid, patience, participants, payload };
-        lines.0.is_empty().then_some(Self { header, decision })
+        // Any line that is left is not part of this format.
+        if !lines.0.is_empty() {
+            return None;
+        }
+
+        let header = Header { guid, patience, participants, payload: payload.to_vec() };
+        Some(Self { header, decision })
     }
 }
 
@@ -107,7 +130,7 @@ pub(super) fn decode_vote(data: &[u8]) -> Option<Option<Vote>> {
 }
 
 /// Returns whether this text can be a part of a node's name, and does not contain a line break.
-fn is_name(name: &str) -> bool {
+fn is_valid_name(name: &str) -> bool {
     !name.is_empty() && !name.contains(|c: char| c == '/' || c.is_control())
 }
 
@@ -116,50 +139,69 @@ fn reason_lines(reason: &AbortReason) -> Vec<String> {
         AbortReason::Refused => vec!["reason refused".to_owned()],
         AbortReason::Withdrawn => vec!["reason withdrawn".to_owned()],
         AbortReason::Late { missing } => {
-            let missing = missing.iter().map(|name| format!("missing {name}"));
-            std::iter::once("reason late".to_owned()).chain(missing).collect()
+            let mut lines = vec!["reason late".to_owned()];
+            for name in missing {
+                lines.push(format!("missing {name}"));
+            }
+            lines
         }
     }
 }
 
 /// The lines of a transaction's data that were not read yet.
-struct Lines<'a>(std::collections::VecDeque<&'a str>);
+struct Lines<'a>(VecDeque<&'a str>);
 
 impl<'a> Lines<'a> {
     fn next(&mut self) -> Option<&'a str> {
         self.0.pop_front()
     }
 
-    /// Returns the rest of the next line if this line begins with `word`.
-    fn value(&mut self, word: &str) -> Option<&'a str> {
-        let value = self.0.front()?.strip_prefix(word)?.strip_prefix(' ')?;
+    /// Consumes the next line if it begins with `key`, and returns the rest of the line.
+    fn value(&mut self, key: &str) -> Option<&'a str> {
+        let value = self.0.front()?.strip_prefix(key)?.strip_prefix(' ')?;
         self.0.pop_front();
         Some(value)
     }
 
-    fn values(&mut self, word: &str) -> Vec<String> {
-        std::iter::from_fn(|| self.value(word)).map(str::to_owned).collect()
+    /// Consumes lines as long as they begin with `key`, and returns their values.
+    fn values(&mut self, key: &str) -> Vec<String> {
+        let mut values = Vec::new();
+        while let Some(value) = self.value(key) {
+            values.push(value.to_owned());
+        }
+        values
     }
 
-    fn decision(&mut self, word: &str, participants: &[String]) -> Option<Decision> {
-        let is_one = |name: &String| participants.contains(name);
-        let by = match self.value("by-participant").map(str::to_owned) {
-            Some(name) => TransactionRole::Participant(Some(name).filter(is_one)?),
-            None => (self.next()? == "by-coordinator").then_some(TransactionRole::Coordinator)?,
-        };
-        match word {
+    /// Decodes the lines after `decision <verdict>`. All names in them must be `participants`.
+    fn decision(&mut self, verdict: &str, participants: &[String]) -> Option<Decision> {
+        let by = self.role(participants)?;
+        match verdict {
             "committed" => Some(Decision::Committed { by }),
-            "aborted" => {
-                let reason = match self.value("reason")? {
-                    "refused" => AbortReason::Refused,
-                    "withdrawn" => AbortReason::Withdrawn,
-                    "late" => {
-                        let missing = self.values("missing");
-                        missing.iter().all(is_one).then_some(AbortReason::Late { missing })?
-                    }
-                    _ => return None,
-                };
-                Some(Decision::Aborted { by, reason })
+            "aborted" => Some(Decision::Aborted { by, reason: self.abort_reason(participants)? }),
+            _ => None,
+        }
+    }
+
+    /// Decodes the line that says who has written the decision.
+    fn role(&mut self, participants: &[String]) -> Option<TransactionRole> {
+        if let Some(name) = self.value("by-participant") {
+            let participant = participants.iter().find(|participant| *participant == name)?;
+            return Some(TransactionRole::Participant(participant.clone()));
+        }
+        match self.next()? {
+            "by-coordinator" => Some(TransactionRole::Coordinator),
+            _ => None,
+        }
+    }
+
+    fn abort_reason(&mut self, participants: &[String]) -> Option<AbortReason> {
+        match self.value("reason")? {
+            "refused" => Some(AbortReason::Refused),
+            "withdrawn" => Some(AbortReason::Withdrawn),
+            "late" => {
+                let missing = self.values("missing");
+                let are_participants = missing.iter().all(|name| participants.contains(name));
+                are_participants.then_some(AbortReason::Late { missing })
             }
             _ => None,
         }
@@ -173,13 +215,13 @@ mod tests {
 
     use super::*;
 
-    fn record(names: Vec<String>, what: u8, ms: u64, payload: Vec<u8>) -> Record {
-        let by = match what % 2 {
+    fn record(names: Vec<String>, variant: u8, ms: u64, payload: Vec<u8>) -> Record {
+        let by = match variant % 2 {
             0 => TransactionRole::Coordinator,
             _ => TransactionRole::Participant(names[0].clone()),
         };
         let aborted = |reason| Some(Decision::Aborted { by: by.clone(), reason });
-        let decision = match what / 2 {
+        let decision = match variant / 2 {
             0 => None,
             1 => Some(Decision::Committed { by }),
             2 => aborted(AbortReason::Refused),
@@ -223,10 +265,10 @@ mod tests {
     proptest! {
         #[test]
         fn encoded_transaction_is_decoded_to_the_same_transaction(
-            names in btree_set("[a-z ü:-]{1,5}", 1..5), what in 0_u8..10, ms: u64,
+            names in btree_set("[a-z ü:-]{1,5}", 1..5), variant in 0_u8..10, ms: u64,
             payload in vec(any::<u8>(), 0..20),
         ) {
-            let record = record(names.into_iter().collect(), what, ms, payload);
+            let record = record(names.into_iter().collect(), variant, ms, payload);
             prop_assert_eq!(Record::decode(&record.encode()), Some(record));
         }
 

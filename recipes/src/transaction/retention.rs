@@ -10,27 +10,31 @@ use std::time::Duration;
 use futures::future::join;
 use znode::{Client, CreateMode, Error, Op, Version};
 
-use super::coordinator_node::leave;
-use super::participant_io::found;
+use super::coordinator_node::delete_child;
+use super::participant_io::read_node;
 use super::record::Record;
 use crate::support::retry::is_retryable;
 
 /// The age in milliseconds at which a participant checks the retention of a transaction. Nearly all
-/// transactions are deleted before, and cost no request.
+/// transactions are deleted earlier, and cost no request.
 pub(super) const CHECK_AFTER_MS: i64 = 60_000;
 
 /// The text before the number in the data of a marker.
-const RETENTION: &str = "retention-ms ";
+const MARKER_PREFIX: &str = "retention-ms ";
 
 /// The version of a transaction's node after the decision.
 const DECIDED: Version = Version(1);
 
 /// Returns the operation that creates the marker of a new transaction, unless the retention is
 /// zero.
-pub(super) fn mark(transaction: &str, guid: &str, retention: Duration) -> Option<Op> {
-    let ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
-    let data = format!("{RETENTION}{ms}");
-    (ms > 0).then(|| Op::create(marker(transaction, guid), data, CreateMode::Persistent))
+pub(super) fn marker_op(transaction: &str, guid: &str, retention: Duration) -> Option<Op> {
+    let retention_ms = i64::try_from(retention.as_millis()).unwrap_or(i64::MAX);
+    if retention_ms == 0 {
+        return None;
+    }
+
+    let data = format!("{MARKER_PREFIX}{retention_ms}");
+    Some(Op::create(marker_path(transaction, guid), data, CreateMode::Persistent))
 }
 
 /// Deletes the marker of a decided transaction, and the transaction if it has no other child.
@@ -38,19 +42,28 @@ pub(super) fn mark(transaction: &str, guid: &str, retention: Duration) -> Option
 /// The requests are queued at once, so later requests of this client see their effect. The caller
 /// does not wait, because a future that was dropped during this wait would lose the decision.
 pub(super) fn release(client: &Client, transaction: &str, guid: &str) {
-    let nodes = [(marker(transaction, guid), Version::ANY), (transaction.to_owned(), DECIDED)];
-    let [first, second] = nodes.each_ref().map(|(path, version)| client.delete(path, *version));
+    let marker = marker_path(transaction, guid);
+    let transaction = transaction.to_owned();
+    let marker_reply = client.delete(&marker, Version::ANY);
+    let transaction_reply = client.delete(&transaction, DECIDED);
+
     let runtime = client.runtime().clone();
     let client = client.for_background();
-    drop(runtime.spawn(async move {
-        let (first, second) = join(first, second).await;
-        if first.err().iter().chain(&second.err()).any(is_retryable) {
-            for (path, version) in &nodes {
-                // What cannot be deleted here is deleted after its retention.
-                let _ = client.retry_idempotent_write(|| client.delete(path, *version)).await;
-            }
+    let retry_if_needed = async move {
+        let (marker_result, transaction_result) = join(marker_reply, transaction_reply).await;
+        let needs_retry = marker_result.is_err_and(|error| is_retryable(&error))
+            || transaction_result.is_err_and(|error| is_retryable(&error));
+        if !needs_retry {
+            return;
         }
-    }));
+
+        for (path, version) in [(&marker, Version::ANY), (&transaction, DECIDED)] {
+            // What cannot be deleted here is deleted after its retention.
+            let _ = client.retry_idempotent_write(|| client.delete(path, version)).await;
+        }
+    };
+    // Dropping the handle detaches the task.
+    drop(runtime.spawn(retry_if_needed));
 }
 
 /// Deletes the marker of a transaction if its retention has passed at `now`. Returns when the
@@ -64,28 +77,33 @@ pub(super) async fn expire(
     transaction: &str,
     now: i64,
 ) -> Result<Option<i64>, Error> {
-    let read = client.retry_idempotent(|| client.get_data(transaction)).await;
-    let Some((data, stat)) = found(read)? else { return Ok(None) };
+    let Some((data, stat)) = read_node(client, transaction).await? else { return Ok(None) };
     let Some(record) = Record::decode(&data) else { return Ok(None) };
+    // The retention begins with the decision.
     if record.decision.is_none() {
         return Ok(Some(now.saturating_add(CHECK_AFTER_MS)));
     }
-    let marker = marker(transaction, &record.header.guid);
-    let read = client.retry_idempotent(|| client.get_data(&marker)).await;
-    let Some(ms) = found(read)?.and_then(|(data, _)| decode(&data)) else { return Ok(None) };
-    // The decision is the only write to the transaction's node.
-    let until = stat.mtime.saturating_add(ms);
-    if now < until {
-        return Ok(Some(until));
+
+    let marker = marker_path(transaction, &record.header.guid);
+    let Some((marker_data, _)) = read_node(client, &marker).await? else { return Ok(None) };
+    let Some(retention_ms) = decode_marker(&marker_data) else { return Ok(None) };
+
+    // The decision is the only write to the transaction's node, so `mtime` is its time.
+    let expires_at = stat.mtime.saturating_add(retention_ms);
+    if now < expires_at {
+        return Ok(Some(expires_at));
     }
-    leave(client, &marker).await.map(|()| None)
+
+    delete_child(client, &marker).await?;
+    Ok(None)
 }
 
 /// Returns the path of a transaction's marker. The names of all other children end with a GUID.
-fn marker(transaction: &str, guid: &str) -> String {
+fn marker_path(transaction: &str, guid: &str) -> String {
     znode::path::join(transaction, &format!("{guid}-unseen"))
 }
 
-fn decode(data: &[u8]) -> Option<i64> {
-    std::str::from_utf8(data).ok()?.strip_prefix(RETENTION)?.parse().ok()
+/// Returns the retention in a marker's data, in milliseconds.
+fn decode_marker(data: &[u8]) -> Option<i64> {
+    std::str::from_utf8(data).ok()?.strip_prefix(MARKER_PREFIX)?.parse().ok()
 }

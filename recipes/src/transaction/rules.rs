@@ -1,8 +1,8 @@
 //! The rules of a transaction: what a client does next, depending on the votes and the decision.
 //!
-//! No IO. A plan is written as one ZooKeeper transaction that checks everything the plan is based
-//! on. If any of that has changed, nothing is written, and the client reads the nodes again. So any
-//! client may decide, and several may try at the same time.
+//! This module is sans-IO. A plan is written as one ZooKeeper transaction that checks everything
+//! the plan is based on. If any of that has changed, nothing is written, and the client reads the
+//! nodes again. So any client may decide, and several may try at the same time.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,18 @@ use super::record::Record;
 pub(super) struct View {
     pub(super) record: Record,
     /// The nodes of the participants that have not yet applied the decision, by name.
-    pub(super) ballots: BTreeMap<String, StoredVote>,
+    pub(super) votes: BTreeMap<String, StoredVote>,
+}
+
+impl View {
+    /// Returns what is stored in the node of the client with this role. Returns `None` for the
+    /// coordinator, and for a participant whose node was deleted.
+    pub(super) fn stored_vote(&self, role: &TransactionRole) -> Option<StoredVote> {
+        match role {
+            TransactionRole::Participant(name) => self.votes.get(name).copied(),
+            TransactionRole::Coordinator => None,
+        }
+    }
 }
 
 /// The vote in a participant's node, and the version of that node.
@@ -31,7 +42,8 @@ pub(super) enum Intent {
     /// Get the decision if there is one.
     Await,
     /// Get a decision now, and abort the transaction if votes are missing.
-    GiveUp,
+    ForceDecision,
+    /// Abort the transaction, whatever the votes are.
     Withdraw,
 }
 
@@ -59,72 +71,96 @@ pub(super) struct Plan {
 }
 
 /// Returns what a client has to do next in a transaction. This depends on what the client has read
-/// (`view`), on its role (`who`), and on what it wants to do (`intent`).
-pub(super) fn next(view: &View, who: &TransactionRole, intent: Intent) -> Step {
-    let own = match who {
-        TransactionRole::Participant(name) => view.ballots.get_key_value(name),
-        TransactionRole::Coordinator => None,
-    };
-    if let (Intent::Vote(now), Some((_, StoredVote { vote: Some(before), .. }))) = (intent, own)
-        && now != *before
+/// (`view`), on its `role`, and on what it wants to do (`intent`).
+pub(super) fn next_step(view: &View, role: &TransactionRole, intent: Intent) -> Step {
+    let stored = view.stored_vote(role);
+
+    // A vote cannot be changed. That is an error even if the transaction is already decided.
+    if let Intent::Vote(vote) = intent
+        && let Some(StoredVote { vote: Some(previous), .. }) = stored
+        && vote != previous
     {
-        return Step::Contradicts(*before);
+        return Step::Contradicts(previous);
     }
     if let Some(decision) = &view.record.decision {
         return Step::Decided(decision.clone());
     }
-    let vote = match (intent, own) {
-        (Intent::Vote(vote), Some((_, StoredVote { vote: None, version }))) => {
-            Some((vote, *version))
-        }
+
+    // A vote that is already stored is not written again.
+    let new_vote = match (intent, stored) {
+        (Intent::Vote(vote), Some(StoredVote { vote: None, version })) => Some((vote, version)),
         _ => None,
     };
-    let counted = count(view, who, vote.map(|(vote, _)| vote));
-    let abort = |by: &TransactionRole, reason| Some(Decision::Aborted { by: by.clone(), reason });
-    let decision = match (intent, counted.refused) {
-        (Intent::Withdraw, _) => abort(who, AbortReason::Withdrawn),
-        (_, Some(name)) => abort(&TransactionRole::Participant(name), AbortReason::Refused),
-        _ if counted.missing.is_empty() => Some(Decision::Committed { by: who.clone() }),
-        (Intent::GiveUp, None) => abort(who, AbortReason::Late { missing: counted.missing }),
-        (Intent::Vote(_) | Intent::Await, None) => None,
-    };
-    if vote.is_none() && decision.is_none() {
+    let tally = count_votes(view, role, new_vote.map(|(vote, _)| vote));
+    let decision = decide(tally, role, intent);
+    if new_vote.is_none() && decision.is_none() {
         return Step::Wait;
     }
+
     // A no or a withdrawal is sufficient alone. All other decisions depend on the votes of all
     // participants.
-    let needs_all = matches!(
-        decision,
-        Some(
-            Decision::Committed { .. } | Decision::Aborted { reason: AbortReason::Late { .. }, .. }
-        )
-    );
-    let is_needed = |name: &&String| needs_all || own.is_some_and(|(own, _)| own == *name);
-    let is_written = |name: &String| vote.is_some() && own.is_some_and(|(own, _)| own == name);
-    let checks = view.ballots.iter().filter(|(name, _)| is_needed(name) && !is_written(name));
-    let checks = checks.map(|(name, cast)| (name.clone(), cast.version)).collect();
-    Step::Write(Plan { vote, checks, decision })
+    let depends_on_all_votes = match &decision {
+        Some(Decision::Committed { .. }) => true,
+        Some(Decision::Aborted { reason, .. }) => matches!(reason, AbortReason::Late { .. }),
+        None => false,
+    };
+    let mut checks = Vec::new();
+    for (name, stored) in &view.votes {
+        // The client's own node is always checked, unless the write of its vote already does that.
+        let needs_check =
+            if is_participant(role, name) { new_vote.is_none() } else { depends_on_all_votes };
+        if needs_check {
+            checks.push((name.clone(), stored.version));
+        }
+    }
+
+    Step::Write(Plan { vote: new_vote, checks, decision })
 }
 
 struct Tally {
     /// A participant that has voted no.
-    refused: Option<String>,
+    voted_no: Option<String>,
+    /// The participants that have not voted.
     missing: Vec<String>,
 }
 
-/// Counts the votes that were read, and the vote that the client `who` is about to cast.
-fn count(view: &View, who: &TransactionRole, vote: Option<Vote>) -> Tally {
-    let mut counted = Tally { refused: None, missing: Vec::new() };
+/// Counts the votes that were read, and the vote that the client with this role is about to cast.
+fn count_votes(view: &View, role: &TransactionRole, new_vote: Option<Vote>) -> Tally {
+    let mut tally = Tally { voted_no: None, missing: Vec::new() };
     for name in &view.record.header.participants {
-        let is_ours = matches!(who, TransactionRole::Participant(own) if own == name);
-        let cast = view.ballots.get(name).and_then(|cast| cast.vote);
-        match cast.or(vote.filter(|_| is_ours)) {
+        let stored = view.votes.get(name).and_then(|stored| stored.vote);
+        let vote = if is_participant(role, name) { stored.or(new_vote) } else { stored };
+        match vote {
             Some(Vote::Yes) => {}
-            Some(Vote::No) => counted.refused = Some(name.clone()),
-            None => counted.missing.push(name.clone()),
+            Some(Vote::No) => tally.voted_no = Some(name.clone()),
+            None => tally.missing.push(name.clone()),
         }
     }
-    counted
+    tally
+}
+
+/// Returns the decision that follows from the votes and the intent, if there is one yet.
+fn decide(tally: Tally, role: &TransactionRole, intent: Intent) -> Option<Decision> {
+    if intent == Intent::Withdraw {
+        return Some(Decision::Aborted { by: role.clone(), reason: AbortReason::Withdrawn });
+    }
+    if let Some(name) = tally.voted_no {
+        let by = TransactionRole::Participant(name);
+        return Some(Decision::Aborted { by, reason: AbortReason::Refused });
+    }
+    if tally.missing.is_empty() {
+        return Some(Decision::Committed { by: role.clone() });
+    }
+    if intent == Intent::ForceDecision {
+        let reason = AbortReason::Late { missing: tally.missing };
+        return Some(Decision::Aborted { by: role.clone(), reason });
+    }
+    None
+}
+
+/// Returns whether `role` is that of the participant with this name.
+fn is_participant(role: &TransactionRole, name: &str) -> bool {
+    matches!(role, TransactionRole::Participant(own_name) if own_name == name)
 }
 
 #[cfg(test)]
@@ -139,7 +175,7 @@ mod tests {
 
     /// The nodes of a transaction, with all their earlier states.
     struct Store {
-        now: View,
+        current: View,
         version: i32,
         before: Vec<(View, i32)>,
     }
@@ -148,11 +184,11 @@ mod tests {
         fn new(count: usize) -> Self {
             let participants: Vec<_> = (0..count).map(|index| format!("p{index}")).collect();
             let cast = StoredVote { vote: None, version: 0 };
-            let ballots = participants.iter().map(|name| (name.clone(), cast)).collect();
+            let votes = participants.iter().map(|name| (name.clone(), cast)).collect();
             let (guid, patience) = (String::new(), Duration::ZERO);
             let header = Header { guid, patience, participants, payload: Vec::new() };
-            let now = View { record: Record { header, decision: None }, ballots };
-            Self { now, version: 0, before: Vec::new() }
+            let current = View { record: Record { header, decision: None }, votes };
+            Self { current, version: 0, before: Vec::new() }
         }
 
         /// Returns what a client reads if its server is `behind` writes late. The votes may be
@@ -160,44 +196,44 @@ mod tests {
         fn seen(&self, behind: usize, further: usize) -> (View, i32) {
             let all = self.before.len();
             let at = |index: usize| {
-                self.before.get(index).map_or((&self.now, self.version), |(view, v)| (view, *v))
+                self.before.get(index).map_or((&self.current, self.version), |(view, v)| (view, *v))
             };
             let first = all - behind.min(all);
             let (record, version) = at(first);
-            let (ballots, _) = at(first + further);
-            let (record, ballots) = (record.record.clone(), ballots.ballots.clone());
-            (View { record, ballots }, version)
+            let (later, _) = at(first + further);
+            let (record, votes) = (record.record.clone(), later.votes.clone());
+            (View { record, votes }, version)
         }
 
         /// Writes a plan as ZooKeeper would. Returns `false` if a node that the plan depends on has
         /// changed.
-        fn write(&mut self, who: &TransactionRole, plan: &Plan, version: i32) -> bool {
-            let is_right = |(name, version): &(String, i32)| {
-                self.now.ballots.get(name).is_some_and(|cast| cast.version == *version)
+        fn write(&mut self, client: &TransactionRole, plan: &Plan, version: i32) -> bool {
+            let has_version = |(name, version): &(String, i32)| {
+                self.current.votes.get(name).is_some_and(|cast| cast.version == *version)
             };
-            let own = match (who, plan.vote) {
+            let own = match (client, plan.vote) {
                 (TransactionRole::Participant(name), Some((_, version))) => {
                     Some((name.clone(), version))
                 }
                 _ => None,
             };
-            if version != self.version || !plan.checks.iter().chain(&own).all(is_right) {
+            if version != self.version || !plan.checks.iter().chain(&own).all(has_version) {
                 return false;
             }
-            self.before.push((self.now.clone(), self.version));
+            self.before.push((self.current.clone(), self.version));
             if let (Some((name, version)), Some((vote, _))) = (own, plan.vote) {
                 let cast = StoredVote { vote: Some(vote), version: version + 1 };
-                self.now.ballots.insert(name, cast);
+                self.current.votes.insert(name, cast);
             }
             if let Some(decision) = &plan.decision {
-                self.now.record.decision = Some(decision.clone());
+                self.current.record.decision = Some(decision.clone());
                 self.version += 1;
             }
             true
         }
 
         fn votes(&self) -> Vec<Option<Vote>> {
-            self.now.ballots.values().map(|cast| cast.vote).collect()
+            self.current.votes.values().map(|cast| cast.vote).collect()
         }
     }
 
@@ -206,7 +242,7 @@ mod tests {
             0..=5 => Intent::Vote(Vote::Yes),
             6 => Intent::Vote(Vote::No),
             7..=8 => Intent::Await,
-            9 => Intent::GiveUp,
+            9 => Intent::ForceDecision,
             _ => Intent::Withdraw,
         }
     }
@@ -218,7 +254,7 @@ mod tests {
         }
     }
 
-    fn is_right(store: &Store, decision: &Decision) {
+    fn assert_justified(store: &Store, decision: &Decision) {
         let votes = store.votes();
         match decision {
             Decision::Committed { .. } => {
@@ -228,10 +264,10 @@ mod tests {
                 by: TransactionRole::Participant(name),
                 reason: AbortReason::Refused,
             } => {
-                assert_eq!(store.now.ballots[name].vote, Some(Vote::No));
+                assert_eq!(store.current.votes[name].vote, Some(Vote::No));
             }
             Decision::Aborted { reason: AbortReason::Late { missing }, .. } => {
-                let late = store.now.ballots.iter().filter(|(_, cast)| cast.vote.is_none());
+                let late = store.current.votes.iter().filter(|(_, cast)| cast.vote.is_none());
                 assert!(!missing.is_empty(), "{votes:?}");
                 assert!(late.map(|(name, _)| name).eq(missing), "{votes:?} {missing:?}");
             }
@@ -243,11 +279,15 @@ mod tests {
     fn transaction_commits_only_if_all_participants_vote_yes() {
         let mut store = Store::new(2);
         let by = |name: &str| TransactionRole::Participant(name.to_owned());
-        let vote = |store: &Store, name, vote| next(&store.now, &by(name), Intent::Vote(vote));
+        let vote =
+            |store: &Store, name, vote| next_step(&store.current, &by(name), Intent::Vote(vote));
         let first = Plan { vote: Some((Vote::Yes, 0)), checks: Vec::new(), decision: None };
         assert_eq!(vote(&store, "p0", Vote::Yes), Step::Write(first.clone()));
         assert!(store.write(&by("p0"), &first, 0));
-        assert_eq!(next(&store.now, &TransactionRole::Coordinator, Intent::Await), Step::Wait);
+        assert_eq!(
+            next_step(&store.current, &TransactionRole::Coordinator, Intent::Await),
+            Step::Wait
+        );
         assert_eq!(vote(&store, "p0", Vote::No), Step::Contradicts(Vote::Yes));
         let Step::Write(last) = vote(&store, "p1", Vote::Yes) else { panic!("must be written") };
         assert_eq!(last.decision, Some(Decision::Committed { by: by("p1") }));
@@ -269,20 +309,20 @@ mod tests {
         ) {
             let mut store = Store::new(count);
             for (index, what, behind, further) in steps {
-                let who = role(index, count);
+                let client = role(index, count);
                 let intent = intent(what);
-                if matches!((&who, intent), (TransactionRole::Coordinator, Intent::Vote(_))) {
+                if matches!((&client, intent), (TransactionRole::Coordinator, Intent::Vote(_))) {
                     continue;
                 }
                 let (view, version) = store.seen(behind, further);
-                let (decided, votes) = (store.now.record.decision.clone(), store.votes());
-                let step = next(&view, &who, intent);
+                let (decided, votes) = (store.current.record.decision.clone(), store.votes());
+                let step = next_step(&view, &client, intent);
                 if let Step::Write(plan) = &step
-                    && store.write(&who, plan, version)
+                    && store.write(&client, plan, version)
                 {
                     prop_assert!(decided.is_none(), "there are two decisions");
                     if let Some(decision) = &plan.decision {
-                        is_right(&store, decision);
+                        assert_justified(&store, decision);
                     }
                 }
                 if let Step::Decided(decision) = &step {
@@ -294,14 +334,15 @@ mod tests {
             }
             // A remaining client can always decide, and all others get the same decision.
             let coordinator = TransactionRole::Coordinator;
-            if let Step::Write(plan) = next(&store.now, &coordinator, Intent::GiveUp) {
+            let step = next_step(&store.current, &coordinator, Intent::ForceDecision);
+            if let Step::Write(plan) = step {
                 let version = store.version;
                 prop_assert!(store.write(&coordinator, &plan, version));
-                is_right(&store, plan.decision.as_ref().unwrap());
+                assert_justified(&store, plan.decision.as_ref().unwrap());
             }
-            let decision = store.now.record.decision.clone().unwrap();
+            let decision = store.current.record.decision.clone().unwrap();
             for index in 0..=count {
-                let step = next(&store.now, &role(index, count), Intent::Await);
+                let step = next_step(&store.current, &role(index, count), Intent::Await);
                 prop_assert_eq!(step, Step::Decided(decision.clone()));
             }
         }

@@ -28,7 +28,8 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn is_over(&self) -> bool {
+    /// Returns whether the transaction is decided, and all participants have applied the decision.
+    pub(super) fn is_finished(&self) -> bool {
         self.decision().is_some() && self.votes.is_empty()
     }
 
