@@ -12,7 +12,7 @@ use znode::Error;
 
 use super::backlog::{Backlog, Candidate, Delay, Input, Now, Role, Search, Step};
 use super::delays;
-use super::line::{Turn, task_turn_delay};
+use super::wait_queue::{Turn, task_turn_delay};
 use super::listing::{self, Watches};
 use super::names::ItemPosition;
 use super::paths::QueuePaths;

@@ -7,7 +7,7 @@ use futures::stream::{BoxStream, StreamExt, iter, unfold};
 use znode::Supervisor;
 
 use super::item_source::{ItemSource, take_in_session};
-use super::ordered::Queue;
+use super::handle::Queue;
 use super::sharded::ShardedQueue;
 use super::simple::SimpleQueue;
 use super::stream::Deliveries;

@@ -11,7 +11,7 @@ use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, V
 
 use super::consumer::Consumer;
 use super::names::{ItemPosition, Order};
-use super::ordered::Queue;
+use super::handle::Queue;
 use super::paths::QueuePaths;
 use super::session_queue::SessionQueue;
 use super::{claim, delays};

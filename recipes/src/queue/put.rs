@@ -8,7 +8,7 @@ use znode::{CreateMode, ErrorKind, Op, OpResult, Outcome, Version};
 
 use super::item::Item;
 use super::names::Key;
-use super::ordered::Queue;
+use super::handle::Queue;
 use super::paths::QueuePaths;
 use super::payload;
 use super::session_queue::SessionQueue;

@@ -15,7 +15,7 @@ use super::names::Order;
 use super::paths::QueuePaths;
 use super::session_queue::SessionQueue;
 use super::shards::Shards;
-use super::taker::Taker;
+use super::shard_search::Taker;
 use crate::error::RecipeError;
 use crate::support::per_session::SessionState;
 

@@ -11,7 +11,7 @@ use znode::{Client, Supervisor};
 use super::delivery::DeadLetters;
 use super::item::Item;
 use super::names::Order;
-use super::ordered::Queue;
+use super::handle::Queue;
 use super::session_shards::SessionShards;
 use crate::error::RecipeError;
 use crate::support::per_session::{PerSession, SessionState};

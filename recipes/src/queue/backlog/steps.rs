@@ -19,7 +19,7 @@ pub(in crate::queue) type Puts = (Zxid, u32);
 pub(in crate::queue) enum Role {
     /// It does not wait.
     Once,
-    /// It watches the queue, and joins the [line](crate::queue::line) if it has many rivals.
+    /// It watches the queue, and joins the [line](crate::queue::wait_queue) if it has many rivals.
     Outside,
     /// It watches the queue: it is the first in line, or does not use the line.
     Watcher,

@@ -107,6 +107,7 @@ impl Turn {
             Err(error) if error.is_session_over() => Err(error),
             Err(error) => {
                 tracing::debug!(
+                    target: "znode_recipes::queue::line",
                     session_id = %paths.client.session_id(),
                     path = &*paths.path,
                     %error,

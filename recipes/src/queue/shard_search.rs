@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use znode::{Client, Stat, Watched};
 
 use super::backlog::{Candidate, Role};
-use super::line::task_turn_delay;
+use super::wait_queue::task_turn_delay;
 use super::session_queue::SessionQueue;
 use super::shards::only_shards;
 use crate::error::RecipeError;
