@@ -1,16 +1,16 @@
 //! Decides which item a consumer tries next, when it lists the items, and how it waits.
 //!
-//! No IO. A [`Backlog`] is all that a handle remembers about a queue, and a [`Search`] is the state
-//! of one call. What they know may be outdated. That can change the order of items and the number
-//! of requests, but only a claim decides who gets an item.
+//! Sans-IO. A [`Backlog`] is all that a handle remembers about a queue, and a [`Search`] is the
+//! state of one call. What they know may be outdated. That can change the order of items and the
+//! number of requests, but only a claim decides who gets an item.
 //!
-//! The backlog makes the next [`Step`] of three parts, which do not know each other's state:
+//! The backlog derives the next [`Step`] from three parts, which do not know each other's state:
 //!
-//! | part | answers |
+//! | part | decides |
 //! |---|---|
 //! | [`KnownItems`] | which items can be tried, and when does the next delay end? |
 //! | [`ListAge`] | is the list too old, and what does a new one cost? |
-//! | [`Contention`] | how many items are left to rivals, and is it time to wait in line? |
+//! | [`Contention`] | how many items are left to contenders, and is it time for the wait queue? |
 
 mod contention;
 mod known_items;
@@ -25,8 +25,8 @@ use self::list_age::ListAge;
 pub(super) use self::steps::{Candidate, Delay, Input, Listing, Now, Puts, Role, Step, Versions};
 use super::names::{ItemPosition, Order};
 
-/// How often a consumer asks for new items while it waits without a watch.
-const POLL: Duration = Duration::from_millis(100);
+/// How often a consumer polls for new items while it waits without a watch.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What a handle knows about the items of a queue, and about other consumers.
 #[derive(Debug)]
@@ -45,22 +45,25 @@ pub(super) struct Search {
     /// The call must not overlook an urgent item that was put before this time.
     began_at: Duration,
     /// When the call got its most recent step. It sent the request for that step no earlier.
-    asked_at: Duration,
+    requested_at: Duration,
     freshness: Freshness,
     /// Whether an event or a timer has woken this call. It has woken all other waiting calls, too.
     is_woken: bool,
-    expects_rivals: bool,
-    /// Whether this call has left items of the list to rivals. They may still be there.
+    /// Whether other consumers probably wait for the same item.
+    expects_contenders: bool,
+    /// Whether this call has left items of the list to contenders. They may still be there.
     has_skipped: bool,
     /// The number of running delays that this call has read since it tried an item. `None` until it
     /// has chosen where to begin.
-    running: Option<usize>,
+    running_delays: Option<usize>,
 }
 
-/// What a call has found out about the list since it began or waited.
+/// What a call has found out about the list since it began or waited. Later variants are fresher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Freshness {
+    /// The list has changed, or may have.
     Outdated,
+    /// Nothing is known about changes.
     Unchecked,
     /// The list has all items that were put before the call began or waited.
     Complete,
@@ -77,16 +80,16 @@ impl Backlog {
     }
 
     /// Returns the state of a new call.
-    pub(super) fn search(&mut self, role: Role, began_at: Duration) -> Search {
+    pub(super) fn begin_search(&mut self, role: Role, began_at: Duration) -> Search {
         Search {
             role,
             began_at,
-            asked_at: began_at,
+            requested_at: began_at,
             freshness: Freshness::Unchecked,
             is_woken: false,
-            expects_rivals: role == Role::Outside && self.contention.take_other_waiters(),
+            expects_contenders: role == Role::Unqueued && self.contention.take_other_waiters(),
             has_skipped: false,
-            running: None,
+            running_delays: None,
         }
     }
 
@@ -98,55 +101,68 @@ impl Backlog {
         now: Now,
         random: impl FnOnce() -> u64,
     ) -> Step {
-        self.receive(search, input, now);
-        search.asked_at = now.elapsed;
+        self.handle_input(search, input, now);
+        search.requested_at = now.elapsed;
         self.items.end_delays(now.elapsed);
-        let free = self.list.map(|_| self.items.listed_free());
-        if search.role == Role::Outside && self.contention.is_crowded(search.is_woken, free) {
-            return Step::WaitInLine;
+
+        // Racing against a crowd costs more requests than waiting behind it.
+        let free_items = self.list.is_some().then(|| self.items.listed_free());
+        if search.role == Role::Unqueued && self.contention.is_crowded(search.is_woken, free_items)
+        {
+            return Step::UseWaitQueue;
         }
-        let Some(list) = self.list.filter(|list| self.is_usable(*list, search, now)) else {
-            return self.list_step(search, now);
+
+        let list = match self.list {
+            Some(list) if self.is_usable(list, search, now) => list,
+            _ => return self.list_step(search, now),
         };
+
+        // An urgent item may have been put since the list was read.
         if self.order.can_insert_before()
             && search.freshness == Freshness::Unchecked
             && !self.shares_due_items(list, now)
         {
             return Step::CountPuts;
         }
-        self.choose(list, search, now, random).unwrap_or_else(|| self.wait(list, search, now))
+
+        match self.item_step(list, search, now, random) {
+            Some(step) => step,
+            None => self.wait_step(list, search, now),
+        }
     }
 
-    /// Records that this consumer has got an item. If others were in line, the remaining items of
-    /// the list are for them.
-    pub(super) fn won(&mut self, had_other_waiters: bool, now: Duration) {
-        self.contention.won(had_other_waiters);
+    /// Records that this consumer has got an item. If other clients were in the wait queue, the
+    /// remaining items of the list are for them.
+    pub(super) fn record_win(&mut self, had_other_waiters: bool, now: Duration) {
+        self.contention.record_win(had_other_waiters);
         if had_other_waiters {
-            self.contention.saw_rival(now);
+            self.contention.record_contender(now);
             self.forget_list();
         }
     }
 
-    /// Records that a claim has failed because another one was faster.
-    pub(super) fn missed(&mut self, candidate: &Candidate, now: Duration) {
-        let was_own_claim = self.items.end_claim(&candidate.place);
+    /// Records that a claim has failed because another claim came first.
+    pub(super) fn record_miss(&mut self, candidate: &Candidate, now: Duration) {
+        let was_own_claim = self.items.end_claim(&candidate.position);
         if was_own_claim {
+            // Another call of this handle has the item, which shows no contender.
             return;
         }
-        self.contention.saw_rival(now);
+
+        self.contention.record_contender(now);
         if !candidate.is_trickling {
-            self.contention.missed(candidate.is_new);
+            self.contention.record_miss(candidate.is_new);
         }
     }
 
-    /// Gives an item its old place again.
-    pub(super) fn put_back(&mut self, place: ItemPosition, delay: Delay, now: Duration) {
-        self.items.put_back(place, delay, now);
+    /// Gives an item its old position again.
+    pub(super) fn put_back(&mut self, position: ItemPosition, delay: Delay, now: Duration) {
+        self.items.put_back(position, delay, now);
     }
 
     /// Skips a node as long as it exists. Returns `false` if it was skipped before.
-    pub(super) fn skip(&mut self, place: &ItemPosition) -> bool {
-        self.items.mark_unreadable(place)
+    pub(super) fn skip(&mut self, position: &ItemPosition) -> bool {
+        self.items.mark_unreadable(position)
     }
 
     /// Makes the next search list the items.
@@ -155,21 +171,26 @@ impl Backlog {
         self.items.forget_ready();
     }
 
-    fn receive(&mut self, search: &mut Search, input: Input, now: Now) {
+    /// Records the result of a step, and what it shows about the freshness of the list.
+    fn handle_input(&mut self, search: &mut Search, input: Input, now: Now) {
         search.freshness = match input {
             // One list or count serves all calls that began before it was sent.
             Input::Begin if self.list.is_some_and(|list| list.covers(search.began_at)) => {
                 Freshness::Complete
             }
+            // After an attempt to take an item, the call's list is no longer new.
             Input::Begin => search.freshness.min(Freshness::Complete),
             Input::Listed(listing) => {
-                (search.running, search.has_skipped) = (None, false);
-                self.list = Some(ListAge::new(&listing, self.list, search.asked_at, now));
-                self.items.replace(listing.puts.0, listing.items, &listing.claims);
+                search.restart_at_first_item();
+                self.list = Some(ListAge::new(&listing, self.list, search.requested_at, now));
+                let (queue_czxid, _) = listing.puts;
+                self.items.replace(queue_czxid, listing.items, &listing.claims);
                 if listing.is_watched { Freshness::Watched } else { Freshness::New }
             }
             Input::Counted(puts) => {
-                if self.list.as_mut().is_some_and(|list| list.confirm(puts, search.asked_at)) {
+                if let Some(list) = &mut self.list
+                    && list.confirm(puts, search.requested_at)
+                {
                     Freshness::Complete
                 } else {
                     self.note_change();
@@ -177,8 +198,11 @@ impl Backlog {
                 }
             }
             Input::VersionsRead(versions) => {
-                if self.list.as_mut().is_some_and(|list| list.renew(versions, now.elapsed)) {
-                    (search.running, search.has_skipped) = (None, false);
+                if let Some(list) = &mut self.list
+                    && list.renew(versions, now.elapsed)
+                {
+                    // A new list would be the same.
+                    search.restart_at_first_item();
                     Freshness::New
                 } else {
                     self.note_change();
@@ -186,32 +210,39 @@ impl Backlog {
                 }
             }
             Input::DelaysRead(delays) => {
-                for (place, delay) in delays {
-                    if let (Delay::Running(..), Some(running)) = (delay, &mut search.running) {
-                        *running += 1;
+                for (position, delay) in delays {
+                    if matches!(delay, Delay::Running(..))
+                        && let Some(running_delays) = &mut search.running_delays
+                    {
+                        *running_delays += 1;
                     }
-                    self.items.delay_read(place, delay, now.elapsed);
+                    self.items.record_delay(position, delay, now.elapsed);
                 }
                 search.freshness
             }
             Input::Notified => {
-                (search.is_woken, search.expects_rivals) = (true, true);
-                self.contention.woken();
+                search.is_woken = true;
+                search.expects_contenders = true;
+                self.contention.record_wakeup();
                 self.note_change();
+
+                // While items trickle, each claim fires the watch. A list for each would cost too
+                // much.
                 if self.is_trickling(now) { Freshness::Unchecked } else { Freshness::Outdated }
             }
             Input::TimedOut => {
                 search.is_woken = true;
-                self.contention.woken();
+                self.contention.record_wakeup();
+                // No watch has fired, so the list is unchanged.
                 Freshness::Watched
             }
             Input::Slept => {
-                self.contention.slept();
+                self.contention.record_sleep();
                 Freshness::Unchecked
             }
-            Input::Turn(role) => {
+            Input::WokenInWaitQueue(role) => {
                 search.role = role;
-                self.contention.got_turn();
+                self.contention.record_wait_queue_wakeup();
                 Freshness::Outdated
             }
         };
@@ -224,55 +255,77 @@ impl Backlog {
     }
 
     /// Returns whether the items of a long list become ready one by one, in quick succession. All
-    /// consumers then try each item, because a turn in line or a skipped item would cost a list.
+    /// consumers then try each item, because using the wait queue or skipping an item would cost a
+    /// list.
     fn is_trickling(&self, now: Now) -> bool {
         let Some(list) = self.list else { return false };
+
+        // "Few" items are those that can be tried for the cost of one list. In a delayed queue,
+        // only few items are due if a later one is found among the first.
         let few = list.cost();
-        let mut first = self.items.ready().take(if self.order == Order::Due { few + 1 } else { 0 });
-        let due = first.find(|place| place.rank > now.wall_ms);
-        let is_soon = self.items.next_ready(due, now).is_some_and(|next| list.outlasts(next));
-        is_soon && few > 0 && (due.is_some() || self.items.ready().len() <= few)
+        let next_due = if self.order == Order::Due {
+            self.items.ready().take(few + 1).find(|position| position.rank > now.wall_ms)
+        } else {
+            None
+        };
+        let few_are_ready = next_due.is_some() || self.items.ready().len() <= few;
+
+        let until_next = self.items.next_ready(next_due, now);
+        let next_is_soon = until_next.is_some_and(|duration| list.outlasts(duration));
+        few > 0 && few_are_ready && next_is_soon
     }
 
-    /// Returns whether this consumer and its rivals work off items that were already due when they
-    /// were listed. Hardly any new item comes before those, and several consumers have no common
-    /// order. So a put does not cause a new list, which would cost more time than the claim.
+    /// Returns whether this consumer and its contenders are taking items that were already due when
+    /// they were listed. Hardly any new item comes before those, and several consumers have no
+    /// common order. So a put does not cause a new list, which would cost more time than the claim.
     fn shares_due_items(&self, list: ListAge, now: Now) -> bool {
         self.order == Order::Due
-            && self.contention.has_rivals(now.elapsed)
+            && self.contention.has_contenders(now.elapsed)
             && self.items.ready().next().is_some_and(|first| list.was_due(first))
     }
 
+    /// Returns whether a call can continue with the current list, instead of reading a new one.
     fn is_usable(&self, list: ListAge, search: &Search, now: Now) -> bool {
         match search.freshness {
-            Freshness::Outdated => false,
-            Freshness::New | Freshness::Watched => true,
-            _ if list.is_too_old(now.elapsed) => false,
-            _ if self.is_trickling(now) || self.shares_due_items(list, now) => true,
-            // The list needs no further request, and has not been wrong yet.
-            Freshness::Complete
-                if self.order.can_insert_before() && self.contention.misses() == 0 =>
-            {
-                true
-            }
-            // A new list may be cheaper than counting the puts and missing again.
-            _ if self.order.can_insert_before() => {
-                list.costs_more_than(self.contention.misses() + 1)
-            }
-            _ => !self.contention.needs_more_items(self.items.ready().len()),
+            Freshness::Outdated => return false,
+            Freshness::New | Freshness::Watched => return true,
+            Freshness::Unchecked | Freshness::Complete => {}
         }
+
+        if list.is_too_old(now.elapsed) {
+            return false;
+        }
+        if self.is_trickling(now) || self.shares_due_items(list, now) {
+            return true;
+        }
+
+        // New items come last, so they matter only if too few are left to avoid the contenders.
+        if !self.order.can_insert_before() {
+            return !self.contention.needs_more_items(self.items.ready().len());
+        }
+
+        // The list needs no further request, and has not been wrong yet.
+        if search.freshness == Freshness::Complete && self.contention.misses() == 0 {
+            return true;
+        }
+
+        // A new list may be cheaper than counting the puts and missing again.
+        list.costs_more_than(self.contention.misses() + 1)
     }
 
-    /// A call that expects rivals sets no watch, because it waits in line if there is no item.
+    /// Returns the step that refreshes the list.
     fn list_step(&self, search: &Search, now: Now) -> Step {
         let watch = match search.role {
-            Role::Once | Role::Predecessors => false,
-            // Each task has its own call. Those that began before the handle met its rivals would
-            // keep racing with the line, and the fastest process would get most of the items.
-            Role::Outside if self.contention.has_rivals(now.elapsed) => false,
-            Role::Outside => !search.expects_rivals && self.contention.misses() == 0,
+            Role::NoWait | Role::Queued => false,
+            // Each task has its own call. Calls that began before the handle met its contenders
+            // would keep racing with the wait queue, and the fastest process would get most items.
+            Role::Unqueued if self.contention.has_contenders(now.elapsed) => false,
+            // A call that expects contenders joins the wait queue if there is no item.
+            Role::Unqueued => !search.expects_contenders && self.contention.misses() == 0,
             Role::Watcher => true,
         };
+
+        // Reading the versions sets no watch, so it can replace only an unwatched list.
         if !watch && self.list.is_some_and(ListAge::may_be_renewed) {
             Step::ReadVersions
         } else {
@@ -281,7 +334,7 @@ impl Backlog {
     }
 
     /// Returns the step for the next item, or `None` if no known item can be taken now.
-    fn choose(
+    fn item_step(
         &mut self,
         list: ListAge,
         search: &mut Search,
@@ -292,10 +345,15 @@ impl Backlog {
         if self.order == Order::Due && first.rank > now.wall_ms {
             return None;
         }
+
+        // If the list has new items, the first one may just have been put, and is not trickling.
         let is_new = search.freshness >= Freshness::New;
-        let may_be_put = is_new && list.has_new_items();
-        let is_trickling = !may_be_put && self.is_trickling(now);
-        if search.running.is_none() && !is_trickling {
+        let may_be_just_put = is_new && list.has_new_items();
+        let is_trickling = !may_be_just_put && self.is_trickling(now);
+
+        // Skip a random number of items, so that contenders try different ones. A call that returns
+        // from reading delays has done that already.
+        if search.running_delays.is_none() && !is_trickling {
             let ready = self.items.ready().len();
             let skipped = self.contention.items_to_skip(ready, is_new, now.elapsed, random);
             if skipped > 0 {
@@ -304,37 +362,56 @@ impl Backlog {
                 search.has_skipped = true;
             }
         }
-        if let Some(unread) = self.items.delays_to_read(*search.running.get_or_insert(0)) {
+
+        // A returned item is tried only when its delay is known to be over.
+        let running_delays = *search.running_delays.get_or_insert(0);
+        if let Some(unread) = self.items.delays_to_read(running_delays) {
             return Some(Step::ReadDelays(unread));
         }
-        search.running = None;
-        let (place, delay) = self.items.begin_claim()?;
+
+        search.running_delays = None;
+        let (position, delay) = self.items.begin_claim()?;
         self.note_change();
-        Some(Step::Try(Candidate { place, delay, is_new, is_trickling }))
+        Some(Step::Try(Candidate { position, delay, is_new, is_trickling }))
     }
 
     /// Returns the step of a call that knows no item that can be taken now.
-    fn wait(&self, list: ListAge, search: &Search, now: Now) -> Step {
-        let next = self.items.next_ready(self.items.ready().next(), now);
+    fn wait_step(&self, list: ListAge, search: &Search, now: Now) -> Step {
+        // The contenders may not have taken the items that this call has left to them.
+        if search.has_skipped {
+            return self.list_step(search, now);
+        }
+
+        let until_next = self.items.next_ready(self.items.ready().next(), now);
         // A watch costs a list. So it is not set for each of many delays that end in a short time.
-        let soon = next.filter(|next| list.outlasts(*next));
+        let soon = until_next.filter(|duration| list.outlasts(*duration));
+
         match (search.role, search.freshness, soon) {
-            _ if search.has_skipped => self.list_step(search, now),
-            (Role::Once, Freshness::New, _) => Step::GiveUp,
-            (Role::Predecessors, Freshness::New, _) | (Role::Outside, Freshness::New, None) => {
-                Step::WaitInLine
+            // A new list proves that there is no item now.
+            (Role::NoWait, Freshness::New, _) => Step::GiveUp,
+            (Role::Queued, Freshness::New, _) | (Role::Unqueued, Freshness::New, None) => {
+                Step::UseWaitQueue
             }
-            (_, Freshness::Watched, _) => Step::Wait(next),
-            (Role::Once | Role::Predecessors, ..) | (.., None) => self.list_step(search, now),
+            (_, Freshness::Watched, _) => Step::Wait(until_next),
+            // The call needs a new list: for that proof, or to set a watch.
+            (Role::NoWait | Role::Queued, _, _) | (_, _, None) => self.list_step(search, now),
+            // An item is ready soon. Until then, the call polls for new items, without a watch.
             (_, Freshness::Unchecked, Some(_)) => Step::CountPuts,
-            (.., Some(soon)) => Step::Sleep(soon.min(POLL)),
+            (_, _, Some(soon)) => Step::Sleep(soon.min(POLL_INTERVAL)),
         }
     }
 }
 
 impl Search {
+    /// Returns whether the call waits if there is no item.
     pub(super) fn waits(&self) -> bool {
-        self.role != Role::Once
+        self.role != Role::NoWait
+    }
+
+    /// Forgets which items the call has skipped or found delayed, because it has a new list.
+    fn restart_at_first_item(&mut self) {
+        self.running_delays = None;
+        self.has_skipped = false;
     }
 }
 

@@ -12,14 +12,15 @@ use znode::Error;
 
 use super::backlog::{Backlog, Candidate, Delay, Input, Now, Role, Search, Step};
 use super::delays;
-use super::wait_queue::{Turn, task_turn_delay};
 use super::listing::{self, Watches};
 use super::names::ItemPosition;
 use super::paths::QueuePaths;
+use super::wait_queue::{WaitQueueEntry, task_timeout};
 use crate::support::runtime::{Runtime, wall_clock_ms};
 use crate::support::telemetry;
 
-/// The search for items that all clones of a queue's handle share, so that each item is tried once.
+/// Searches for items. All clones of a queue's handle share one consumer, so that they try each
+/// item only once.
 #[derive(Debug, Clone)]
 pub(super) struct Consumer(Arc<Shared>);
 
@@ -30,46 +31,50 @@ struct Shared {
     origin: Instant,
     runtime: Runtime,
     /// Locked by the task that searches. The other tasks find their items in its list.
-    searching: tokio::sync::Mutex<()>,
-    /// Each task that waits for an item has a clone of this.
-    waiting: Arc<()>,
+    search_lock: tokio::sync::Mutex<()>,
+    /// Counts the tasks that wait for an item: each of them holds a clone.
+    waiting_tasks: Arc<()>,
     /// Whether a warning about items of another kind of queue was logged.
     has_warned: AtomicBool,
 }
 
-/// A call that takes an item. Dropping it leaves the line, and removes the watches.
+/// A call that takes an item. Dropping it leaves the wait queue, and removes the watches.
 #[derive(Debug)]
 pub(super) struct Call {
     search: Search,
-    turn: Option<Box<Turn>>,
-    /// Taking an item fires watches, and then no request is needed to remove them.
+    /// `None` unless the call has joined the wait queue.
+    wait_queue_entry: Option<Box<WaitQueueEntry>>,
+    /// Kept until the call ends: taking an item fires the watches, and then no request is needed to
+    /// remove them.
     watches: Watches,
 }
 
 impl Consumer {
     pub(super) fn new(paths: &QueuePaths) -> Self {
         telemetry::declare(&paths.client);
-        let (searching, waiting, has_warned) = Default::default();
-        let backlog = Mutex::new(Backlog::new(paths.order));
+
         let runtime = paths.client.runtime().clone();
         Self(Arc::new(Shared {
-            backlog,
+            backlog: Mutex::new(Backlog::new(paths.order)),
             origin: runtime.now(),
             runtime,
-            searching,
-            waiting,
-            has_warned,
+            search_lock: tokio::sync::Mutex::new(()),
+            waiting_tasks: Arc::new(()),
+            has_warned: AtomicBool::new(false),
         }))
     }
 
-    pub(super) fn call(&self, role: Role) -> Call {
-        self.call_since(role, self.0.runtime.now())
+    /// Returns the state of a call that begins now.
+    pub(super) fn begin_call(&self, role: Role) -> Call {
+        self.begin_call_at(role, self.0.runtime.now())
     }
 
-    /// Returns a call that may overlook the urgent items which were put after `began`.
-    pub(super) fn call_since(&self, role: Role, began: Instant) -> Call {
-        let search = self.backlog().search(role, began.saturating_duration_since(self.0.origin));
-        Call { search, turn: None, watches: Watches::default() }
+    /// Returns the state of a call that began at `began_at`. It may overlook urgent items that were
+    /// put after that time.
+    pub(super) fn begin_call_at(&self, role: Role, began_at: Instant) -> Call {
+        let since_origin = began_at.saturating_duration_since(self.0.origin);
+        let search = self.backlog().begin_search(role, since_origin);
+        Call { search, wait_queue_entry: None, watches: Watches::default() }
     }
 
     /// Returns the next item to try. Returns `None` if there is none and the call does not wait, or
@@ -80,35 +85,41 @@ impl Consumer {
     ///
     /// # Cancel safety
     /// Cancel safe: it changes no item.
-    pub(super) async fn next(
+    pub(super) async fn next_candidate(
         &self,
         paths: &QueuePaths,
         call: &mut Call,
         deadline: Option<Instant>,
     ) -> Result<Option<Candidate>, Error> {
+        // The task that holds the search lock may wait for an item indefinitely, so a call that
+        // does not wait must not ask for that lock.
         if !call.search.waits() {
             return self.search(paths, call).await;
         }
-        let searching = self.search_in_turn(paths, call, deadline);
+
+        let searching = self.lock_and_search(paths, call, deadline);
         match deadline {
-            Some(at) => paths.client.runtime().timeout_at(at, searching).await.unwrap_or(Ok(None)),
+            Some(deadline) => {
+                let found = paths.client.runtime().timeout_at(deadline, searching).await;
+                found.unwrap_or(Ok(None))
+            }
             None => searching.await,
         }
     }
 
-    /// Records that this handle has got an item, and whether others were in line for it.
-    pub(super) fn won(&self, had_other_waiters: bool) {
-        self.backlog().won(had_other_waiters, self.elapsed());
+    /// Records that this handle has got an item, and whether other clients were in the wait queue.
+    pub(super) fn record_win(&self, had_other_waiters: bool) {
+        self.backlog().record_win(had_other_waiters, self.elapsed());
     }
 
     /// Records that another consumer was faster.
-    pub(super) fn missed(&self, candidate: &Candidate) {
-        self.backlog().missed(candidate, self.elapsed());
+    pub(super) fn record_miss(&self, candidate: &Candidate) {
+        self.backlog().record_miss(candidate, self.elapsed());
     }
 
-    /// Gives an item that this handle has tried or taken its old place again.
-    pub(super) fn put_back(&self, place: ItemPosition, delay: Delay) {
-        self.backlog().put_back(place, delay, self.elapsed());
+    /// Gives an item that this handle has tried or taken its old position again.
+    pub(super) fn put_back(&self, position: ItemPosition, delay: Delay) {
+        self.backlog().put_back(position, delay, self.elapsed());
     }
 
     /// Makes the next search list the items.
@@ -118,8 +129,8 @@ impl Consumer {
 
     /// Skips a node of the queue as long as it exists, because it cannot be read as an item. Logs
     /// one warning about it.
-    pub(super) fn skip(&self, place: &ItemPosition, path: &str, error: impl fmt::Display) {
-        if self.backlog().skip(place) {
+    pub(super) fn skip(&self, position: &ItemPosition, path: &str, error: impl fmt::Display) {
+        if self.backlog().skip(position) {
             tracing::warn!(
                 path,
                 %error,
@@ -128,34 +139,55 @@ impl Consumer {
         }
     }
 
-    /// Searches when no other task of this handle does, or at once if the call is in line.
-    async fn search_in_turn(
+    /// Waits until no other task of this handle searches, and then searches.
+    async fn lock_and_search(
         &self,
         paths: &QueuePaths,
         call: &mut Call,
         deadline: Option<Instant>,
     ) -> Result<Option<Candidate>, Error> {
-        // The task that searches may be waiting in line behind this call.
-        if call.turn.is_some() {
+        // A call in the wait queue skips the lock: the task that holds the lock may be queued
+        // behind this call.
+        if call.wait_queue_entry.is_some() {
             return self.search(paths, call).await;
         }
 
-        let task = Arc::clone(&self.0.waiting);
-        let patience = task_turn_delay(Arc::strong_count(&task) - 1, deadline, &self.0.runtime);
-        let mut locking = pin!(self.0.searching.lock());
-        let _searching = loop {
-            if let Ok(searching) = paths.client.runtime().timeout(patience, &mut locking).await {
-                break searching;
+        // The clone counts this task until the function returns. One reference is the consumer's.
+        let registration = Arc::clone(&self.0.waiting_tasks);
+        let timeout = task_timeout(Arc::strong_count(&registration) - 1, deadline, &self.0.runtime);
+
+        // The same future is polled after each timeout, so the task keeps its position at the lock.
+        let mut locking = pin!(self.0.search_lock.lock());
+        let _guard = loop {
+            if let Ok(guard) = paths.client.runtime().timeout(timeout, &mut locking).await {
+                break guard;
             }
-            // It is possible that nothing polls the future of the task that searches.
-            let found = Box::pin(self.search(paths, &mut self.call(Role::Once))).await?;
+
+            // It is possible that nothing polls the future that holds the lock. So search once
+            // without the lock, and without waiting for an item.
+            let found = Box::pin(self.search(paths, &mut self.begin_call(Role::NoWait))).await?;
             if found.is_some() {
                 return Ok(found);
             }
         };
+
         self.search(paths, call).await
     }
 
+    /// Executes the steps that [`Backlog::step`] returns, until it names an item or gives up.
+    ///
+    /// Every request of a search comes from one of these steps:
+    ///
+    /// | step | function | requests |
+    /// |---|---|---|
+    /// | `List` | [`listing::read`] | `getChildren` of the queue, and of the claims' parent |
+    /// | `CountPuts` | [`listing::count_puts`] | `exists` of the queue |
+    /// | `ReadVersions` | [`listing::read_versions`] | `exists` of the same two nodes as `List` |
+    /// | `ReadDelays` | [`delays::read`] | for each delay, `getData` and usually a `multi` |
+    /// | `UseWaitQueue` | [`Call::use_wait_queue`] | as for a lock, below `<path>-waiting` |
+    ///
+    /// Each function also names the requests of its rare cases. Dropping [`Watches`] that have not
+    /// fired costs a request, too.
     async fn search(
         &self,
         paths: &QueuePaths,
@@ -165,32 +197,38 @@ impl Consumer {
         loop {
             let now = Now { elapsed: self.elapsed(), wall_ms: wall_clock_ms() };
             let step = self.backlog().step(&mut call.search, input, now, || paths.client.random());
+
             input = match step {
                 Step::Try(candidate) => return Ok(Some(candidate)),
                 Step::GiveUp => return Ok(None),
                 Step::List { watch } => {
-                    // A client gets its turn in line when the one before it has found an item.
-                    let expects_items = !watch || call.turn.is_some() && !call.watches.are_set();
-                    let listed = listing::read(paths, watch, expects_items, &self.0.has_warned);
-                    let (listing, watches) = listed.await?;
+                    // A client in the wait queue is woken when its predecessor has found an item,
+                    // so there are probably more.
+                    let was_queued = call.wait_queue_entry.is_some() && !call.watches.are_set();
+                    let expects_items = !watch || was_queued;
+                    let (listing, watches) =
+                        listing::read(paths, watch, expects_items, &self.0.has_warned).await?;
                     call.watches = watches;
                     Input::Listed(listing)
                 }
                 Step::CountPuts => Input::Counted(listing::count_puts(paths).await?),
                 Step::ReadVersions => Input::VersionsRead(listing::read_versions(paths).await?),
-                Step::ReadDelays(places) => {
-                    let reads = places.into_iter().map(|(place, over)| async move {
-                        let delay = delays::read(paths, &place.name, over).await?;
-                        Ok::<_, Error>((place, delay))
+                Step::ReadDelays(items) => {
+                    let reads = items.into_iter().map(|(position, ended_czxid)| async move {
+                        let delay = delays::read(paths, &position.name, ended_czxid).await?;
+                        Ok::<_, Error>((position, delay))
                     });
                     Input::DelaysRead(try_join_all(reads).await?)
                 }
-                Step::Wait(limit) => call.watches.wait(paths, limit).await?,
-                Step::Sleep(time) => {
-                    paths.client.runtime().sleep(time).await;
+                Step::Wait(timeout) => call.watches.wait(paths, timeout).await?,
+                Step::Sleep(duration) => {
+                    paths.client.runtime().sleep(duration).await;
                     Input::Slept
                 }
-                Step::WaitInLine => Input::Turn(Box::pin(call.wait_in_line(paths)).await?),
+                Step::UseWaitQueue => {
+                    let role = Box::pin(call.use_wait_queue(paths)).await?;
+                    Input::WokenInWaitQueue(role)
+                }
             };
         }
     }
@@ -205,19 +243,25 @@ impl Consumer {
 }
 
 impl Call {
-    /// Returns whether other clients were in line when this call joined it.
+    /// Returns whether other clients were in the wait queue when this call joined it.
     pub(super) fn had_other_waiters(&self) -> bool {
-        self.turn.as_ref().is_some_and(|turn| turn.had_others)
+        self.wait_queue_entry.as_ref().is_some_and(|entry| entry.had_predecessors)
     }
 
-    /// Waits until this call should look at the queue, and returns its role from then on.
-    async fn wait_in_line(&mut self, paths: &QueuePaths) -> Result<Role, Error> {
-        if self.turn.is_none() {
+    /// Joins the wait queue unless the call is in it, and waits until the call should look for an
+    /// item. Returns its role from then on.
+    async fn use_wait_queue(&mut self, paths: &QueuePaths) -> Result<Role, Error> {
+        if self.wait_queue_entry.is_none() {
+            // Only the head of the wait queue watches the items.
             self.watches = Watches::default();
-            self.turn = Turn::join(paths).await?.map(Box::new);
+            self.wait_queue_entry = WaitQueueEntry::join(paths).await?.map(Box::new);
         }
-        let Some(turn) = &mut self.turn else { return Ok(Role::Watcher) };
-        turn.wait(paths).await?;
-        Ok(if turn.is_first() { Role::Watcher } else { Role::Predecessors })
+
+        let Some(entry) = &mut self.wait_queue_entry else {
+            // The wait queue cannot be used, so the call watches the items itself.
+            return Ok(Role::Watcher);
+        };
+        entry.wait(paths).await?;
+        Ok(if entry.is_head() { Role::Watcher } else { Role::Queued })
     }
 }

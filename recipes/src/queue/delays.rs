@@ -7,9 +7,9 @@
 //! this write with the time when the node was created. So the clocks of the clients may differ. The
 //! node itself is never written, because it may have been replaced by the item's next delay.
 //!
-//! The worker that claims the item again deletes the delay node. It is left over only if the item
-//! was removed by a client that does not know delays. Then the next client that lists the claims
-//! deletes it.
+//! The worker that claims the item again deletes the delay node. The node becomes an orphan only if
+//! the item was removed by a client that does not know delays. Then the next client that lists the
+//! claims deletes it.
 
 use std::time::Duration;
 
@@ -24,21 +24,21 @@ use crate::support::runtime::wall_clock_ms;
 /// The longest delay of an item. Clocks cannot represent a time that is much further away.
 const DELAY_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 60 * 60);
 
-/// The delay of an item after each failed delivery.
+/// The exponential backoff of an item after failed deliveries.
 const AFTER_FAILURE: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(60));
 
 /// The name of a child node that is created below a delay, written and deleted at once.
 const CLOCK: &str = "clock";
 
 /// Returns how long an item is delayed after this number of failed deliveries. The upper half of
-/// the delay depends on the random number `drawn`, so that items that have failed together do not
+/// the delay is jitter, which `random` selects, so that items that have failed together do not
 /// return together.
-pub(super) fn after_failure(attempts: u32, drawn: u64) -> Duration {
-    AFTER_FAILURE.jittered(attempts.saturating_sub(1), drawn)
+pub(super) fn after_failure(attempts: u32, random: u64) -> Duration {
+    AFTER_FAILURE.jittered(attempts.saturating_sub(1), random)
 }
 
 /// Returns what a consumer remembers of a delay that it has just set.
-pub(super) fn begun(delay: Duration) -> Delay {
+pub(super) fn just_started(delay: Duration) -> Delay {
     if delay.is_zero() { Delay::None } else { Delay::Running(delay.min(DELAY_MAX), None) }
 }
 
@@ -48,23 +48,25 @@ pub(super) fn encode(delay: Duration) -> String {
 }
 
 /// Parses the data of a node that delays an item. Returns a delay of zero if the data is not a
-/// number, because then another program has written it.
+/// number, because then another application has written it.
 fn decode(data: &[u8]) -> Duration {
     let ms = std::str::from_utf8(data).ok().and_then(|text| text.parse().ok());
     Duration::from_millis(ms.unwrap_or(0)).min(DELAY_MAX)
 }
 
-/// Reads the delay of an item. If its node has the `czxid` in `over`, the delay is known to be over,
-/// even if the clock of a new leader is behind.
+/// Reads the delay of an item. If its node has the `czxid` in `ended_czxid`, the delay is known to
+/// be over, even if the clock of a new leader is behind. Otherwise a [transaction](leader_time)
+/// reads the leader's clock.
 ///
 /// # Errors
 /// Returns the client's error if a server refuses the read or the session ends.
 pub(super) async fn read(
     paths: &QueuePaths,
     item: &str,
-    over: Option<Zxid>,
+    ended_czxid: Option<Zxid>,
 ) -> Result<Delay, Error> {
-    let (client, path) = (paths.client.without_compression(), paths.delay(item));
+    let client = paths.client.without_compression();
+    let path = paths.delay(item);
     let (delay, stat) = match client.retry_idempotent(|| client.get_data(&path)).await {
         Ok((data, stat)) => (decode(&data), stat),
         Err(error) if error.kind() == ErrorKind::NoNode => return Ok(Delay::None),
@@ -75,22 +77,28 @@ pub(super) async fn read(
         }
         Err(error) => return Err(error),
     };
+
     let czxid = Some(stat.czxid);
-    if over == czxid {
+    if ended_czxid == czxid {
         return Ok(Delay::Over(czxid));
     }
-    let now = match leader_time(&client, &path).await {
+
+    let now_ms = match leader_time(&client, &path).await {
+        Ok(Some(now_ms)) => now_ms,
+        // The delay node was deleted after the read.
         Err(error) if error.kind() == ErrorKind::NoNode => return Ok(Delay::None),
         Err(error) if error.is_session_over() => return Err(error),
         // Without a permission or with a used-up quota, the client has only its own clock.
-        now => now.ok().flatten().unwrap_or_else(wall_clock_ms),
+        Ok(None) | Err(_) => wall_clock_ms(),
     };
-    let passed = u64::try_from(now.saturating_sub(stat.ctime)).unwrap_or(0);
-    let left = delay.saturating_sub(Duration::from_millis(passed));
-    Ok(if left.is_zero() { Delay::Over(czxid) } else { Delay::Running(left, czxid) })
+
+    let elapsed_ms = u64::try_from(now_ms.saturating_sub(stat.ctime)).unwrap_or(0);
+    let remaining = delay.saturating_sub(Duration::from_millis(elapsed_ms));
+    Ok(if remaining.is_zero() { Delay::Over(czxid) } else { Delay::Running(remaining, czxid) })
 }
 
-/// Returns the time of a transaction below `parent` that leaves no node.
+/// Returns the leader's time in milliseconds since 1970, from a transaction below `parent` that
+/// leaves no node.
 async fn leader_time(client: &Client, parent: &str) -> Result<Option<i64>, Error> {
     let path = znode::path::join(parent, CLOCK);
     let ops = [
@@ -99,6 +107,7 @@ async fn leader_time(client: &Client, parent: &str) -> Result<Option<i64>, Error
         Op::set_data(&path, "", Version::ANY),
         Op::delete(&path, Version::ANY),
     ];
+
     let results = client.retry_idempotent_write(|| client.multi(ops.clone())).await?;
     Ok(results.iter().find_map(|result| match result {
         OpResult::DataSet(stat) => Some(stat.mtime),

@@ -1,18 +1,19 @@
 //! Streams for workers, which take one item after the other.
 
-use std::convert::identity;
 use std::sync::Arc;
 
 use futures::stream::{BoxStream, StreamExt, iter, unfold};
 use znode::Supervisor;
 
-use super::item_source::{ItemSource, take_in_session};
 use super::handle::Queue;
+use super::session_queue::SessionQueue;
+use super::session_shards::SessionShards;
+use super::session_simple::SessionSimpleQueue;
 use super::sharded::ShardedQueue;
 use super::simple::SimpleQueue;
 use super::stream::Deliveries;
 use crate::error::RecipeError;
-use crate::support::per_session::PerSession;
+use crate::support::per_session::{PerSession, SessionState};
 use crate::support::sessions::SessionError;
 
 impl Queue {
@@ -45,23 +46,23 @@ impl Queue {
     ///
     /// # Errors
     /// The stream yields the errors of [`take`](Self::take). The stream of a supervised handle then
-    /// tries again, after a pause that grows with each error. That of another handle ends.
+    /// tries again, with exponential backoff. The stream of any other handle ends.
     ///
     /// # Cancel safety
     /// As [`take`](Self::take).
     pub fn deliveries(&self) -> Deliveries {
-        Deliveries::new(self.0.stream(until_error))
+        Deliveries::new(self.0.stream(|queue| take_until_error(queue, SessionQueue::take)))
     }
 
     /// Returns the [`deliveries`](Self::deliveries) of this queue in all sessions of a supervisor.
     ///
-    /// The chroot, the default access control list and the compression of this queue's client hold
-    /// in every session. Those that the client has not set come from `supervisor`, and so does a
-    /// chroot below that of the client. The same rule applies to the queue for dead letters, and to
-    /// the queue that is given to [`ack_and_put`](crate::Delivery::ack_and_put).
+    /// The chroot, the default ACL and the compression of this queue's client hold in every
+    /// session. Those that the client has not set come from `supervisor`, and so does a chroot
+    /// below that of the client. The same rule applies to the dead-letter queue, and to the queue
+    /// that is given to [`ack_and_put`](crate::Delivery::ack_and_put).
     #[deprecated(since = "0.1.1", note = "use `Queue::supervised(&supervisor, path).deliveries()`")]
     pub fn supervised_deliveries(&self, supervisor: &Supervisor) -> Deliveries {
-        let queue = self.0.clone().with(|it| it.paths.supervisor = Some(supervisor.clone()));
+        let queue = self.0.clone().with(|queue| queue.paths.supervisor = Some(supervisor.clone()));
         Self(with_own_view(queue, supervisor)).deliveries()
     }
 }
@@ -70,7 +71,7 @@ impl ShardedQueue {
     /// Returns a stream that [takes](Self::take) one item after the other, as
     /// [`Queue::deliveries`] does.
     pub fn deliveries(&self) -> Deliveries {
-        Deliveries::new(self.0.stream(until_error))
+        Deliveries::new(self.0.stream(|queue| take_until_error(queue, SessionShards::take)))
     }
 
     /// Returns the [`deliveries`](Self::deliveries) of this queue in all sessions of a supervisor.
@@ -80,7 +81,7 @@ impl ShardedQueue {
         note = "use `ShardedQueue::supervised(&supervisor, path).deliveries()`"
     )]
     pub fn supervised_deliveries(&self, supervisor: &Supervisor) -> Deliveries {
-        let queue = self.0.clone().with(|it| it.paths.supervisor = Some(supervisor.clone()));
+        let queue = self.0.clone().with(|queue| queue.paths.supervisor = Some(supervisor.clone()));
         Self(with_own_view(queue, supervisor)).deliveries()
     }
 }
@@ -111,24 +112,31 @@ impl SimpleQueue {
     ///
     /// # Errors
     /// The stream yields each error of [`take`](Self::take). The stream of a
-    /// [supervised](Self::supervised) handle then tries again, after a pause that grows with each
-    /// error. That of another handle ends.
+    /// [supervised](Self::supervised) handle then tries again, with exponential backoff. The stream
+    /// of any other handle ends.
     ///
     /// # Cancel safety
     /// Waiting for the next item is cancel safe. If the stream is dropped while it removes an item,
     /// that item may be lost.
     pub fn items(&self) -> Deliveries<Vec<u8>> {
         if !self.0.sessions().is_supervised() {
-            return Deliveries::new(self.0.stream(until_error));
+            return Deliveries::new(
+                self.0.stream(|queue| take_until_error(queue, SessionSimpleQueue::take)),
+            );
         }
         self.items_reporting(SessionError::may_have_written)
     }
 
-    /// Returns the items of all sessions, and those ends of sessions that are to be reported.
+    /// Returns the items of all sessions. The stream also yields an error that ends a session, if
+    /// `is_reported` accepts it.
     fn items_reporting(&self, is_reported: fn(&RecipeError) -> bool) -> Deliveries<Vec<u8>> {
-        let report = move |item| iter(with_reported_end(item, is_reported));
-        let begin = move |queue| until_error(queue).flat_map(report);
-        Deliveries::new(self.0.stream(begin).map(|item| item.and_then(identity)).boxed())
+        let nested = self.0.stream(move |queue| {
+            let items = take_until_error(queue, SessionSimpleQueue::take);
+            items.flat_map(move |item| iter(with_reported_end(item, is_reported)))
+        });
+        // The caller gets the errors of both levels.
+        let items = nested.map(|item| item?);
+        Deliveries::new(items.boxed())
     }
 
     /// Returns the [`items`](Self::items) of this queue in all sessions of a supervisor, and an
@@ -144,19 +152,29 @@ impl SimpleQueue {
 }
 
 /// Returns a supervised handle that keeps the settings of the queue's client.
-fn with_own_view<S: ItemSource>(queue: PerSession<S>, supervisor: &Supervisor) -> PerSession<S> {
+fn with_own_view<S: SessionState>(queue: PerSession<S>, supervisor: &Supervisor) -> PerSession<S> {
     let supervisor = supervisor.with_view_of(queue.settings().client());
     queue.supervised(&supervisor)
 }
 
-/// Returns a stream of the items of one session. It ends after an error.
-fn until_error<S: ItemSource>(queue: Arc<S>) -> BoxStream<'static, Result<S::Item, RecipeError>> {
-    let next = |queue: Option<Arc<S>>| async move {
-        let taken = take_in_session(queue.clone()?).await;
-        let next = queue.filter(|_| taken.is_ok());
-        Some((taken, next))
-    };
-    unfold(Some(queue), next).fuse().boxed()
+/// Returns a stream that calls `take` repeatedly in one session. It ends after an error.
+fn take_until_error<S, T, F>(
+    queue: Arc<S>,
+    take: fn(Arc<S>) -> F,
+) -> BoxStream<'static, Result<T, RecipeError>>
+where
+    S: SessionState,
+    T: Send + 'static,
+    F: Future<Output = Result<T, RecipeError>> + Send + 'static,
+{
+    // The state of the stream is `None` after an error.
+    let items = unfold(Some(queue), move |queue| async move {
+        let queue = queue?;
+        let taken = take(Arc::clone(&queue)).await;
+        let next_state = taken.is_ok().then_some(queue);
+        Some((taken, next_state))
+    });
+    items.fuse().boxed()
 }
 
 /// Returns what the stream over all sessions has to process for this item. That stream does not

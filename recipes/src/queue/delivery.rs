@@ -10,8 +10,8 @@ use znode::__private::SendMark;
 use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version};
 
 use super::consumer::Consumer;
-use super::names::{ItemPosition, Order};
 use super::handle::Queue;
+use super::names::{ItemPosition, Order};
 use super::paths::QueuePaths;
 use super::session_queue::SessionQueue;
 use super::{claim, delays};
@@ -23,6 +23,10 @@ use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::{ATTEMPTS_MAX, Pauses, is_retryable};
 use crate::support::telemetry::{DeliveryOutcome, DeliveryReport};
 use crate::support::uninterrupted::Uninterrupted;
+
+/// The number of operations with which an acknowledgement's transaction begins: the deletions of
+/// the item and of its claim.
+const DELETIONS: usize = 2;
 
 /// An item that a worker has taken from a [`Queue`](crate::Queue). No other worker can take the
 /// item while this value exists and its session is alive.
@@ -60,7 +64,7 @@ use crate::support::uninterrupted::Uninterrupted;
 pub struct Delivery {
     paths: QueuePaths,
     consumer: Consumer,
-    place: ItemPosition,
+    position: ItemPosition,
     /// The item's node. If the queue is deleted and created again, another item can have its path.
     node: NodeIdentity,
     claim: OwnedNode,
@@ -99,42 +103,48 @@ impl Delivery {
     /// the item's node after the claim, which has begun at `read_at`.
     pub(super) fn new(
         queue: &SessionQueue,
-        place: ItemPosition,
+        position: ItemPosition,
         claim: OwnedNode,
         items: Vec<Vec<u8>>,
         stat: &Stat,
         read_at: Instant,
     ) -> Self {
-        let (paths, consumer) = (queue.paths.clone(), queue.consumer.clone());
-        let (path, dead_letters) = (paths.item(&place.name), queue.dead_letters.clone());
+        let paths = queue.paths.clone();
+        let path = paths.item(&position.name);
+        // In a delayed queue, the rank is the item's due time.
+        let ready_ms =
+            if paths.order == Order::Due { stat.ctime.max(position.rank) } else { stat.ctime };
 
         Self {
             _hold: paths.client.hold_session(),
-            ready_ms: if paths.order == Order::Due {
-                stat.ctime.max(place.rank)
-            } else {
-                stat.ctime
-            },
-            report: None,
             paths,
-            consumer,
-            place,
+            consumer: queue.consumer.clone(),
+            position,
             node: NodeIdentity { path, czxid: stat.czxid, read_at },
             claim,
             items,
             attempts: claim::attempts(stat),
-            dead_letters,
+            dead_letters: queue.dead_letters.clone(),
+            ready_ms,
+            report: None,
         }
     }
 
-    /// Reports that a worker gets the item, and later what has become of it.
+    /// Begins the metrics of this delivery: a worker gets the item. The outcome is reported later.
     pub(super) fn begin_report(&mut self) {
-        let (client, path) = (&self.paths.client, &self.node.path);
-        self.report = Some(DeliveryReport::begin(client, path, self.ready_ms, self.attempts));
+        let report = DeliveryReport::begin(
+            &self.paths.client,
+            &self.node.path,
+            self.ready_ms,
+            self.attempts,
+        );
+        self.report = Some(report);
     }
 
     fn set_outcome(&mut self, outcome: DeliveryOutcome) {
-        self.report.iter_mut().for_each(|report| report.set_outcome(outcome));
+        if let Some(report) = &mut self.report {
+            report.set_outcome(outcome);
+        }
     }
 
     /// Returns the data of the item. If the node contains several items, returns the data of the
@@ -156,7 +166,7 @@ impl Delivery {
 
     /// Returns the [id](crate::Queue::by_id) of the item, or `None` if it was put without an id.
     pub fn id(&self) -> Option<&str> {
-        self.paths.order.id(&self.place.name)
+        self.paths.order.id(&self.position.name)
     }
 
     /// Returns how often the item was delivered, including this time: 1 for a new item.
@@ -164,23 +174,24 @@ impl Delivery {
     /// The server counts when a worker claims the item, so the number includes workers whose
     /// session has ended with the claim. It does not include calls of [`take`](crate::Queue::take)
     /// that were dropped, deliveries to Curator's clients, or to clients that have no permission to
-    /// create and delete children of the item. A program that writes the item's node lowers the
-    /// number by one.
+    /// create and delete children of the item. An application that writes the item's node lowers
+    /// the number by one.
+    #[doc(alias = "delivery_count")]
     pub fn attempts(&self) -> u32 {
         self.attempts
     }
 
     /// Acknowledges the item: removes it from the queue.
     ///
-    /// A node reserves the item for this worker. If another client deletes that node, a second
-    /// worker can take the same item. Then the worker that acknowledges first removes the item, and
-    /// the other worker gets the error `Lost`.
+    /// A claim, which is an ephemeral node, reserves the item for this worker. If another client
+    /// deletes that node, a second worker can take the same item. Then the worker that acknowledges
+    /// first removes the item, and the other worker gets the error `Lost`.
     ///
     /// This takes one round trip, or two if the worker has had the item for more than two seconds:
     /// then the client first checks that the item still exists. If another client has deleted the
     /// queue, the items of the next queue can have the same names, and must not be removed.
     /// ZooKeeper cannot check that in the transaction, so such an item can be removed in place of
-    /// this one if it is put within these two seconds, or while the request is on its way.
+    /// this one if it is put within these two seconds, or while the request is in flight.
     ///
     /// The two seconds are free to change in any version.
     ///
@@ -195,6 +206,7 @@ impl Delivery {
     /// # Cancel safety
     /// If the future is dropped after it was polled, the removal continues in the background. If it
     /// was never polled, the item returns to the queue.
+    #[doc(alias = "acknowledge")]
     pub async fn ack(self) -> Result<(), RecipeError> {
         self.ack_with([]).await
     }
@@ -228,70 +240,87 @@ impl Delivery {
         let runtime = self.paths.client.runtime().clone();
         let span = RecipeSpan::begin("ack", &self.node.path);
         let removing = self.remove(operations.into_iter().collect());
-        // If a caller with a time limit drops this future, the item must not return to the queue,
+        // If a caller with a timeout drops this future, the item must not return to the queue,
         // because it is processed.
         span.run(pin!(Uninterrupted::new(&runtime, removing))).await
     }
 
     async fn remove(mut self, operations: Vec<Op>) -> Result<(), RecipeError> {
         let client = self.paths.client.clone();
+        // This outcome is reported if the removal returns an error.
         self.set_outcome(DeliveryOutcome::Failed);
         self.remove_with(&client, &operations).await?;
         self.set_outcome(DeliveryOutcome::Acked);
         Ok(())
     }
 
-    /// Returns the results of the transaction, or none if its reply was lost.
+    /// Deletes the item and the claim, and executes `operations`, in one transaction. Returns the
+    /// results of the transaction, or none if its reply was lost.
     async fn remove_with(
         &mut self,
         client: &Client,
         operations: &[Op],
     ) -> Result<Vec<OpResult>, RecipeError> {
-        let removed =
-            [&*self.node.path, self.claim.path()].map(|path| Op::delete(path, Version::ANY));
-        let ops: Vec<Op> = removed.into_iter().chain(operations.iter().cloned()).collect();
-        let (mut attempt, mut refused, mut late) = (1, Pauses::new(), None);
+        let deletions = [
+            Op::delete(&*self.node.path, Version::ANY),
+            Op::delete(self.claim.path(), Version::ANY),
+        ];
+        let ops: Vec<Op> = deletions.into_iter().chain(operations.iter().cloned()).collect();
+
+        let mut attempt = 1;
+        let mut backoff = Pauses::new();
+        // The error of the newest attempt that a server may still execute.
+        let mut late_attempt = None;
         let error = loop {
             if let Err(error) = self.check_item().await {
                 break error;
             }
+
             let sent_at = SendMark::new(client);
-            let failed = match client.multi(ops.iter().cloned()).await {
+            let error = match client.multi(ops.iter().cloned()).await {
                 Ok(results) => {
                     self.claim.forget();
                     return Ok(results);
                 }
-                Err(failed) => failed,
+                Err(error) => error,
             };
-            if is_retryable(&failed) && failed.outcome() != Outcome::Unknown {
+
+            if is_retryable(&error) && error.outcome() != Outcome::Unknown {
                 // The item was not removed, and this worker still has the claim to it. An error
                 // would return the item to the queue, although it is processed.
-                refused.after(&self.paths.client, &failed).await;
+                backoff.after(&self.paths.client, &error).await;
                 continue;
             }
-            let is_of_removal = failed.op_index().is_some_and(|index| index < 2);
-            match failed.kind() {
-                ErrorKind::ConnectionLoss => match self.is_done().await {
-                    Ok(true) => {
-                        self.claim.forget();
-                        return Ok(Vec::new());
-                    }
-                    Ok(false) if attempt == ATTEMPTS_MAX => break self.failed(failed),
-                    Ok(false) => {
-                        attempt += 1;
-                        late = sent_at.may_be_late(client).then_some(failed).or(late);
-                    }
-                    Err(error) => break self.failed(error).but_unknown(),
-                },
-                ErrorKind::NoNode if is_of_removal => break self.lost(),
-                _ => break self.failed(failed),
+
+            let is_from_deletion = error.op_index().is_some_and(|index| index < DELETIONS);
+            match error.kind() {
+                ErrorKind::ConnectionLoss => {}
+                ErrorKind::NoNode if is_from_deletion => break self.lost(),
+                _ => break self.failed(error),
+            }
+
+            // The reply was lost, so only the nodes show whether the transaction was executed.
+            match self.was_removed().await {
+                Ok(true) => {
+                    self.claim.forget();
+                    return Ok(Vec::new());
+                }
+                Ok(false) if attempt == ATTEMPTS_MAX => break self.failed(error),
+                Ok(false) => {}
+                Err(read_error) => break self.failed(read_error).but_unknown(),
+            }
+
+            attempt += 1;
+            if sent_at.may_be_late(client) {
+                late_attempt = Some(error);
             }
         };
+
         // The item can be removed only once, so an attempt that succeeds makes a late one fail. But
         // a failure proves nothing: the late attempt may have caused it, or may still come.
-        Err(match late {
+        Err(match late_attempt {
             Some(_) if error.is_session_over() => error.but_unknown(),
-            Some(lost) => self.failed(lost),
+            Some(connection_loss) => self.failed(connection_loss),
             None => error,
         })
     }
@@ -299,14 +328,15 @@ impl Delivery {
     /// Puts the item back into the queue, because it could not be processed. No client takes the
     /// item again before a delay has passed, so that other items can be processed. After the first
     /// delivery of the item, this delay is 50 to 100 milliseconds. It doubles with each further
-    /// delivery, up to a minute. The item keeps its place in the queue, and also the priority,
-    /// [delay](crate::Item::with_delay) or id with which it was put.
+    /// delivery, up to a minute: an exponential backoff with jitter. The item keeps its place in
+    /// the queue, and also the priority, [delay](crate::Item::with_delay) or id with which it was
+    /// put.
     ///
     /// These delays are free to change in any version. Use [`nack_after`](Self::nack_after) for a
-    /// certain delay.
+    /// specific delay.
     ///
-    /// If there is a queue for [dead letters](crate::Queue::with_dead_letters), and the item has
-    /// reached the highest allowed number of attempts, the item moves to that queue instead.
+    /// If there is a [dead-letter queue](crate::Queue::with_dead_letters), and the item has reached
+    /// the highest allowed number of attempts, the item moves to that queue instead.
     ///
     /// Curator's clients and earlier versions of this crate do not know these delays, and can take
     /// the item at once.
@@ -316,6 +346,9 @@ impl Delivery {
     ///
     /// # Cancel safety
     /// If the future is dropped, the item still returns to the queue.
+    #[doc(alias = "requeue")]
+    #[doc(alias = "reject")]
+    #[doc(alias = "backoff")]
     pub async fn nack(self) -> Result<(), RecipeError> {
         let delay = self.default_delay();
         self.nack_after(delay).await
@@ -349,13 +382,16 @@ impl Delivery {
     }
 
     async fn requeue(&mut self, delay: Duration) -> Result<(), RecipeError> {
-        if self.dead_letters.as_ref().is_some_and(|dead| self.attempts >= dead.attempts_max) {
-            return self.bury().await;
+        if let Some(dead_letters) = &self.dead_letters
+            && self.attempts >= dead_letters.attempts_max
+        {
+            return self.move_to_dead_letters().await;
         }
-        let delayed = self.delayed(delay);
-        match self.claim.leave_with(delayed).await {
+
+        let delay_op = self.delay_op(delay);
+        match self.claim.leave_with(delay_op).await {
             Ok(true) => {
-                self.consumer.put_back(self.place.clone(), delays::begun(delay));
+                self.consumer.put_back(self.position.clone(), delays::just_started(delay));
                 Ok(())
             }
             Ok(false) => Err(self.lost()),
@@ -366,10 +402,14 @@ impl Delivery {
     /// Returns the operation that delays the item after its return to the queue, or none if the
     /// delay is zero. The transaction that deletes this worker's claim to the item must contain
     /// this operation.
-    fn delayed(&self, delay: Duration) -> CleanupOp {
-        let path = self.paths.delay(&self.place.name);
+    fn delay_op(&self, delay: Duration) -> CleanupOp {
+        if delay.is_zero() {
+            return None;
+        }
+
+        let path = self.paths.delay(&self.position.name);
         let create = Op::create(path, delays::encode(delay), CreateMode::Persistent);
-        (!delay.is_zero()).then(|| (create, self.node.clone()))
+        Some((create, self.node.clone()))
     }
 
     /// Returns how long the item is delayed if this delivery fails.
@@ -395,8 +435,9 @@ impl Delivery {
     /// Returns whether the transaction that removes the item was executed, although its reply was
     /// lost. This transaction deletes the worker's claim and the item together, and no other client
     /// deletes the claim of a live session.
-    async fn is_done(&self) -> Result<bool, Error> {
-        let (client, path) = (&self.paths.client, self.claim.path());
+    async fn was_removed(&self) -> Result<bool, Error> {
+        let client = &self.paths.client;
+        let path = self.claim.path();
         let claim = client.retry_idempotent_write(|| find_own(client, path)).await?;
         Ok(claim.is_none() && !self.node.exists(client).await?)
     }
@@ -423,13 +464,18 @@ impl Drop for Delivery {
         if self.claim.is_absent() {
             return;
         }
+
         let delay = if self.attempts > 1 { self.default_delay() } else { Duration::ZERO };
-        let (consumer, place) = (self.consumer.clone(), self.place.clone());
-        self.claim.abandon_then(self.delayed(delay), move |has_returned| match has_returned {
-            true => consumer.put_back(place, delays::begun(delay)),
-            // A cancelled call may have removed the item. A claim to it would fail, and make the
-            // consumer leave items to rivals that do not exist.
-            false => consumer.forget_list(),
+        let consumer = self.consumer.clone();
+        let position = self.position.clone();
+        self.claim.abandon_then(self.delay_op(delay), move |has_returned| {
+            if has_returned {
+                consumer.put_back(position, delays::just_started(delay));
+            } else {
+                // A cancelled call may have removed the item. A claim to it would fail, and make
+                // the consumer leave items to contenders that do not exist.
+                consumer.forget_list();
+            }
         });
     }
 }

@@ -12,7 +12,7 @@ use tracing::Instrument;
 use znode::{CreateMode, Error, ErrorKind, Op, Outcome, Parents, Resends};
 
 use super::session_shards::SessionShards;
-use super::shards::name;
+use super::shards::shard_name;
 use crate::error::RecipeError;
 use crate::lock::acquire::{LockQueue, Wait};
 use crate::node::Mode;
@@ -41,6 +41,7 @@ impl SessionShards {
         if self.are_sizes_outdated() {
             self.shared_check().await?;
         }
+
         // Each check leaves room for at least one call.
         loop {
             if let Some(room) = self.try_reserve(count)? {
@@ -52,7 +53,8 @@ impl SessionShards {
 
     /// Returns `None` if a shard has to be added first.
     fn try_reserve(&self, count: usize) -> Result<Option<Room<'_>>, RecipeError> {
-        let shards = &mut self.state().shards;
+        let mut state = self.state();
+        let shards = &mut state.shards;
         let Some(shard) = shards.choose(self.paths.client.random()) else {
             let what = "no item was added, because another client has deleted all shards of \
                         this queue";
@@ -61,14 +63,16 @@ impl SessionShards {
         if shards.needs_new_shard() {
             return Ok(None);
         }
+
         shards.begin_put(&shard, count);
         Ok(Some(Room { queue: self, shard, reserved: count, added: 0 }))
     }
 
     fn are_sizes_outdated(&self) -> bool {
-        let (state, now) = (self.state(), self.paths.client.runtime().now());
-        let is_old = |at| now.saturating_duration_since(at) >= self.check_interval;
-        state.shards.is_empty() || state.checked_at.is_none_or(is_old)
+        let state = self.state();
+        let Some(checked_at) = state.checked_at else { return true };
+        let age = self.paths.client.runtime().now().saturating_duration_since(checked_at);
+        state.shards.is_empty() || age >= self.check_interval
     }
 
     /// Returns the result of the running check. Starts one if none is running.
@@ -77,6 +81,7 @@ impl SessionShards {
         if let Some(running) = state.check.as_ref().and_then(WeakShared::upgrade) {
             return running;
         }
+
         let queue = self.clone();
         let check = async move {
             let checked = queue.check().await;
@@ -84,26 +89,38 @@ impl SessionShards {
             checked
         };
         let task = self.paths.client.runtime().spawn_owned(check.in_current_span());
+
         let path = Arc::clone(&self.paths.path);
-        let stopped = move || {
-            let closed = Error::new(ErrorKind::Closed, "multi", Outcome::NotSent);
-            Err(RecipeError::client(&path, closed))
-        };
-        let running = task.map(|ended| task_result(ended).unwrap_or_else(stopped)).boxed().shared();
+        let result = task.map(move |ended| match task_result(ended) {
+            Some(checked) => checked,
+            // The client's runtime has stopped.
+            None => {
+                let closed = Error::new(ErrorKind::Closed, "multi", Outcome::NotSent);
+                Err(RecipeError::client(&path, closed))
+            }
+        });
+
+        // The state keeps only a weak handle, so the task is aborted when no call waits for it.
+        let running = result.boxed().shared();
         state.check = running.downgrade();
         running
     }
 
     /// Reads the sizes of the shards, and adds a shard if all are full.
     async fn check(&self) -> Result<(), RecipeError> {
-        let sizes = self.sizes().await?;
-        if self.update_sizes(&sizes) {
-            if sizes.is_empty() {
-                self.create_first_shard().await?;
-                self.update_sizes(&self.sizes().await?);
-            } else {
-                self.grow().await?;
-            }
+        let sizes = self.read_sizes().await?;
+        let needs_new_shard = self.update_sizes(&sizes);
+        if !needs_new_shard {
+            return Ok(());
+        }
+
+        if sizes.is_empty() {
+            self.create_first_shard().await?;
+            // The shard may be another client's, so its name has to be read.
+            let sizes = self.read_sizes().await?;
+            self.update_sizes(&sizes);
+        } else {
+            self.add_shard().await?;
         }
         Ok(())
     }
@@ -115,30 +132,38 @@ impl SessionShards {
     async fn create_first_shard(&self) -> Result<(), RecipeError> {
         // This client neither decompresses nor compresses data, so the parent node keeps exactly
         // the bytes that it has.
-        let (client, path) = (self.paths.client.without_compression(), self.path());
-        let failed = |error| RecipeError::client(path, error);
+        let client = self.paths.client.without_compression();
+        let path = self.path();
         let mut resends = Resends::new();
         loop {
-            client.ensure_path(path, Parents::Container).await.map_err(failed)?;
+            client
+                .ensure_path(path, Parents::Container)
+                .await
+                .map_err(|error| self.paths.failed(error))?;
             let (data, stat) = match client.retry_idempotent(|| client.get_data(path)).await {
+                // The node was deleted again since the previous request.
                 Err(error) if error.kind() == ErrorKind::NoNode => continue,
-                read => read.map_err(failed)?,
+                read => read.map_err(|error| self.paths.failed(error))?,
             };
+
             // The names are read after the version. If another client creates the first shard after
             // that, the version changes, and the transaction below fails.
-            if !self.names().await?.is_empty() {
+            if !self.shard_names().await?.is_empty() {
                 return Ok(());
             }
-            let shard = self.below(&name(&client.guid()));
-            let made = client.multi([
+
+            let shard = self.shard_path(&shard_name(&client.guid()));
+            let created = client.multi([
                 Op::set_data(path, data, stat.version),
                 Op::create(shard, "", CreateMode::Persistent),
             ]);
-            match made.await.map_err(|error| (error.kind(), error)) {
-                Ok(_) => return Ok(()),
-                Err((ErrorKind::BadVersion | ErrorKind::NoNode, _)) => {}
-                Err((_, error)) => resends.pause(&client, error).await.map_err(failed)?,
+            let Err(error) = created.await else { return Ok(()) };
+
+            // The parent was written or deleted since it was read.
+            if matches!(error.kind(), ErrorKind::BadVersion | ErrorKind::NoNode) {
+                continue;
             }
+            resends.pause(&client, error).await.map_err(|error| self.paths.failed(error))?;
         }
     }
 
@@ -153,31 +178,36 @@ impl SessionShards {
 
     /// Adds a shard if this client can become the leader. Otherwise another client is the leader,
     /// and adds the shard.
-    async fn grow(&self) -> Result<(), RecipeError> {
+    async fn add_shard(&self) -> Result<(), RecipeError> {
         let client = &self.paths.client;
-        let queue = LockQueue::new(
+        let latch = LockQueue::new(
             client,
             self.leaders.to_string(),
             LockKind::Inner,
             Naming::LATCH,
             Mode::Exclusive,
         );
-        let leads = queue.acquire_with(Wait::Never).await;
-        let leads = leads.map_err(|error| RecipeError::of_lock(&error))?;
-        let mut sizes = self.sizes().await?;
-        if !self.update_sizes(&sizes) {
+        // Dropping the leadership, at the end of this function, releases it in the background.
+        let leadership = latch.acquire_with(Wait::Never).await;
+        let leadership = leadership.map_err(|error| RecipeError::of_lock(&error))?;
+
+        // Another leader may have added a shard since the sizes were read.
+        let mut sizes = self.read_sizes().await?;
+        let needs_new_shard = self.update_sizes(&sizes);
+        if !needs_new_shard {
             return Ok(());
         }
-        if leads.is_none() {
+
+        if leadership.is_none() {
             self.state().shards.postpone_growth();
-        } else {
-            let name: Arc<str> = name(&client.guid()).into();
-            // A retry creates the same shard, because the name stays the same.
-            self.queue(&name).paths.make_nodes().await?;
-            sizes.insert(name, 0);
-            self.update_sizes(&sizes);
+            return Ok(());
         }
-        // Dropping the leadership releases it in the background.
+
+        // A retry creates the same shard, because the name stays the same.
+        let name: Arc<str> = shard_name(&client.guid()).into();
+        self.shard(&name).paths.create_nodes().await?;
+        sizes.insert(name, 0);
+        self.update_sizes(&sizes);
         Ok(())
     }
 }

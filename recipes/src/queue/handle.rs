@@ -1,11 +1,10 @@
-//! A queue that delivers items again if they are not acknowledged.
+//! `Queue`: the handle of a queue that delivers items again if they are not acknowledged.
 
 use std::time::Duration;
 
 use znode::{Client, Supervisor};
 
 use super::delivery::{DeadLetters, Delivery};
-use super::item_source;
 use super::names::Order;
 use super::paths::QueuePaths;
 use super::session_queue::SessionQueue;
@@ -18,11 +17,11 @@ use crate::support::per_session::{PerSession, SessionState};
 ///
 /// A queue made with [`new`](Self::new) is compatible with Curator's `DistributedQueue`,
 /// [`by_priority`](Self::by_priority) with `DistributedPriorityQueue`, [`delayed`](Self::delayed)
-/// with `DistributedDelayQueue`, and [`by_id`](Self::by_id) with `DistributedIdQueue`. If programs
-/// with Curator and programs with this crate use the same queue, all of them must use the same
-/// [lock path](Self::with_claims).
+/// with `DistributedDelayQueue`, and [`by_id`](Self::by_id) with `DistributedIdQueue`. If
+/// applications with Curator and applications with this crate use the same queue, all of them must
+/// use the same [lock path](Self::with_claims).
 ///
-/// An item that cannot be processed does not block the other items: after a
+/// An item that cannot be processed (a poison message) does not block the other items: after a
 /// [`nack`](Delivery::nack), no worker takes this item for a while. After a number of attempts, the
 /// item can be moved to another queue ([`with_dead_letters`](Self::with_dead_letters)).
 ///
@@ -85,35 +84,42 @@ use crate::support::per_session::{PerSession, SessionState};
 /// Items and delays are persistent nodes, and all others are ephemeral. The data of a delay is a
 /// number of milliseconds, counted from the creation of the delay's node. The worker that takes the
 /// item next deletes this node. Each claim creates a child of the item's node and deletes the child
-/// at once. If the program never gets the item, the client writes the item's data again, unchanged.
-/// So the number of deliveries is half the `cversion` of the item's node, minus its version.
+/// at once. If the application never gets the item, the client writes the item's data again,
+/// unchanged. So the number of deliveries is half the `cversion` of the item's node, minus its
+/// version.
 #[derive(Debug, Clone)]
+#[doc(alias = "DistributedQueue")]
+#[doc(alias = "QueueBuilder")]
+#[doc(alias = "work_queue")]
 pub struct Queue(pub(super) PerSession<SessionQueue>);
 
 impl Queue {
     /// Creates a handle for the queue at `path`, whose items are taken in the order in which they
     /// were put. The path is validated when it is first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        Self::ordered(client, path.into(), Order::Put)
+        Self::with_order(client, path.into(), Order::Put)
     }
 
     /// Creates a handle for the queue at `path`, whose items are taken by
     /// [priority](crate::Item::with_priority). The smallest number comes first. Items of equal
     /// priority are taken in the order in which they were put.
+    #[doc(alias = "DistributedPriorityQueue")]
     pub fn by_priority(client: &Client, path: impl Into<String>) -> Self {
-        Self::ordered(client, path.into(), Order::Priority)
+        Self::with_order(client, path.into(), Order::Priority)
     }
 
     /// Creates a handle for the queue at `path`, whose items can be taken when their
     /// [delay](crate::Item::with_delay) is over.
+    #[doc(alias = "DistributedDelayQueue")]
     pub fn delayed(client: &Client, path: impl Into<String>) -> Self {
-        Self::ordered(client, path.into(), Order::Due)
+        Self::with_order(client, path.into(), Order::Due)
     }
 
     /// Creates a handle for the queue at `path`, whose items have [ids](crate::Item::with_id) and
     /// can be removed by id.
+    #[doc(alias = "DistributedIdQueue")]
     pub fn by_id(client: &Client, path: impl Into<String>) -> Self {
-        Self::ordered(client, path.into(), Order::Id)
+        Self::with_order(client, path.into(), Order::Id)
     }
 
     /// Creates a handle as [`new`](Self::new) does, for all sessions of a supervisor. A service can
@@ -121,7 +127,7 @@ impl Queue {
     ///
     /// Each call uses the session that is current when it begins, and no item that may have been
     /// put is put again in another session. Calls that wait for an item or for
-    /// [room](Self::with_capacity) begin again in the next session, within their own limit. Other
+    /// [room](Self::with_capacity) begin again in the next session, within their own timeout. Other
     /// calls wait for a session for at most one session timeout, and then fail with the client's
     /// `Timeout`. A delivery ends with its session.
     ///
@@ -145,14 +151,17 @@ impl Queue {
         Self(Self::by_id(&supervisor.client(), path).0.supervised(supervisor))
     }
 
-    fn ordered(client: &Client, path: String, order: Order) -> Self {
+    fn with_order(client: &Client, path: String, order: Order) -> Self {
         let paths = QueuePaths::with_default_claims(client, path, order);
-        Self(PerSession::new(SessionQueue::at(paths, None)))
+        Self(PerSession::new(SessionQueue::new(paths, None)))
     }
 
-    /// Sets the capacity: [`put`](Self::put) waits while the queue has at least this many items. If
-    /// several calls of `put` run at the same time, each can exceed the capacity by one item.
+    /// Sets the capacity: [`put`](Self::put) waits while the queue has at least this many items,
+    /// which gives producers backpressure. If several calls of `put` run at the same time, each can
+    /// exceed the capacity by one item.
     #[must_use]
+    #[doc(alias = "maxItems")]
+    #[doc(alias = "backpressure")]
     pub fn with_capacity(self, items: usize) -> Self {
         Self(self.0.with(|queue| queue.capacity = Some(items)))
     }
@@ -162,17 +171,19 @@ impl Queue {
     /// with the suffix `-locks`. All clients of a queue must use the same path. Two queues must not
     /// share a path, because their items can have the same names.
     #[must_use]
+    #[doc(alias = "lockPath")]
     pub fn with_claims(self, path: impl Into<String>) -> Self {
         Self(self.0.with(|queue| {
             queue.paths.claims = path.into().into();
-            // What the handle knows belongs to the old path, such as its witness nodes.
+            // Start with a fresh state: the old one, such as its witnesses, belongs to the old
+            // path.
             *queue = queue.in_session(queue.client());
         }))
     }
 
-    /// Sets the queue for dead letters, which are items that workers could not process. An item
-    /// moves to `queue` after it was delivered `attempts_max` times and never acknowledged. A
-    /// program can take these items from `queue`, to examine them or to put them back.
+    /// Sets the dead-letter queue, for items that workers could not process. An item moves to
+    /// `queue` after it was delivered `attempts_max` times and never acknowledged. An application
+    /// can take these items from `queue`, to examine them or to put them back.
     ///
     /// If the worker that got the last allowed delivery calls [`nack`](Delivery::nack), the item
     /// moves at once. If that worker crashes or drops the delivery instead, the next worker that
@@ -196,8 +207,11 @@ impl Queue {
     /// # }
     /// ```
     #[must_use]
+    #[doc(alias = "dlq")]
+    #[doc(alias = "poison_message")]
     pub fn with_dead_letters(self, queue: &Self, attempts_max: u32) -> Self {
-        Self(self.0.with(|it| it.dead_letters = Some(DeadLetters::new(queue, attempts_max))))
+        let dead_letters = DeadLetters::new(queue, attempts_max);
+        Self(self.0.with(|queue| queue.dead_letters = Some(dead_letters)))
     }
 
     /// Returns the path of the queue.
@@ -214,6 +228,8 @@ impl Queue {
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
+    #[doc(alias = "len")]
+    #[doc(alias = "size")]
     pub async fn item_count(&self) -> Result<usize, RecipeError> {
         self.0.current().await?.item_count().await
     }
@@ -229,9 +245,9 @@ impl Queue {
     /// The client lists the items, and uses this list for two seconds, or for one second for each
     /// thousand nodes of a longer list. Items that other clients return get their old place with
     /// the next list. Taking an item from the list costs one round trip. In queues by priority or
-    /// delay, the client first asks whether an item was put, and lists the items again if so. Calls
-    /// on clones of a handle share these requests. If many clients wait for an item, they form a
-    /// line, and a new item wakes only one of them.
+    /// delay, the client first checks whether an item was put, and lists the items again if so.
+    /// Calls on clones of a handle share these requests. If many clients wait for an item, they
+    /// join a wait queue, so a new item wakes only one of them: there is no thundering herd.
     ///
     /// Nodes that are not items of this kind of queue, or cannot be read as items, are skipped and
     /// left unchanged. If a node is an item of another kind of queue, or cannot be read, there is a
@@ -245,8 +261,12 @@ impl Queue {
     /// If the future is dropped, an item that was already taken returns to the queue in the
     /// background. That does not count as an [attempt](Delivery::attempts), unless the session
     /// ends first, for example because the client is closed right afterwards.
+    #[doc(alias = "dequeue")]
+    #[doc(alias = "pop")]
     pub async fn take(&self) -> Result<Delivery, RecipeError> {
-        item_source::take(&self.0).await
+        // `wait` calls `SessionQueue::take` in the current session. If that session ends, a
+        // supervised handle calls it again in the next one.
+        self.0.wait(SessionQueue::take).await
     }
 
     /// Takes the first item that no other worker has taken, or returns `None` if there is no such
@@ -257,15 +277,16 @@ impl Queue {
     ///
     /// # Cancel safety
     /// As [`take`](Self::take).
+    #[doc(alias = "poll")]
     pub async fn try_take(&self) -> Result<Option<Delivery>, RecipeError> {
-        item_source::try_take(&self.0).await
+        let queue = self.0.current().await?;
+        queue.try_take().await
     }
 
     /// Takes an item as [`take`](Self::take) does, but waits for an item no longer than `limit`,
     /// and then returns `None`. With a limit of zero, this is the same as
-    /// [`try_take`](Self::try_take). The limit applies only to the search for an item. If an item
-    /// is found in time, this method takes it, and waits for the server's reply without a time
-    /// limit.
+    /// [`try_take`](Self::try_take). The timeout applies only to the search for an item. If an item
+    /// is found in time, this method takes it, and waits for the server's reply without a timeout.
     ///
     /// # Errors
     /// As [`take`](Self::take).
@@ -273,7 +294,15 @@ impl Queue {
     /// # Cancel safety
     /// As [`take`](Self::take).
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Delivery>, RecipeError> {
-        item_source::take_timeout(&self.0, limit).await
+        if limit.is_zero() {
+            return self.try_take().await;
+        }
+
+        let deadline = self.0.settings().client().runtime().now().checked_add(limit);
+        let taken =
+            self.0.wait_until(deadline, |queue| SessionQueue::take_until(queue, deadline)).await?;
+        // The outer `None` means that there was no session in time, and the inner one no item.
+        Ok(taken.flatten())
     }
 
     /// Removes all items with this id that no worker has taken. Returns how many were removed.

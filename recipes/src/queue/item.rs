@@ -44,6 +44,7 @@ impl Item {
     /// clocks of two clients: the one that puts the item and the one that takes it.
     ///
     /// Pausing tokio's clock does not stop the wall clock. Only a simulation replaces it.
+    #[doc(alias = "delayUntilEpoch")]
     pub fn with_delay(mut self, delay: Duration) -> Self {
         self.delay = Some(delay);
         self

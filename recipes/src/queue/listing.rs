@@ -32,21 +32,23 @@ impl Watches {
         self.items.is_some()
     }
 
-    /// Waits until items or claims were added or removed, or until `limit` has passed.
+    /// Waits until items or claims were added or removed, or until `timeout` has passed.
     ///
     /// # Errors
     /// Returns the client's error if the session ends.
     pub(super) async fn wait(
         &mut self,
         paths: &QueuePaths,
-        limit: Option<Duration>,
+        timeout: Option<Duration>,
     ) -> Result<Input, Error> {
-        let limit = limit.map(|limit| paths.client.runtime().sleep(limit));
+        let timer = timeout.map(|timeout| paths.client.runtime().sleep(timeout));
         tokio::select! {
             biased;
             Some(event) = OptionFuture::from(self.items.as_mut()) => event.map(|_| Input::Notified),
-            Some(event) = OptionFuture::from(self.claims.as_mut()) => event.map(|_| Input::Notified),
-            Some(()) = OptionFuture::from(limit) => Ok(Input::TimedOut),
+            Some(event) = OptionFuture::from(self.claims.as_mut()) => {
+                event.map(|_| Input::Notified)
+            }
+            Some(()) = OptionFuture::from(timer) => Ok(Input::TimedOut),
             else => Ok(Input::Notified),
         }
     }
@@ -55,7 +57,9 @@ impl Watches {
 /// Lists the items and their claims, and watches both lists if `watch` is set.
 ///
 /// With `expects_items`, the client requests both lists at once, which saves a round trip.
-/// Otherwise it requests the claims only if there are items, which can save a request.
+/// Otherwise it requests the claims only if there are items, which can save a request. A missing
+/// node is watched with `exists` ([`list_children`]). If the lists show delay nodes without an
+/// item, the client also deletes them ([`delete_orphan_delays`]).
 ///
 /// # Errors
 /// Returns the client's error if a server refuses a request or the session ends.
@@ -65,26 +69,31 @@ pub(super) async fn read(
     expects_items: bool,
     has_warned: &AtomicBool,
 ) -> Result<(Listing, Watches), Error> {
-    let read_claims = |is_needed: bool| async move {
-        if is_needed && paths.order.has_claims() {
-            return children(&paths.client, &paths.claims, watch).await;
-        }
-        Ok(Children::default())
-    };
-    let nodes = children(&paths.client, &paths.path, watch);
-    let (nodes, mut claims) = try_join(nodes, read_claims(expects_items)).await?;
-    let items: Vec<_> = nodes.names.iter().filter_map(|name| paths.order.place(name)).collect();
+    let (queue, mut claims) = try_join(
+        list_children(&paths.client, &paths.path, watch),
+        list_claims_if(expects_items, paths, watch),
+    )
+    .await?;
+    let items: Vec<_> = queue.names.iter().filter_map(|name| paths.order.position(name)).collect();
     if !expects_items {
-        claims = read_claims(!items.is_empty()).await?;
+        claims = list_claims_if(!items.is_empty(), paths, watch).await?;
     }
-    if items.len() < nodes.names.len() {
-        paths.warn_of_other_items(&nodes.names, has_warned);
+
+    let has_other_children = items.len() < queue.names.len();
+    if has_other_children {
+        paths.warn_of_other_items(&queue.names, has_warned);
     }
-    delete_leftover_delays(paths, &nodes.names, &claims.names).await?;
-    let watches = Watches { items: nodes.watcher, claims: claims.watcher };
-    let versions = [nodes.stat, claims.stat].map(version);
-    let (claims, puts) = (claims.names.into_iter().collect(), puts(nodes.stat.as_ref()));
-    Ok((Listing { items, claims, puts, versions, is_watched: watch }, watches))
+    delete_orphan_delays(paths, &queue.names, &claims.names).await?;
+
+    let listing = Listing {
+        items,
+        claims: claims.names.into_iter().collect(),
+        puts: put_count(queue.stat.as_ref()),
+        versions: [list_version(queue.stat), list_version(claims.stat)],
+        is_watched: watch,
+    };
+    let watches = Watches { items: queue.watcher, claims: claims.watcher };
+    Ok((listing, watches))
 }
 
 /// Reads a value that changes when an item is put, and not when one is removed.
@@ -93,7 +102,8 @@ pub(super) async fn read(
 /// As [`read`].
 pub(super) async fn count_puts(paths: &QueuePaths) -> Result<Puts, Error> {
     let client = &paths.client;
-    Ok(puts(client.retry_idempotent(|| client.exists(&paths.path)).await?.as_ref()))
+    let stat = client.retry_idempotent(|| client.exists(&paths.path)).await?;
+    Ok(put_count(stat.as_ref()))
 }
 
 /// Reads values that change with the lists of items and claims.
@@ -102,22 +112,39 @@ pub(super) async fn count_puts(paths: &QueuePaths) -> Result<Puts, Error> {
 /// As [`read`].
 pub(super) async fn read_versions(paths: &QueuePaths) -> Result<Versions, Error> {
     let client = &paths.client;
-    let read = || try_join(client.exists(&paths.path), client.exists(&paths.claims));
-    let (queue, claims) = client.retry_idempotent(read).await?;
-    Ok([queue, claims.filter(|_| paths.order.has_claims())].map(version))
+    let (queue, claims) = client
+        .retry_idempotent(|| try_join(client.exists(&paths.path), client.exists(&paths.claims)))
+        .await?;
+
+    // In a queue without claims, that node has only witnesses, and `read` does not list it.
+    let claims = if paths.order.has_claims() { claims } else { None };
+    Ok([list_version(queue), list_version(claims)])
 }
 
-fn version(parent: Option<Stat>) -> (Zxid, i32) {
-    parent.map(|it| (it.pzxid, it.num_children)).unwrap_or_default()
+fn list_version(parent: Option<Stat>) -> (Zxid, i32) {
+    parent.map(|stat| (stat.pzxid, stat.num_children)).unwrap_or_default()
 }
 
-fn puts(queue: Option<&Stat>) -> Puts {
-    queue.map(|it| (it.czxid, it.sequence_counter())).unwrap_or_default()
+fn put_count(queue: Option<&Stat>) -> Puts {
+    queue.map(|stat| (stat.czxid, stat.sequence_counter())).unwrap_or_default()
+}
+
+/// Lists the claims and delays. Sends no request unless `is_needed` is set and this kind of queue
+/// has claims.
+async fn list_claims_if(
+    is_needed: bool,
+    paths: &QueuePaths,
+    watch: bool,
+) -> Result<Children, Error> {
+    if is_needed && paths.order.has_claims() {
+        return list_children(&paths.client, &paths.claims, watch).await;
+    }
+    Ok(Children::default())
 }
 
 /// Lists the children of a node. If the node does not exist, the watch is on its creation.
-async fn children(client: &Client, path: &str, watch: bool) -> Result<Children, Error> {
-    let mut pauses = Pauses::new();
+async fn list_children(client: &Client, path: &str, watch: bool) -> Result<Children, Error> {
+    let mut backoff = Pauses::new();
     loop {
         let listed = if watch {
             let listed = client.retry_idempotent(|| client.get_children_watched(path)).await;
@@ -132,27 +159,36 @@ async fn children(client: &Client, path: &str, watch: bool) -> Result<Children, 
             Err(_) if !watch => return Ok(Children::default()),
             Err(_) => {}
         }
+
+        // `getChildren` sets no watch on a missing node, but `exists` does.
         if let (None, watcher) = client.retry_idempotent(|| client.exists_watched(path)).await? {
             return Ok(Children { watcher: Some(watcher), ..Children::default() });
         }
-        pauses.next(client).await;
+
+        // Another client has created the node between the two requests.
+        backoff.next(client).await;
     }
 }
 
 /// Deletes the delays of items that were removed by a client that does not know delays.
-async fn delete_leftover_delays(
+async fn delete_orphan_delays(
     paths: &QueuePaths,
     items: &[String],
     claims: &[String],
 ) -> Result<(), Error> {
-    let mut leftover: BTreeSet<&str> = claims.iter().filter_map(|it| delayed_item(it)).collect();
+    let mut missing_items: BTreeSet<&str> =
+        claims.iter().filter_map(|name| delayed_item(name)).collect();
     for item in items {
-        leftover.remove(item.as_str());
+        missing_items.remove(item.as_str());
     }
-    for item in leftover {
-        let (client, path) = (&paths.client, paths.item(item));
+
+    let client = &paths.client;
+    for item in missing_items {
         // The item may have been put and returned after the items were listed.
-        if client.retry_idempotent(|| client.exists(&path)).await?.is_none() {
+        let path = paths.item(item);
+        let stat = client.retry_idempotent(|| client.exists(&path)).await?;
+        if stat.is_none() {
+            // The deletion continues in the background.
             drop(client.delete_guaranteed(&paths.delay(item)));
         }
     }

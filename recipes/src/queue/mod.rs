@@ -18,18 +18,44 @@
 // 3. No worker gets an item during its delay. A delay changes only under the claim, so the claim
 //    either proves that there is none, or is followed by a read of the delay (`claim`).
 // 4. An attempt is a delivery, or a claim whose session has ended. Each claim is counted, and the
-//    count is taken back if the program never gets the item (`claim`).
+//    count is taken back if the application never gets the item (`claim`).
 //
 // These depend on what a client remembers, which is only in `backlog`:
 //
-// 5. A consumer without rivals gets the first item that can be taken. That includes items that it
-//    has returned, and urgent items that were put before the call. Calls share the list or count
+// 5. A consumer without contenders gets the first item that can be taken. That includes items that
+//    it has returned, and urgent items that were put before the call. Calls share the list or count
 //    that shows this, if it was requested after they began.
 // 6. Items that other consumers return get their old place with the next list: after two seconds,
 //    or one millisecond for each node of a longer list.
 // 7. Emptying a queue takes a number of requests that is linear in its length. So are the bytes,
 //    apart from the lists of 6: up to a thousand names for each second of work.
-// 8. A new item wakes one of many waiting clients (`line`).
+// 8. A new item wakes only one of many idle workers: there is no thundering herd (`wait_queue`).
+//
+// A public handle contains a `PerSession`, which holds the queue's state for the current session.
+// The handle chooses the session of a call, and that state does the work:
+//
+// | handle | state in one session |
+// |---|---|
+// | `Queue` (`handle`, `put`) | `SessionQueue` (`session_queue`, `put`, `claim`) |
+// | `SimpleQueue` (`simple`) | `SessionSimpleQueue` (`session_simple`) |
+// | `ShardedQueue` (`sharded`) | `SessionShards` (`session_shards`): a `SessionQueue` per shard |
+//
+// A *consumer* is a handle together with its clones. Other consumers of the same queue are its
+// *contenders*. A *miss* is an attempt to take an item that another consumer has taken first.
+//
+// | file | duty |
+// |---|---|
+// | `consumer` | searches for an item: executes the steps that `backlog` decides on |
+// | `backlog` | sans-IO: what a consumer remembers, and its next step |
+// | `listing`, `delays`, `wait_queue` | the requests of those steps |
+// | `claim` | reserves the item that the search has found, and reads it |
+// | `delivery` | acknowledges a claimed item, or returns it to the queue |
+// | `deliveries`, `stream` | take items in a loop; the type of that stream |
+// | `paths`, `names`, `payload` | the stored format: paths, item names and item data |
+// | `shards`, `growth`, `shard_search` | choose a shard, add one, and search all of them |
+//
+// `Queue::take` calls `SessionQueue::take`, and that `SessionQueue::search_and_claim`. Its requests
+// are listed at `Consumer::search` and `SessionQueue::claim`.
 
 mod backlog;
 mod claim;
@@ -38,27 +64,26 @@ mod delays;
 mod deliveries;
 mod delivery;
 mod growth;
+mod handle;
 mod item;
-mod item_source;
-mod wait_queue;
 mod listing;
 mod names;
-mod handle;
 mod paths;
 mod payload;
 mod put;
 mod session_queue;
 mod session_shards;
 mod session_simple;
+mod shard_search;
 mod sharded;
 mod shards;
 mod simple;
 mod stream;
-mod shard_search;
+mod wait_queue;
 
 pub use delivery::Delivery;
-pub use item::Item;
 pub use handle::Queue;
+pub use item::Item;
 pub use sharded::ShardedQueue;
 pub use simple::SimpleQueue;
 pub use stream::Deliveries;

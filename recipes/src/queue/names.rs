@@ -1,6 +1,6 @@
 //! The node names of a queue's items, which contain their order and their ids.
 //!
-//! No IO: everything is derived from the names, in Curator's format.
+//! Sans-IO: everything is derived from the names, in Curator's format.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub(super) enum Key {
     Id(String),
 }
 
-/// An item's place in its queue, parsed from its name.
+/// An item's position in its queue, parsed from its name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ItemPosition {
     /// The priority of the item, or the time at which it can be taken. Zero in queues without
@@ -63,7 +63,7 @@ impl Order {
             (Self::Due, Key::None) => Self::Due.prefix(&Key::Due(0)),
             (Self::Due, Key::Due(ms)) => Some(format!("{MARKER}{SEPARATOR}{ms:08X}{SEPARATOR}")),
             (Self::Id, Key::Id(id)) => {
-                Some(format!("{MARKER}{SEPARATOR}{}{SEPARATOR}", as_name(id)))
+                Some(format!("{MARKER}{SEPARATOR}{}{SEPARATOR}", sanitize_id(id)))
             }
             (Self::Simple, Key::None) => Some("qn-".to_owned()),
             (Self::Kazoo, Key::None) => Some(format!("entry-{KAZOO_PRIORITY:03}-")),
@@ -82,19 +82,19 @@ impl Order {
     }
 
     /// Parses the name of an item. Returns `None` if an item of this queue cannot have this name.
-    pub(super) fn place(self, name: &str) -> Option<ItemPosition> {
-        let (rank, sequence) = self.rank(name)?;
+    pub(super) fn position(self, name: &str) -> Option<ItemPosition> {
+        let (rank, sequence) = self.parse(name)?;
         Some(ItemPosition { rank, sequence, name: name.into() })
     }
 
     /// Returns whether an item of this queue can have this name.
-    pub(super) fn has(self, name: &str) -> bool {
-        self.rank(name).is_some()
+    pub(super) fn is_item_name(self, name: &str) -> bool {
+        self.parse(name).is_some()
     }
 
-    /// Returns the [rank](ItemPosition::rank) and the sequence number of the item with this name. Returns
-    /// `None` if an item of this queue cannot have this name.
-    fn rank(self, name: &str) -> Option<(i64, i64)> {
+    /// Returns the [rank](ItemPosition::rank) and the sequence number of the item with this name.
+    /// Returns `None` if an item of this queue cannot have this name.
+    fn parse(self, name: &str) -> Option<(i64, i64)> {
         let (rank, digits) = match self {
             Self::Put => (0, name.strip_prefix(MARKER)?),
             Self::Simple => (0, name.strip_prefix("qn-")?),
@@ -104,34 +104,36 @@ impl Order {
             }
             Self::Priority => {
                 let rest = name.strip_prefix(MARKER)?;
-                match rest.len() {
+                if rest.len() == 10 {
                     // Curator returns an item to the queue under such a name, without its priority.
-                    10 => (0, rest),
-                    _ => {
-                        let (priority, digits) = rest.split_at_checked(9)?;
-                        let bits = u32::from_str_radix(priority.get(1..)?, 16).ok()?;
-                        (i64::from(bits.cast_signed()), digits)
-                    }
+                    (0, rest)
+                } else {
+                    // The first digit only makes negative priorities sort first as text. The other
+                    // eight are the priority in two's complement.
+                    let (priority, digits) = rest.split_at_checked(9)?;
+                    let bits = u32::from_str_radix(priority.get(1..)?, 16).ok()?;
+                    (i64::from(bits.cast_signed()), digits)
                 }
             }
-            Self::Due => match between_separators(name) {
+            Self::Due => match split_at_separators(name) {
                 Some((due, digits)) => (i64::from_str_radix(due, 16).ok()?, digits),
                 // Curator returns an item to the queue under such a name, and it is due at once.
                 None => (0, name.strip_prefix(MARKER)?),
             },
-            Self::Id => match between_separators(name) {
+            Self::Id => match split_at_separators(name) {
                 Some((_, digits)) => (0, digits),
                 // An item without an id, from before the queue had ids.
                 None => (0, name.strip_prefix(MARKER)?),
             },
         };
-        Some((rank, sequence(digits)?))
+
+        Some((rank, parse_sequence(digits)?))
     }
 
     /// Returns the id in the name of an item. Returns `None` if the item has none.
     pub(super) fn id(self, name: &str) -> Option<&str> {
         match self {
-            Self::Id => between_separators(name).map(|(id, _)| id),
+            Self::Id => split_at_separators(name).map(|(id, _)| id),
             _ => None,
         }
     }
@@ -154,7 +156,7 @@ impl Order {
         match self {
             Self::Id => self.id(name).map_or(Key::None, |id| Key::Id(id.to_owned())),
             Self::Priority => {
-                let rank = self.rank(name).and_then(|(rank, _)| i32::try_from(rank).ok());
+                let rank = self.parse(name).and_then(|(rank, _)| i32::try_from(rank).ok());
                 rank.map_or(Key::None, Key::Priority)
             }
             Self::Put | Self::Due | Self::Simple | Self::Kazoo => Key::None,
@@ -165,8 +167,9 @@ impl Order {
     /// numbers. It then continues with negative numbers, or repeats the highest one. The server
     /// refuses a second item with the same name, but items with ids have different names.
     pub(super) fn is_exhausted_at(self, name: &str) -> bool {
-        let is_repeated = |number| self == Self::Id && number == i64::from(i32::MAX);
-        self.rank(name).is_some_and(|(_, number)| number < 0 || is_repeated(number))
+        let Some((_, sequence)) = self.parse(name) else { return false };
+        let is_repeated = self == Self::Id && sequence == i64::from(i32::MAX);
+        sequence < 0 || is_repeated
     }
 
     /// Returns whether workers of this queue create a claim node before they take an item.
@@ -191,19 +194,20 @@ pub(super) fn delayed_item(name: &str) -> Option<&str> {
 }
 
 /// Replaces the characters that an id cannot contain in a node name, as Curator does.
-pub(super) fn as_name(id: &str) -> String {
+pub(super) fn sanitize_id(id: &str) -> String {
     id.replace(['/', SEPARATOR], "_")
 }
 
-fn between_separators(name: &str) -> Option<(&str, &str)> {
+/// Splits `queue-|<key>|<digits>` into the key and the digits.
+fn split_at_separators(name: &str) -> Option<(&str, &str)> {
     name.strip_prefix(MARKER)?.strip_prefix(SEPARATOR)?.split_once(SEPARATOR)
 }
 
 /// Parses the sequence number at the end of a name: ten digits, or a minus sign and the digits of a
 /// negative number.
-fn sequence(digits: &str) -> Option<i64> {
-    let is_one = digits.len() >= 10 && digits.bytes().skip(1).all(|byte| byte.is_ascii_digit());
-    if !is_one || digits.starts_with('+') {
+fn parse_sequence(digits: &str) -> Option<i64> {
+    let is_number = digits.len() >= 10 && digits.bytes().skip(1).all(|byte| byte.is_ascii_digit());
+    if !is_number || digits.starts_with('+') {
         return None;
     }
     digits.parse::<i32>().ok().map(i64::from)
@@ -235,34 +239,35 @@ mod tests {
 
     #[test]
     fn items_are_sorted_and_other_nodes_are_ignored() {
-        let places = |order: Order, names: &[&str]| {
-            let mut places: Vec<_> = names.iter().filter_map(|name| order.place(name)).collect();
-            places.sort();
-            places.into_iter().map(|place| String::from(&*place.name)).collect::<Vec<_>>()
+        let positions = |order: Order, names: &[&str]| {
+            let mut positions: Vec<_> =
+                names.iter().filter_map(|name| order.position(name)).collect();
+            positions.sort();
+            positions.into_iter().map(|position| String::from(&*position.name)).collect::<Vec<_>>()
         };
         let numbers = ["queue-0000000010", "queue-0000000009", "queue-", "qn-0000000001", "lock"];
-        assert_eq!(places(Order::Put, &numbers), ["queue-0000000009", "queue-0000000010"]);
+        assert_eq!(positions(Order::Put, &numbers), ["queue-0000000009", "queue-0000000010"]);
         let priorities =
             ["queue-1000000050000000001", "queue-0FFFFFFFF0000000002", "queue-1000000000000000003"];
         assert_eq!(
-            places(Order::Priority, &priorities),
+            positions(Order::Priority, &priorities),
             [priorities[1], priorities[2], priorities[0]]
         );
         // Items that Curator returned to the queue have lost their priority, and the time at which
         // they were due.
-        assert_eq!(Order::Priority.place("queue-0000000004").unwrap().rank, 0);
+        assert_eq!(Order::Priority.position("queue-0000000004").unwrap().rank, 0);
         let due = [
             "queue-|100|0000000001",
             "queue-|FF|0000000002",
             "queue-|x|0000000003",
             "queue-0000000004",
         ];
-        assert_eq!(places(Order::Due, &due), [due[3], due[1], due[0]]);
+        assert_eq!(positions(Order::Due, &due), [due[3], due[1], due[0]]);
         let kazoo = ["entry-100-0000000001", "entry-001-0000000002", "entry-0000000003"];
-        assert_eq!(places(Order::Kazoo, &kazoo), [kazoo[1], kazoo[0]]);
+        assert_eq!(positions(Order::Kazoo, &kazoo), [kazoo[1], kazoo[0]]);
         assert_eq!(Order::Id.id("queue-|a_b|0000000003"), Some("a_b"));
         let ids = ["queue-|a|0000000002", "queue-0000000001", "queue-1000000000000000003"];
-        assert_eq!(places(Order::Id, &ids), [ids[1], ids[0]]);
+        assert_eq!(positions(Order::Id, &ids), [ids[1], ids[0]]);
     }
 
     #[test]
@@ -300,7 +305,7 @@ mod tests {
             let item = name(order, &key, 3);
             assert_eq!(delayed_item(&item), None);
             let delay = delay_name(&item);
-            assert_eq!((order.place(&delay), delayed_item(&delay)), (None, Some(&item[..])));
+            assert_eq!((order.position(&delay), delayed_item(&delay)), (None, Some(&item[..])));
         }
     }
 

@@ -14,8 +14,8 @@ use crate::support::retry::is_unreadable;
 
 /// The suffix that is appended to the path of a queue for the claims to its items.
 const CLAIMS: &str = "-locks";
-/// The suffix that is appended to the path of a queue for the nodes of clients that wait in line.
-const LINE: &str = "-waiting";
+/// The suffix that is appended to the path of a queue for the nodes of its wait queue.
+const WAIT_QUEUE: &str = "-waiting";
 
 /// The paths of a queue's node and of the parent node of its claims, with the client that uses
 /// them. The documentation of [`Queue`](super::Queue) lists the nodes below both.
@@ -54,8 +54,12 @@ impl QueuePaths {
     /// # Errors
     /// `InvalidArgument` if the chroots differ.
     pub(super) fn target(&self, other: &Self) -> Result<Self, RecipeError> {
-        let viewed = self.supervisor.as_ref().map(|it| it.with_view_of(&other.client).client());
-        let client = viewed.as_ref().unwrap_or(&other.client).in_session_of(&self.client);
+        let client = match &self.supervisor {
+            Some(supervisor) => {
+                supervisor.with_view_of(&other.client).client().in_session_of(&self.client)
+            }
+            None => other.client.in_session_of(&self.client),
+        };
         let target = Self { client, ..other.clone() };
         self.check_same_chroot(&target)?;
         Ok(target)
@@ -76,19 +80,19 @@ impl QueuePaths {
         znode::path::join(&self.claims, &delay_name(name))
     }
 
-    /// Returns the path below which waiting clients form a line.
-    pub(super) fn line(&self) -> String {
-        format!("{}{LINE}", self.path)
+    /// Returns the path below which idle workers form the wait queue.
+    pub(super) fn wait_queue(&self) -> String {
+        format!("{}{WAIT_QUEUE}", self.path)
     }
 
-    /// Creates what executes the changes of a handle exactly once. It calls `make_nodes` if the
-    /// queue's node or the parent of the claims is missing.
+    /// Creates the witnesses that execute a handle's changes exactly once. They call `create_nodes`
+    /// if the queue's node or the parent of the claims is missing.
     pub(super) fn witnesses<F: Future<Output = Result<(), RecipeError>> + Send + 'static>(
         &self,
-        make_nodes: impl Fn(Self) -> F + Send + Sync + 'static,
+        create_nodes: impl Fn(Self) -> F + Send + Sync + 'static,
     ) -> Witnesses {
         let paths = Self { client: self.client.for_background(), supervisor: None, ..self.clone() };
-        let make_parents = move || make_nodes(paths.clone()).boxed();
+        let make_parents = move || create_nodes(paths.clone()).boxed();
         Witnesses::new(&self.client, &self.claims, Some(Box::new(make_parents)))
     }
 
@@ -97,16 +101,18 @@ impl QueuePaths {
     /// requests would fail if a server deleted the empty nodes after that.
     ///
     /// Before that, deletes the delays that an earlier queue at this path has left.
-    pub(super) async fn make_nodes(&self) -> Result<(), RecipeError> {
+    pub(super) async fn create_nodes(&self) -> Result<(), RecipeError> {
         self.delete_old_delays().await.map_err(|error| self.failed(error))?;
-        let (client, mode) = (&self.client, CreateMode::Persistent);
+
+        let client = &self.client;
         for path in [&self.path, &self.claims] {
-            let make = || client.create_with_parents(path, "", mode, Parents::Container);
-            match client.retry_idempotent(make).await {
-                Err(error) if error.kind() != ErrorKind::NodeExists => {
-                    return Err(self.failed(error));
-                }
-                _ => {}
+            let created = client.retry_idempotent(|| {
+                client.create_with_parents(path, "", CreateMode::Persistent, Parents::Container)
+            });
+            if let Err(error) = created.await
+                && error.kind() != ErrorKind::NodeExists
+            {
+                return Err(self.failed(error));
             }
         }
         Ok(())
@@ -118,7 +124,9 @@ impl QueuePaths {
     async fn delete_old_delays(&self) -> Result<(), Error> {
         let client = &self.client;
         let read = client.retry_idempotent(|| {
-            let (claims, queue) = (client.get_children(&self.claims), client.exists(&self.path));
+            // Both requests are queued here, in this order, and take one round trip.
+            let claims = client.get_children(&self.claims);
+            let queue = client.exists(&self.path);
             async { Ok::<_, Error>((claims.await?, queue.await?)) }
         });
         let (claims, queue) = match read.await {
@@ -127,11 +135,13 @@ impl QueuePaths {
             }
             read => read?,
         };
+
         // The queue was read after the claims. If it exists, another client has just created it,
         // and these may be the delays of its items.
         if queue.is_some() {
             return Ok(());
         }
+
         for delay in claims.iter().filter(|name| delayed_item(name).is_some()) {
             // The new items are put after this request, in the same session.
             drop(client.delete_guaranteed(&self.claim(delay)));
@@ -145,8 +155,12 @@ impl QueuePaths {
         if !self.order.has_claims() || has_warned.load(Ordering::Relaxed) {
             return;
         }
-        let is_other = |name: &&str| !self.order.has(name) && Child::of(name) == Child::Item;
-        if let Some(item) = names.iter().map(String::as_str).find(is_other) {
+
+        let other_item = names
+            .iter()
+            .map(String::as_str)
+            .find(|name| !self.order.is_item_name(name) && Child::classify(name) == Child::Item);
+        if let Some(item) = other_item {
             has_warned.store(true, Ordering::Relaxed);
             tracing::warn!(
                 path = &*self.path,
@@ -157,7 +171,8 @@ impl QueuePaths {
         }
     }
 
-    pub(super) fn check(&self) -> Result<(), RecipeError> {
+    /// Returns `InvalidPath` if the path of the queue or of its claims is invalid.
+    pub(super) fn validate(&self) -> Result<(), RecipeError> {
         for path in [&self.path, &self.claims] {
             znode::path::validate(path).map_err(RecipeError::invalid_path)?;
         }
@@ -177,10 +192,12 @@ impl QueuePaths {
     /// Returns an error if the other queue's client has another chroot. One transaction can change
     /// both queues only if their paths mean the same nodes for both clients.
     fn check_same_chroot(&self, other: &Self) -> Result<(), RecipeError> {
-        let (ours, theirs) = (self.client.chroot(), other.client.chroot());
+        let ours = self.client.chroot();
+        let theirs = other.client.chroot();
         if ours == theirs {
             return Ok(());
         }
+
         let what = format!(
             "the client of this queue has the chroot {:?}, and the client of {:?} has the chroot \
              {:?}; use the same chroot for both",
@@ -191,6 +208,7 @@ impl QueuePaths {
         Err(RecipeError::invalid_argument(&other.path, what))
     }
 
+    /// Wraps the client's error in an error that names this queue.
     pub(super) fn failed(&self, error: Error) -> RecipeError {
         RecipeError::client(&self.path, error)
     }

@@ -1,7 +1,7 @@
 //! The data format of the nodes of a queue's items, which is Curator's.
 //!
-//! No IO. The data of a node begins with the version of the format. Each item follows as a marker,
-//! the length of the item and its bytes. An end marker comes after all items.
+//! Sans-IO. The data of a node begins with the version of the format. Each item follows as a
+//! marker, the length of the item and its bytes. An end marker comes after all items.
 
 const VERSION: [u8; 4] = [0, 1, 0, 1];
 const ITEM: u8 = 1;

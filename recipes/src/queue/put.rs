@@ -6,9 +6,10 @@ use znode::__private::check_transaction;
 use znode::proto::FRAME_LEN_MAX;
 use znode::{CreateMode, ErrorKind, Op, OpResult, Outcome, Version};
 
+use super::claim::create_and_delete;
+use super::handle::Queue;
 use super::item::Item;
 use super::names::Key;
-use super::handle::Queue;
 use super::paths::QueuePaths;
 use super::payload;
 use super::session_queue::SessionQueue;
@@ -20,7 +21,7 @@ use crate::support::recipe_span::RecipeSpan;
 use crate::support::runtime::wall_clock_ms;
 
 /// An upper limit for the number of bytes that the creation of a node adds to a request, besides
-/// its path and data. With the default access control list, the real number is 48.
+/// its path and data. With the default ACL, the real number is 48.
 const CREATE_LEN: usize = 64;
 
 const EXHAUSTED: &str =
@@ -52,6 +53,9 @@ impl Queue {
     ///
     /// # Cancel safety
     /// If the future is dropped, a request that was already submitted is still executed.
+    #[doc(alias = "enqueue")]
+    #[doc(alias = "push")]
+    #[doc(alias = "offer")]
     pub async fn put(&self, item: impl Into<Item>) -> Result<(), RecipeError> {
         let items = [item.into()];
         RecipeSpan::begin("put", self.path()).run(pin!(self.put_items(&items))).await
@@ -78,11 +82,12 @@ impl Queue {
     ///
     /// # Errors
     /// As [`put`](Self::put). Also `InvalidArgument` if the items together exceed the size of one
-    /// transaction, which is about one megabyte, or less if the default access control list
+    /// transaction, which is about one megabyte, or less if the default ACL
     /// [adds long identities](znode::manual::security#large-transactions). No item was sent.
     ///
     /// # Cancel safety
     /// As [`put`](Self::put).
+    #[doc(alias = "putMulti")]
     pub async fn put_all<T: Into<Item>>(
         &self,
         items: impl IntoIterator<Item = T>,
@@ -92,30 +97,39 @@ impl Queue {
     }
 
     async fn put_items(&self, items: &[Item]) -> Result<(), RecipeError> {
+        // A put that can wait for room begins again in the next session, as other waits do.
         if self.0.settings().capacity.is_some() {
             return self.0.wait(|queue| async move { queue.put_items(items).await }).await;
         }
+
         self.0.current().await?.put_items(items).await
     }
 }
 
 impl SessionQueue {
+    /// Waits for room, and creates the nodes of these items in one transaction.
     pub(super) async fn put_items(&self, items: &[Item]) -> Result<(), RecipeError> {
         self.check_paths()?;
-        let nodes = items.iter().map(|item| self.node_of(item));
+
+        let nodes = items.iter().map(|item| self.encode_item(item));
         let nodes: Vec<(String, Vec<u8>)> = nodes.collect::<Result<_, _>>()?;
         if nodes.is_empty() {
             return Ok(());
         }
-        let ops = creations(&self.paths, nodes)?;
+        let ops = create_ops(&self.paths, nodes)?;
+
         self.wait_for_room().await?;
-        let witnesses = || self.paths.witnesses(|paths| async move { paths.make_nodes().await });
-        commit(&self.paths, self.witnesses.get_or_init(witnesses), ops).await
+        commit(&self.paths, self.witnesses(), ops).await
+    }
+
+    fn witnesses(&self) -> &Witnesses {
+        self.witnesses
+            .get_or_init(|| self.paths.witnesses(|paths| async move { paths.create_nodes().await }))
     }
 
     /// Returns the path and the data of a new item's node. The server appends the sequence number
     /// to the path.
-    pub(super) fn node_of(&self, item: &Item) -> Result<(String, Vec<u8>), RecipeError> {
+    pub(super) fn encode_item(&self, item: &Item) -> Result<(String, Vec<u8>), RecipeError> {
         let key = match (item.priority, item.delay, &item.id) {
             (None, None, None) => Some(Key::None),
             (Some(priority), None, None) => Some(Key::Priority(priority)),
@@ -127,36 +141,44 @@ impl SessionQueue {
             // The name of a node has room for only one of them.
             _ => None,
         };
-        let prefix = key.and_then(|key| self.paths.order.prefix(&key)).ok_or_else(|| {
+        let Some(prefix) = key.and_then(|key| self.paths.order.prefix(&key)) else {
             let what = format!("this queue accepts only items {}", self.paths.order.accepted());
-            RecipeError::invalid_argument(self.path(), what)
-        })?;
-        let path = self.paths.item(&prefix);
+            return Err(RecipeError::invalid_argument(self.path(), what));
+        };
+
         // An id may contain characters that are not allowed in a path.
+        let path = self.paths.item(&prefix);
         znode::path::validate(&path).map_err(RecipeError::invalid_path)?;
-        let data = payload::encode(&[&item.data]).ok_or_else(|| {
+
+        let Some(data) = payload::encode(&[&item.data]) else {
             let what = format!("the item has {} bytes; allowed are {}", item.data.len(), i32::MAX);
-            RecipeError::invalid_argument(self.path(), what)
-        })?;
+            return Err(RecipeError::invalid_argument(self.path(), what));
+        };
         Ok((path, data))
     }
 
     /// Waits until the queue has fewer items than its capacity.
     pub(super) async fn wait_for_room(&self) -> Result<(), RecipeError> {
         let Some(capacity) = self.capacity else { return Ok(()) };
-        let (client, path) = (&self.paths.client, self.path());
-        if self.item_count().await? < capacity.max(1) {
+        let capacity = capacity.max(1);
+
+        // The count needs no list and no watch, so it is tried first.
+        if self.item_count().await? < capacity {
             return Ok(());
         }
+
+        let client = &self.paths.client;
+        let path = self.path();
         loop {
             let listed = client.retry_idempotent(|| client.child_names_watched(path)).await;
             let (items, _, watcher) = match listed {
                 Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
                 listed => listed.map_err(|error| self.paths.failed(error))?,
             };
-            if items.iter().len() < capacity.max(1) {
+            if items.iter().len() < capacity {
                 return Ok(());
             }
+
             watcher.await.map_err(|error| self.paths.failed(error))?;
         }
     }
@@ -167,15 +189,17 @@ impl SessionQueue {
 /// # Errors
 /// Returns `InvalidArgument` if there are several nodes, and together they exceed the size of one
 /// transaction. A single node is not checked here: the client refuses it if it is too large.
-pub(super) fn creations(
+pub(super) fn create_ops(
     paths: &QueuePaths,
     nodes: Vec<(String, impl AsRef<[u8]>)>,
 ) -> Result<Vec<Op>, RecipeError> {
-    let chroot = paths.client.chroot().as_str().len();
-    let lens = nodes.iter().map(|(path, data)| path.len() + data.as_ref().len());
+    let overhead = paths.client.chroot().as_str().len() + CREATE_LEN;
+    let items_len: usize =
+        nodes.iter().map(|(path, data)| overhead + path.len() + data.as_ref().len()).sum();
     // The transaction also writes the witness node.
-    let len = lens.map(|len| chroot + len + CREATE_LEN).sum::<usize>()
-        + (chroot + paths.claims.len() + 2 * CREATE_LEN);
+    let witness_len = overhead + paths.claims.len() + CREATE_LEN;
+    let len = items_len + witness_len;
+
     if nodes.len() > 1 && len > FRAME_LEN_MAX {
         let what = format!(
             "the {} items take {len} bytes in one transaction; allowed are {FRAME_LEN_MAX}; put \
@@ -184,11 +208,12 @@ pub(super) fn creations(
         );
         return Err(RecipeError::invalid_argument(&paths.path, what));
     }
+
     let mode = CreateMode::PersistentSequential;
     Ok(nodes.into_iter().map(|(path, data)| Op::create(path, data, mode)).collect())
 }
 
-/// Executes the [`creations`] of items exactly once. If the items cannot be ordered, because the
+/// Executes the [`create_ops`] of items exactly once. If the items cannot be ordered, because the
 /// sequence numbers are used up, removes them again and returns `Exhausted`.
 pub(super) async fn commit(
     paths: &QueuePaths,
@@ -198,21 +223,24 @@ pub(super) async fn commit(
     if ops.len() > 1 {
         Box::pin(check_size(paths, &ops)).await?;
     }
+
     let committed =
         witnesses.commit(ops, None).await.map_err(|error| or_exhausted(paths, error))?;
+    // After a lost reply, the names of the items are not known, and cannot be checked.
     let Committed::Answered(results) = committed else { return Ok(()) };
-    if check_numbers(paths, &results) {
+    if check_sequence_numbers(paths, &results) {
         return Ok(());
     }
+
     let mut removal = Vec::new();
-    for path in created(&results) {
+    for path in created_paths(&results) {
+        // Creating the claim makes the removal fail if a worker has the item.
         if paths.order.has_claims() {
-            let claim = paths.claim(znode::path::name(path));
-            removal.push(Op::create(&claim, "", CreateMode::Persistent));
-            removal.push(Op::delete(claim, Version::ANY));
+            removal.extend(create_and_delete(paths.claim(znode::path::name(path))));
         }
         removal.push(Op::delete(path, Version::ANY));
     }
+
     match witnesses.commit(removal, None).await {
         Ok(_) => Err(exhausted(paths)),
         Err(error) if error.outcome() == Outcome::Unknown => Err(error),
@@ -222,7 +250,7 @@ pub(super) async fn commit(
 }
 
 /// Returns `InvalidArgument` if the identities of the client make the transaction of these
-/// [`creations`] longer than the servers can read.
+/// [`create_ops`] longer than the servers can read.
 async fn check_size(paths: &QueuePaths, ops: &[Op]) -> Result<(), RecipeError> {
     // The transaction may also create the witness.
     let witness = Op::create(&*paths.claims, [0; CREATE_LEN], CreateMode::Ephemeral);
@@ -235,9 +263,15 @@ async fn check_size(paths: &QueuePaths, ops: &[Op]) -> Result<(), RecipeError> {
 
 /// Returns whether the sequence numbers of new items are valid. Logs a warning if not, or if few
 /// numbers are left.
-pub(super) fn check_numbers(paths: &QueuePaths, results: &[OpResult]) -> bool {
-    created(results).for_each(|path| exhaustion::check(&paths.client, path));
-    let is_valid = !created(results).any(|it| paths.order.is_exhausted_at(znode::path::name(it)));
+pub(super) fn check_sequence_numbers(paths: &QueuePaths, results: &[OpResult]) -> bool {
+    let mut is_valid = true;
+    for path in created_paths(results) {
+        exhaustion::check(&paths.client, path);
+        if paths.order.is_exhausted_at(znode::path::name(path)) {
+            is_valid = false;
+        }
+    }
+
     if !is_valid {
         tracing::warn!(session_id = %paths.client.session_id(), path = &*paths.path, "{EXHAUSTED}");
     }
@@ -258,7 +292,7 @@ fn exhausted(paths: &QueuePaths) -> RecipeError {
     RecipeError::exhausted(&paths.path, EXHAUSTED)
 }
 
-fn created(results: &[OpResult]) -> impl Iterator<Item = &str> {
+fn created_paths(results: &[OpResult]) -> impl Iterator<Item = &str> {
     results.iter().filter_map(|result| match result {
         OpResult::Created(created) => Some(created.path.as_str()),
         _ => None,

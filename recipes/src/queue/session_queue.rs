@@ -1,5 +1,6 @@
 //! A queue with acknowledgements, or one shard, in one session.
 
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use tokio::time::Instant;
@@ -8,12 +9,12 @@ use znode::Client;
 use super::backlog::{Candidate, Role};
 use super::consumer::Consumer;
 use super::delivery::{DeadLetters, Delivery};
-use super::item_source::{ItemSource, Taken};
-use super::names::{Order, as_name};
+use super::names::{Order, sanitize_id};
 use super::paths::QueuePaths;
 use crate::error::{RecipeError, RecipeErrorKind};
 use crate::node::witness::Witnesses;
 use crate::support::per_session::SessionState;
+use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::none_without_node;
 
 /// The settings of a [`Queue`](super::Queue), and what it remembers during a session.
@@ -29,90 +30,140 @@ pub(super) struct SessionQueue {
 }
 
 impl SessionQueue {
-    pub(super) fn at(paths: QueuePaths, dead_letters: Option<DeadLetters>) -> Self {
-        let (consumer, witnesses) = (Consumer::new(&paths), Arc::default());
-        Self { paths, consumer, capacity: None, dead_letters, witnesses }
+    pub(super) fn new(paths: QueuePaths, dead_letters: Option<DeadLetters>) -> Self {
+        let consumer = Consumer::new(&paths);
+        Self { paths, consumer, capacity: None, dead_letters, witnesses: Arc::default() }
     }
 
-    pub(super) async fn item_count(&self) -> Result<usize, RecipeError> {
-        self.check_paths()?;
-        let (client, path) = (&self.paths.client, &*self.paths.path);
-        let stat = client.retry_idempotent(|| client.exists(path)).await;
-        let stat = stat.map_err(|error| self.paths.failed(error))?;
-        Ok(stat.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0)))
+    /// Takes an item, and waits for one as long as it takes.
+    pub(super) async fn take(self: Arc<Self>) -> Result<Delivery, RecipeError> {
+        let taking = async {
+            loop {
+                if let Some(item) = self.search_and_claim(Role::Unqueued, None).await? {
+                    return Ok(item);
+                }
+            }
+        };
+        RecipeSpan::begin("take", self.path()).run(pin!(taking)).await
     }
 
-    /// Takes an item. Returns `None` if there is none and `role` does not wait, or if there is none
-    /// before `deadline`.
-    async fn take_as(
+    /// Takes an item, or returns `None` if there is none now.
+    pub(super) async fn try_take(&self) -> Result<Option<Delivery>, RecipeError> {
+        RecipeSpan::begin("try_take", self.path())
+            .run(pin!(self.search_and_claim(Role::NoWait, None)))
+            .await
+    }
+
+    /// Takes an item, or returns `None` if there is none before `deadline`.
+    pub(super) async fn take_until(
+        self: Arc<Self>,
+        deadline: Option<Instant>,
+    ) -> Result<Option<Delivery>, RecipeError> {
+        RecipeSpan::begin("take", self.path())
+            .run(pin!(self.search_and_claim(Role::Unqueued, deadline)))
+            .await
+    }
+
+    /// Repeats a search and a claim until a claim succeeds. Returns `None` if there is no item and
+    /// `role` does not wait, or if there is none before `deadline`.
+    ///
+    /// [`Consumer::search`] lists the requests of the search, and [`claim`](Self::claim) those of
+    /// the claim. Usually the consumer knows the next item from an earlier list, and only the claim
+    /// sends requests.
+    pub(super) async fn search_and_claim(
         &self,
         role: Role,
         deadline: Option<Instant>,
     ) -> Result<Option<Delivery>, RecipeError> {
         self.check_paths()?;
-        let mut call = self.consumer.call(role);
+
+        // The call outlasts a miss, so that it keeps its watches and its entry in the wait queue.
+        let mut call = self.consumer.begin_call(role);
         loop {
-            let next = self.consumer.next(&self.paths, &mut call, deadline).await;
-            let Some(item) = next.map_err(|error| self.paths.failed(error))? else {
+            let found = self.consumer.next_candidate(&self.paths, &mut call, deadline).await;
+            let Some(candidate) = found.map_err(|error| self.paths.failed(error))? else {
                 return Ok(None);
             };
-            if let Some(delivery) = self.claim(item).await? {
-                self.consumer.won(call.had_other_waiters());
+
+            if let Some(delivery) = self.claim(candidate).await? {
+                self.consumer.record_win(call.had_other_waiters());
                 return Ok(Some(delivery));
             }
         }
     }
 
+    /// Searches once, for a call that began at `began_at`, and claims nothing. Returns the next
+    /// item to try, or `None` if there is none and `role` does not wait.
+    pub(super) async fn find_candidate(
+        &self,
+        role: Role,
+        began_at: Instant,
+    ) -> Result<Option<Candidate>, RecipeError> {
+        let mut call = self.consumer.begin_call_at(role, began_at);
+        let found = self.consumer.next_candidate(&self.paths, &mut call, None).await;
+        found.map_err(|error| self.paths.failed(error))
+    }
+
+    /// Returns the number of children of the queue's node.
+    pub(super) async fn item_count(&self) -> Result<usize, RecipeError> {
+        self.check_paths()?;
+
+        let client = &self.paths.client;
+        let stat = client.retry_idempotent(|| client.exists(self.path())).await;
+        let stat = stat.map_err(|error| self.paths.failed(error))?;
+        Ok(stat.map_or(0, |stat| usize::try_from(stat.num_children).unwrap_or(0)))
+    }
+
+    /// Removes the unclaimed items with this id, and returns their number.
     pub(super) async fn remove(&self, id: &str) -> Result<usize, RecipeError> {
         self.check_paths()?;
         self.paths.check_has_ids("Queue")?;
-        let id = as_name(id);
-        let (client, failed) = (&self.paths.client, |error| self.paths.failed(error));
+
+        let id = sanitize_id(id);
+        let client = &self.paths.client;
         let names = client.retry_idempotent(|| client.get_children(self.path())).await;
-        let mut names = none_without_node(names).map_err(failed)?;
+        let mut names = none_without_node(names).map_err(|error| self.paths.failed(error))?;
         names.retain(|name| Order::Id.id(name) == Some(&id));
+
         let mut removed = 0;
         for name in names {
-            let Some(place) = Order::Id.place(&name) else { continue };
-            if let Some(delivery) = self.claim_to_remove(&place).await.map_err(failed)? {
-                self.consumer.forget_list();
-                match delivery.ack().await {
-                    // Another client has removed the item or the claim, so this call has not.
-                    Err(error) if error.kind() == RecipeErrorKind::Lost => continue,
-                    acknowledged => acknowledged?,
-                }
-                drop(client.delete_guaranteed(&self.paths.delay(&name)));
-                removed += 1;
+            let Some(position) = Order::Id.position(&name) else { continue };
+
+            // The claim fails if a worker has the item, which must then stay.
+            let claimed = self.claim_to_remove(&position).await;
+            let Some(delivery) = claimed.map_err(|error| self.paths.failed(error))? else {
+                continue;
+            };
+
+            // The consumer's list may still contain the item.
+            self.consumer.forget_list();
+            match delivery.ack().await {
+                Ok(()) => removed += 1,
+                // Another client has removed the item or the claim, so this call has not.
+                Err(error) if error.kind() == RecipeErrorKind::Lost => continue,
+                Err(error) => return Err(error),
             }
+
+            // The item may have had a delay node. Its deletion continues in the background.
+            drop(client.delete_guaranteed(&self.paths.delay(&name)));
         }
         Ok(removed)
     }
 
-    /// Returns the next item to try, or `None` if there is none and `role` does not wait. The
-    /// search is for a call that `began` at this time.
-    pub(super) async fn find_item(
-        &self,
-        role: Role,
-        began: Instant,
-    ) -> Result<Option<Candidate>, RecipeError> {
-        let mut call = self.consumer.call_since(role, began);
-        let next = self.consumer.next(&self.paths, &mut call, None).await;
-        next.map_err(|error| self.paths.failed(error))
-    }
-
+    /// Returns an error if a path is invalid, or if items cannot move to the dead-letter queue.
     pub(super) fn check_paths(&self) -> Result<(), RecipeError> {
-        self.paths.check()?;
-        match &self.dead_letters {
-            Some(DeadLetters { paths, .. })
-                if paths.order == Order::Id && self.paths.order != Order::Id =>
-            {
-                let what = "this dead-letter queue needs items with ids, but the items of the \
-                            original queue have no ids";
-                Err(RecipeError::invalid_argument(&paths.path, what))
-            }
-            Some(dead_letters) => self.paths.target(&dead_letters.paths).map(drop),
-            None => Ok(()),
+        self.paths.validate()?;
+
+        let Some(dead_letters) = &self.dead_letters else { return Ok(()) };
+        if dead_letters.paths.order == Order::Id && self.paths.order != Order::Id {
+            let what = "this dead-letter queue needs items with ids, but the items of the \
+                        original queue have no ids";
+            return Err(RecipeError::invalid_argument(&dead_letters.paths.path, what));
         }
+
+        // Fails if the two queues have different chroots.
+        self.paths.target(&dead_letters.paths)?;
+        Ok(())
     }
 }
 
@@ -129,18 +180,6 @@ impl SessionState for SessionQueue {
 
     fn in_session(&self, client: &Client) -> Self {
         let paths = QueuePaths { client: client.clone(), ..self.paths.clone() };
-        Self { capacity: self.capacity, ..Self::at(paths, self.dead_letters.clone()) }
-    }
-}
-
-impl ItemSource for SessionQueue {
-    type Item = Delivery;
-
-    fn take_now(&self) -> impl Future<Output = Taken<Self>> + Send {
-        self.take_as(Role::Once, None)
-    }
-
-    fn take_until(&self, deadline: Option<Instant>) -> impl Future<Output = Taken<Self>> + Send {
-        self.take_as(Role::Outside, deadline)
+        Self { capacity: self.capacity, ..Self::new(paths, self.dead_letters.clone()) }
     }
 }

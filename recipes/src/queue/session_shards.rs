@@ -14,8 +14,8 @@ use super::item::Item;
 use super::names::Order;
 use super::paths::QueuePaths;
 use super::session_queue::SessionQueue;
+use super::shard_search::ShardSearch;
 use super::shards::Shards;
-use super::shard_search::Taker;
 use crate::error::RecipeError;
 use crate::support::per_session::SessionState;
 
@@ -39,7 +39,7 @@ pub(super) struct SessionShards {
     pub(super) check_interval: Duration,
     pub(super) dead_letters: Option<DeadLetters>,
     state: Arc<Mutex<State>>,
-    pub(super) taker: Taker,
+    pub(super) search: ShardSearch,
 }
 
 #[derive(Debug)]
@@ -55,26 +55,32 @@ pub(super) struct State {
 }
 
 impl SessionShards {
-    pub(super) fn ordered(client: &Client, path: String, order: Order) -> Self {
+    pub(super) fn new(client: &Client, path: String, order: Order) -> Self {
         let leaders = format!("{path}{LEADERS}").into();
         let paths = QueuePaths::with_default_claims(client, path, order);
         let shards = Shards::new(LIMIT, SHARDS_MAX);
         let state = State { shards, checked_at: None, check: None, queues: BTreeMap::new() };
-        let taker = Taker::new(&paths.client, &paths.path);
-        let (check_interval, state) = (CHECK_INTERVAL, Arc::new(Mutex::new(state)));
-        Self { paths, leaders, check_interval, dead_letters: None, state, taker }
+        let search = ShardSearch::new(&paths.client, &paths.path);
+        Self {
+            paths,
+            leaders,
+            check_interval: CHECK_INTERVAL,
+            dead_letters: None,
+            state: Arc::new(Mutex::new(state)),
+            search,
+        }
     }
 
     pub(super) async fn shards(&self) -> Result<BTreeMap<String, usize>, RecipeError> {
         self.check_paths()?;
-        let sizes = self.sizes().await?;
-        Ok(sizes.into_iter().map(|(name, items)| (self.below(&name), items)).collect())
+        let sizes = self.read_sizes().await?;
+        Ok(sizes.into_iter().map(|(name, items)| (self.shard_path(&name), items)).collect())
     }
 
     pub(super) async fn put_items(&self, items: Vec<Item>) -> Result<(), RecipeError> {
         self.check_paths()?;
         let mut room = self.reserve(items.len()).await?;
-        self.queue(&room.shard).put_items(&items).await?;
+        self.shard(&room.shard).put_items(&items).await?;
         room.added = items.len();
         Ok(())
     }
@@ -83,8 +89,8 @@ impl SessionShards {
         self.check_paths()?;
         self.paths.check_has_ids("ShardedQueue")?;
         let mut removed = 0;
-        for name in self.names().await? {
-            removed += self.queue(&name).remove(id).await?;
+        for name in self.shard_names().await? {
+            removed += self.shard(&name).remove(id).await?;
         }
         Ok(removed)
     }
@@ -94,31 +100,34 @@ impl SessionShards {
     }
 
     /// Reads the number of items of each shard.
-    pub(super) async fn sizes(&self) -> Result<BTreeMap<Arc<str>, usize>, RecipeError> {
-        let names = self.names().await?;
-        let counted = names.into_iter().map(|name| async move {
-            let items = self.queue(&name).item_count().await?;
+    pub(super) async fn read_sizes(&self) -> Result<BTreeMap<Arc<str>, usize>, RecipeError> {
+        let names = self.shard_names().await?;
+        let counts = names.into_iter().map(|name| async move {
+            let items = self.shard(&name).item_count().await?;
             Ok((name, items))
         });
-        join_all(counted).await.into_iter().collect()
+        join_all(counts).await.into_iter().collect()
     }
 
     /// Lists the names of the shards.
-    pub(super) async fn names(&self) -> Result<Vec<Arc<str>>, RecipeError> {
-        self.taker.names().await
+    pub(super) async fn shard_names(&self) -> Result<Vec<Arc<str>>, RecipeError> {
+        self.search.shard_names().await
     }
 
-    pub(super) fn queue(&self, name: &Arc<str>) -> SessionQueue {
-        self.state().queues.entry(Arc::clone(name)).or_insert_with(|| self.open(name)).clone()
+    /// Returns the handle of a shard, which is created when it is first used. Sends no request.
+    pub(super) fn shard(&self, name: &Arc<str>) -> SessionQueue {
+        let mut state = self.state();
+        let shard = state.queues.entry(Arc::clone(name)).or_insert_with(|| self.open(name));
+        shard.clone()
     }
 
     fn open(&self, name: &str) -> SessionQueue {
         let claims = znode::path::join(&self.paths.claims, name).into();
-        let paths = QueuePaths { path: self.below(name).into(), claims, ..self.paths.clone() };
-        SessionQueue::at(paths, self.dead_letters.clone())
+        let paths = QueuePaths { path: self.shard_path(name).into(), claims, ..self.paths.clone() };
+        SessionQueue::new(paths, self.dead_letters.clone())
     }
 
-    pub(super) fn below(&self, name: &str) -> String {
+    pub(super) fn shard_path(&self, name: &str) -> String {
         znode::path::join(self.path(), name)
     }
 
@@ -129,11 +138,13 @@ impl SessionShards {
             // The rules for dead letters are the same for each shard.
             self.open("").check_paths()?;
         }
+
         znode::path::validate(self.path()).map_err(RecipeError::invalid_path)?;
         for path in [&self.paths.claims, &self.leaders] {
             znode::path::validate(path).map_err(RecipeError::invalid_path)?;
-            let below = path.strip_prefix(self.path());
-            if below.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
+
+            let suffix = path.strip_prefix(self.path());
+            if suffix.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
                 let what = format!(
                     "{path:?} must not be below the path of this sharded queue, because every \
                      node there counts as a shard"
@@ -158,9 +169,12 @@ impl SessionState for SessionShards {
 
     fn in_session(&self, client: &Client) -> Self {
         let paths = QueuePaths { client: client.clone(), ..self.paths.clone() };
-        let new = Self::ordered(client, self.path().to_owned(), paths.order);
-        let old = self.state();
-        new.state().shards = Shards::new(old.shards.limit, old.shards.count_max);
-        Self { paths, state: new.state, taker: new.taker, ..self.clone() }
+        let fresh = Self::new(client, self.path().to_owned(), paths.order);
+
+        // Two settings are stored in the state. Nothing else of it is kept.
+        let old_state = self.state();
+        fresh.state().shards = Shards::new(old_state.shards.limit, old_state.shards.count_max);
+
+        Self { paths, state: fresh.state, search: fresh.search, ..self.clone() }
     }
 }

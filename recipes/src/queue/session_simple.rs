@@ -1,5 +1,6 @@
 //! A queue without acknowledgements in one session.
 
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -8,14 +9,14 @@ use znode::{Client, Error, ErrorKind, Op, Outcome, Parents, Stat};
 
 use super::backlog::{Candidate, Role};
 use super::consumer::Consumer;
-use super::item_source::{ItemSource, Taken};
 use super::names::{Key, Order};
 use super::paths::QueuePaths;
-use super::put::{commit, creations};
+use super::put::{commit, create_ops};
 use crate::error::RecipeError;
 use crate::node::Layout;
 use crate::node::witness::{Read, Witnesses};
 use crate::support::per_session::SessionState;
+use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::{Pauses, is_retryable, is_unreadable};
 use crate::support::telemetry::{DeliveryOutcome, DeliveryReport};
 
@@ -40,13 +41,14 @@ struct RelistOnDrop<'a>(Option<&'a Consumer>);
 
 impl SessionSimpleQueue {
     pub(super) fn new(client: &Client, path: impl Into<String>) -> Self {
-        let (client, path) = (client.without_deadline(), path.into());
-        let claims = format!("{path}{WITNESSES}").into();
-        let paths = QueuePaths::new(client, path.into(), claims, Order::Simple);
-        Self::at(paths, Parents::Container)
+        let client = client.without_deadline();
+        let path = path.into();
+        let witness_parent = format!("{path}{WITNESSES}");
+        let paths = QueuePaths::new(client, path.into(), witness_parent.into(), Order::Simple);
+        Self::from_paths(paths, Parents::Container)
     }
 
-    fn at(paths: QueuePaths, parents: Parents) -> Self {
+    fn from_paths(paths: QueuePaths, parents: Parents) -> Self {
         Self { consumer: Consumer::new(&paths), paths, parents, witnesses: Arc::default() }
     }
 
@@ -55,7 +57,7 @@ impl SessionSimpleQueue {
             Layout::Kazoo => Order::Kazoo,
             Layout::Curator | Layout::GoZookeeper => Order::Simple,
         };
-        Self::at(self.paths, layout.parents())
+        Self::from_paths(self.paths, layout.parents())
     }
 
     pub(super) async fn put_items<T: AsRef<[u8]>>(
@@ -63,50 +65,99 @@ impl SessionSimpleQueue {
         items: impl IntoIterator<Item = T>,
     ) -> Result<(), RecipeError> {
         self.check_path()?;
+
         let prefix = self.paths.order.prefix(&Key::None).expect("items of these have no keys");
         let path = self.paths.item(&prefix);
         let nodes: Vec<_> = items.into_iter().map(|data| (path.clone(), data)).collect();
         if nodes.is_empty() {
             return Ok(());
         }
-        let ops = creations(&self.paths, nodes)?;
+
+        let ops = create_ops(&self.paths, nodes)?;
         commit(&self.paths, self.witnesses(), ops).await
     }
 
-    /// Takes an item. Returns `None` if there is none and `role` does not wait, or if there is none
-    /// before `deadline`.
-    async fn take_as(
+    /// Takes an item, and waits for one as long as it takes.
+    pub(super) async fn take(self: Arc<Self>) -> Result<Vec<u8>, RecipeError> {
+        let taking = async {
+            loop {
+                if let Some(item) = self.search_and_remove(Role::Unqueued, None).await? {
+                    return Ok(item);
+                }
+            }
+        };
+        RecipeSpan::begin("take", self.path()).run(pin!(taking)).await
+    }
+
+    /// Takes an item, or returns `None` if there is none now.
+    pub(super) async fn try_take(&self) -> Result<Option<Vec<u8>>, RecipeError> {
+        RecipeSpan::begin("try_take", self.path())
+            .run(pin!(self.search_and_remove(Role::NoWait, None)))
+            .await
+    }
+
+    /// Takes an item, or returns `None` if there is none before `deadline`.
+    pub(super) async fn take_until(
+        self: Arc<Self>,
+        deadline: Option<Instant>,
+    ) -> Result<Option<Vec<u8>>, RecipeError> {
+        RecipeSpan::begin("take", self.path())
+            .run(pin!(self.search_and_remove(Role::Unqueued, deadline)))
+            .await
+    }
+
+    /// Repeats a search and a removal until a removal succeeds. Returns `None` if there is no item
+    /// and `role` does not wait, or if there is none before `deadline`.
+    async fn search_and_remove(
         &self,
         role: Role,
         deadline: Option<Instant>,
     ) -> Result<Option<Vec<u8>>, RecipeError> {
         self.check_path()?;
-        let mut call = self.consumer.call(role);
+
+        // The call outlasts a miss, so that it keeps its watches and its entry in the wait queue.
+        let mut call = self.consumer.begin_call(role);
         loop {
-            let next = self.consumer.next(&self.paths, &mut call, deadline).await;
-            let Some(item) = next.map_err(|error| self.failed(error))? else { return Ok(None) };
-            let mut removing = RelistOnDrop(Some(&self.consumer));
-            let removed = self.remove(&item).await?;
-            removing.0.take();
+            let found = self.consumer.next_candidate(&self.paths, &mut call, deadline).await;
+            let Some(candidate) = found.map_err(|error| self.failed(error))? else {
+                return Ok(None);
+            };
+
+            let mut relist = RelistOnDrop(Some(&self.consumer));
+            let removed = self.remove(&candidate).await?;
+            relist.disarm();
+
             if removed.is_some() {
-                self.consumer.won(call.had_other_waiters());
+                self.consumer.record_win(call.had_other_waiters());
                 return Ok(removed);
             }
         }
     }
 
+    /// Returns the data of the first item, and leaves the item in the queue.
     pub(super) async fn peek(&self) -> Result<Option<Vec<u8>>, RecipeError> {
         self.check_path()?;
-        let fresh = Consumer::new(&self.paths);
+
+        // A search removes its candidate from the consumer's list, so the handle's consumer would
+        // skip this item in the next take.
+        let consumer = Consumer::new(&self.paths);
+        let client = &self.paths.client;
         loop {
-            let next = fresh.next(&self.paths, &mut fresh.call(Role::Once), None).await;
-            let Some(item) = next.map_err(|error| self.failed(error))? else { return Ok(None) };
-            let path = self.paths.item(&item.place.name);
-            let client = &self.paths.client;
+            let found = consumer
+                .next_candidate(&self.paths, &mut consumer.begin_call(Role::NoWait), None)
+                .await;
+            let Some(candidate) = found.map_err(|error| self.failed(error))? else {
+                return Ok(None);
+            };
+
+            let path = self.paths.item(&candidate.position.name);
             match client.retry_idempotent(|| client.get_data(&path)).await {
                 Ok((data, _)) => return Ok(Some(data.into())),
+                // Another client has taken the item since it was listed.
                 Err(error) if error.kind() == ErrorKind::NoNode => {}
-                Err(error) if is_unreadable(&error) => fresh.skip(&item.place, &path, &error),
+                Err(error) if is_unreadable(&error) => {
+                    consumer.skip(&candidate.position, &path, &error);
+                }
                 Err(error) => return Err(self.failed(error)),
             }
         }
@@ -120,34 +171,39 @@ impl SessionSimpleQueue {
     /// items apart. So a second read is sent together with the removal, and shows which item it
     /// removes. The first read is for the case of lost replies.
     async fn remove(&self, item: &Candidate) -> Result<Option<Vec<u8>>, RecipeError> {
-        let (client, path) = (&self.paths.client, self.paths.item(&item.place.name));
-        let mut pauses = Pauses::new();
+        let client = &self.paths.client;
+        let path = self.paths.item(&item.position.name);
+        let mut backoff = Pauses::new();
         loop {
             let (data, stat) = match client.retry_idempotent(|| client.get_data(&path)).await {
                 Err(error) if error.kind() == ErrorKind::NoNode => {
-                    self.consumer.missed(item);
+                    self.consumer.record_miss(item);
                     return Ok(None);
                 }
                 Err(error) if is_unreadable(&error) => {
-                    self.consumer.skip(&item.place, &path, &error);
+                    self.consumer.skip(&item.position, &path, &error);
                     return Ok(None);
                 }
                 read => read.map_err(|error| self.failed(error))?,
             };
+
             match self.commit_removal(&path, &stat).await {
                 Ok(Some(read)) => {
                     let mut report = DeliveryReport::begin(client, &path, stat.ctime, 1);
                     report.set_outcome(DeliveryOutcome::Taken);
                     return removed_data(&path, data, read.await).map(Some);
                 }
+                // A lost connection has prevented the removal. The node may have been replaced
+                // since.
                 Ok(None) => {}
+                // Another client has removed the item since it was read.
                 Err(error) if failed_with(&error, ErrorKind::NoNode, Some(0)) => {
-                    self.consumer.missed(item);
+                    self.consumer.record_miss(item);
                     return Ok(None);
                 }
                 // No client can remove this node. It must not keep the others from the next items.
                 Err(error) if failed_with(&error, ErrorKind::NotEmpty, Some(0)) => {
-                    self.consumer.skip(&item.place, &path, &error);
+                    self.consumer.skip(&item.position, &path, &error);
                     return Ok(None);
                 }
                 // Another client has changed the item since it was read: read it again.
@@ -155,7 +211,8 @@ impl SessionSimpleQueue {
                 Err(error) if error.client_error().is_some_and(Error::is_safe_to_retry) => {}
                 Err(error) => return Err(error),
             }
-            pauses.next(client).await;
+
+            backoff.next(client).await;
         }
     }
 
@@ -167,6 +224,8 @@ impl SessionSimpleQueue {
         let removal = Op::delete(path, stat.version);
         match self.witnesses().commit_after_read(path, vec![removal.clone()]).await {
             Err(error) if failed_with(&error, ErrorKind::QuotaExceeded, None) => {
+                // `get_data` queues the read at once, so the server executes it directly before the
+                // removal.
                 let read = self.paths.client.get_data(path);
                 match self.paths.client.multi([removal]).await {
                     Ok(_) => Ok(Some(read)),
@@ -182,22 +241,12 @@ impl SessionSimpleQueue {
 
     fn witnesses(&self) -> &Witnesses {
         let parents = self.parents;
-        let make_nodes = move |paths: QueuePaths| async move {
-            // The two nodes are siblings, so the first one creates their ancestors. The queue's node
-            // is persistent: in a recreated container, the names of the items would begin again.
-            for (path, parents) in [(&paths.claims, parents), (&paths.path, Parents::Persistent)] {
-                paths
-                    .client
-                    .ensure_path(path, parents)
-                    .await
-                    .map_err(|error| paths.failed(error))?;
-            }
-            Ok(())
-        };
-        self.witnesses.get_or_init(|| self.paths.witnesses(make_nodes))
+        self.witnesses
+            .get_or_init(|| self.paths.witnesses(move |paths| create_nodes(paths, parents)))
     }
 
-    /// If this path is valid, then so is that of the parent of the witnesses, which has a suffix.
+    /// Validates the queue's path. That covers the witnesses' parent, whose path only adds a
+    /// suffix.
     fn check_path(&self) -> Result<(), RecipeError> {
         znode::path::validate(self.path()).map_err(RecipeError::invalid_path)
     }
@@ -220,19 +269,14 @@ impl SessionState for SessionSimpleQueue {
 
     fn in_session(&self, client: &Client) -> Self {
         let paths = QueuePaths { client: client.clone(), ..self.paths.clone() };
-        Self::at(paths, self.parents)
+        Self::from_paths(paths, self.parents)
     }
 }
 
-impl ItemSource for SessionSimpleQueue {
-    type Item = Vec<u8>;
-
-    fn take_now(&self) -> impl Future<Output = Taken<Self>> + Send {
-        self.take_as(Role::Once, None)
-    }
-
-    fn take_until(&self, deadline: Option<Instant>) -> impl Future<Output = Taken<Self>> + Send {
-        self.take_as(Role::Outside, deadline)
+impl RelistOnDrop<'_> {
+    /// Keeps the consumer's list, because the result of the removal is known.
+    fn disarm(&mut self) {
+        self.0 = None;
     }
 }
 
@@ -244,15 +288,27 @@ impl Drop for RelistOnDrop<'_> {
     }
 }
 
-/// Returns the data of a removed item, from its `first` read or from the `second` one.
+/// Creates the parent of the witnesses and the queue's node, if they are missing.
+async fn create_nodes(paths: QueuePaths, parents: Parents) -> Result<(), RecipeError> {
+    // The two nodes are siblings, so the first one creates their ancestors. The queue's node is
+    // persistent: in a recreated container, the names of the items would begin again.
+    for (path, parents) in [(&paths.claims, parents), (&paths.path, Parents::Persistent)] {
+        let created = paths.client.ensure_path(path, parents).await;
+        created.map_err(|error| paths.failed(error))?;
+    }
+    Ok(())
+}
+
+/// Returns the data of a removed item, from the read that was sent with the removal. If that read
+/// has failed for a temporary reason, returns the data of the earlier read.
 fn removed_data(
     path: &str,
-    first: Bytes,
-    second: Result<(Bytes, Stat), Error>,
+    earlier_data: Bytes,
+    read_at_removal: Result<(Bytes, Stat), Error>,
 ) -> Result<Vec<u8>, RecipeError> {
-    match second {
+    match read_at_removal {
         Ok((data, _)) => Ok(data.into()),
-        Err(error) if is_retryable(&error) => Ok(first.into()),
+        Err(error) if is_retryable(&error) => Ok(earlier_data.into()),
         Err(error) => {
             let error = error.with_advice("an item was removed, but its data is not known");
             Err(RecipeError::client(path, error).but_unknown())
@@ -264,6 +320,6 @@ fn removed_data(
 /// also belong to the operation with that index.
 fn failed_with(error: &RecipeError, kind: ErrorKind, index: Option<usize>) -> bool {
     error.client_error().is_some_and(|error| {
-        error.kind() == kind && index.is_none_or(|at| error.op_index() == Some(at))
+        error.kind() == kind && index.is_none_or(|index| error.op_index() == Some(index))
     })
 }

@@ -11,93 +11,109 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
-use znode::{Client, Stat, Watched};
+use znode::{Client, Error, Stat, Watched};
 
 use super::backlog::{Candidate, Role};
-use super::wait_queue::task_turn_delay;
 use super::session_queue::SessionQueue;
-use super::shards::only_shards;
+use super::shards::filter_shard_names;
+use super::wait_queue::task_timeout;
 use crate::error::RecipeError;
 use crate::support::retry::none_without_node;
 
 /// Looks for items in all shards of a sharded queue, for all tasks that wait for an item. All
-/// clones of a queue's handle use the same `Taker`.
+/// clones of a queue's handle use the same `ShardSearch`.
 #[derive(Clone)]
-pub(super) struct Taker {
+pub(super) struct ShardSearch {
     client: Client,
     path: Arc<str>,
-    round: Arc<Mutex<Round>>,
+    /// Locked by the task that searches.
+    searches: Arc<Mutex<Searches>>,
     /// The number of tasks that wait for an item.
-    waiting: Arc<AtomicUsize>,
+    waiters: Arc<AtomicUsize>,
 }
 
 /// A task that waits for an item of any shard. If it is dropped without an item, and no other task
 /// waits, all watches are removed.
 #[derive(Debug)]
-pub(super) struct Waiting<'a> {
-    taker: &'a Taker,
-    began: Instant,
-    is_served: bool,
+pub(super) struct Waiter<'a> {
+    search: &'a ShardSearch,
+    began_at: Instant,
+    has_item: bool,
 }
 
 /// The pending searches for an item, one in each shard. When one shard has an item, the searches in
 /// the others continue, and their watches stay for the next call.
 #[derive(Default)]
-struct Round {
+struct Searches {
     /// The watch on the names of the shards. It is set again after an error.
-    names: Option<Watched<(Vec<String>, Stat)>>,
-    searched: BTreeSet<Arc<str>>,
-    searches: FuturesUnordered<BoxFuture<'static, ShardSearch>>,
-    /// The shards whose search has to begin, for the call that uses the round next.
-    unsearched: Vec<SessionQueue>,
-    /// The number of calls so far.
-    calls: usize,
+    shard_watch: Option<Watched<Children>>,
+    /// The names of the shards that are in `running` or `to_start`.
+    known_shards: BTreeSet<Arc<str>>,
+    running: FuturesUnordered<BoxFuture<'static, SearchResult>>,
+    /// The shards whose search has to begin, for the call that uses these searches next.
+    to_start: Vec<SessionQueue>,
+    /// The number of the current call, counted from one.
+    call: usize,
 }
 
-/// A shard, the item that was found in it, and the call during which the search has begun.
-type ShardSearch = (SessionQueue, Result<Option<Candidate>, RecipeError>, usize);
+/// The names of a node's children, and its metadata.
+type Children = (Vec<String>, Stat);
 
-impl Taker {
+/// The result of a search in one shard.
+struct SearchResult {
+    shard: SessionQueue,
+    found: Result<Option<Candidate>, RecipeError>,
+    /// The number of the call during which the search began.
+    call: usize,
+}
+
+impl ShardSearch {
     pub(super) fn new(client: &Client, path: &str) -> Self {
-        let (round, waiting) = Default::default();
-        Self { client: client.clone(), path: path.into(), round, waiting }
+        Self {
+            client: client.clone(),
+            path: path.into(),
+            searches: Arc::default(),
+            waiters: Arc::default(),
+        }
     }
 
     /// Registers a task that waits for an item. The task is registered until the returned value is
     /// dropped.
-    pub(super) fn wait(&self) -> Waiting<'_> {
-        self.waiting.fetch_add(1, Ordering::AcqRel);
-        Waiting { taker: self, began: self.client.runtime().now(), is_served: false }
+    pub(super) fn register_waiter(&self) -> Waiter<'_> {
+        self.waiters.fetch_add(1, Ordering::AcqRel);
+        Waiter { search: self, began_at: self.client.runtime().now(), has_item: false }
     }
 
     /// Ends the pending searches and removes their watches, unless a task is waiting for them.
     pub(super) fn end_idle_searches(&self) {
-        if let Ok(mut round) = self.round.try_lock() {
-            *round = Round::default();
+        if let Ok(mut searches) = self.searches.try_lock() {
+            *searches = Searches::default();
         }
     }
 
     /// Lists the names of the shards.
-    pub(super) async fn names(&self) -> Result<Vec<Arc<str>>, RecipeError> {
-        let (client, path) = (&self.client, &*self.path);
+    pub(super) async fn shard_names(&self) -> Result<Vec<Arc<str>>, RecipeError> {
+        let client = &self.client;
+        let path = &*self.path;
         let listed = client.retry_idempotent(|| client.get_children(path)).await;
         let names = none_without_node(listed).map_err(|error| RecipeError::client(path, error))?;
-        only_shards(path, names)
+        filter_shard_names(path, names)
     }
 }
 
-impl Waiting<'_> {
+impl Waiter<'_> {
     /// Ends the wait of a task that has got an item. The watches stay for the next call.
-    pub(super) fn finish_wait(mut self) {
-        self.is_served = true;
+    pub(super) fn finish(mut self) {
+        self.has_item = true;
     }
 
     /// Waits until a shard has an item that probably no client has taken yet. Returns the item and
-    /// its shard. If several shards have items, they take turns.
+    /// its shard. If several shards have items, they are used round-robin.
     ///
-    /// One task of this client searches for all of them. If this takes some time, the others look
-    /// into the shards, too, because it is possible that nothing polls the future of that task.
-    /// `deadline` is when the caller stops waiting.
+    /// One task of this client searches for all of them. If this takes some time, the others search
+    /// the shards, too, because it is possible that nothing polls the future of that task.
+    /// `deadline` is when the caller stops waiting. `open_shard` is
+    /// [`SessionShards::shard`](super::session_shards::SessionShards::shard).
     ///
     /// # Errors
     /// Returns the client's error if a server refuses a request or the session ends, and `Foreign`
@@ -105,138 +121,155 @@ impl Waiting<'_> {
     ///
     /// # Cancel safety
     /// Cancel safe: no item is lost.
-    pub(super) async fn next(
+    pub(super) async fn next_candidate(
         &self,
         deadline: Option<Instant>,
-        open: impl Fn(&Arc<str>) -> SessionQueue,
+        open_shard: impl Fn(&Arc<str>) -> SessionQueue,
     ) -> Result<(SessionQueue, Candidate), RecipeError> {
-        let patience = task_turn_delay(
-            self.taker.waiting.load(Ordering::Acquire),
-            deadline,
-            self.taker.client.runtime(),
-        );
-        let mut locking = pin!(self.taker.round.lock());
-        let mut round = loop {
-            if let Ok(round) = self.taker.client.runtime().timeout(patience, &mut locking).await {
-                break round;
+        let runtime = self.search.client.runtime();
+        let timeout = task_timeout(self.search.waiters.load(Ordering::Acquire), deadline, runtime);
+
+        // The same future is polled after each timeout, so the task keeps its position at the lock.
+        let mut locking = pin!(self.search.searches.lock());
+        let mut searches = loop {
+            if let Ok(searches) = runtime.timeout(timeout, &mut locking).await {
+                break searches;
             }
-            let names = self.taker.names().await?;
-            let shards: Vec<SessionQueue> = names.iter().map(&open).collect();
-            if let Some(found) = Box::pin(search_shards(shards, self.began)).await? {
+
+            // The future that holds the lock may not be polled, so search once without the lock.
+            let names = self.search.shard_names().await?;
+            let shards: Vec<SessionQueue> = names.iter().map(&open_shard).collect();
+            if let Some(found) = Box::pin(search_each_once(shards, self.began_at)).await? {
                 return Ok(found);
             }
         };
-        let next = round.next(self.taker, self.began, open).await;
-        if next.is_err() {
-            *round = Round::default();
+
+        let found = searches.next_candidate(self.search, self.began_at, open_shard).await;
+        if found.is_err() {
+            // The watch or a search has ended with the error, so the next call starts afresh.
+            *searches = Searches::default();
         }
-        next
+        found
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        let is_last = self.taker.waiting.fetch_sub(1, Ordering::AcqRel) == 1;
-        if is_last && !self.is_served {
+        let is_last = self.search.waiters.fetch_sub(1, Ordering::AcqRel) == 1;
+        if is_last && !self.has_item {
             // If the lock is held, another task has started to wait since then, and uses the
             // watches.
-            self.taker.end_idle_searches();
+            self.search.end_idle_searches();
         }
     }
 }
 
-impl Round {
-    async fn next(
+impl Searches {
+    /// Waits until the search in any shard finds an item, and follows changes of the set of shards.
+    async fn next_candidate(
         &mut self,
-        taker: &Taker,
-        began: Instant,
-        open: impl Fn(&Arc<str>) -> SessionQueue,
+        search: &ShardSearch,
+        began_at: Instant,
+        open_shard: impl Fn(&Arc<str>) -> SessionQueue,
     ) -> Result<(SessionQueue, Candidate), RecipeError> {
-        let path = &*taker.path;
-        self.calls += 1;
-        self.names.get_or_insert_with(|| taker.client.watch_children(path));
+        let path = &*search.path;
+        self.call += 1;
+        if self.shard_watch.is_none() {
+            self.shard_watch = Some(search.client.watch_children(path));
+        }
+
         loop {
-            self.begin_searches(began);
-            let names = self.names.as_mut().expect("the watch was set above");
-            tokio::select! {
+            self.start_searches(began_at);
+
+            let shard_watch = self.shard_watch.as_mut().expect("the watch was set above");
+            let SearchResult { shard, found, call } = tokio::select! {
                 biased;
-                names = names.next() => {
-                    let names = match names {
-                        Some(Ok(names)) => names.map_or_else(Vec::new, |(names, _)| names),
-                        Some(Err(error)) => return Err(RecipeError::client(path, error)),
-                        None => {
-                            let what = "this client can no longer watch the shards of this \
-                                        queue; request an item again";
-                            return Err(RecipeError::lost(path, what));
-                        }
-                    };
-                    self.set_searched_shards(only_shards(path, names)?, &open);
+                listed = shard_watch.next() => {
+                    self.set_shards(watched_shard_names(path, listed)?, &open_shard);
+                    continue;
                 }
-                Some((queue, found, begun)) = self.searches.next(), if !self.searches.is_empty() => {
-                    let found = found?;
-                    // List this shard again, after the others, so that the shards take turns.
-                    self.unsearched.push(queue.clone());
-                    match found {
-                        Some(item) if begun == self.calls => return Ok((queue, item)),
-                        // The list may be older than this call, and lack an urgent item. The shard
-                        // keeps its turn.
-                        Some(item) => {
-                            queue.consumer.put_back(item.place, item.delay);
-                            if let Some(item) = queue.find_item(Role::Once, began).await? {
-                                return Ok((queue, item));
-                            }
-                        }
-                        None => {}
-                    }
-                }
+                Some(result) = self.running.next(), if !self.running.is_empty() => result,
+            };
+            let found = found?;
+
+            // Search this shard again, after the others, so that the shards are used round-robin.
+            self.to_start.push(shard.clone());
+
+            let Some(candidate) = found else { continue };
+            if call == self.call {
+                return Ok((shard, candidate));
+            }
+
+            // The search began during an earlier call, so its list may lack an urgent item. Search
+            // the shard again at once, so that it is not passed over.
+            shard.consumer.put_back(candidate.position, candidate.delay);
+            if let Some(candidate) = shard.find_candidate(Role::NoWait, began_at).await? {
+                return Ok((shard, candidate));
             }
         }
     }
 
-    /// Starts to look for items in the shards with these names, and stops looking in all others.
-    fn set_searched_shards(
-        &mut self,
-        names: Vec<Arc<str>>,
-        open: impl Fn(&Arc<str>) -> SessionQueue,
-    ) {
+    /// Schedules searches in the shards with these names, and ends those in all others.
+    fn set_shards(&mut self, names: Vec<Arc<str>>, open_shard: impl Fn(&Arc<str>) -> SessionQueue) {
         let names = BTreeSet::from_iter(names);
-        if !self.searched.is_subset(&names) {
-            // Another client has deleted a shard.
-            self.searched.clear();
-            self.searches.clear();
+        if !self.known_shards.is_subset(&names) {
+            // Another client has deleted a shard. `running` cannot drop a single search, so all of
+            // them begin again.
+            self.known_shards.clear();
+            self.running.clear();
         }
-        self.unsearched.extend(names.difference(&self.searched).map(open));
-        self.searched = names;
+
+        self.to_start.extend(names.difference(&self.known_shards).map(open_shard));
+        self.known_shards = names;
     }
 
-    /// Begins the missing searches for the current call, which `began` at this time.
-    fn begin_searches(&mut self, began: Instant) {
-        let call = self.calls;
-        for queue in self.unsearched.drain(..) {
-            self.searches.push(Box::pin(async move {
-                // Not in line: it is possible that no task polls this future when its turn comes.
-                let found = queue.find_item(Role::Watcher, began).await;
-                (queue, found, call)
+    /// Starts the scheduled searches for the current call, which began at `began_at`.
+    fn start_searches(&mut self, began_at: Instant) {
+        let call = self.call;
+        for shard in self.to_start.drain(..) {
+            self.running.push(Box::pin(async move {
+                // Not in the wait queue: it is possible that no task polls this future when it
+                // becomes the head.
+                let found = shard.find_candidate(Role::Watcher, began_at).await;
+                SearchResult { shard, found, call }
             }));
         }
     }
 }
 
-impl fmt::Debug for Taker {
+impl fmt::Debug for ShardSearch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Taker").field("path", &self.path).finish_non_exhaustive()
+        f.debug_struct("ShardSearch").field("path", &self.path).finish_non_exhaustive()
     }
 }
 
-/// Looks into one shard after the other. Returns the first item that probably no client has taken
+/// Returns the names of the shards from the next item of the watch on their parent.
+fn watched_shard_names(
+    path: &str,
+    listed: Option<Result<Option<Children>, Error>>,
+) -> Result<Vec<Arc<str>>, RecipeError> {
+    match listed {
+        Some(Ok(Some((names, _)))) => filter_shard_names(path, names),
+        // The parent does not exist.
+        Some(Ok(None)) => Ok(Vec::new()),
+        Some(Err(error)) => Err(RecipeError::client(path, error)),
+        None => {
+            let what = "this client can no longer watch the shards of this \
+                        queue; request an item again";
+            Err(RecipeError::lost(path, what))
+        }
+    }
+}
+
+/// Searches one shard after the other. Returns the first item that probably no client has taken
 /// yet, and its shard, or `None` if there is no such item now.
-async fn search_shards(
+async fn search_each_once(
     shards: Vec<SessionQueue>,
-    began: Instant,
+    began_at: Instant,
 ) -> Result<Option<(SessionQueue, Candidate)>, RecipeError> {
     for shard in shards {
-        if let Some(item) = shard.find_item(Role::Once, began).await? {
-            return Ok(Some((shard, item)));
+        if let Some(candidate) = shard.find_candidate(Role::NoWait, began_at).await? {
+            return Ok(Some((shard, candidate)));
         }
     }
     Ok(None)

@@ -9,9 +9,9 @@ use std::time::Duration;
 use znode::{Client, Supervisor};
 
 use super::delivery::DeadLetters;
+use super::handle::Queue;
 use super::item::Item;
 use super::names::Order;
-use super::handle::Queue;
 use super::session_shards::SessionShards;
 use crate::error::RecipeError;
 use crate::support::per_session::{PerSession, SessionState};
@@ -20,9 +20,9 @@ use crate::support::recipe_span::RecipeSpan;
 /// A queue that is split into several queues (shards). Each item goes to a random shard that is not
 /// full. When all shards are full, another shard is added.
 ///
-/// Use this recipe if the queue can get several ten thousand items. A client of a single [`Queue`]
-/// reads the list of all its items before it takes the first one. With their default settings,
-/// clients in Java refuse lists that are longer than 1 MiB, which is about 50,000 items.
+/// Use this recipe if the queue can grow to tens of thousands of items. A client of a single
+/// [`Queue`] reads the list of all its items before it takes the first one. With their default
+/// settings, clients in Java refuse lists that are longer than 1 MiB, which is about 50,000 items.
 ///
 /// This recipe is compatible with Curator's `QueueSharder`. The shards are at
 /// `<path>/queue-<uuid>`, and each is a [`Queue`]. While a client adds a shard, it holds a [leader
@@ -75,31 +75,32 @@ use crate::support::recipe_span::RecipeSpan;
 /// # }
 /// ```
 #[derive(Debug, Clone)]
+#[doc(alias = "QueueSharder")]
 pub struct ShardedQueue(pub(super) PerSession<SessionShards>);
 
 impl ShardedQueue {
     /// Creates a handle for the sharded queue at `path`. The items of each shard are taken in the
     /// order in which they were put. The path is validated when it is first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        Self::ordered(client, path.into(), Order::Put)
+        Self::with_order(client, path.into(), Order::Put)
     }
 
     /// Creates a handle for the sharded queue at `path`. The items of each shard are taken by
     /// [priority](Item::with_priority).
     pub fn by_priority(client: &Client, path: impl Into<String>) -> Self {
-        Self::ordered(client, path.into(), Order::Priority)
+        Self::with_order(client, path.into(), Order::Priority)
     }
 
     /// Creates a handle for the sharded queue at `path`, whose items can be taken when their
     /// [delay](Item::with_delay) is over.
     pub fn delayed(client: &Client, path: impl Into<String>) -> Self {
-        Self::ordered(client, path.into(), Order::Due)
+        Self::with_order(client, path.into(), Order::Due)
     }
 
     /// Creates a handle for the sharded queue at `path`, whose items have [ids](Item::with_id) and
     /// can be removed by id.
     pub fn by_id(client: &Client, path: impl Into<String>) -> Self {
-        Self::ordered(client, path.into(), Order::Id)
+        Self::with_order(client, path.into(), Order::Id)
     }
 
     /// Creates a handle as [`new`](Self::new) does, for all sessions of a supervisor; see
@@ -123,14 +124,15 @@ impl ShardedQueue {
         Self(Self::by_id(&supervisor.client(), path).0.supervised(supervisor))
     }
 
-    fn ordered(client: &Client, path: String, order: Order) -> Self {
-        Self(PerSession::new(SessionShards::ordered(client, path, order)))
+    fn with_order(client: &Client, path: String, order: Order) -> Self {
+        Self(PerSession::new(SessionShards::new(client, path, order)))
     }
 
     /// Sets the number of items at which a shard counts as full. The default is 10,000. If several
     /// clients put items, a shard can get more items than this, because each client reads the
     /// numbers of items in the shards only from time to time.
     #[must_use]
+    #[doc(alias = "newQueueThreshold")]
     pub fn with_limit(self, items: usize) -> Self {
         self.with_own_state(|queue| queue.state().shards.limit = items)
     }
@@ -138,6 +140,7 @@ impl ShardedQueue {
     /// Sets the maximum number of shards. The default is 10. When all of them are full, items go to
     /// any shard.
     #[must_use]
+    #[doc(alias = "maxQueues")]
     pub fn with_shards_max(self, count: usize) -> Self {
         self.with_own_state(|queue| queue.state().shards.count_max = count)
     }
@@ -146,6 +149,7 @@ impl ShardedQueue {
     /// it reads these numbers again. The default is 30 seconds. If all shards seem to be full,
     /// `put` reads the numbers at once.
     #[must_use]
+    #[doc(alias = "thresholdCheckMs")]
     pub fn with_check_interval(self, interval: Duration) -> Self {
         Self(self.0.with(|queue| queue.check_interval = interval))
     }
@@ -168,8 +172,8 @@ impl ShardedQueue {
         Self(self.0.with(|queue| queue.leaders = path.into().into()))
     }
 
-    /// Sets the queue for dead letters, which are items that workers could not process. An item
-    /// moves to `queue` after it was delivered `attempts_max` times and never acknowledged. See
+    /// Sets the dead-letter queue, for items that workers could not process. An item moves to
+    /// `queue` after it was delivered `attempts_max` times and never acknowledged. See
     /// [`Queue::with_dead_letters`].
     ///
     /// ```no_run
@@ -181,6 +185,8 @@ impl ShardedQueue {
     /// # }
     /// ```
     #[must_use]
+    #[doc(alias = "dlq")]
+    #[doc(alias = "poison_message")]
     pub fn with_dead_letters(self, queue: &Queue, attempts_max: u32) -> Self {
         let dead_letters = DeadLetters::new(queue, attempts_max);
         self.with_own_state(|queue| queue.dead_letters = Some(dead_letters))
@@ -240,6 +246,9 @@ impl ShardedQueue {
     /// # Cancel safety
     /// If the future is dropped, a request that was already submitted is still executed. If the
     /// call has already added a shard, this shard remains.
+    #[doc(alias = "enqueue")]
+    #[doc(alias = "push")]
+    #[doc(alias = "offer")]
     pub async fn put(&self, item: impl Into<Item>) -> Result<(), RecipeError> {
         let item = item.into();
         RecipeSpan::begin("put", self.path()).run(pin!(self.put_items(vec![item]))).await

@@ -1,7 +1,7 @@
 //! Decides to which shard an item goes, and whether a shard should be added.
 //!
-//! No IO. The known size of a shard is the number of items at the most recent check, plus the items
-//! that this client has put since then, or is putting.
+//! Sans-IO. The known size of a shard is the number of items at the most recent check, plus the
+//! items that this client has put since then, or is putting.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,8 +14,8 @@ const PREFIX: &str = "queue-";
 /// The number of characters in each group of a UUID.
 const GROUPS: [usize; 5] = [8, 4, 4, 4, 12];
 
-/// After another client was the leader, the next attempt to add a shard follows when a shard's limit
-/// divided by this number of items were put. That leader usually adds its shard at once.
+/// If another client holds the latch, this client puts `limit / RETRY_DIVISOR` items before it
+/// tries to add a shard again. The other client usually adds its shard at once.
 const RETRY_DIVISOR: usize = 8;
 
 /// The kind of a child node below the path of a sharded queue.
@@ -24,7 +24,7 @@ pub(super) enum Child {
     Shard,
     /// An item. It shows that the path belongs to a single queue, and not to a sharded one.
     Item,
-    Stranger,
+    Other,
 }
 
 /// The shards of a sharded queue that this client knows, and the number of items in each.
@@ -42,7 +42,8 @@ pub(super) struct Shards {
 #[derive(Debug, Clone, Copy, Default)]
 struct Shard {
     items: usize,
-    /// The items of the calls that have chosen this shard, and have not ended.
+    /// The number of items in flight: those of the calls that have chosen this shard, and have not
+    /// ended.
     pending: usize,
     /// Whether the shard counts as full. This begins when the shard reaches the limit, and ends
     /// when it has at most half as many items, as in Curator. So a shard that workers are emptying
@@ -51,27 +52,31 @@ struct Shard {
 }
 
 impl Child {
-    pub(super) fn of(name: &str) -> Self {
+    pub(super) fn classify(name: &str) -> Self {
         const ORDERS: [Order; 4] = [Order::Put, Order::Priority, Order::Due, Order::Id];
 
         match name.strip_prefix(PREFIX) {
             Some(uuid) if is_uuid(uuid) => Self::Shard,
-            _ if ORDERS.iter().any(|order| order.place(name).is_some()) => Self::Item,
-            _ => Self::Stranger,
+            _ if ORDERS.iter().any(|order| order.position(name).is_some()) => Self::Item,
+            _ => Self::Other,
         }
     }
 }
 
 /// Returns the name of a new shard. `guid` is a new UUID.
-pub(super) fn name(guid: &str) -> String {
+pub(super) fn shard_name(guid: &str) -> String {
     format!("{PREFIX}{guid}")
 }
 
 fn is_uuid(text: &str) -> bool {
-    let is_hex = |group: &str| group.chars().all(|c| c.is_ascii_hexdigit());
     let mut groups = text.split('-');
-    GROUPS.iter().all(|len| groups.next().is_some_and(|it| it.len() == *len && is_hex(it)))
-        && groups.next().is_none()
+    for len in GROUPS {
+        let Some(group) = groups.next() else { return false };
+        if group.len() != len || !group.chars().all(|c| c.is_ascii_hexdigit()) {
+            return false;
+        }
+    }
+    groups.next().is_none()
 }
 
 impl Shards {
@@ -83,16 +88,16 @@ impl Shards {
     pub(super) fn update_sizes(&mut self, sizes: &BTreeMap<Arc<str>, usize>) {
         let before = std::mem::take(&mut self.known);
         let limit = self.limit.max(1);
-        self.known.extend(sizes.iter().map(|(name, items)| {
+        for (name, &items) in sizes {
             let old = before.get(name).copied().unwrap_or_default();
-            let is_full = *items >= limit || (old.is_full && *items > limit / 2);
-            (Arc::clone(name), Shard { items: *items, is_full, ..old })
-        }));
+            let is_full = items >= limit || (old.is_full && items > limit / 2);
+            self.known.insert(Arc::clone(name), Shard { items, is_full, pending: old.pending });
+        }
         self.overflow = 0;
     }
 
     /// Records that another client is the leader, and has to add the next shard. That client may
-    /// lead for good, so the attempts become rarer as the shards exceed their limit.
+    /// lead indefinitely, so the attempts become rarer as the shards exceed their limit.
     pub(super) fn postpone_growth(&mut self) {
         let smallest = self.known.values().map(|shard| shard.items + shard.pending).min();
         let excess = smallest.unwrap_or(0).saturating_sub(self.limit);
@@ -124,14 +129,14 @@ impl Shards {
     /// Returns the name of a random shard that is not full or, if all are full, of any shard.
     /// Returns `None` if there is no shard.
     pub(super) fn choose(&self, random: u64) -> Option<Arc<str>> {
-        let with_room = || self.known.iter().filter(|(_, shard)| self.has_room(shard));
-        let pick = |count: usize| usize::try_from(random % count as u64).ok();
-        let name = match with_room().count() {
-            0 if self.known.is_empty() => None,
-            0 => self.known.keys().nth(pick(self.known.len())?),
-            count => with_room().nth(pick(count)?).map(|(name, _)| name),
-        };
-        name.map(Arc::clone)
+        let are_all_full = !self.known.values().any(|shard| self.has_room(shard));
+        let mut choices =
+            self.known.iter().filter(|(_, shard)| are_all_full || self.has_room(shard));
+
+        let count = choices.clone().count();
+        let index = random.checked_rem(count as u64)?;
+        let (name, _) = choices.nth(usize::try_from(index).ok()?)?;
+        Some(Arc::clone(name))
     }
 
     /// Returns whether a shard should be added now: all are full, and the maximum is not reached.
@@ -151,10 +156,13 @@ impl Shards {
 /// # Errors
 /// Returns `Foreign` if one of the names is that of an item, because then the path belongs to a
 /// single queue.
-pub(super) fn only_shards(path: &str, names: Vec<String>) -> Result<Vec<Arc<str>>, RecipeError> {
+pub(super) fn filter_shard_names(
+    path: &str,
+    names: Vec<String>,
+) -> Result<Vec<Arc<str>>, RecipeError> {
     let mut shards = Vec::new();
     for name in names {
-        match Child::of(&name) {
+        match Child::classify(&name) {
             Child::Shard => shards.push(name.into()),
             Child::Item => {
                 let what = format!(
@@ -163,7 +171,7 @@ pub(super) fn only_shards(path: &str, names: Vec<String>) -> Result<Vec<Arc<str>
                 );
                 return Err(RecipeError::foreign(path, what));
             }
-            Child::Stranger => {}
+            Child::Other => {}
         }
     }
     Ok(shards)
@@ -176,21 +184,21 @@ mod tests {
 
     use super::*;
 
-    fn sizes(of: &[(&str, usize)]) -> BTreeMap<Arc<str>, usize> {
-        of.iter().map(|(name, items)| (Arc::from(*name), *items)).collect()
+    fn sizes(shards: &[(&str, usize)]) -> BTreeMap<Arc<str>, usize> {
+        shards.iter().map(|(name, items)| (Arc::from(*name), *items)).collect()
     }
 
     #[test]
     fn shards_are_recognized_by_their_names() {
-        let shard = name("6c0ae3f5-0f4c-4bd3-a3d2-7e0c2bf9d5c1");
-        assert_eq!(Child::of(&shard), Child::Shard);
+        let shard = shard_name("6c0ae3f5-0f4c-4bd3-a3d2-7e0c2bf9d5c1");
+        assert_eq!(Child::classify(&shard), Child::Shard);
         // A UUID whose last group has only digits is not a sequence number.
-        assert_eq!(Child::of("queue-6c0ae3f5-0f4c-4bd3-a3d2-123456789012"), Child::Shard);
+        assert_eq!(Child::classify("queue-6c0ae3f5-0f4c-4bd3-a3d2-123456789012"), Child::Shard);
         for item in ["queue-0000000001", "queue-1000000050000000002", "queue-|x|0000000003"] {
-            assert_eq!(Child::of(item), Child::Item, "{item}");
+            assert_eq!(Child::classify(item), Child::Item, "{item}");
         }
-        for stranger in ["", "queue-", "locks", "6c0ae3f5-0f4c-4bd3-a3d2-7e0c2bf9d5c1"] {
-            assert_eq!(Child::of(stranger), Child::Stranger, "{stranger}");
+        for other in ["", "queue-", "locks", "6c0ae3f5-0f4c-4bd3-a3d2-7e0c2bf9d5c1"] {
+            assert_eq!(Child::classify(other), Child::Other, "{other}");
         }
     }
 

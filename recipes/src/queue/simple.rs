@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use znode::{Client, Supervisor};
 
-use super::item_source;
 use super::session_simple::SessionSimpleQueue;
 use crate::error::RecipeError;
 use crate::node::Layout;
@@ -52,6 +51,7 @@ use crate::support::recipe_span::RecipeSpan;
 /// # }
 /// ```
 #[derive(Debug, Clone)]
+#[doc(alias = "SimpleDistributedQueue")]
 pub struct SimpleQueue(pub(super) PerSession<SessionSimpleQueue>);
 
 impl SimpleQueue {
@@ -89,6 +89,9 @@ impl SimpleQueue {
     ///
     /// # Cancel safety
     /// If the future is dropped, a request that was already submitted is still executed.
+    #[doc(alias = "offer")]
+    #[doc(alias = "enqueue")]
+    #[doc(alias = "push")]
     pub async fn put(&self, data: impl AsRef<[u8]>) -> Result<(), RecipeError> {
         RecipeSpan::begin("put", self.path()).run(pin!(self.put_items([data]))).await
     }
@@ -106,7 +109,7 @@ impl SimpleQueue {
     ///
     /// # Errors
     /// As [`put`](Self::put). Also `InvalidArgument` if the items together exceed the size of one
-    /// transaction, which is about one megabyte, or less if the default access control list
+    /// transaction, which is about one megabyte, or less if the default ACL
     /// [adds long identities](znode::manual::security#large-transactions). No item was sent.
     ///
     /// # Cancel safety
@@ -132,7 +135,8 @@ impl SimpleQueue {
     /// so that they do not all request the same one. With [`Layout::Kazoo`], each call takes the
     /// first item that no other call of the same handle is taking.
     ///
-    /// If many clients wait for an item, they form a line, and a new item wakes only one of them.
+    /// If many clients wait for an item, they join a wait queue, so a new item wakes only one of
+    /// them: there is no thundering herd.
     ///
     /// # Errors
     /// As [`put`](Self::put). If the outcome is `Unknown`, an item may have been removed without
@@ -142,8 +146,12 @@ impl SimpleQueue {
     /// # Cancel safety
     /// If the future is dropped during the removal, the item may be lost. If that is not
     /// acceptable, use a [`Queue`](crate::Queue), where the item returns to the queue.
+    #[doc(alias = "dequeue")]
+    #[doc(alias = "pop")]
     pub async fn take(&self) -> Result<Vec<u8>, RecipeError> {
-        item_source::take(&self.0).await
+        // `wait` calls `SessionSimpleQueue::take` in the current session. If that session ends, a
+        // supervised handle calls it again in the next one, unless an item may have been removed.
+        self.0.wait(SessionSimpleQueue::take).await
     }
 
     /// Removes the first item from the queue, and returns its data, or returns `None` if the queue
@@ -154,15 +162,16 @@ impl SimpleQueue {
     ///
     /// # Cancel safety
     /// As [`take`](Self::take).
+    #[doc(alias = "poll")]
     pub async fn try_take(&self) -> Result<Option<Vec<u8>>, RecipeError> {
-        item_source::try_take(&self.0).await
+        let queue = self.0.current().await?;
+        queue.try_take().await
     }
 
     /// Takes an item as [`take`](Self::take) does, but waits for an item no longer than `limit`,
     /// and then returns `None`. With a limit of zero, this is the same as
-    /// [`try_take`](Self::try_take). The limit applies only to the search for an item. If an item
-    /// is found in time, this method takes it, and waits for the server's reply without a time
-    /// limit.
+    /// [`try_take`](Self::try_take). The timeout applies only to the search for an item. If an item
+    /// is found in time, this method takes it, and waits for the server's reply without a timeout.
     ///
     /// # Errors
     /// As [`take`](Self::take).
@@ -170,7 +179,17 @@ impl SimpleQueue {
     /// # Cancel safety
     /// As [`take`](Self::take).
     pub async fn take_timeout(&self, limit: Duration) -> Result<Option<Vec<u8>>, RecipeError> {
-        item_source::take_timeout(&self.0, limit).await
+        if limit.is_zero() {
+            return self.try_take().await;
+        }
+
+        let deadline = self.0.settings().client().runtime().now().checked_add(limit);
+        let taken = self
+            .0
+            .wait_until(deadline, |queue| SessionSimpleQueue::take_until(queue, deadline))
+            .await?;
+        // The outer `None` means that there was no session in time, and the inner one no item.
+        Ok(taken.flatten())
     }
 
     /// Returns the data of the first item, or `None` if the queue is empty. The item stays in the
@@ -181,6 +200,7 @@ impl SimpleQueue {
     ///
     /// # Cancel safety
     /// Cancel safe: it only reads.
+    #[doc(alias = "element")]
     pub async fn peek(&self) -> Result<Option<Vec<u8>>, RecipeError> {
         self.0.current().await?.peek().await
     }

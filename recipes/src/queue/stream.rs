@@ -13,8 +13,9 @@ use crate::error::RecipeError;
 /// [`Queue::deliveries`](crate::Queue::deliveries). For a
 /// [`SimpleQueue`](crate::SimpleQueue), the stream yields the data of the items.
 ///
-/// Items are taken from the queue only while the stream is polled. A stream that has lost in a
-/// `select!` may have claimed an item, and keeps it from other workers until it is polled or dropped.
+/// Items are taken from the queue only while the stream is polled. If another branch of a `select!`
+/// completes first, the stream may have claimed an item. It keeps that item from other workers
+/// until it is polled or dropped.
 ///
 /// ```no_run
 /// # async fn send(mail: &[u8]) {}
@@ -31,6 +32,7 @@ use crate::error::RecipeError;
 /// # }
 /// ```
 #[must_use = "streams do nothing unless polled"]
+#[doc(alias = "QueueConsumer")]
 pub struct Deliveries<T = Delivery>(BoxStream<'static, Result<T, RecipeError>>);
 
 impl<T> Deliveries<T> {

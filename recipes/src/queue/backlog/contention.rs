@@ -1,4 +1,4 @@
-//! How often rivals were faster, and how many items a consumer skips to avoid them.
+//! How often contenders were faster, and how many items a consumer skips to avoid them.
 
 use std::time::Duration;
 
@@ -16,16 +16,17 @@ pub(super) struct Contention {
     /// Whether a consumer may try another item than the first. It must not where urgent items
     /// overtake others.
     may_skip: bool,
-    /// The number of items among which this consumer chooses, so that rivals try different ones.
+    /// The number of items among which this consumer chooses, so that contenders try different
+    /// ones.
     window: usize,
-    /// How often in a row a rival was faster.
+    /// How often in a row a contender was faster.
     misses: usize,
     /// When this consumer last had to try the first item, so that no item is skipped by all.
     first_tried_at: Option<Duration>,
-    /// Whether others were in line when this consumer got its previous item.
+    /// Whether other clients were in the wait queue when this consumer got its previous item.
     had_other_waiters: bool,
-    /// When a rival was last faster, or was in line.
-    rival_seen_at: Option<Duration>,
+    /// When a contender was last faster, or was in the wait queue.
+    contender_seen_at: Option<Duration>,
 }
 
 impl Contention {
@@ -36,74 +37,77 @@ impl Contention {
             misses: 0,
             first_tried_at: None,
             had_other_waiters: false,
-            rival_seen_at: None,
+            contender_seen_at: None,
         }
     }
 
-    /// Records that this consumer has got an item, and whether others were in line.
-    pub(super) fn won(&mut self, had_other_waiters: bool) {
+    /// Records that this consumer has got an item, and whether other clients were in the wait
+    /// queue.
+    pub(super) fn record_win(&mut self, had_other_waiters: bool) {
         self.window = 1.max(self.window / 2);
         self.misses = 0;
         self.had_other_waiters = had_other_waiters;
     }
 
-    /// Records that a rival was faster. One miss changes nothing, so two or three consumers still
-    /// take the items in order. Where each consumer must try the first item, misses are normal with
-    /// an old list.
-    pub(super) fn missed(&mut self, is_list_new: bool) {
+    /// Records that a contender was faster. One miss changes nothing, so two or three consumers
+    /// still take the items in order. Where each consumer must try the first item, misses are
+    /// normal with an old list.
+    pub(super) fn record_miss(&mut self, is_list_new: bool) {
         if self.misses > 0 && (is_list_new || self.may_skip) {
             self.window = WINDOW_MAX.min(self.window * GROWTH);
         }
         self.misses += 1;
     }
 
-    /// Records that another consumer exists: it has taken an item, or waits in line.
-    pub(super) fn saw_rival(&mut self, now: Duration) {
-        self.rival_seen_at = Some(now);
+    /// Records that another consumer exists: it has taken an item, or is in the wait queue.
+    pub(super) fn record_contender(&mut self, now: Duration) {
+        self.contender_seen_at = Some(now);
     }
 
-    /// Returns whether a rival was seen recently. One that has left must be forgotten, because the
-    /// only consumer has to keep the order.
-    pub(super) fn has_rivals(&self, now: Duration) -> bool {
-        self.rival_seen_at.is_some_and(|at| now <= at + LIST_AGE)
+    /// Returns whether a contender was seen recently. One that has left must be forgotten, because
+    /// the only consumer has to keep the order.
+    pub(super) fn has_contenders(&self, now: Duration) -> bool {
+        self.contender_seen_at.is_some_and(|seen_at| now <= seen_at + LIST_AGE)
     }
 
     /// Records that an event or a timer has woken a call. Earlier misses were for other items.
-    pub(super) fn woken(&mut self) {
+    pub(super) fn record_wakeup(&mut self) {
         self.misses = 0;
     }
 
     /// Records that a call has slept because there was no item. It begins with the first one again.
-    pub(super) fn slept(&mut self) {
+    pub(super) fn record_sleep(&mut self) {
         self.window = 1;
         self.misses = 0;
     }
 
-    /// Records that a call has its turn in line, in which it tries the first item.
-    pub(super) fn got_turn(&mut self) {
+    /// Records that a call was woken in the wait queue. It then tries the first item.
+    pub(super) fn record_wait_queue_wakeup(&mut self) {
         self.misses = 0;
         self.first_tried_at = None;
     }
 
-    /// Returns whether others were in line for the previous item, and forgets that.
+    /// Returns whether other clients were in the wait queue for the previous item, and forgets
+    /// that.
     pub(super) fn take_other_waiters(&mut self) -> bool {
         std::mem::take(&mut self.had_other_waiters)
     }
 
-    /// Returns how often in a row a rival was faster.
+    /// Returns how often in a row a contender was faster.
     pub(super) fn misses(&self) -> usize {
         self.misses
     }
 
-    /// Returns whether a call cannot avoid its rivals, if its list had `free` items. After an
-    /// event, one miss is enough to know that: hundreds of rivals would need several more misses
-    /// each to find it out.
+    /// Returns whether a call cannot avoid its contenders, if its list had `free` items. After an
+    /// event, one miss is enough to know that: hundreds of contenders would need several more
+    /// misses each to find it out.
     pub(super) fn is_crowded(&self, is_woken: bool, free: Option<usize>) -> bool {
         let has_choice = self.may_skip && free.is_none_or(|free| free >= self.window);
-        self.misses > 0 && (is_woken || self.window >= GROWTH && !has_choice)
+        let keeps_colliding = self.window >= GROWTH && !has_choice;
+        self.misses > 0 && (is_woken || keeps_colliding)
     }
 
-    /// Returns whether rivals would try the same items, because only `ready` of them are left.
+    /// Returns whether contenders would try the same items, because only `ready` of them are left.
     pub(super) fn needs_more_items(&self, ready: usize) -> bool {
         self.window >= GROWTH && ready < self.window
     }
@@ -117,15 +121,17 @@ impl Contention {
         now: Duration,
         random: impl FnOnce() -> u64,
     ) -> usize {
-        if is_list_new && self.first_tried_at.is_none_or(|at| now > at + LIST_AGE) {
+        // From time to time, try the first item. Otherwise all consumers might keep skipping it.
+        if is_list_new && self.first_tried_at.is_none_or(|tried_at| now > tried_at + LIST_AGE) {
             self.first_tried_at = Some(now);
-            0
-        } else if self.window > 1 && self.may_skip {
-            let choices = self.window.min(ready);
-            usize::try_from(random() % choices as u64).expect("it is less than `choices`")
-        } else {
-            0
+            return 0;
         }
+        if self.window <= 1 || !self.may_skip {
+            return 0;
+        }
+
+        let choices = self.window.min(ready);
+        usize::try_from(random() % choices as u64).expect("it is less than `choices`")
     }
 }
 
@@ -144,7 +150,7 @@ mod tests {
 
     fn after_misses(may_skip: bool, is_list_new: bool, misses: usize) -> Contention {
         let mut contention = Contention::new(may_skip);
-        (0..misses).for_each(|_| contention.missed(is_list_new));
+        (0..misses).for_each(|_| contention.record_miss(is_list_new));
         contention
     }
 
@@ -158,7 +164,7 @@ mod tests {
     fn each_win_halves_the_window() {
         let mut contention = Contention::with_window(4, None);
         for window in [2, 1, 1] {
-            contention.won(false);
+            contention.record_win(false);
             assert_eq!(contention.window, window);
         }
     }
@@ -182,7 +188,7 @@ mod tests {
     fn one_miss_after_an_event_means_a_crowd() {
         let mut contention = after_misses(true, true, 1);
         assert!(contention.is_crowded(true, Some(100)));
-        contention.woken();
+        contention.record_wakeup();
         assert!(!contention.is_crowded(true, Some(100)));
     }
 
@@ -196,12 +202,12 @@ mod tests {
     }
 
     #[test]
-    fn first_item_is_tried_from_time_to_time_and_in_each_turn() {
+    fn first_item_is_tried_from_time_to_time_and_after_each_wakeup_in_the_wait_queue() {
         let mut contention = Contention::with_window(64, None);
         let skipped =
             [0, 1, 2].map(|ages| contention.items_to_skip(99, true, LIST_AGE * ages, || 7));
         assert_eq!(skipped, [0, 7, 0]);
-        contention.got_turn();
+        contention.record_wait_queue_wakeup();
         assert_eq!(contention.items_to_skip(99, true, LIST_AGE * 2, || 7), 0);
     }
 }

@@ -26,7 +26,7 @@ pub(super) struct KnownItems {
     delayed: BTreeMap<(Duration, ItemPosition), Option<Zxid>>,
     /// The listed items that this handle has taken or is claiming, with the number of such claims.
     /// Items and claims are two lists, so an item that is acknowledged between them looks free.
-    own: BTreeMap<Arc<str>, usize>,
+    own_claims: BTreeMap<Arc<str>, usize>,
     /// The nodes that cannot be read as items.
     unreadable: BTreeSet<Arc<str>>,
     /// The number of readable items without a claim in the most recent list.
@@ -44,19 +44,33 @@ impl KnownItems {
         if self.czxid != czxid {
             *self = Self { czxid, ..Self::default() };
         }
-        let listed: BTreeSet<&str> = items.iter().map(|place| &*place.name).collect();
+
+        // Forget what is known about nodes that no longer exist.
+        let listed: BTreeSet<&str> = items.iter().map(|item| &*item.name).collect();
         self.unreadable.retain(|name| listed.contains(&**name));
-        self.own.retain(|name, _| listed.contains(&**name));
-        items.retain(|it| !claims.contains(&*it.name) && !self.unreadable.contains(&it.name));
+        self.own_claims.retain(|name, _| listed.contains(&**name));
+
+        items.retain(|item| !claims.contains(&*item.name) && !self.unreadable.contains(&item.name));
         self.listed_free = items.len();
-        let returned: BTreeSet<&str> = claims.iter().filter_map(|it| delayed_item(it)).collect();
-        let with_delay = |place: ItemPosition| {
-            let is_returned = returned.contains(&*place.name);
-            (place, if is_returned { Delay::Unread(None) } else { Delay::None })
-        };
-        self.ready = items.into_iter().map(with_delay).collect();
-        self.delayed.retain(|(_, place), _| {
-            returned.contains(&*place.name) && self.ready.remove(place).is_some()
+
+        // The list shows only that an item has a delay node, and not when the delay ends.
+        let with_delay: BTreeSet<&str> =
+            claims.iter().filter_map(|name| delayed_item(name)).collect();
+        self.ready = items
+            .into_iter()
+            .map(|item| {
+                let has_delay = with_delay.contains(&*item.name);
+                (item, if has_delay { Delay::Unread(None) } else { Delay::None })
+            })
+            .collect();
+
+        // A delay that is known to be running is not read again before it ends. So its item is not
+        // ready, and stays in `delayed` if it is still free and still has a delay node.
+        self.delayed.retain(|(_, item), _| {
+            if !with_delay.contains(&*item.name) {
+                return false;
+            }
+            self.ready.remove(item).is_some()
         });
     }
 
@@ -71,26 +85,25 @@ impl KnownItems {
 
     /// Removes the first item, because this handle begins a claim to it.
     pub(super) fn begin_claim(&mut self) -> Option<(ItemPosition, Delay)> {
-        let (place, delay) = self.ready.pop_first()?;
-        *self.own.entry(Arc::clone(&place.name)).or_default() += 1;
-        Some((place, delay))
+        let (position, delay) = self.ready.pop_first()?;
+        *self.own_claims.entry(Arc::clone(&position.name)).or_default() += 1;
+        Some((position, delay))
     }
 
     /// Ends a claim. Returns whether this handle has another claim to the item, or has removed it.
-    pub(super) fn end_claim(&mut self, place: &ItemPosition) -> bool {
-        self.own.get_mut(&place.name).is_some_and(|claims| {
-            *claims = claims.saturating_sub(1);
-            *claims > 0
-        })
+    pub(super) fn end_claim(&mut self, position: &ItemPosition) -> bool {
+        let Some(claims) = self.own_claims.get_mut(&position.name) else { return false };
+        *claims = claims.saturating_sub(1);
+        *claims > 0
     }
 
-    /// Ends a claim, and gives the item its old place again.
-    pub(super) fn put_back(&mut self, place: ItemPosition, delay: Delay, now: Duration) {
-        self.end_claim(&place);
-        self.set_delay(place, delay, now);
+    /// Ends a claim, and gives the item its old position again.
+    pub(super) fn put_back(&mut self, position: ItemPosition, delay: Delay, now: Duration) {
+        self.end_claim(&position);
+        self.set_delay(position, delay, now);
     }
 
-    /// Leaves the first `count` items to rivals, until the next list.
+    /// Leaves the first `count` items to contenders, until the next list.
     pub(super) fn skip_first(&mut self, count: usize) {
         for _ in 0..count {
             self.ready.pop_first();
@@ -103,8 +116,8 @@ impl KnownItems {
     }
 
     /// Leaves a node out of all lists as long as it exists. Returns `false` if that was known.
-    pub(super) fn mark_unreadable(&mut self, place: &ItemPosition) -> bool {
-        self.unreadable.insert(Arc::clone(&place.name))
+    pub(super) fn mark_unreadable(&mut self, position: &ItemPosition) -> bool {
+        self.unreadable.insert(Arc::clone(&position.name))
     }
 
     /// Returns the delays to read, if that of the first item is unread. The call has found
@@ -115,43 +128,51 @@ impl KnownItems {
         running: usize,
     ) -> Option<Vec<(ItemPosition, Option<Zxid>)>> {
         let (_, Delay::Unread(_)) = self.ready.first_key_value()? else { return None };
-        let next = self.ready.iter().take(READS_MAX.min(running + 1));
-        let unread = next.filter_map(|(place, delay)| match delay {
-            Delay::Unread(over) => Some((place.clone(), *over)),
+
+        let first_items = self.ready.iter().take(READS_MAX.min(running + 1));
+        let unread = first_items.filter_map(|(position, delay)| match delay {
+            Delay::Unread(ended_czxid) => Some((position.clone(), *ended_czxid)),
             _ => None,
         });
         Some(unread.collect())
     }
 
     /// Records the delay of an item, unless another call of this handle has tried it meanwhile.
-    pub(super) fn delay_read(&mut self, place: ItemPosition, delay: Delay, now: Duration) {
-        if self.ready.contains_key(&place) {
-            self.set_delay(place, delay, now);
+    pub(super) fn record_delay(&mut self, position: ItemPosition, delay: Delay, now: Duration) {
+        if self.ready.contains_key(&position) {
+            self.set_delay(position, delay, now);
         }
     }
 
     /// Makes the items ready whose delays have ended. The item may have a newer delay by now, so
     /// its delay is read again.
     pub(super) fn end_delays(&mut self, now: Duration) {
-        while let Some(first) = self.delayed.first_entry().filter(|it| it.key().0 <= now) {
-            let ((_, place), czxid) = first.remove_entry();
-            self.ready.insert(place, Delay::Unread(czxid));
+        while let Some(entry) = self.delayed.first_entry() {
+            let (ends_at, _) = entry.key();
+            if *ends_at > now {
+                break;
+            }
+
+            let ((_, position), czxid) = entry.remove_entry();
+            self.ready.insert(position, Delay::Unread(czxid));
         }
     }
 
     /// Returns the time until the next delay ends, or until the item `due` is due.
     pub(super) fn next_ready(&self, due: Option<&ItemPosition>, now: Now) -> Option<Duration> {
-        let delay = self.delayed.keys().next().map(|(end, _)| end.saturating_sub(now.elapsed));
-        let due = due.map(|place| Duration::from_millis(place.rank.abs_diff(now.wall_ms)));
-        delay.into_iter().chain(due.map(|due| due.min(CLOCK_AGE_MAX))).min()
+        let first_delay = self.delayed.keys().next();
+        let until_delay_ends = first_delay.map(|(ends_at, _)| ends_at.saturating_sub(now.elapsed));
+        let until_due = due
+            .map(|item| Duration::from_millis(item.rank.abs_diff(now.wall_ms)).min(CLOCK_AGE_MAX));
+        until_delay_ends.into_iter().chain(until_due).min()
     }
 
-    fn set_delay(&mut self, place: ItemPosition, delay: Delay, now: Duration) {
-        if let Delay::Running(time, czxid) = delay {
-            self.ready.remove(&place);
-            self.delayed.insert((now.saturating_add(time), place), czxid);
+    fn set_delay(&mut self, position: ItemPosition, delay: Delay, now: Duration) {
+        if let Delay::Running(remaining, czxid) = delay {
+            self.ready.remove(&position);
+            self.delayed.insert((now.saturating_add(remaining), position), czxid);
         } else {
-            self.ready.insert(place, delay);
+            self.ready.insert(position, delay);
         }
     }
 }
@@ -165,7 +186,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     fn item(number: usize) -> ItemPosition {
-        Order::Put.place(&format!("queue-{number:010}")).unwrap()
+        Order::Put.position(&format!("queue-{number:010}")).unwrap()
     }
 
     fn items(count: usize) -> Vec<ItemPosition> {
@@ -173,7 +194,7 @@ mod tests {
     }
 
     fn delays(count: usize) -> BTreeSet<String> {
-        items(count).iter().map(|place| delay_name(&place.name)).collect()
+        items(count).iter().map(|position| delay_name(&position.name)).collect()
     }
 
     fn listed(count: usize, claims: &BTreeSet<String>) -> KnownItems {
@@ -225,7 +246,7 @@ mod tests {
     #[test]
     fn running_delay_outlasts_a_list_and_is_read_again_at_its_end() {
         let mut known = listed(1, &delays(1));
-        known.delay_read(item(0), Delay::Running(SECOND * 3, Some(Zxid(7))), SECOND);
+        known.record_delay(item(0), Delay::Running(SECOND * 3, Some(Zxid(7))), SECOND);
         known.replace(QUEUE, items(1), &delays(1));
         known.end_delays(SECOND * 3);
         assert_eq!(known.ready().len(), 0);
@@ -238,7 +259,7 @@ mod tests {
     fn delay_that_was_read_does_not_bring_a_claimed_item_back() {
         let mut known = listed(1, &delays(1));
         known.begin_claim();
-        known.delay_read(item(0), Delay::Over(None), SECOND);
+        known.record_delay(item(0), Delay::Over(None), SECOND);
         assert_eq!(known.ready().len(), 0);
     }
 
@@ -247,7 +268,7 @@ mod tests {
         let mut known = listed(100, &delays(100));
         let reads = [0, 1, 3, 99].map(|running| known.delays_to_read(running).unwrap().len());
         assert_eq!(reads, [1, 2, 4, READS_MAX]);
-        known.delay_read(item(0), Delay::Over(None), SECOND);
+        known.record_delay(item(0), Delay::Over(None), SECOND);
         assert_eq!(known.delays_to_read(3), None);
     }
 }

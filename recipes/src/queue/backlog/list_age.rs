@@ -17,9 +17,9 @@ pub(super) const NAMES_PER_REQUEST: usize = 64;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ListAge {
     /// When the list was read, or was found to be unchanged.
-    at: Duration,
+    read_at: Duration,
     /// The wall clock when the list was requested. Its reply may have waited long for a poll.
-    asked_wall_ms: i64,
+    requested_wall_ms: i64,
     /// The list has all items that were put before this time.
     complete_at: Duration,
     /// The number of items, claims and delays.
@@ -31,18 +31,19 @@ pub(super) struct ListAge {
 }
 
 impl ListAge {
-    /// Takes a list that was requested at `asked_at`, and has arrived `now`.
+    /// Takes a list that was requested at `requested_at`, and has arrived `now`.
     pub(super) fn new(
         listing: &Listing,
         previous: Option<Self>,
-        asked_at: Duration,
+        requested_at: Duration,
         now: Now,
     ) -> Self {
-        let age_ms = now.elapsed.saturating_sub(asked_at).as_millis();
+        let age_ms = now.elapsed.saturating_sub(requested_at).as_millis();
+        let age_ms = i64::try_from(age_ms).unwrap_or(i64::MAX);
         Self {
-            at: now.elapsed,
-            asked_wall_ms: now.wall_ms.saturating_sub(i64::try_from(age_ms).unwrap_or(i64::MAX)),
-            complete_at: asked_at,
+            read_at: now.elapsed,
+            requested_wall_ms: now.wall_ms.saturating_sub(age_ms),
+            complete_at: requested_at,
             names: listing.items.len() + listing.claims.len(),
             puts: listing.puts,
             has_new_items: previous.is_none_or(|previous| previous.puts != listing.puts),
@@ -55,12 +56,12 @@ impl ListAge {
         self.has_new_items
     }
 
-    /// Takes a count that was requested at `asked_at`. Returns whether no item was put since the
-    /// list was read.
-    pub(super) fn confirm(&mut self, puts: Puts, asked_at: Duration) -> bool {
+    /// Takes a count that was requested at `requested_at`. Returns whether no item was put since
+    /// the list was read.
+    pub(super) fn confirm(&mut self, puts: Puts, requested_at: Duration) -> bool {
         let is_complete = self.puts == puts;
         if is_complete {
-            self.complete_at = self.complete_at.max(asked_at);
+            self.complete_at = self.complete_at.max(requested_at);
         }
         is_complete
     }
@@ -73,17 +74,17 @@ impl ListAge {
 
     /// Returns whether an item of a delayed queue was already due when the list was requested.
     pub(super) fn was_due(self, item: &ItemPosition) -> bool {
-        item.rank <= self.asked_wall_ms
+        item.rank <= self.requested_wall_ms
     }
 
     /// Returns whether a call needs a new list because of the time alone.
     pub(super) fn is_too_old(self, now: Duration) -> bool {
-        now > self.at + LIST_AGE.max(self.lifetime())
+        now > self.read_at + LIST_AGE.max(self.lifetime())
     }
 
-    /// Returns whether `time` passes before another list of this length is affordable.
-    pub(super) fn outlasts(self, time: Duration) -> bool {
-        time < self.lifetime()
+    /// Returns whether `duration` passes before another list of this length is affordable.
+    pub(super) fn outlasts(self, duration: Duration) -> bool {
+        duration < self.lifetime()
     }
 
     /// Returns the number of whole requests that cost as much as the names of a new list.
@@ -105,7 +106,7 @@ impl ListAge {
     pub(super) fn renew(&mut self, versions: Versions, now: Duration) -> bool {
         let is_unchanged = self.versions == Some(versions);
         if is_unchanged {
-            self.at = now;
+            self.read_at = now;
         }
         is_unchanged
     }
@@ -179,7 +180,7 @@ mod tests {
     fn items_count_as_due_by_the_time_of_the_request_and_not_of_its_reply() {
         let arrival = Now { elapsed: Duration::from_millis(500), wall_ms: 10_500 };
         let list = ListAge::new(&Listing::default(), None, Duration::from_millis(200), arrival);
-        assert_eq!(list.asked_wall_ms, 10_200);
+        assert_eq!(list.requested_wall_ms, 10_200);
     }
 
     #[test]

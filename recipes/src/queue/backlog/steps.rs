@@ -18,18 +18,20 @@ pub(in crate::queue) type Puts = (Zxid, u32);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::queue) enum Role {
     /// It does not wait.
-    Once,
-    /// It watches the queue, and joins the [line](crate::queue::wait_queue) if it has many rivals.
-    Outside,
-    /// It watches the queue: it is the first in line, or does not use the line.
+    NoWait,
+    /// It watches the items, and joins the [wait queue](crate::queue::wait_queue) if it has many
+    /// contenders. Most calls that wait begin with this role.
+    Unqueued,
+    /// It watches the items: it is the head of the wait queue, or does not use the wait queue.
     Watcher,
-    /// It waits for the client before it in line.
-    Predecessors,
+    /// It is in the wait queue, and waits for its predecessor.
+    Queued,
 }
 
 /// What a consumer knows about the node that delays an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::queue) enum Delay {
+    /// The item has no delay node.
     None,
     /// The node has to be read. If it has this `czxid`, the delay is over.
     Unread(Option<Zxid>),
@@ -42,11 +44,12 @@ pub(in crate::queue) enum Delay {
 /// An item that a consumer should try to take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::queue) struct Candidate {
-    pub(in crate::queue) place: ItemPosition,
+    pub(in crate::queue) position: ItemPosition,
     pub(in crate::queue) delay: Delay,
     /// Whether the item was listed a moment ago.
     pub(super) is_new: bool,
-    /// Whether the item is one of few whose time has come. A miss then costs less than avoiding it.
+    /// Whether the item is one of few that have just become ready. A miss then costs less than
+    /// avoiding it.
     pub(super) is_trickling: bool,
 }
 
@@ -71,21 +74,24 @@ pub(in crate::queue) struct Listing {
 /// What a call has to do next.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::queue) enum Step {
+    /// End the search, and try to take this item.
     Try(Candidate),
     /// There is no item, and the call does not wait.
     GiveUp,
-    List {
-        watch: bool,
-    },
+    /// List the items and their claims, and watch both lists if `watch` is set.
+    List { watch: bool },
+    /// Check whether an item was put since the list was read.
     CountPuts,
+    /// Check whether the lists have changed at all. That is cheaper than reading a long list.
     ReadVersions,
     /// Read the delays of these items. A delay with the given `czxid` is over.
     ReadDelays(Vec<(ItemPosition, Option<Zxid>)>),
     /// Wait for the watches of the list, for at most this time.
     Wait(Option<Duration>),
+    /// Wait for this time, without a watch.
     Sleep(Duration),
-    /// Join the line if the call is not in it yet, and wait for a turn.
-    WaitInLine,
+    /// Join the wait queue if the call is not in it yet, and wait there until it is woken.
+    UseWaitQueue,
 }
 
 /// The result of the previous step.
@@ -97,9 +103,11 @@ pub(in crate::queue) enum Input {
     Counted(Puts),
     VersionsRead(Versions),
     DelaysRead(Vec<(ItemPosition, Delay)>),
+    /// A watch has fired during [`Step::Wait`].
     Notified,
+    /// No watch has fired during [`Step::Wait`].
     TimedOut,
     Slept,
-    /// The call should look at the queue, and has this role from now on.
-    Turn(Role),
+    /// The call should look for an item, and has this role from now on.
+    WokenInWaitQueue(Role),
 }

@@ -1,13 +1,13 @@
-//! Moves a delivered item to another queue: the next one of a chain, or that for dead letters.
+//! Moves a delivered item to another queue: the next one of a chain, or the dead-letter queue.
 
 use std::pin::pin;
 
 use znode::{CreateMode, ErrorKind, Op};
 
-use super::Delivery;
+use super::{DELETIONS, Delivery};
 use crate::error::RecipeError;
 use crate::queue::paths::QueuePaths;
-use crate::queue::put::{check_numbers, or_exhausted};
+use crate::queue::put::{check_sequence_numbers, or_exhausted};
 use crate::queue::session_queue::SessionQueue;
 use crate::queue::{Item, Queue, payload};
 use crate::support::recipe_span::RecipeSpan;
@@ -22,8 +22,8 @@ impl Delivery {
     /// this item.
     ///
     /// Both queues must belong to the same ensemble, and their clients must have the same chroot.
-    /// The session of this delivery executes the transaction. The new item gets the access control
-    /// list and the compression of the client of `queue`.
+    /// The session of this delivery executes the transaction. The new item gets the ACL and the
+    /// compression of the client of `queue`.
     ///
     /// ```no_run
     /// # async fn pack(order: &[u8]) -> Vec<u8> { Vec::new() }
@@ -60,13 +60,19 @@ impl Delivery {
 
     async fn remove_and_put(mut self, queue: &Queue, item: &Item) -> Result<(), RecipeError> {
         self.set_outcome(DeliveryOutcome::Failed);
+
+        // The target queue with its own settings, but in this delivery's session.
         let queue = queue.0.settings();
         let paths = self.paths.target(&queue.paths)?;
         let queue = SessionQueue { paths, ..queue.clone() };
-        let (path, data) = queue.node_of(item)?;
+        let (path, data) = queue.encode_item(item)?;
+
+        // Within one queue, the new item only replaces this one, so it needs no room.
         if queue.paths.path != self.paths.path {
             queue.wait_for_room().await?;
         }
+
+        // From here on, dropping the future must not return the processed item to its queue.
         let runtime = self.paths.client.runtime().clone();
         let moving = async move {
             self.move_to(&queue.paths, path, data).await?;
@@ -85,40 +91,40 @@ impl Delivery {
         data: Vec<u8>,
     ) -> Result<(), RecipeError> {
         let put = [Op::create(path, data, CreateMode::PersistentSequential)];
-        let mut races = races();
+        let mut retries = races();
         loop {
             match self.remove_with(&target.client, &put).await {
                 Err(error) if is_missing_queue(&error) => {
-                    races.pause(&self.paths.client, error).await?;
-                    target.make_nodes().await?;
+                    retries.pause(&self.paths.client, error).await?;
+                    target.create_nodes().await?;
                 }
                 Err(error) => return Err(or_exhausted(target, error)),
                 Ok(results) => {
-                    // The item cannot be taken back, because the old one is removed.
-                    check_numbers(target, &results);
+                    // Only warn about a bad sequence number: the new item cannot be taken back,
+                    // because the old one is removed.
+                    check_sequence_numbers(target, &results);
                     return Ok(());
                 }
             }
         }
     }
 
-    /// Moves the item to the queue for items that were delivered too often, if there is such a
-    /// queue. The item keeps its priority or id if both queues have the same order.
-    pub(in crate::queue) async fn bury(&mut self) -> Result<(), RecipeError> {
+    /// Moves the item to the dead-letter queue, if there is one. The item keeps its priority or id
+    /// if both queues have the same order.
+    pub(in crate::queue) async fn move_to_dead_letters(&mut self) -> Result<(), RecipeError> {
         let Some(dead_letters) = &self.dead_letters else { return Ok(()) };
         let target = self.paths.target(&dead_letters.paths)?;
-        let prefix = self.paths.order.prefix_in(target.order, &self.place.name);
-        let prefix = prefix.ok_or_else(|| {
+
+        let Some(prefix) = self.paths.order.prefix_in(target.order, &self.position.name) else {
             let what = "this dead-letter queue needs items with ids, but the items of the \
                         original queue have no ids";
-            RecipeError::invalid_argument(&target.path, what)
-        })?;
-        let data = payload::encode(&self.items).ok_or_else(|| {
-            RecipeError::invalid_argument(
-                &self.node.path,
-                "the item is too large for the dead-letter queue",
-            )
-        })?;
+            return Err(RecipeError::invalid_argument(&target.path, what));
+        };
+        let Some(data) = payload::encode(&self.items) else {
+            let what = "the item is too large for the dead-letter queue";
+            return Err(RecipeError::invalid_argument(&self.node.path, what));
+        };
+
         tracing::warn!(
             session_id = %self.paths.client.session_id(),
             path = self.node.path,
@@ -126,6 +132,7 @@ impl Delivery {
             queue = &*target.path,
             "item delivered too often; moving it to the dead-letter queue"
         );
+
         let path = target.item(&prefix);
         self.set_outcome(DeliveryOutcome::Failed);
         self.move_to(&target, path, data).await?;
@@ -137,7 +144,7 @@ impl Delivery {
 /// Returns whether a transaction that moves an item has failed because the queue to which it is
 /// moved does not exist.
 fn is_missing_queue(error: &RecipeError) -> bool {
-    error
-        .client_error()
-        .is_some_and(|error| error.kind() == ErrorKind::NoNode && error.op_index() == Some(2))
+    error.client_error().is_some_and(|error| {
+        error.kind() == ErrorKind::NoNode && error.op_index() == Some(DELETIONS)
+    })
 }
