@@ -1,8 +1,8 @@
 //! `Blocks`: numbers that were reserved in blocks, and are given out in ascending order.
 //!
-//! A call takes its number in the poll in which it returns, so the numbers grow in the order of the
-//! returns. A waiting call owns no particular number, but later calls leave one for it. All waiting
-//! calls share one future that reserves more, and any of them can poll it.
+//! A call takes its number in the poll in which it returns, so the numbers grow in the order in
+//! which the calls return. A waiting call owns no particular number, but later calls leave one for
+//! it. All waiting calls share one future that reserves more, and any of them can poll it.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -24,7 +24,7 @@ pub(super) struct Block {
     /// The numbers that were not given out yet.
     pub(super) numbers: RangeInclusive<i64>,
     /// Calls that begin at this time or later get none of them.
-    pub(super) until: Option<Instant>,
+    pub(super) expires_at: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -32,14 +32,14 @@ struct Stock {
     blocks: VecDeque<Block>,
     /// The number of calls that wait.
     waiters: usize,
-    /// The number of calls that have ever waited.
+    /// The number of calls that have ever waited. Each gets the next number as its ticket.
     tickets: u64,
     /// Weak, so that the reservation ends when all calls that wait for it are dropped.
     refill: Option<WeakShared<Refill>>,
 }
 
-/// Adds blocks to the stock. Returns the last ticket for which it was begun, and an error if a block
-/// is missing.
+/// Adds blocks to the stock. Returns the last ticket for which it was begun, and an error if a
+/// block is missing.
 type Refill = BoxFuture<'static, (u64, Result<(), RecipeError>)>;
 
 /// Counts a call as waiting.
@@ -66,61 +66,83 @@ impl Blocks {
     where
         F: Future<Output = Result<Block, RecipeError>> + Send + 'static,
     {
-        let begun = counter.client().runtime().now();
-        let is_fresh = |until: Instant| begun < until;
+        let began_at = counter.client().runtime().now();
+        let is_fresh = |expires_at: Instant| began_at < expires_at;
         let waiter = {
+            // A new call gets a number at once only if one is left for each waiting call.
             let mut stock = self.stock();
-            if stock.len(is_fresh) > stock.waiters
+            if stock.available(is_fresh) > stock.waiters
                 && let Some(number) = stock.take(is_fresh)
             {
                 return Ok(number);
             }
+
             stock.waiters += 1;
             stock.tickets += 1;
             Waiter { blocks: self, ticket: stock.tickets }
         };
+
         let counter = counter.in_current_session().await?;
         // A block that was reserved during this call is usable, also with a maximum age of zero.
-        let is_usable = |until: Instant| begun <= until;
+        let is_usable = |expires_at: Instant| began_at <= expires_at;
         loop {
+            // Join the refill in flight, or begin one for all waiting calls.
             let refill = {
                 let mut stock = self.stock();
-                stock.refill.as_ref().and_then(WeakShared::upgrade).unwrap_or_else(|| {
-                    let lack = stock.waiters.saturating_sub(stock.len(is_usable));
-                    let count = lack.div_ceil(usize::try_from(len).unwrap_or(usize::MAX));
-                    self.begin_refill(&mut stock, (0..count).map(|_| reserve(counter.clone())))
-                })
+                match stock.refill.as_ref().and_then(WeakShared::upgrade) {
+                    Some(refill) => refill,
+                    None => {
+                        let missing = stock.waiters.saturating_sub(stock.available(is_usable));
+                        let count = missing.div_ceil(usize::try_from(len).unwrap_or(usize::MAX));
+                        self.begin_refill(&mut stock, (0..count).map(|_| reserve(counter.clone())))
+                    }
+                }
             };
             let (last_ticket, refilled) = refill.await;
+
             // A call that came later gets only what the others leave, and none of their errors.
-            let is_counted = waiter.ticket <= last_ticket;
+            let was_counted = waiter.ticket <= last_ticket;
             let mut stock = self.stock();
-            if (is_counted || stock.len(is_usable) >= stock.waiters)
+            if (was_counted || stock.available(is_usable) >= stock.waiters)
                 && let Some(number) = stock.take(is_usable)
             {
                 return Ok(number);
             }
-            if is_counted {
+            if was_counted {
                 refilled?;
             }
         }
     }
 
-    fn begin_refill<F>(&self, stock: &mut Stock, blocks: impl Iterator<Item = F>) -> Shared<Refill>
+    /// Returns a future that awaits these reservations, and adds their blocks to the stock.
+    fn begin_refill<F>(
+        &self,
+        stock: &mut Stock,
+        reservations: impl Iterator<Item = F>,
+    ) -> Shared<Refill>
     where
         F: Future<Output = Result<Block, RecipeError>> + Send + 'static,
     {
-        let (this, last_ticket, reserving) = (self.clone(), stock.tickets, join_all(blocks));
+        let blocks = self.clone();
+        let last_ticket = stock.tickets;
+        let reserving = join_all(reservations);
         let refill = async move {
-            let reserved = reserving.await;
-            let mut stock = this.stock();
+            let results = reserving.await;
+            let mut stock = blocks.stock();
             stock.refill = None;
+
+            // Keep every block that was reserved, and report the first error.
             let mut refilled = Ok(());
-            for block in reserved {
-                refilled = refilled.and(block.map(|block| stock.blocks.push_back(block)));
+            for result in results {
+                match result {
+                    Ok(block) => stock.blocks.push_back(block),
+                    Err(error) if refilled.is_ok() => refilled = Err(error),
+                    Err(_) => {}
+                }
             }
             (last_ticket, refilled)
         };
+
         let refill = refill.boxed().shared();
         stock.refill = refill.downgrade();
         refill
@@ -132,17 +154,18 @@ impl Blocks {
 }
 
 impl Stock {
-    /// Returns how many numbers are left in the blocks whose time `is_usable` accepts.
-    fn len(&self, is_usable: impl Fn(Instant) -> bool) -> usize {
-        let usable = self.blocks.iter().filter(|block| block.until.is_none_or(&is_usable));
+    /// Returns how many numbers are left in the blocks whose expiry time `is_usable` accepts.
+    fn available(&self, is_usable: impl Fn(Instant) -> bool) -> usize {
+        let usable = self.blocks.iter().filter(|block| block.expires_at.is_none_or(&is_usable));
         usable.map(|block| block.numbers.size_hint().0).fold(0, usize::saturating_add)
     }
 
     /// Takes the first such number, and discards the blocks before it.
     fn take(&mut self, is_usable: impl Fn(Instant) -> bool) -> Option<i64> {
-        let has_one =
-            |block: &Block| !block.numbers.is_empty() && block.until.is_none_or(&is_usable);
-        self.blocks.drain(..self.blocks.iter().position(has_one)?);
+        let first_usable = self.blocks.iter().position(|block| {
+            !block.numbers.is_empty() && block.expires_at.is_none_or(&is_usable)
+        })?;
+        self.blocks.drain(..first_usable);
         self.blocks.front_mut()?.numbers.next()
     }
 }

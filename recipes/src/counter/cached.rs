@@ -26,6 +26,8 @@ use crate::support::debug::debug_fields;
 /// # }
 /// ```
 #[derive(Clone)]
+#[doc(alias = "CachedAtomicLong")]
+#[doc(alias = "CachedAtomicInteger")]
 pub struct CachedCounter<N> {
     counter: Counter<N>,
     block: N,
@@ -36,8 +38,8 @@ debug_fields!(CachedCounter<N>: counter);
 
 impl<N: Number> CachedCounter<N> {
     /// Creates a handle that reserves `block` numbers of `counter` at a time. With a
-    /// [supervised](Counter::supervised) counter, it works in all sessions. Numbers that are already
-    /// reserved need no session.
+    /// [supervised](Counter::supervised) counter, it works in all sessions. Numbers that are
+    /// already reserved need no session.
     ///
     /// # Errors
     /// `InvalidArgument` if `block` is less than one.
@@ -64,11 +66,13 @@ impl<N: Number> CachedCounter<N> {
     /// If the future is dropped while it reserves a new block, it can happen that no client gets
     /// the numbers of this block.
     pub async fn next(&self) -> Result<N, RecipeError> {
-        let (block, len) = (self.block, N::widen(self.block));
+        let block = self.block;
+        let len = N::widen(block);
         let reserve = move |counter: Counter<N>| async move {
             let last = N::widen(counter.add(block).await?);
-            Ok(Block { numbers: last - len + 1..=last, until: None })
+            Ok(Block { numbers: last - len + 1..=last, expires_at: None })
         };
+
         let next = self.blocks.next(&self.counter, len, reserve).await?;
         Ok(N::narrow(next).expect("the number lies between two values of the counter"))
     }

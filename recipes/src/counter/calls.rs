@@ -2,9 +2,10 @@
 //!
 //! Most calls own the function that computes their data, so the task of the handle runs it. The
 //! closure of an `update` may borrow, and stays with its caller. The task sends the data to that
-//! caller, which answers with a [`Proposal`]. If the caller is not polled, the task goes on with the
-//! next call. A late proposal waits behind the other calls, and holds if the data is still the same.
-//! No caller is late while a closure runs: that closure may be its own, or may occupy its thread.
+//! caller, which responds with a [`Proposal`]. If the caller is not polled, the task goes on with
+//! the next call. A late proposal waits behind the other calls, and holds if the data is still the
+//! same. No caller is late while a closure runs: that closure may be its own, or may occupy its
+//! thread.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -25,8 +26,8 @@ use crate::support::runtime::Runtime;
 const COMBINED_MAX: usize = 1_024;
 /// How long the other calls wait until the caller of an `update` is polled.
 const POLL_MAX: Duration = Duration::from_millis(20);
-/// The longest time between two polls for which a late caller gets more time when it is asked again.
-/// A caller that is polled less often counts as not polled.
+/// The longest time between two polls for which a late caller gets more time when it is asked
+/// again. A caller that is polled less often counts as not polled.
 const POLL_GAP_MAX: Duration = Duration::from_millis(500);
 
 /// What a call makes of some data: the new data, `None` if the node stays as it is, or an error.
@@ -52,8 +53,8 @@ pub(super) enum Change {
 pub(super) struct Proposal {
     pub(super) before: Option<Vec<u8>>,
     pub(super) decision: Decision,
-    /// The time from the question until the caller was polled.
-    pub(super) unpolled: Duration,
+    /// The time from the task's request until the caller was polled.
+    pub(super) poll_delay: Duration,
 }
 
 /// Counts the runs of the closures of a handle's callers.
@@ -78,19 +79,20 @@ pub(super) struct Call {
     /// The caller owns the change, so that a dropped call frees its data at once. During an outage,
     /// the task does not look at the calls.
     pub(super) change: Weak<Change>,
-    /// As which kind of node missing parents are created.
+    /// The kind of node as which missing parents are created.
     pub(super) parents: Parents,
     pub(super) span: Span,
-    pub(super) caller: oneshot::Sender<Answer>,
+    pub(super) caller: oneshot::Sender<Response>,
 }
 
-pub(super) enum Answer {
+/// What the task sends to a caller.
+pub(super) enum Response {
     Done(CallResult),
-    /// The caller has to make a proposal for `data`. It keeps its place if it sends it to `first` in
-    /// time.
-    Ask {
+    /// The caller has to make a proposal for `data`. It stays the first call if it sends the
+    /// proposal to `front` in time.
+    NeedsProposal {
         data: Option<Vec<u8>>,
-        first: oneshot::Sender<Box<Call>>,
+        front: oneshot::Sender<Box<Call>>,
         asked_at: Instant,
     },
 }
@@ -129,12 +131,12 @@ impl Change {
         }
     }
 
-    /// Returns how long the other calls wait until the caller is polled. That depends on the previous
-    /// proposal, because they would otherwise overtake a busy caller each time.
+    /// Returns how long the other calls wait until the caller is polled. That depends on the
+    /// previous proposal, because they would otherwise overtake a busy caller each time.
     fn poll_timeout(&self) -> Duration {
         match *self {
-            Self::Borrowed(Some(Proposal { unpolled, .. })) if unpolled <= POLL_GAP_MAX => {
-                POLL_MAX + 2 * unpolled
+            Self::Borrowed(Some(Proposal { poll_delay, .. })) if poll_delay <= POLL_GAP_MAX => {
+                POLL_MAX + 2 * poll_delay
             }
             _ => POLL_MAX,
         }
@@ -171,15 +173,16 @@ impl Call {
         self.change.upgrade()
     }
 
-    fn answer(self, answer: Answer) {
+    fn respond(self, response: Response) {
         drop(self.span);
-        drop(self.caller.send(answer));
+        // Sending fails only if the call was dropped.
+        let _ = self.caller.send(response);
     }
 
     /// Asks the caller for a proposal, and returns the receiver of the call that has it.
     fn ask(self, data: Option<&[u8]>, asked_at: Instant) -> oneshot::Receiver<Box<Self>> {
-        let (first, proposed) = oneshot::channel();
-        self.answer(Answer::Ask { data: data.map(<[u8]>::to_vec), first, asked_at });
+        let (front, proposed) = oneshot::channel();
+        self.respond(Response::NeedsProposal { data: data.map(<[u8]>::to_vec), front, asked_at });
         proposed
     }
 }
@@ -196,10 +199,14 @@ impl Calls {
     ///
     /// # Cancel safety
     /// Cancel safe: no call is lost.
-    pub(super) async fn first(&mut self) -> Option<&Call> {
+    pub(super) async fn wait_for_first(&mut self) -> Option<&Call> {
         while self.waiting.front().is_none_or(|call| call.caller.is_closed()) {
-            if self.waiting.pop_front().is_none() {
-                self.waiting.push_back(self.arrivals.recv().await?);
+            if self.waiting.is_empty() {
+                let call = self.arrivals.recv().await?;
+                self.waiting.push_back(call);
+            } else {
+                // The first call was dropped.
+                self.waiting.pop_front();
             }
         }
         self.waiting.front().map(|call| &**call)
@@ -207,22 +214,28 @@ impl Calls {
 
     /// Applies the first call to `data`, and all calls that can share its write.
     pub(super) async fn plan(&mut self, data: Option<&[u8]>, runtime: &Runtime) -> Plan {
-        self.waiting.extend(std::iter::from_fn(|| self.arrivals.try_recv().ok()));
+        // Additions that have arrived in the meantime can share the write.
+        while let Ok(call) = self.arrivals.try_recv() {
+            self.waiting.push_back(call);
+        }
+
         loop {
-            let Some(first) = self.waiting.front().and_then(|call| call.change()) else {
+            let Some(change) = self.waiting.front().and_then(|call| call.change()) else {
                 return Plan::Skip;
             };
-            let is_addition = matches!(*first, Change::Addition(_));
-            match first.decide(data) {
+
+            match change.decide(data) {
                 Some(Ok(Some(after))) => {
                     let mut changes = vec![Changed { before: data.map(<[u8]>::to_vec), after }];
-                    if is_addition {
+                    if matches!(*change, Change::Addition(_)) {
                         self.combine(&mut changes);
                     }
                     return Plan::Write(changes);
                 }
-                Some(unchanged) => return Plan::Keep(unchanged.map(|_| None)),
-                None => match self.ask_first(data, first.poll_timeout(), runtime).await {
+                Some(Ok(None)) => return Plan::Keep(Ok(None)),
+                Some(Err(error)) => return Plan::Keep(Err(error)),
+                // The closure is with the caller, and has not seen this data.
+                None => match self.ask_first(data, change.poll_timeout(), runtime).await {
                     Some(call) => self.waiting.push_front(call),
                     None => return Plan::Skip,
                 },
@@ -231,36 +244,36 @@ impl Calls {
     }
 
     /// Waits until the first `count` calls are dropped.
-    pub(super) async fn dropped(&mut self, count: usize) {
+    pub(super) async fn wait_until_dropped(&mut self, count: usize) {
         for call in self.waiting.iter_mut().take(count) {
             call.caller.closed().await;
         }
     }
 
-    /// Ends one of the first calls with each result.
+    /// Ends the first calls, one for each result.
     pub(super) fn finish(&mut self, results: Vec<CallResult>) {
         for (call, result) in self.waiting.drain(..results.len()).zip(results) {
-            call.answer(Answer::Done(result));
+            call.respond(Response::Done(result));
         }
     }
 
-    /// Appends the changes of the additions behind the first one. One that fails, as by an overflow,
-    /// ends the list: it is judged when it is the first call, by data that is really stored.
+    /// Appends the changes of the additions behind the first one. One that fails, as by an
+    /// overflow, ends the list: it is decided when it is the first call, on data that is really
+    /// stored.
     fn combine(&mut self, changes: &mut Vec<Changed>) {
         while changes.len() < COMBINED_MAX
-            && let Some((last, next)) = changes.last().zip(self.waiting.get(changes.len()))
+            && let Some(last) = changes.last()
+            && let Some(next) = self.waiting.get(changes.len())
         {
             let Some(change) = next.change() else {
+                // The call was dropped. The results must line up with the calls that wait.
                 self.waiting.remove(changes.len());
                 continue;
             };
-            if let Change::Addition(add) = &*change
-                && let Ok(Some(after)) = add(Some(&last.after))
-            {
-                changes.push(Changed { before: Some(last.after.clone()), after });
-            } else {
-                return;
-            }
+
+            let Change::Addition(add) = &*change else { return };
+            let Ok(Some(after)) = add(Some(&last.after)) else { return };
+            changes.push(Changed { before: Some(last.after.clone()), after });
         }
     }
 
@@ -271,7 +284,8 @@ impl Calls {
         poll_timeout: Duration,
         runtime: &Runtime,
     ) -> Option<Box<Call>> {
-        let mut proposed = self.waiting.pop_front()?.ask(data, runtime.now());
+        let first = self.waiting.pop_front()?;
+        let mut proposed = first.ask(data, runtime.now());
         tokio::select! {
             biased;
             call = &mut proposed => {
@@ -281,17 +295,23 @@ impl Calls {
             () = self.closure_runs.idle_for(poll_timeout, runtime) => {}
         }
 
+        // The caller is late. Once the channel is closed, its proposal goes behind the other calls.
         proposed.close();
+
+        // Further callers may not be polled either, so ask some of them without waiting.
         self.skipped = self.waiting.len().min(2 * self.skipped + 1);
-        let mut left = self.skipped;
+        let mut to_skip = self.skipped;
         for call in mem::take(&mut self.waiting) {
-            if left > 0 && call.change().is_some_and(|change| change.decide(data).is_none()) {
-                left -= 1;
+            if to_skip > 0 && call.change().is_some_and(|change| change.decide(data).is_none()) {
+                to_skip -= 1;
+                // Without the receiver, this proposal goes behind the other calls, too.
                 drop(call.ask(data, runtime.now()));
             } else {
                 self.waiting.push_back(call);
             }
         }
+
+        // The proposal may have been sent just before the channel was closed.
         proposed.try_recv().ok()
     }
 }

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tracing::Span;
 use znode::{Client, Error, ErrorKind, Outcome, Parents, Stat, Supervisor, Watched};
 
-use super::calls::{Answer, Call, CallResult, Change, Decision, Proposal};
+use super::calls::{Call, CallResult, Change, Decision, Proposal, Response};
 use super::store::Store;
 use super::writer::Writer;
 use crate::error::RecipeError;
@@ -22,8 +22,8 @@ pub(super) struct Cell {
     /// Makes the changes of this handle and its clones. Started with the first change.
     writer: Arc<OnceLock<Writer>>,
     parents: Parents,
-    /// The last field: if this has the program's last client, its drop waits for the deletion of
-    /// the witness.
+    /// The last field: if this has the application's last client, its drop waits for the deletion
+    /// of the witness.
     store: Store,
 }
 
@@ -36,12 +36,12 @@ impl Cell {
     }
 
     /// Makes the handle never compress the data.
-    pub(super) fn plain(mut self) -> Self {
+    pub(super) fn without_compression(mut self) -> Self {
         self.store.client = self.store.client.without_compression();
         self
     }
 
-    /// Sets as which kind of node missing parents are created.
+    /// Sets the kind of node as which missing parents are created.
     pub(super) fn set_parents(&mut self, parents: Parents) {
         self.parents = parents;
     }
@@ -66,7 +66,8 @@ impl Cell {
 
     async fn read_data(&self) -> Result<Option<Vec<u8>>, RecipeError> {
         znode::path::validate(&self.store.path).map_err(RecipeError::invalid_path)?;
-        Ok(self.store.read(false).await?.map(|(data, _)| data))
+        let node = self.store.read(false).await?;
+        Ok(node.map(|(data, _)| data))
     }
 
     /// Writes the data that the function of `change` returns, exactly once, and creates the node if
@@ -76,8 +77,8 @@ impl Cell {
     /// only for data that was up to date during this call.
     ///
     /// # Errors
-    /// `InvalidPath`; `Client` with the client's own error; any error of the function; `Conflict` if
-    /// other clients always write first. For a replacement, `Conflict` means that the data was
+    /// `InvalidPath`; `Client` with the client's own error; any error of the function; `Conflict`
+    /// if other clients always write first. For a replacement, `Conflict` means that the data was
     /// written, but that the previous data is not known.
     ///
     /// # Cancel safety
@@ -96,10 +97,14 @@ impl Cell {
         change: Change,
         decide: impl FnMut(Option<&[u8]>) -> Decision,
     ) -> CallResult {
-        RecipeSpan::begin("update", self.path()).run(pin!(self.ask_writer(change, decide))).await
+        RecipeSpan::begin("update", self.path())
+            .run(pin!(self.send_to_writer(change, decide)))
+            .await
     }
 
-    async fn ask_writer(
+    /// Sends a change to the [`Writer`], and waits for its result. Runs `decide` whenever the
+    /// writer needs a proposal.
+    async fn send_to_writer(
         &self,
         change: Change,
         mut decide: impl FnMut(Option<&[u8]>) -> Decision,
@@ -107,32 +112,39 @@ impl Cell {
         znode::path::validate(self.path()).map_err(RecipeError::invalid_path)?;
         let writer = self.writer.get_or_init(|| Writer::start(&self.store));
         let runtime = self.client().runtime();
+
         let mut change = Arc::new(change);
-        let mut place: Option<oneshot::Sender<Box<Call>>> = None;
+        // The channel to the front of the writer's queue, while it waits for this call's proposal.
+        let mut to_front: Option<oneshot::Sender<Box<Call>>> = None;
         loop {
-            let (caller, answer) = oneshot::channel();
+            let (caller, response) = oneshot::channel();
             let call = Box::new(Call {
                 change: Arc::downgrade(&change),
                 parents: self.parents,
                 span: Span::current(),
                 caller,
             });
-            let unplaced = match place {
-                Some(first) => first.send(call).err(),
+
+            // A new call goes to the back. So does a proposal that the writer no longer waits for.
+            let for_back = match to_front {
+                Some(front) => front.send(call).err(),
                 None => Some(call),
             };
-            if let Some(call) = unplaced {
+            if let Some(call) = for_back {
                 writer.calls.send(call).map_err(|_| self.runtime_ended(Outcome::NotSent))?;
             }
-            match answer.await.map_err(|_| self.runtime_ended(Outcome::Unknown))? {
-                Answer::Done(result) => return result,
-                Answer::Ask { data, first, asked_at } => {
-                    let unpolled = runtime.now() - asked_at;
+
+            match response.await.map_err(|_| self.runtime_ended(Outcome::Unknown))? {
+                Response::Done(result) => return result,
+                Response::NeedsProposal { data, front, asked_at } => {
+                    let poll_delay = runtime.now() - asked_at;
+                    // While the closure runs, the writer counts no caller as late.
                     let _run = writer.closure_runs.begin();
                     let decision = decide(data.as_deref());
-                    let proposal = Proposal { before: data, decision, unpolled };
+
+                    let proposal = Proposal { before: data, decision, poll_delay };
                     change = Arc::new(Change::Borrowed(Some(proposal)));
-                    place = Some(first);
+                    to_front = Some(front);
                 }
             }
         }

@@ -12,8 +12,8 @@ pub(crate) trait Sealed: Sized {
     fn narrow(number: i64) -> Option<Self>;
 }
 
-/// A type of number for a [`Counter`](crate::Counter): `i64`, as in Curator's `DistributedAtomicLong`, or `i32`, as
-/// in its `DistributedAtomicInteger` and `SharedCount`.
+/// A type of number for a [`Counter`](crate::Counter): `i64`, as in Curator's
+/// `DistributedAtomicLong`, or `i32`, as in its `DistributedAtomicInteger` and `SharedCount`.
 ///
 /// ```
 /// use znode_recipes::Number;

@@ -39,6 +39,8 @@ const AGE_MAX: Duration = Duration::from_secs(1);
 /// block](Self::with_age_max), one second by default. No id is returned twice, even if a clock is
 /// set back.
 #[derive(Clone)]
+#[doc(alias = "snowflake")]
+#[doc(alias = "id_generator")]
 pub struct UniqueIds {
     /// Stores the end of the last reserved block.
     counter: Counter<i64>,
@@ -53,7 +55,7 @@ impl UniqueIds {
     /// Creates a handle that reserves ids with the node at `path`. The path is validated when it is
     /// first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        Self::of(Counter::new(client, path))
+        Self::with_counter(Counter::new(client, path))
     }
 
     /// Creates a handle that reserves ids with the node at `path`, for all sessions of a
@@ -62,10 +64,10 @@ impl UniqueIds {
     /// Ids that are already reserved need no session. Calls that reserve a block choose their
     /// session as with [`Counter::supervised`].
     pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
-        Self::of(Counter::supervised(supervisor, path))
+        Self::with_counter(Counter::supervised(supervisor, path))
     }
 
-    fn of(counter: Counter<i64>) -> Self {
+    fn with_counter(counter: Counter<i64>) -> Self {
         Self { counter, block: BLOCK.into(), age_max: AGE_MAX, blocks: Blocks::default() }
     }
 
@@ -116,14 +118,18 @@ impl UniqueIds {
     /// If the future is dropped while it reserves a new block, it can happen that no process gets
     /// the ids of this block.
     pub async fn next(&self) -> Result<i64, RecipeError> {
-        let (len, age_max) = (self.block, self.age_max);
+        let len = self.block;
+        let age_max = self.age_max;
         let reserve = move |counter: Counter<i64>| async move {
             // The time is taken before the request, so that the block is not used for longer.
-            let until = counter.client().runtime().now().checked_add(age_max);
-            let first = first_at(wall_clock());
+            let expires_at = counter.client().runtime().now().checked_add(age_max);
+
+            // The block begins at the current millisecond, or at the end of the previous block.
+            let first = first_id_at(wall_clock());
             let end = counter.calculate(move |end| end.max(first).checked_add(len)).await?;
-            Ok(Block { numbers: end - len..=end - 1, until })
+            Ok(Block { numbers: end - len..=end - 1, expires_at })
         };
+
         self.blocks.next(&self.counter, len, reserve).await
     }
 
@@ -137,7 +143,7 @@ impl UniqueIds {
 
 /// Returns the first id of the millisecond of `time`. Returns zero for times before 1970 and
 /// after 2248.
-fn first_at(time: SystemTime) -> i64 {
+fn first_id_at(time: SystemTime) -> i64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     let ms = i64::try_from(since.as_millis()).unwrap_or(0);
     ms.checked_mul(1 << BITS).unwrap_or(0)
@@ -150,12 +156,12 @@ mod tests {
     #[test]
     fn ids_contain_the_time_in_milliseconds() {
         let at = |ms| UNIX_EPOCH + Duration::from_millis(ms);
-        assert_eq!(first_at(at(3)), 3 << BITS);
+        assert_eq!(first_id_at(at(3)), 3 << BITS);
         assert_eq!(UniqueIds::time((3 << BITS) + 7), at(3));
         assert_eq!(UniqueIds::time(-1), UNIX_EPOCH);
-        assert_eq!(first_at(UNIX_EPOCH - Duration::from_secs(1)), 0);
-        assert_eq!(first_at(at(u64::MAX / 2)), 0, "the time is out of range");
+        assert_eq!(first_id_at(UNIX_EPOCH - Duration::from_secs(1)), 0);
+        assert_eq!(first_id_at(at(u64::MAX / 2)), 0, "the time is out of range");
         // 2248-09-26, the last day but one.
-        assert!(first_at(at(8_796_093_000_000)) > 0);
+        assert!(first_id_at(at(8_796_093_000_000)) > 0);
     }
 }

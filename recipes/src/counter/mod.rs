@@ -16,7 +16,7 @@
 
 // | file | duty |
 // |---|---|
-// | `cell` | what all handles have inside: passes each change to the task, and waits for its result |
+// | `cell` | the core of every handle: passes each change to the task, and waits for its result |
 // | `calls` | the changes that wait, and which of them share a write |
 // | `writer` | the task, which repeats reads and writes until a change is made |
 // | `store` | one read, and one attempt to write |

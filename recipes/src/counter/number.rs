@@ -48,15 +48,18 @@ use crate::support::per_session::{PerSession, SessionState};
 /// that crashes in its turn delays the others for about a second. Clients of other libraries take
 /// no turns, but the sum is exact with them, too.
 ///
-/// A turn lasts several round trips of the client that has it. So a busy client that is far from the
-/// servers raises the latency of a near one. If that matters, give each region its own counter, or
-/// let the far client reserve blocks with a [`CachedCounter`](crate::CachedCounter).
+/// A turn lasts several round trips of the client that has it. So a busy client that is far from
+/// the servers raises the latency of a near one. If that matters, give each region its own counter,
+/// or let the far client reserve blocks with a [`CachedCounter`](crate::CachedCounter).
 ///
 /// The node can also be the parent of other recipes. They create their parents as containers, which
 /// the servers delete after their last child. So the first write into an empty node that has or had
 /// children adds the persistent child `znode-anchor`. Delete such a node with
 /// [`Client::delete_all`]. If you create the node in advance, make it persistent.
 #[derive(Clone)]
+#[doc(alias = "DistributedAtomicLong")]
+#[doc(alias = "DistributedAtomicInteger")]
+#[doc(alias = "SharedCount")]
 pub struct Counter<N> {
     cell: PerSession<Cell>,
     layout: Layout,
@@ -69,7 +72,7 @@ impl<N: Number> Counter<N> {
     /// Creates a handle to the number at `path`. If the node is missing or empty, the number is
     /// zero. The path is validated when it is first used.
     pub fn new(client: &Client, path: impl Into<String>) -> Self {
-        let cell = PerSession::new(Cell::new(client, path).plain());
+        let cell = PerSession::new(Cell::new(client, path).without_compression());
         Self { cell, layout: Layout::Curator, number: PhantomData }
     }
 
@@ -82,8 +85,8 @@ impl<N: Number> Counter<N> {
     ///
     /// A change is not fenced: it can succeed in the next session, after a lock was lost.
     pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
-        let plain = Self::new(&supervisor.client(), path);
-        Self { cell: plain.cell.supervised(supervisor), ..plain }
+        let counter = Self::new(&supervisor.client(), path);
+        Self { cell: counter.cell.supervised(supervisor), ..counter }
     }
 
     /// Sets in which library's format the number is stored. Kazoo writes numbers as decimal text,
@@ -126,7 +129,8 @@ impl<N: Number> Counter<N> {
     /// # Cancel safety
     /// The method only reads, so its future can be dropped at any time.
     pub async fn get(&self) -> Result<N, RecipeError> {
-        self.decode(self.cell.current().await?.read().await?.as_deref())
+        let data = self.cell.current().await?.read().await?;
+        self.decode(data.as_deref())
     }
 
     /// Adds `delta` to the number, and returns the sum.
@@ -147,6 +151,8 @@ impl<N: Number> Counter<N> {
     /// # Cancel safety
     /// If the future is dropped before its write has begun, the change is not made. Otherwise it
     /// can still take effect. A future that is no longer polled makes its change.
+    #[doc(alias = "increment")]
+    #[doc(alias = "fetch_add")]
     pub async fn add(&self, delta: N) -> Result<N, RecipeError> {
         self.calculate(move |number| number.plus(delta)).await
     }
@@ -158,6 +164,8 @@ impl<N: Number> Counter<N> {
     ///
     /// # Cancel safety
     /// As [`add`](Self::add).
+    #[doc(alias = "decrement")]
+    #[doc(alias = "fetch_sub")]
     pub async fn subtract(&self, delta: N) -> Result<N, RecipeError> {
         self.calculate(move |number| number.minus(delta)).await
     }
@@ -182,14 +190,17 @@ impl<N: Number> Counter<N> {
     ///
     /// # Cancel safety
     /// As [`add`](Self::add).
+    #[doc(alias = "forceSet")]
     pub async fn set(&self, number: N) -> Result<N, RecipeError> {
         Ok(self.replace(number).await?.unwrap_or(N::ZERO))
     }
 
     /// Does the same as [`set`](Self::set), but returns `None` if no number was stored.
     pub(crate) async fn replace(&self, number: N) -> Result<Option<N>, RecipeError> {
-        let change = Change::Replacement(self.function(move |_| Ok(Some(number))));
+        let change = Change::Replacement(self.data_function(move |_| Ok(Some(number))));
         let changed = self.cell.current().await?.change(change).await?;
+
+        // The number was written, even if the previous data turns out not to be a number.
         let before = changed.and_then(|changed| changed.before);
         decode(self.path(), self.layout, before.as_deref()).map_err(RecipeError::but_unknown)
     }
@@ -213,12 +224,18 @@ impl<N: Number> Counter<N> {
     ///
     /// # Cancel safety
     /// As [`add`](Self::add).
+    #[doc(alias = "compareAndSet")]
+    #[doc(alias = "cas")]
+    #[doc(alias = "trySetCount")]
     pub async fn compare_and_set(&self, expected: N, number: N) -> Result<bool, RecipeError> {
-        let swap = move |now: Option<N>| (now.unwrap_or(N::ZERO) == expected).then_some(number);
-        Ok(self.update_if_any(swap).await?.is_some())
+        let swap =
+            move |current: Option<N>| (current.unwrap_or(N::ZERO) == expected).then_some(number);
+        let stored = self.update_if_any(swap).await?;
+        Ok(stored.is_some())
     }
 
-    /// Stores this number if the node is missing or empty. Returns whether the method has stored it.
+    /// Stores this number if the node is missing or empty. Returns whether the method has stored
+    /// it.
     ///
     /// ```no_run
     /// # use znode_recipes::{Counter, RecipeError};
@@ -237,8 +254,12 @@ impl<N: Number> Counter<N> {
     /// As [`add`](Self::add).
     pub async fn initialize(&self, number: N) -> Result<bool, RecipeError> {
         let data = number.to_data(self.layout);
-        let first = move |before: Option<&[u8]>| Ok(stored(before).is_none().then(|| data.clone()));
-        Ok(self.cell.current().await?.change(Change::Update(Box::new(first))).await?.is_some())
+        let change = Change::Update(Box::new(move |before| match non_empty(before) {
+            Some(_) => Ok(None),
+            None => Ok(Some(data.clone())),
+        }));
+        let changed = self.cell.current().await?.change(change).await?;
+        Ok(changed.is_some())
     }
 
     /// Replaces the number by the result of `change`, and returns the new number. If `change`
@@ -247,8 +268,8 @@ impl<N: Number> Counter<N> {
     ///
     /// `change` runs when this future is polled, and the other calls of the handle wait for it,
     /// however long it takes. But if the future is not polled for some tens of milliseconds, for
-    /// example because its thread gets no CPU, later calls go first. If the order matters, await the
-    /// update before you begin the next call.
+    /// example because its thread gets no CPU, later calls go first. If the order matters, await
+    /// the update before you begin the next call.
     ///
     /// A future that is polled less than about twice a second can starve while other calls keep
     /// changing the number. Spawn such an update as a task, or use [`add`](Self::add) or
@@ -275,10 +296,12 @@ impl<N: Number> Counter<N> {
         mut change: impl FnMut(N) -> Option<N>,
     ) -> Result<Option<N>, RecipeError> {
         let cell = self.cell.current().await?;
-        let changed = cell.update(|before| {
-            Ok(change(self.decode(before)?).map(|next| next.to_data(self.layout)))
+        let updating = cell.update(|before| {
+            let next = change(self.decode(before)?);
+            Ok(next.map(|number| number.to_data(self.layout)))
         });
-        self.number_after(changed.await?)
+        let changed = updating.await?;
+        self.number_after(changed)
     }
 
     /// Does the same as [`update`](Self::update), but passes `None` to `change` if no number is
@@ -287,21 +310,25 @@ impl<N: Number> Counter<N> {
         &self,
         change: impl Fn(Option<N>) -> Option<N> + Send + Sync + 'static,
     ) -> Result<Option<N>, RecipeError> {
-        let change = Change::Update(self.function(move |number| Ok(change(number))));
-        self.number_after(self.cell.current().await?.change(change).await?)
+        let change = Change::Update(self.data_function(move |number| Ok(change(number))));
+        let changed = self.cell.current().await?.change(change).await?;
+        self.number_after(changed)
     }
 
     /// Does the same as [`get`](Self::get), but returns `None` if no number is stored.
     pub(crate) async fn get_if_any(&self) -> Result<Option<N>, RecipeError> {
-        decode(self.path(), self.layout, self.cell.current().await?.read().await?.as_deref())
+        let data = self.cell.current().await?.read().await?;
+        decode(self.path(), self.layout, data.as_deref())
     }
 
     /// Waits until a number is stored that `is_reached` accepts.
     pub(crate) async fn wait_for(&self, is_reached: fn(N) -> bool) -> Result<(), RecipeError> {
         let waiting = self.cell.wait(|cell| async move {
-            let (path, layout) = (self.path().to_owned(), self.layout);
+            let path = self.path().to_owned();
+            let layout = self.layout;
             let mut numbers =
                 Values::new(self.path(), cell.watch(None), move |data| decode(&path, layout, data));
+
             while let Some(number) = numbers.recv().await {
                 if number?.is_some_and(is_reached) {
                     break;
@@ -318,7 +345,7 @@ impl<N: Number> Counter<N> {
         Ok(Self { cell: PerSession::new(Cell::clone(&cell)), ..*self })
     }
 
-    /// Returns a stream of the number: the present number, and then the new number after each
+    /// Returns a stream of the number: the current number, and then the new number after each
     /// change. The stream corresponds to Curator's `SharedCount`. It takes one watch, and one read
     /// for each change. If the data is not a number, the stream yields an error and continues.
     ///
@@ -335,18 +362,19 @@ impl<N: Number> Counter<N> {
     /// # }
     /// ```
     pub fn values(&self) -> Values<N> {
-        self.decoded(self.cell.settings().watch(self.cell.supervisor()))
+        self.decode_stream(self.cell.settings().watch(self.cell.supervisor()))
     }
 
     /// Returns the [`values`](Self::values) in all sessions of a supervisor. The settings of this
     /// handle's client hold in every session. Those that it has not set come from `supervisor`.
     #[deprecated(since = "0.1.1", note = "use `Counter::supervised(&supervisor, path).values()`")]
     pub fn supervised_values(&self, supervisor: &Supervisor) -> Values<N> {
-        self.decoded(self.cell.settings().watch(Some(supervisor)))
+        self.decode_stream(self.cell.settings().watch(Some(supervisor)))
     }
 
-    fn decoded(&self, watched: Watched<(Bytes, Stat)>) -> Values<N> {
-        let (path, layout) = (self.path().to_owned(), self.layout);
+    fn decode_stream(&self, watched: Watched<(Bytes, Stat)>) -> Values<N> {
+        let path = self.path().to_owned();
+        let layout = self.layout;
         Values::new(self.path(), watched, move |data| {
             Ok(decode(&path, layout, data)?.unwrap_or(N::ZERO))
         })
@@ -358,26 +386,33 @@ impl<N: Number> Counter<N> {
         sum: impl Fn(N) -> Option<N> + Send + Sync + 'static,
     ) -> Result<N, RecipeError> {
         let path = self.path().to_owned();
-        let add = self.function(move |number| {
+        let add = self.data_function(move |number| {
             let number = number.unwrap_or(N::ZERO);
-            sum(number).map(Some).ok_or_else(|| {
+            let Some(result) = sum(number) else {
                 let what = format!(
                     "the counter has the value {number}; the new value is too large or too small"
                 );
-                RecipeError::exhausted(&path, what)
-            })
+                return Err(RecipeError::exhausted(&path, what));
+            };
+            Ok(Some(result))
         });
+
         let changed = self.cell.current().await?.change(Change::Addition(add)).await?;
         Ok(self.number_after(changed)?.expect("the function returns a sum or an error"))
     }
 
-    /// Turns a function of numbers into one of the node's data.
-    fn function(
+    /// Converts a function on numbers into a function on the node's data.
+    fn data_function(
         &self,
         change: impl Fn(Option<N>) -> Result<Option<N>, RecipeError> + Send + Sync + 'static,
     ) -> Function {
-        let (path, layout) = (self.path().to_owned(), self.layout);
-        Box::new(move |data| Ok(change(decode(&path, layout, data)?)?.map(|it| it.to_data(layout))))
+        let path = self.path().to_owned();
+        let layout = self.layout;
+        Box::new(move |data| {
+            let current = decode(&path, layout, data)?;
+            let next = change(current)?;
+            Ok(next.map(|number| number.to_data(layout)))
+        })
     }
 
     fn number_after(&self, changed: Option<Changed>) -> Result<Option<N>, RecipeError> {
@@ -389,17 +424,19 @@ impl<N: Number> Counter<N> {
     }
 }
 
-/// Returns `None` for an empty node, too: it was created in advance, or as a parent.
-fn stored(data: Option<&[u8]>) -> Option<&[u8]> {
+/// Returns the data unless the node is missing or empty. An empty node was created in advance, or
+/// as a parent.
+fn non_empty(data: Option<&[u8]>) -> Option<&[u8]> {
     data.filter(|data| !data.is_empty())
 }
 
+/// Parses the node's data. Returns `None` if no number is stored.
 fn decode<N: Number>(
     path: &str,
     layout: Layout,
     data: Option<&[u8]>,
 ) -> Result<Option<N>, RecipeError> {
-    let Some(data) = stored(data) else { return Ok(None) };
+    let Some(data) = non_empty(data) else { return Ok(None) };
     N::from_data(data, layout).map(Some).ok_or_else(|| {
         let what = format!(
             "the node's data ({} bytes) is not a number in the format of this counter; check the \

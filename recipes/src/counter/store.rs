@@ -34,7 +34,7 @@ pub(super) enum Attempt {
     /// The write has taken effect. `None` if its reply was lost.
     Written(Option<Snapshot>),
     /// Another client has written the data since it was read.
-    Overtaken,
+    Conflict,
     /// The node, its parent or the witness was created or deleted. The next attempt expects this
     /// snapshot, or has to read the node if it is `None`.
     Replaced(Option<Snapshot>),
@@ -56,11 +56,13 @@ impl Store {
         &self,
         is_synced: bool,
     ) -> Result<Option<(Vec<u8>, Stat)>, RecipeError> {
-        let look = || self.client.get_data(&self.path);
-        let read = match is_synced {
-            true => read_after_sync(&self.client, &self.path, look).await,
-            false => self.client.retry_idempotent(look).await,
+        let get_data = || self.client.get_data(&self.path);
+        let read = if is_synced {
+            read_after_sync(&self.client, &self.path, get_data).await
+        } else {
+            self.client.retry_idempotent(get_data).await
         };
+
         match read {
             Ok((data, stat)) => Ok(Some((data.to_vec(), stat))),
             Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
@@ -68,18 +70,22 @@ impl Store {
         }
     }
 
-    /// Makes one attempt to replace the data `seen` by `after`.
+    /// Makes one attempt to replace the data of `snapshot` by `after`.
     pub(super) async fn write(
         &self,
         witnesses: &Witnesses,
-        seen: &Snapshot,
+        snapshot: &Snapshot,
         after: &[u8],
         parents: Parents,
     ) -> Result<Attempt, RecipeError> {
         let path = &*self.path;
-        let witness = seen.witness.filter(|it| Some(*it) == witnesses.current());
-        let op = match seen.stat() {
+        // The snapshot's witness counts only while it exists.
+        let witness = snapshot.witness.filter(|witness| Some(*witness) == witnesses.current());
+
+        let op = match snapshot.stat() {
             None => Op::create(path, after, CreateMode::Persistent),
+            // Without a witness, the node may have been recreated with the same version. So create
+            // one, and read the node again.
             Some(_) if witness.is_none() => {
                 witnesses.ensure_exists().await?;
                 return Ok(Attempt::Replaced(None));
@@ -93,34 +99,42 @@ impl Store {
             }
             Some(stat) => {
                 if may_be_container(stat) {
-                    self.anchor().await?;
+                    self.create_anchor().await?;
                 }
                 Op::set_data(path, after, stat.version)
             }
         };
+
         let error = match witnesses.commit(vec![op], witness).await {
             Ok(Committed::Answered(results)) => {
-                let node = stat_of(&results).map(|stat| (after.to_vec(), stat));
-                let written = Snapshot { node, witness: witnesses.current() };
-                return Ok(Attempt::Written(written.node.is_some().then_some(written)));
+                let written = stat_of(&results).map(|stat| Snapshot {
+                    node: Some((after.to_vec(), stat)),
+                    witness: witnesses.current(),
+                });
+                return Ok(Attempt::Written(written));
             }
             Ok(Committed::Unheard) => return Ok(Attempt::Written(None)),
             Ok(Committed::NoWitness) => return Ok(Attempt::Replaced(None)),
             Err(error) => error,
         };
-        let Some(failed) = error.client_error().filter(|error| error.op_index() == Some(0)) else {
+
+        // Only an error of the write itself, which is the first operation, allows another attempt.
+        let Some(cause) = error.client_error().filter(|error| error.op_index() == Some(0)) else {
             return Err(error);
         };
-        match failed.kind() {
-            ErrorKind::BadVersion => Ok(Attempt::Overtaken),
-            ErrorKind::NoNode if seen.node.is_none() => {
-                let made = make_parent(&self.client, path, parents, failed.clone()).await;
-                made.map_err(|error| self.failed(error))?;
+        match cause.kind() {
+            ErrorKind::BadVersion => Ok(Attempt::Conflict),
+            // The creation has failed, because the parent is missing.
+            ErrorKind::NoNode if snapshot.node.is_none() => {
+                let created = make_parent(&self.client, path, parents, cause.clone()).await;
+                created.map_err(|error| self.failed(error))?;
                 Ok(Attempt::Replaced(Some(Snapshot { node: None, witness: None })))
             }
+            // The node was deleted since it was read.
             ErrorKind::NoNode => Ok(Attempt::Replaced(None)),
             ErrorKind::NodeExists => {
-                // The witness is created before the node is read, so that one read is enough.
+                // Another client has created the node. The witness is created before the node is
+                // read, so that one read is enough.
                 witnesses.ensure_exists().await?;
                 Ok(Attempt::Replaced(None))
             }
@@ -129,45 +143,49 @@ impl Store {
     }
 
     /// Writes the data whatever the node's version is, and returns the previous data. Returns
-    /// `None` if nothing was written, because the node or the witness of `seen` was deleted.
+    /// `None` if nothing was written, because the node or the witness of `snapshot` was deleted.
     ///
     /// A transaction cannot read. So a read is sent directly before it, and the versions show
     /// whether another write came in between. The distance to the server does not affect that.
     pub(super) async fn overwrite(
         &self,
         witnesses: &Witnesses,
-        seen: &Snapshot,
+        snapshot: &Snapshot,
         after: &[u8],
     ) -> Result<Option<Vec<u8>>, RecipeError> {
+        // `get_data` queues the read at once. Its reply is awaited after the write.
         let read = self.client.get_data(&self.path);
         let op = Op::set_data(&*self.path, after, Version::ANY);
-        let is_missing = |error: &znode::Error| error.kind() == ErrorKind::NoNode;
-        let written = match witnesses.commit(vec![op], seen.witness).await {
+        let written = match witnesses.commit(vec![op], snapshot.witness).await {
             Ok(Committed::Answered(results)) => stat_of(&results),
             Ok(Committed::Unheard) => None,
             Ok(Committed::NoWitness) => return Ok(None),
-            Err(error) if error.client_error().is_some_and(is_missing) => return Ok(None),
+            Err(error)
+                if error.client_error().map(znode::Error::kind) == Some(ErrorKind::NoNode) =>
+            {
+                return Ok(None);
+            }
             Err(error) => return Err(error),
         };
-        match (read.await, written) {
-            (Ok((before, read)), Some(written))
-                if read.version.0.wrapping_add(1) == written.version.0 =>
-            {
-                Ok(Some(before.to_vec()))
-            }
-            _ => {
-                let what = "the value was written, but the previous value is not known, because \
-                            other clients change the node all the time";
-                Err(RecipeError::conflict(&self.path, what).but_unknown())
-            }
+
+        // Consecutive versions prove that the read has returned the data that the write replaced.
+        if let Ok((before, read_stat)) = read.await
+            && let Some(written_stat) = written
+            && read_stat.version.0.wrapping_add(1) == written_stat.version.0
+        {
+            return Ok(Some(before.to_vec()));
         }
+
+        let what = "the value was written, but the previous value is not known, because \
+                    other clients change the node all the time";
+        Err(RecipeError::conflict(&self.path, what).but_unknown())
     }
 
     /// Creates the anchor, unless it exists or the node was deleted.
-    async fn anchor(&self) -> Result<(), RecipeError> {
+    async fn create_anchor(&self) -> Result<(), RecipeError> {
         let anchor = znode::path::join(&self.path, ANCHOR);
-        let create = || self.client.create(&anchor, "", CreateMode::Persistent);
-        match self.client.retry_idempotent(create).await {
+        let client = &self.client;
+        match client.retry_idempotent(|| client.create(&anchor, "", CreateMode::Persistent)).await {
             Err(error) if !matches!(error.kind(), ErrorKind::NodeExists | ErrorKind::NoNode) => {
                 Err(self.failed(error))
             }

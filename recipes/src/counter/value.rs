@@ -23,11 +23,14 @@ use crate::support::per_session::{PerSession, SessionState};
 /// ```
 ///
 /// The data is compatible with Curator's `DistributedAtomicValue`. Changes work like those of a
-/// [`Counter`](crate::Counter), but each has a write of its own. The data is compressed if the client compresses data.
+/// [`Counter`](crate::Counter), but each has a write of its own. The data is compressed if the
+/// client compresses data.
 ///
 /// An empty node contains the empty value, even if it was created in advance or as a parent. So
 /// [`initialize`](Self::initialize) does not write it.
 #[derive(Debug, Clone)]
+#[doc(alias = "DistributedAtomicValue")]
+#[doc(alias = "SharedValue")]
 pub struct AtomicValue {
     cell: PerSession<Cell>,
 }
@@ -91,6 +94,7 @@ impl AtomicValue {
     ///
     /// # Cancel safety
     /// As [`Counter::add`](crate::Counter::add).
+    #[doc(alias = "forceSet")]
     pub async fn set(&self, value: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>, RecipeError> {
         let value = value.as_ref().to_vec();
         let change = Change::Replacement(Box::new(move |_| Ok(Some(value.clone()))));
@@ -116,6 +120,9 @@ impl AtomicValue {
     ///
     /// # Cancel safety
     /// As [`set`](Self::set).
+    #[doc(alias = "compareAndSet")]
+    #[doc(alias = "cas")]
+    #[doc(alias = "trySetValue")]
     pub async fn compare_and_set(
         &self,
         expected: impl AsRef<[u8]>,
@@ -151,8 +158,9 @@ impl AtomicValue {
     /// is, and this method returns `None`, too. Calls `change` again if another client has changed
     /// the value first.
     ///
-    /// `change` runs when this future is polled. So later calls can overtake a future that is polled
-    /// late, and one that is rarely polled can starve; see [`Counter::update`](crate::Counter::update).
+    /// `change` runs when this future is polled. So later calls can overtake a future that is
+    /// polled late, and one that is rarely polled can starve; see
+    /// [`Counter::update`](crate::Counter::update).
     ///
     /// # Errors
     /// As [`set`](Self::set).
@@ -164,11 +172,11 @@ impl AtomicValue {
         mut change: impl FnMut(&[u8]) -> Option<Vec<u8>>,
     ) -> Result<Option<Vec<u8>>, RecipeError> {
         let cell = self.cell.current().await?;
-        let changed = cell.update(|now| Ok(change(now.unwrap_or_default()))).await?;
+        let changed = cell.update(|current| Ok(change(current.unwrap_or_default()))).await?;
         Ok(changed.map(|changed| changed.after))
     }
 
-    /// Returns a stream of the value: the present value, and then the new value after each change.
+    /// Returns a stream of the value: the current value, and then the new value after each change.
     /// The stream yields `None` while the node does not exist. The stream takes one watch, and one
     /// read for each change. It corresponds to Curator's `SharedValue`.
     ///
@@ -199,9 +207,11 @@ impl AtomicValue {
 
     /// Writes `value` if the node has the data `expected`, or is missing if that is `None`.
     async fn swap(&self, expected: Option<Vec<u8>>, value: Vec<u8>) -> Result<bool, RecipeError> {
-        let swap =
-            move |now: Option<&[u8]>| Ok((now == expected.as_deref()).then(|| value.clone()));
-        let changed = self.cell.current().await?.change(Change::Update(Box::new(swap))).await?;
+        let change = Change::Update(Box::new(move |current| {
+            let is_expected = current == expected.as_deref();
+            Ok(is_expected.then(|| value.clone()))
+        }));
+        let changed = self.cell.current().await?.change(change).await?;
         Ok(changed.is_some())
     }
 }

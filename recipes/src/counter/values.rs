@@ -10,7 +10,7 @@ use znode::{Stat, Watched};
 
 use crate::error::RecipeError;
 
-/// A stream of the value of a node: the present value, and then the new value after each change.
+/// A stream of the value of a node: the current value, and then the new value after each change.
 /// See [`Counter::values`](crate::Counter::values) and
 /// [`AtomicValue::values`](crate::AtomicValue::values).
 ///
@@ -19,8 +19,9 @@ use crate::error::RecipeError;
 /// [supervised](crate::Counter::supervised).
 ///
 /// In a new session, a supervised stream yields the value again only if the node has changed. If a
-/// server refuses to return the data, for example with `NoAuth`, it yields this error once, and then
-/// tries again after growing pauses. It ends when the supervisor is closed, or after `InvalidPath`.
+/// server refuses to return the data, for example with `NoAuth`, it yields this error once, and
+/// then tries again with exponential backoff. It ends when the supervisor is closed, or after
+/// `InvalidPath`.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
@@ -34,6 +35,8 @@ use crate::error::RecipeError;
 /// # }
 /// ```
 #[must_use = "streams do nothing unless polled"]
+#[doc(alias = "SharedCountListener")]
+#[doc(alias = "SharedValueListener")]
 pub struct Values<T>(BoxStream<'static, Result<T, RecipeError>>);
 
 impl<T> Values<T> {
@@ -59,10 +62,11 @@ impl<T> Values<T> {
         T: Send + 'static,
     {
         let path = path.to_owned();
-        Self(Box::pin(watched.map(move |value| {
+        let values = watched.map(move |value| {
             let value = value.map_err(|error| RecipeError::client(&path, error))?;
             decode(value.as_ref().map(|(data, _)| &data[..]))
-        })))
+        });
+        Self(Box::pin(values))
     }
 }
 

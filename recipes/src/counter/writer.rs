@@ -18,15 +18,15 @@ use crate::support::in_task::ScopedTask;
 use crate::support::retry::Pauses;
 
 /// How long a change tries again while other clients write first. After that, it fails.
-const CONFLICTS_MAX: Duration = Duration::from_secs(30);
+const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a replacement tries again while other clients write first. After that, it writes
 /// without a condition.
-const CONDITIONAL_MAX: Duration = Duration::from_secs(1);
+const CONDITIONAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a handle keeps its turn without a call, so that a caller can make its next one.
 const IDLE_TURN_MAX: Duration = Duration::from_millis(1);
 
 /// The handle of the task. Dropping it ends the task, and queues the deletions of the witness and
-/// the turn. So the program's next request can delete the node.
+/// the turn. So the application's next request can delete the node.
 #[derive(Debug)]
 pub(super) struct Writer {
     pub(super) calls: mpsc::UnboundedSender<Box<Call>>,
@@ -40,7 +40,7 @@ struct Task {
     turns: Turns,
     /// The node after the last change. If another client has written since, the next write fails,
     /// and is repeated with newly read data.
-    known: Option<Snapshot>,
+    cached: Option<Snapshot>,
 }
 
 /// What the task remembers from one attempt for the first call to the next.
@@ -53,7 +53,8 @@ struct Progress {
     /// The version for which the last write has failed, because another client had replaced it.
     outdated: Option<Version>,
     contention: Contention,
-    races: Pauses,
+    /// The backoff after the node, its parent or the witness was created or deleted.
+    race_backoff: Pauses,
 }
 
 impl Writer {
@@ -66,7 +67,7 @@ impl Writer {
         let task = Task {
             calls: Calls::new(arrivals, Arc::clone(&closure_runs)),
             turns: Turns::new(store.clone()),
-            known: None,
+            cached: None,
             store,
         };
         Self { calls, closure_runs, _task: ScopedTask::spawn(&runtime, task.run(witnesses)) }
@@ -77,16 +78,19 @@ impl Task {
     async fn run(mut self, witnesses: Witnesses) {
         let runtime = self.store.client.runtime().clone();
         loop {
-            if self.turns.is_ours()
-                && runtime.timeout(IDLE_TURN_MAX, self.calls.first()).await.is_err()
+            // An idle handle must not keep other clients waiting for its turn to end.
+            if self.turns.has_turn()
+                && runtime.timeout(IDLE_TURN_MAX, self.calls.wait_for_first()).await.is_err()
             {
                 self.turns.leave();
             }
-            let Some(first) = self.calls.first().await else { return };
-            let progress = Progress::of(first);
+
+            let Some(first) = self.calls.wait_for_first().await else { return };
+            let progress = Progress::new(first);
             let span = first.span.clone();
             // Boxed, because a session can have thousands of idle handles.
             let results = Box::pin(self.serve(&witnesses, progress).instrument(span)).await;
+
             self.turns.leave_if_over();
             self.calls.finish(results);
         }
@@ -97,30 +101,38 @@ impl Task {
     async fn serve(&mut self, witnesses: &Witnesses, mut progress: Progress) -> Vec<CallResult> {
         let _kept = witnesses.keep();
         loop {
-            if self.turns.is_due() {
-                self.known = None;
+            if self.turns.must_wait() {
+                // The clients ahead change the node during the wait.
+                self.cached = None;
                 self.turns.wait().await;
             }
-            let is_guess = self.known.is_some();
-            let seen = match self.known.take() {
-                Some(known) => known,
+
+            let is_cached = self.cached.is_some();
+            let snapshot = match self.cached.take() {
+                Some(snapshot) => snapshot,
                 None => match self.read(witnesses, &mut progress).await {
-                    Ok(seen) => seen,
+                    Ok(snapshot) => snapshot,
                     Err(error) => return vec![Err(error)],
                 },
             };
-            let results = match self.calls.plan(seen.data(), self.store.client.runtime()).await {
+
+            let results = match self.calls.plan(snapshot.data(), self.store.client.runtime()).await
+            {
                 Plan::Write(changes) => {
                     let count = changes.len();
-                    match self.write(witnesses, &seen, is_guess, changes, &mut progress).await {
-                        Ok(Some(done)) => return done.into_iter().map(Some).map(Ok).collect(),
+                    match self.write(witnesses, &snapshot, is_cached, changes, &mut progress).await
+                    {
+                        Ok(Some(written)) => {
+                            return written.into_iter().map(|changed| Ok(Some(changed))).collect();
+                        }
                         Ok(None) => continue,
+                        // All calls that have shared the write get its error.
                         Err(error) => return vec![error; count].into_iter().map(Err).collect(),
                     }
                 }
-                // This result counts only for current data: not for remembered data, nor for the
-                // data of a server that is behind.
-                Plan::Keep(_) if is_guess => continue,
+                // This result counts only for current data: not for cached data, nor for the data
+                // of a server that lags behind.
+                Plan::Keep(_) if is_cached => continue,
                 Plan::Keep(_) if !progress.is_synced => {
                     progress.is_synced = true;
                     continue;
@@ -128,7 +140,9 @@ impl Task {
                 Plan::Keep(result) => vec![result],
                 Plan::Skip => Vec::new(),
             };
-            self.known = Some(seen);
+
+            // Nothing was written, so the next call can begin with the same snapshot.
+            self.cached = Some(snapshot);
             return results;
         }
     }
@@ -140,12 +154,15 @@ impl Task {
         witnesses: &Witnesses,
         progress: &mut Progress,
     ) -> Result<Snapshot, RecipeError> {
-        let (witness, runtime) = (witnesses.current(), self.store.client.runtime());
+        // Only a witness that existed before the read proves that the node is still the same.
+        let witness = witnesses.current();
+        let runtime = self.store.client.runtime();
         loop {
-            let asked = runtime.now();
+            let sent_at = runtime.now();
             let node = self.store.read(progress.is_synced).await?;
+
             if let Some((_, stat)) = &node {
-                progress.contention.read(stat, runtime.now() - asked);
+                progress.contention.record_read(stat, runtime.now() - sent_at);
                 self.turns.observe(stat);
                 if !progress.is_synced && progress.outdated == Some(stat.version) {
                     progress.is_synced = true;
@@ -161,64 +178,73 @@ impl Task {
     async fn write(
         &mut self,
         witnesses: &Witnesses,
-        seen: &Snapshot,
-        is_guess: bool,
+        snapshot: &Snapshot,
+        is_cached: bool,
         changes: Vec<Changed>,
         progress: &mut Progress,
     ) -> Result<Option<Vec<Changed>>, RecipeError> {
-        let Self { store, calls, turns, known, .. } = self;
+        let Self { store, calls, turns, cached } = self;
         let after = &changes.last().expect("a plan has a change").after;
+
         let attempt = tokio::select! {
             biased;
-            attempt = turns.looking(store.write(witnesses, seen, after, progress.parents)) => attempt?,
-            // Then the write is not repeated after a lost connection.
-            () = calls.dropped(changes.len()) => return Ok(Some(Vec::new())),
+            attempt = turns.check_for_turns_during(
+                store.write(witnesses, snapshot, after, progress.parents)
+            ) => attempt?,
+            // If all its callers are gone, the write is not repeated after a lost connection.
+            () = calls.wait_until_dropped(changes.len()) => return Ok(Some(Vec::new())),
         };
+
         match attempt {
             Attempt::Written(written) => {
-                turns.won(written.as_ref().and_then(Snapshot::stat));
-                *known = written;
+                turns.record_write(written.as_ref().and_then(Snapshot::stat));
+                *cached = written;
                 return Ok(Some(changes));
             }
-            // Remembered data may be old, so it does not show that others are writing now.
-            Attempt::Overtaken if is_guess => {}
-            Attempt::Overtaken => {
-                if progress.is_replacement && progress.contention.has_timed_out(CONDITIONAL_MAX) {
-                    if let before @ Some(_) = store.overwrite(witnesses, seen, after).await? {
-                        return Ok(Some(vec![Changed { before, after: after.clone() }]));
-                    }
-                } else if progress.contention.has_timed_out(CONFLICTS_MAX) {
-                    let what = "the change was not made, because other clients have always written \
-                                first; change the node less often, or from clients that are equally \
-                                near to the servers";
-                    return Err(RecipeError::conflict(&store.path, what));
-                }
-                progress.outdated = seen.stat().map(|stat| stat.version);
-                turns.lost();
-                if turns.is_due() {
-                    progress.contention.lost_before_turn();
-                } else if let Some(pause) = progress.contention.lost(store.client.random()) {
-                    store.client.runtime().sleep(pause).await;
-                }
-            }
             Attempt::Replaced(expected) => {
-                *known = expected;
-                progress.races.next(&store.client).await;
+                *cached = expected;
+                progress.race_backoff.next(&store.client).await;
+                return Ok(None);
             }
+            // Cached data may be old, so it does not show that others are writing now.
+            Attempt::Conflict if is_cached => return Ok(None),
+            Attempt::Conflict => {}
+        }
+
+        // Another client has written first. After too long, a replacement is forced, since it does
+        // not depend on the old data. Any other change fails.
+        if progress.is_replacement && progress.contention.has_timed_out(CONDITIONAL_TIMEOUT) {
+            if let Some(before) = store.overwrite(witnesses, snapshot, after).await? {
+                return Ok(Some(vec![Changed { before: Some(before), after: after.clone() }]));
+            }
+        } else if progress.contention.has_timed_out(CONFLICT_TIMEOUT) {
+            let what = "the change was not made, because other clients have always written \
+                        first; change the node less often, or from clients that are equally \
+                        near to the servers";
+            return Err(RecipeError::conflict(&store.path, what));
+        }
+
+        // The next attempt follows a wait for a turn, or else a backoff.
+        progress.outdated = snapshot.stat().map(|stat| stat.version);
+        turns.record_conflict();
+        if turns.must_wait() {
+            progress.contention.record_conflict_before_turn();
+        } else if let Some(backoff) = progress.contention.record_conflict(store.client.random()) {
+            store.client.runtime().sleep(backoff).await;
         }
         Ok(None)
     }
 }
 
 impl Progress {
-    fn of(call: &Call) -> Self {
+    fn new(call: &Call) -> Self {
         Self {
             parents: call.parents,
             is_replacement: matches!(call.change().as_deref(), Some(Change::Replacement(_))),
             is_synced: false,
             outdated: None,
             contention: Contention::new(),
-            races: Pauses::new(),
+            race_backoff: Pauses::new(),
         }
     }
 }
