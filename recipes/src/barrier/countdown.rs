@@ -23,7 +23,7 @@ use crate::support::recipe_span::RecipeSpan;
 /// # }
 /// ```
 ///
-/// With a time limit:
+/// With a timeout:
 ///
 /// ```no_run
 /// # use znode_recipes::{CountdownLatch, RecipeError};
@@ -45,6 +45,8 @@ use crate::support::recipe_span::RecipeSpan;
 /// read the zero would continue to wait. To delete the node, use [`Client::delete_all`], since the
 /// node has children: they show a client whether a request with a lost reply was executed.
 #[derive(Debug, Clone)]
+#[doc(alias = "CountDownLatch")]
+#[doc(alias = "WaitGroup")]
 pub struct CountdownLatch {
     left: Counter<i32>,
     count: i32,
@@ -57,12 +59,12 @@ impl CountdownLatch {
     /// # Errors
     /// `InvalidArgument` if the count is zero, or larger than 2³¹ - 1.
     pub fn new(client: &Client, path: impl Into<String>, count: u32) -> Result<Self, RecipeError> {
-        Self::of(Counter::new(client, path), count)
+        Self::with_counter(Counter::new(client, path), count)
     }
 
     /// Returns the latch at `path`, for all sessions of a supervisor.
     ///
-    /// A wait begins again in the next session, within its own limit. Other calls choose their
+    /// A wait begins again in the next session, within its own timeout. Other calls choose their
     /// session as with [`Counter::supervised`].
     ///
     /// # Errors
@@ -72,10 +74,10 @@ impl CountdownLatch {
         path: impl Into<String>,
         count: u32,
     ) -> Result<Self, RecipeError> {
-        Self::of(Counter::supervised(supervisor, path), count)
+        Self::with_counter(Counter::supervised(supervisor, path), count)
     }
 
-    fn of(left: Counter<i32>, count: u32) -> Result<Self, RecipeError> {
+    fn with_counter(left: Counter<i32>, count: u32) -> Result<Self, RecipeError> {
         match i32::try_from(count) {
             Ok(count) if count > 0 => Ok(Self { left, count }),
             _ => {
@@ -97,6 +99,7 @@ impl CountdownLatch {
     ///
     /// # Cancel safety
     /// As [`Counter::get`].
+    #[doc(alias = "getCount")]
     pub async fn count(&self) -> Result<u32, RecipeError> {
         let left = self.left.get_if_any().await?;
         Ok(as_count(left.unwrap_or(self.count)))
@@ -109,13 +112,17 @@ impl CountdownLatch {
     ///
     /// # Cancel safety
     /// As [`Counter::add`].
+    #[doc(alias = "countDown")]
     pub async fn count_down(&self) -> Result<u32, RecipeError> {
         let count = self.count;
-        let down = move |left: Option<i32>| {
+        let decrement = move |left: Option<i32>| {
             let left = left.unwrap_or(count);
             (left > 0).then(|| left - 1)
         };
-        Ok(self.left.update_if_any(down).await?.map_or(0, as_count))
+
+        // `None` means that the count was zero already.
+        let left = self.left.update_if_any(decrement).await?;
+        Ok(left.map_or(0, as_count))
     }
 
     /// Waits until the count is zero, as known to the server that this client is connected to.
@@ -132,7 +139,7 @@ impl CountdownLatch {
     }
 
     /// Waits until the count is zero, but for at most `limit`. Returns `false` if the count was not
-    /// zero by then. If `limit` is zero, the method waits only for one answer of a server.
+    /// zero by then. If `limit` is zero, the method waits only for one reply from a server.
     ///
     /// # Errors
     /// As [`count`](Self::count) and [`wait`](Self::wait).
@@ -143,9 +150,12 @@ impl CountdownLatch {
         if limit.is_zero() {
             return self.count().await.map(|count| count == 0);
         }
+
         let runtime = self.left.client().runtime();
-        let waited = runtime.timeout(limit, self.wait()).await.ok().transpose()?;
-        Ok(waited.is_some())
+        match runtime.timeout(limit, self.wait()).await {
+            Ok(waited) => waited.map(|()| true),
+            Err(_) => Ok(false),
+        }
     }
 
     /// Resets the count to its initial value. Returns the count before the reset.
@@ -164,7 +174,8 @@ impl CountdownLatch {
     /// # Cancel safety
     /// As [`Counter::add`].
     pub async fn reset(&self) -> Result<u32, RecipeError> {
-        Ok(as_count(self.left.replace(self.count).await?.unwrap_or(self.count)))
+        let before = self.left.replace(self.count).await?;
+        Ok(as_count(before.unwrap_or(self.count)))
     }
 }
 

@@ -57,6 +57,7 @@ use crate::support::per_session::{PerSession, SessionState};
 /// The barrier is also compatible with kazoo's `DoubleBarrier` if all members stay inside until all
 /// have entered, since kazoo's members delete the `ready` node when they begin to leave.
 #[derive(Debug, Clone)]
+#[doc(alias = "DistributedDoubleBarrier")]
 pub struct DoubleBarrier(PerSession<Entrance>);
 
 impl DoubleBarrier {
@@ -79,7 +80,7 @@ impl DoubleBarrier {
 
     /// Returns the barrier at `path`, for all sessions of a supervisor.
     ///
-    /// A member that waits to enter begins again in the next session, within its own limit. The
+    /// A member that waits to enter begins again in the next session, within its own timeout. The
     /// others may have entered in the meantime, as after a crash of this member. If the member
     /// itself may have let them enter, it fails with the [outcome](RecipeError::outcome) `Unknown`.
     /// An [`Inside`] ends with its session. Other calls choose their session as with
@@ -110,7 +111,8 @@ impl DoubleBarrier {
     /// The method only reads, so its future can be dropped at any time.
     pub async fn members(&self) -> Result<usize, RecipeError> {
         znode::path::validate(self.path()).map_err(RecipeError::invalid_path)?;
-        Ok(members(&self.0.current().await?.children().await?).len())
+        let children = self.0.current().await?.children().await?;
+        Ok(members(&children).len())
     }
 
     /// Waits until enough members are present, and enters the barrier with them.
@@ -123,7 +125,8 @@ impl DoubleBarrier {
     /// # Cancel safety
     /// If the future is dropped, the member's node is deleted in the background.
     pub async fn enter(&self) -> Result<Inside, RecipeError> {
-        // The other members wait until the last one has counted them.
+        // The other members wait until the last one has counted them. So the work runs in a task,
+        // where it continues even if this future is not polled.
         let runtime = self.0.settings().client.runtime();
         self.0.wait(|entrance| in_task(runtime, entrance.enter())).await
     }
@@ -133,9 +136,9 @@ impl DoubleBarrier {
     /// always returns `None`.
     ///
     /// Before the method returns `None`, it deletes the member's node, so that the barrier does not
-    /// count this member twice if the program tries again. The method waits for this deletion, too,
-    /// for at most `limit`. So the whole call can take twice as long as `limit`. If the deletion
-    /// takes longer, for example while the connection is down, the node is deleted in the
+    /// count this member twice if the application tries again. The method waits for this deletion,
+    /// too, for at most `limit`. So the whole call can take twice as long as `limit`. If the
+    /// deletion takes longer, for example while the connection is down, the node is deleted in the
     /// background, or when the session ends.
     ///
     /// # Errors
@@ -145,10 +148,11 @@ impl DoubleBarrier {
     /// As [`enter`](Self::enter).
     pub async fn enter_timeout(&self, limit: Duration) -> Result<Option<Inside>, RecipeError> {
         let runtime = self.0.settings().client.runtime();
-        let begun = runtime.now();
-        let entered = self.0.wait_until(begun.checked_add(limit), |entrance| {
-            let left = limit.saturating_sub(runtime.now() - begun);
-            in_task(runtime, entrance.enter_timeout(left, limit))
+        let began_at = runtime.now();
+        let entered = self.0.wait_until(began_at.checked_add(limit), |entrance| {
+            // A wait that begins again in the next session gets only the remaining time.
+            let remaining = limit.saturating_sub(runtime.now() - began_at);
+            in_task(runtime, entrance.enter_timeout(remaining, limit))
         });
         Ok(entered.await?.flatten())
     }

@@ -3,7 +3,7 @@
 use std::future::{self, pending};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt;
@@ -30,7 +30,7 @@ pub(super) struct Entrance {
     pub(super) client: Client,
     pub(super) path: Arc<str>,
     count: usize,
-    pub(super) early: Arc<EarlyDepartures>,
+    pub(super) early_departures: Arc<EarlyDepartures>,
     /// The sessions in which this handle and its clones may have members.
     sessions: Arc<Mutex<Vec<SessionId>>>,
 }
@@ -41,7 +41,7 @@ debug_fields!(Entrance: path);
 /// inside.
 #[derive(Debug, Default)]
 pub(super) struct EarlyDepartures {
-    all: AtomicU64,
+    total: AtomicU64,
     /// Those after which a member has arrived and entered, so that their round is over. The entry
     /// of a member that had arrived before proves nothing: it may belong to the same round.
     settled: AtomicU64,
@@ -49,73 +49,86 @@ pub(super) struct EarlyDepartures {
 
 impl EarlyDepartures {
     pub(super) fn add(&self) {
-        self.all.fetch_add(1, Ordering::Relaxed);
+        self.total.fetch_add(1, Ordering::Relaxed);
     }
 
     fn are_settled(&self) -> bool {
-        self.all.load(Ordering::Relaxed) <= self.settled.load(Ordering::Relaxed)
+        self.total.load(Ordering::Relaxed) <= self.settled.load(Ordering::Relaxed)
     }
 }
 
 impl Entrance {
     pub(super) fn new(client: &Client, path: Arc<str>, count: usize) -> Self {
-        // Without compression, because the client also reads nodes of other programs. It could not
-        // decompress their data.
+        // Without compression, because the client also reads nodes of other applications. It could
+        // not decompress their data.
         let client = client.without_deadline().without_compression();
-        Self { client, path, count, early: Arc::default(), sessions: Arc::default() }
+        Self { client, path, count, early_departures: Arc::default(), sessions: Arc::default() }
     }
 
     pub(super) async fn enter(self: Arc<Self>) -> Result<Inside, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
-        let mut owned_node = self.absent();
-        self.enter_as(&mut owned_node).await?;
-        Ok(Inside::new(self, owned_node))
+        let mut member = self.new_member();
+        self.enter_in_span(&mut member).await?;
+        Ok(Inside::new(self, member))
     }
 
-    /// Waits for at most `limit` to enter, and then for at most `leaving_max` to delete the node.
+    /// Waits for at most `timeout` to enter, and then for at most `deletion_timeout` to delete the
+    /// node.
     pub(super) async fn enter_timeout(
         self: Arc<Self>,
-        limit: Duration,
-        leaving_max: Duration,
+        timeout: Duration,
+        deletion_timeout: Duration,
     ) -> Result<Option<Inside>, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
-        let mut owned_node = self.absent();
-        let entered = self.client.runtime().timeout(limit, self.enter_as(&mut owned_node)).await;
+        let mut member = self.new_member();
+
+        let entered = self.client.runtime().timeout(timeout, self.enter_in_span(&mut member)).await;
         if let Ok(entered) = entered {
-            return entered.map(|()| Some(Inside::new(self, owned_node)));
+            entered?;
+            return Ok(Some(Inside::new(self, member)));
         }
-        let left = self.client.runtime().timeout(leaving_max, owned_node.leave()).await;
-        left.ok().transpose().map_err(|error| self.failed(error))?;
+
+        // If the deletion times out, too, it continues in the background.
+        if let Ok(Err(error)) =
+            self.client.runtime().timeout(deletion_timeout, member.leave()).await
+        {
+            return Err(self.failed(error));
+        }
         Ok(None)
     }
 
     /// Creates a handle for a new member, whose node does not exist yet.
-    fn absent(&self) -> OwnedNode {
+    fn new_member(&self) -> OwnedNode {
         OwnedNode::new(&self.client, znode::path::join(&self.path, &self.client.guid()))
     }
 
-    async fn enter_as(&self, owned_node: &mut OwnedNode) -> Result<(), RecipeError> {
-        RecipeSpan::begin("enter", &self.path).run(pin!(self.enter_node(owned_node))).await
+    async fn enter_in_span(&self, member: &mut OwnedNode) -> Result<(), RecipeError> {
+        RecipeSpan::begin("enter", &self.path).run(pin!(self.create_and_wait(member))).await
     }
 
-    async fn enter_node(&self, owned_node: &mut OwnedNode) -> Result<(), RecipeError> {
+    /// Creates the member's node, and waits until enough members are present.
+    async fn create_and_wait(&self, member: &mut OwnedNode) -> Result<(), RecipeError> {
         self.delete_earlier_members().await?;
-        let (mut races, departures) = (races(), self.early.all.load(Ordering::Relaxed));
+
+        let mut retries = races();
+        // This member's entry settles only the departures from before its arrival.
+        let departures = self.early_departures.total.load(Ordering::Relaxed);
         loop {
-            let entered = owned_node.enter(b"", Parents::Container).await;
-            if entered.map_err(|error| self.failed(error))? && self.await_others(owned_node).await?
-            {
-                self.early.settled.fetch_max(departures, Ordering::Relaxed);
+            let created = member.enter(b"", Parents::Container).await;
+            let is_created = created.map_err(|error| self.failed(error))?;
+            if is_created && self.wait_for_others(member).await? {
+                self.early_departures.settled.fetch_max(departures, Ordering::Relaxed);
                 return Ok(());
             }
+
             // Another client has deleted this member's node, for example a clean-up job. Enter
             // again with a new node.
             let lost = RecipeError::lost(
                 &self.path,
                 "cannot enter the barrier: another client repeatedly deletes this member's node",
             );
-            races.pause(&self.client, lost).await?;
-            *owned_node = self.absent();
+            retries.pause(&self.client, lost).await?;
+            *member = self.new_member();
         }
     }
 
@@ -123,15 +136,16 @@ impl Entrance {
     /// longer than its client, and a member that enters again would then be counted twice.
     async fn delete_earlier_members(&self) -> Result<(), RecipeError> {
         let client = &self.client;
-        let sessions = || self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut earlier = sessions().clone();
-        earlier.retain(|id| ![client.session_id(), SessionId::NONE].contains(id));
+        let mut earlier = self.sessions().clone();
+        earlier.retain(|id| *id != client.session_id() && *id != SessionId::NONE);
+
         if !earlier.is_empty() {
             let children = self.children().await?;
-            let paths: Vec<_> =
-                members(&children).iter().map(|it| znode::path::join(&self.path, it)).collect();
-            for (path, stat) in paths.iter().zip(self.stats(&paths).await?) {
-                if stat.is_some_and(|stat| earlier.contains(&stat.ephemeral_owner))
+            let paths = self.member_paths(&members(&children));
+            let stats = self.read_stats(&paths).await?;
+            for (path, stat) in paths.iter().zip(stats) {
+                let is_earlier = stat.is_some_and(|stat| earlier.contains(&stat.ephemeral_owner));
+                if is_earlier
                     && let Err(error) = client.delete_guaranteed(path).await
                     && error.kind() != ErrorKind::NoNode
                 {
@@ -139,32 +153,47 @@ impl Entrance {
                 }
             }
         }
-        let mut sessions = sessions();
+
+        // The earlier sessions have no members now. Remember the current session, once.
+        let mut sessions = self.sessions();
         sessions.retain(|id| !earlier.contains(id) && *id != client.session_id());
         sessions.push(client.session_id());
         Ok(())
     }
 
+    fn sessions(&self) -> MutexGuard<'_, Vec<SessionId>> {
+        self.sessions.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn member_paths(&self, members: &[&str]) -> Vec<String> {
+        members.iter().map(|name| znode::path::join(&self.path, name)).collect()
+    }
+
     /// Waits until enough members are present. Returns `false` if this member's node does not exist
     /// any more.
-    async fn await_others(&self, owned_node: &OwnedNode) -> Result<bool, RecipeError> {
+    async fn wait_for_others(&self, member: &OwnedNode) -> Result<bool, RecipeError> {
         loop {
+            // The stream begins with the current state. Skip it, so that only changes follow.
             let mut states = self.client.states();
-            let _present = states.next().await;
+            let _current_state = states.next().await;
+
+            // Only a write of `ready` that is newer than this member's node opens its round.
             let (ready, watcher) = self.read_ready().await?;
             let mut watcher = pin!(watcher);
             let opened_at = ready.as_ref().map(|stat| stat.mzxid);
-            if opened_at.is_some_and(|zxid| zxid > owned_node.czxid()) {
+            if opened_at.is_some_and(|zxid| zxid > member.czxid()) {
                 return Ok(true);
             }
+
             // List the members after setting the watch on `ready`, so that the watch reports
             // everything that happens after the list.
             let children = self.children().await?;
             let members = members(&children);
-            if !members.contains(&name(owned_node.path())) {
+            if !members.contains(&znode::path::name(member.path())) {
                 return Ok(false);
             }
             let has_enough_members = self.has_enough_members(&members, opened_at).await?;
+
             // Kazoo's members delete the `ready` node as soon as they leave, so this event can be
             // the only sign that it was created. If that happened while the connection was down,
             // there is no event, so check again after a reconnect.
@@ -174,19 +203,21 @@ impl Entrance {
                 () = reconnected(&mut states) => continue,
                 // The count is valid only if `ready` has not changed since it was read.
                 () = future::ready(()), if has_enough_members => {
-                    if self.write_ready(owned_node, ready.as_ref()).await? {
+                    if self.write_ready(member, ready.as_ref()).await? {
                         return Ok(true);
                     }
                     continue;
                 }
             };
+
+            // After any other event, such as the deletion of an old `ready`, check again.
             if matches!(event.kind, EventType::NodeCreated | EventType::NodeDataChanged) {
                 return Ok(true);
             }
         }
     }
 
-    /// Returns whether enough of these members are present for a round. `ready` is the last
+    /// Returns whether enough of these members are present for a round. `opened_at` is the last
     /// transaction that has let members enter.
     ///
     /// After this member has left early, older members are still inside its previous round. If it
@@ -194,18 +225,24 @@ impl Entrance {
     async fn has_enough_members(
         &self,
         members: &[&str],
-        ready: Option<Zxid>,
+        opened_at: Option<Zxid>,
     ) -> Result<bool, RecipeError> {
-        let is_early = members.len() >= self.count && !self.early.are_settled();
-        let Some(ready) = ready.filter(|_| is_early) else {
-            return Ok(members.len() >= self.count);
-        };
-        let paths: Vec<_> = members.iter().map(|it| znode::path::join(&self.path, it)).collect();
-        let stats = self.stats(&paths).await?;
-        Ok(stats.iter().flatten().filter(|stat| stat.czxid > ready).count() >= self.count)
+        if members.len() < self.count {
+            return Ok(false);
+        }
+        if self.early_departures.are_settled() {
+            return Ok(true);
+        }
+        let Some(opened_at) = opened_at else { return Ok(true) };
+
+        // Count only the members that have arrived since the previous round was opened.
+        let paths = self.member_paths(members);
+        let stats = self.read_stats(&paths).await?;
+        let arrived = stats.iter().flatten().filter(|stat| stat.czxid > opened_at).count();
+        Ok(arrived >= self.count)
     }
 
-    async fn stats(&self, paths: &[String]) -> Result<Vec<Option<Stat>>, RecipeError> {
+    async fn read_stats(&self, paths: &[String]) -> Result<Vec<Option<Stat>>, RecipeError> {
         let client = &self.client;
         let stats = paths.iter().map(|path| client.retry_idempotent(move || client.exists(path)));
         try_join_all(stats).await.map_err(|error| self.failed(error))
@@ -214,8 +251,8 @@ impl Entrance {
     /// Returns the metadata of the `ready` node, if it exists, and a watcher for its next change.
     async fn read_ready(&self) -> Result<(Option<Stat>, OneshotWatcher), RecipeError> {
         let ready = znode::path::join(&self.path, READY);
-        let looked = self.client.retry_idempotent(|| self.client.exists_watched(&ready)).await;
-        looked.map_err(|error| self.failed(error))
+        let read = self.client.retry_idempotent(|| self.client.exists_watched(&ready)).await;
+        read.map_err(|error| self.failed(error))
     }
 
     pub(super) async fn children(&self) -> Result<Vec<String>, RecipeError> {
@@ -238,28 +275,31 @@ impl Entrance {
         member: &OwnedNode,
         seen: Option<&Stat>,
     ) -> Result<bool, RecipeError> {
-        let (client, ready) = (&self.client, znode::path::join(&self.path, READY));
+        let client = &self.client;
+        let ready = znode::path::join(&self.path, READY);
         let write = match seen {
             Some(stat) => Op::set_data(&ready, "", stat.version),
             None => Op::create(&ready, "", CreateMode::Persistent),
         };
+
         // Without this member's node, the count may be that of a barrier that was deleted since.
-        let said = client.multi([Op::check(member.path(), Version::ANY), write]).await.map(drop);
-        let written_by_another = [ErrorKind::NodeExists, ErrorKind::BadVersion];
-        let look_again = [ErrorKind::ConnectionLoss, ErrorKind::Overloaded, ErrorKind::NoNode];
-        match said {
-            Ok(()) => Ok(true),
-            Err(error) if written_by_another.contains(&error.kind()) => Ok(true),
-            // If the session ends before a server answers again, the round may have been opened.
-            Err(error) if error.outcome() == Outcome::Unknown => {
+        let Err(error) = client.multi([Op::check(member.path(), Version::ANY), write]).await else {
+            return Ok(true);
+        };
+
+        match error.kind() {
+            // Another member has written first, which opens the round for this member, too.
+            ErrorKind::NodeExists | ErrorKind::BadVersion => Ok(true),
+            // If the session ends before a server replies again, the round may have been opened.
+            _ if error.outcome() == Outcome::Unknown => {
                 let read = read_after_sync(client, &ready, || client.exists(&ready)).await;
                 let stat = read.map_err(|error| self.failed(error).but_unknown())?;
                 Ok(stat.is_some_and(|stat| stat.mzxid > member.czxid()))
             }
             // `NoNode` can also mean that all nodes of the barrier were deleted, including this
             // member's.
-            Err(error) if look_again.contains(&error.kind()) => Ok(false),
-            Err(error) => Err(self.failed(error)),
+            ErrorKind::ConnectionLoss | ErrorKind::Overloaded | ErrorKind::NoNode => Ok(false),
+            _ => Err(self.failed(error)),
         }
     }
 
@@ -281,7 +321,7 @@ impl SessionState for Entrance {
 
     fn in_session(&self, client: &Client) -> Self {
         Self {
-            early: Arc::clone(&self.early),
+            early_departures: Arc::clone(&self.early_departures),
             sessions: Arc::clone(&self.sessions),
             ..Self::new(client, Arc::clone(&self.path), self.count)
         }
@@ -309,10 +349,6 @@ pub(super) fn members(children: &[String]) -> Vec<&str> {
 fn is_member(name: &str) -> bool {
     let digits = name.bytes().filter(u8::is_ascii_hexdigit).count();
     digits == 32 && matches!((name.len(), name.matches('-').count()), (32, 0) | (36, 4))
-}
-
-pub(super) fn name(path: &str) -> &str {
-    path.rsplit('/').next().unwrap_or(path)
 }
 
 #[cfg(test)]

@@ -45,12 +45,13 @@ const PARENTS_MAX: usize = 10;
 /// ```
 ///
 /// The barrier is compatible with Curator's `DistributedBarrier` and kazoo's `Barrier`. A waiting
-/// client passes only after a server has answered that the node does not exist. A watch event alone
-/// lets no client pass: the client then asks the server again.
+/// client passes only after a server has replied that the node does not exist. A watch event alone
+/// lets no client pass: the client then reads the node again.
 ///
-/// Put no other recipe below the barrier's path. That recipe would close the barrier by creating its
-/// parent, and the servers would open it by deleting that container.
+/// Put no other recipe below the barrier's path. That recipe would close the barrier by creating
+/// its parent, and the servers would open it by deleting that container.
 #[derive(Debug, Clone)]
+#[doc(alias = "DistributedBarrier")]
 pub struct Barrier(PerSession<Gate>);
 
 /// A barrier in one session.
@@ -68,7 +69,7 @@ impl Barrier {
 
     /// Returns the barrier at `path`, for all sessions of a supervisor.
     ///
-    /// A wait begins again in the next session, within its own limit. Other calls choose their
+    /// A wait begins again in the next session, within its own timeout. Other calls choose their
     /// session as with [`Counter::supervised`](crate::Counter::supervised).
     pub fn supervised(supervisor: &Supervisor, path: impl Into<String>) -> Self {
         Self(Self::new(&supervisor.client(), path).0.supervised(supervisor))
@@ -93,6 +94,7 @@ impl Barrier {
     ///
     /// # Cancel safety
     /// If the future is dropped, a request that is already queued is still executed.
+    #[doc(alias = "setBarrier")]
     pub async fn close(&self) -> Result<(), RecipeError> {
         let gate = self.0.current().await?;
         RecipeSpan::begin("close", &gate.path).run(pin!(gate.create_node())).await
@@ -111,6 +113,7 @@ impl Barrier {
     ///
     /// # Cancel safety
     /// If the future is dropped, a request that is already queued is still executed.
+    #[doc(alias = "removeBarrier")]
     pub async fn open(&self) -> Result<(), RecipeError> {
         let gate = self.0.current().await?;
         RecipeSpan::begin("open", &gate.path).run(pin!(gate.delete_node())).await
@@ -136,7 +139,7 @@ impl Barrier {
     /// The method only reads, so its future can be dropped at any time.
     pub async fn is_closed(&self) -> Result<bool, RecipeError> {
         let gate = self.0.current().await?;
-        let path = gate.checked()?;
+        let path = gate.validated_path()?;
         let exists = gate.client.retry_idempotent(|| gate.client.exists(path)).await;
         exists.map(|stat| stat.is_some()).map_err(|error| gate.failed(error))
     }
@@ -149,13 +152,14 @@ impl Barrier {
     ///
     /// # Cancel safety
     /// If the future is dropped, its watch is removed.
+    #[doc(alias = "waitOnBarrier")]
     pub async fn wait(&self) -> Result<(), RecipeError> {
         let opened = self.0.wait(|gate| async move { gate.wait_for_deletion().await });
         RecipeSpan::begin("wait", self.path()).run(pin!(opened)).await
     }
 
     /// Waits until the barrier is open, but for at most `limit`. Returns `false` if the barrier was
-    /// still closed by then. If `limit` is zero, the method waits only for one answer of a server.
+    /// still closed by then. If `limit` is zero, the method waits only for one reply from a server.
     ///
     /// ```no_run
     /// # use znode_recipes::{Barrier, RecipeError};
@@ -178,80 +182,97 @@ impl Barrier {
         if limit.is_zero() {
             return self.is_closed().await.map(|is_closed| !is_closed);
         }
+
         let runtime = self.0.settings().client.runtime();
-        let waited = runtime.timeout(limit, self.wait()).await.ok().transpose()?;
-        Ok(waited.is_some())
+        match runtime.timeout(limit, self.wait()).await {
+            Ok(waited) => waited.map(|()| true),
+            Err(_) => Ok(false),
+        }
     }
 }
 
 impl Gate {
     fn new(client: &Client, path: Arc<str>) -> Self {
-        // Without compression, because the client also reads nodes of other programs. It could not
-        // decompress their data.
+        // Without compression, because the client also reads nodes of other applications. It could
+        // not decompress their data.
         let client = client.without_deadline().without_compression();
         Self { client, path }
     }
 
+    /// Closes the barrier, and creates its parents if they are missing.
     async fn create_node(&self) -> Result<(), RecipeError> {
-        let path = self.checked()?;
+        let path = self.validated_path()?;
         let parent = znode::path::parent(path).unwrap_or("/");
-        let close = Op::create(path, "", CreateMode::Persistent);
+        let create = Op::create(path, "", CreateMode::Persistent);
+
         let mut attempt = 1;
         loop {
-            match self.client.multi_proven([close.clone()], parent).await {
+            // A plain retry after a lost reply could close a barrier that was opened in between.
+            match self.client.multi_proven([create.clone()], parent).await {
+                Ok(_) => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::NodeExists => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::NoNode && attempt < PARENTS_MAX => {
-                    let made = self.client.ensure_path(parent, Parents::Container).await;
-                    made.map_err(|error| self.failed(error))?;
+                    let created = self.client.ensure_path(parent, Parents::Container).await;
+                    created.map_err(|error| self.failed(error))?;
                     attempt += 1;
                 }
-                closed => return closed.map(drop).map_err(|error| self.failed(error)),
+                Err(error) => return Err(self.failed(error)),
             }
         }
     }
 
+    /// Opens the barrier. A retry deletes only the node that existed when the call began.
     async fn delete_node(&self) -> Result<(), RecipeError> {
-        let path = self.checked()?;
-        let mut closed = self.closed_at(path).await?;
-        let to_be_opened = closed;
+        let path = self.validated_path()?;
+        let Some(closed_at) = self.closed_at(path).await? else { return Ok(()) };
+
         let mut resends = Resends::new();
         let mut may_be_done = false;
-        while closed.is_some() && closed == to_be_opened {
-            match self.client.delete(path, Version::ANY).await {
-                Err(error) if error.kind() != ErrorKind::NoNode => {
-                    may_be_done |= error.outcome() == Outcome::Unknown;
-                    let read = match resends.pause(&self.client, error).await {
-                        Ok(()) => self.closed_at(path).await,
-                        Err(error) => Err(self.failed(error)),
-                    };
-                    closed = read.map_err(|it| if may_be_done { it.but_unknown() } else { it })?;
-                }
-                _ => break,
+        loop {
+            let error = match self.client.delete(path, Version::ANY).await {
+                Err(error) if error.kind() != ErrorKind::NoNode => error,
+                _ => return Ok(()),
+            };
+            may_be_done |= error.outcome() == Outcome::Unknown;
+
+            let read = match resends.pause(&self.client, error).await {
+                Ok(()) => self.closed_at(path).await,
+                Err(error) => Err(self.failed(error)),
+            };
+            match read {
+                // The same node still exists, so delete it again.
+                Ok(Some(czxid)) if czxid == closed_at => {}
+                // The barrier was opened. If another client has closed it since, it stays closed.
+                Ok(_) => return Ok(()),
+                Err(error) if may_be_done => return Err(error.but_unknown()),
+                Err(error) => return Err(error),
             }
         }
-        Ok(())
     }
 
     /// Returns the transaction that has closed the barrier, or `None` if the barrier is open.
     async fn closed_at(&self, path: &str) -> Result<Option<Zxid>, RecipeError> {
         let stat = read_after_sync(&self.client, path, || self.client.exists(path)).await;
-        Ok(stat.map_err(|error| self.failed(error))?.map(|stat| stat.czxid))
+        let stat = stat.map_err(|error| self.failed(error))?;
+        Ok(stat.map(|stat| stat.czxid))
     }
 
     async fn wait_for_deletion(&self) -> Result<(), RecipeError> {
-        let path = self.checked()?;
+        let path = self.validated_path()?;
         loop {
             // This read leaves no watch if the node does not exist, but `exists` would.
             let read = self.client.retry_idempotent(|| self.client.get_data_watched(path)).await;
             match read {
-                Ok((_, _, watcher)) => drop(watcher.await.map_err(|error| self.failed(error))?),
+                Ok((_, _, watcher)) => {
+                    watcher.await.map_err(|error| self.failed(error))?;
+                }
                 Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
                 Err(error) => return Err(self.failed(error)),
             }
         }
     }
 
-    fn checked(&self) -> Result<&str, RecipeError> {
+    fn validated_path(&self) -> Result<&str, RecipeError> {
         znode::path::validate(&self.path).map_err(RecipeError::invalid_path)?;
         Ok(&self.path)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use znode::{ErrorKind, Version, Zxid};
 
-use super::entrance::{Entrance, READY, members, name};
+use super::entrance::{Entrance, READY, members};
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
 use crate::support::debug::debug_fields;
@@ -40,7 +40,7 @@ debug_fields!(Inside: barrier);
 #[derive(Debug, PartialEq, Eq)]
 enum LeaveStep<'a> {
     /// Nothing, because all members have left.
-    Out,
+    Done,
     /// Delete its own node, because all other members have left.
     Last,
     /// Keep its own node until the given member has left, because its own name is the lowest.
@@ -82,7 +82,7 @@ fn next_leave_step<'a>(members: &[&'a str], ours: &str) -> LeaveStep<'a> {
         (Some(lowest), Some(highest)) if *lowest == ours && *highest == ours => LeaveStep::Last,
         (Some(lowest), Some(highest)) if *lowest == ours => LeaveStep::After(highest),
         (Some(lowest), _) => LeaveStep::Before(lowest),
-        (None, _) => LeaveStep::Out,
+        (None, _) => LeaveStep::Done,
     }
 }
 
@@ -106,7 +106,9 @@ impl Inside {
     /// # Cancel safety
     /// If the future is dropped, the member still leaves, in the background.
     pub async fn leave(self) -> Result<(), RecipeError> {
-        // The other members wait for the deletion of this member's node.
+        // The other members wait for the deletion of this member's node. So the work runs in a
+        // task, where it continues even if this future is not polled. The `async` block makes that
+        // task begin inside the span.
         let barrier = Arc::clone(&self.barrier);
         let leaving = async { in_task(barrier.client.runtime(), self.leave_together()).await };
         RecipeSpan::begin("leave", &barrier.path).run(pin!(leaving)).await
@@ -114,41 +116,51 @@ impl Inside {
 
     async fn leave_together(mut self) -> Result<(), RecipeError> {
         let barrier = Arc::clone(&self.barrier);
-        let failed = |error| barrier.failed(error);
         let client = &barrier.client;
+
         // A server that lags behind does not know the members that have just entered.
-        client.retry_idempotent_write(|| client.sync("/")).await.map_err(failed)?;
+        client
+            .retry_idempotent_write(|| client.sync("/"))
+            .await
+            .map_err(|error| barrier.failed(error))?;
         let opened_at = barrier.opened_at().await?;
         let mut children = barrier.children().await?;
         let listed_at = client.last_zxid();
         // Kazoo's members delete the `ready` node when they begin to leave.
         let round = Round { opened_at: opened_at.unwrap_or(listed_at), listed_at };
+
+        // Members that are missing from this first list belong to a later round.
         let mut inside: Vec<String> = members(&children).into_iter().map(str::to_owned).collect();
         loop {
-            let mut present = members(&children);
-            present.retain(|name| inside.iter().any(|one| one == name));
-            let awaited = match next_leave_step(&present, name(self.owned_node.path())) {
-                LeaveStep::Out => break,
-                LeaveStep::Last => {
-                    self.owned_node.leave().await.map_err(failed)?;
-                    break;
-                }
-                LeaveStep::After(highest) => highest.to_owned(),
-                LeaveStep::Before(lowest) => {
-                    self.owned_node.leave().await.map_err(failed)?;
-                    lowest.to_owned()
-                }
-            };
-            if !barrier.await_departure(&awaited, &round).await? {
+            let mut remaining = members(&children);
+            remaining.retain(|name| inside.iter().any(|member| member == name));
+
+            let awaited =
+                match next_leave_step(&remaining, znode::path::name(self.owned_node.path())) {
+                    LeaveStep::Done => break,
+                    LeaveStep::Last => {
+                        self.owned_node.leave().await.map_err(|error| barrier.failed(error))?;
+                        break;
+                    }
+                    LeaveStep::After(highest) => highest.to_owned(),
+                    LeaveStep::Before(lowest) => {
+                        self.owned_node.leave().await.map_err(|error| barrier.failed(error))?;
+                        lowest.to_owned()
+                    }
+                };
+
+            let was_inside = barrier.wait_for_departure(&awaited, &round).await?;
+            if !was_inside {
                 inside.retain(|name| *name != awaited);
             }
             children = barrier.children().await?;
         }
         self.is_round_over = true;
+
         // Deleting this node makes the members that wait for the next round check again.
         let ready = znode::path::join(&barrier.path, READY);
         match client.retry_idempotent(|| client.delete(&ready, Version::ANY)).await {
-            Err(error) if error.kind() != ErrorKind::NoNode => Err(failed(error)),
+            Err(error) if error.kind() != ErrorKind::NoNode => Err(barrier.failed(error)),
             _ => Ok(()),
         }
     }
@@ -166,15 +178,17 @@ impl Inside {
     /// As [`leave`](Self::leave).
     pub async fn leave_timeout(self, limit: Duration) -> Result<bool, RecipeError> {
         let runtime = self.barrier.client.runtime().clone();
-        let left = runtime.timeout(limit, self.leave()).await.ok().transpose()?;
-        Ok(left.is_some())
+        match runtime.timeout(limit, self.leave()).await {
+            Ok(left) => left.map(|()| true),
+            Err(_) => Ok(false),
+        }
     }
 }
 
 impl Drop for Inside {
     fn drop(&mut self) {
         if !self.is_round_over {
-            self.barrier.early.add();
+            self.barrier.early_departures.add();
         }
     }
 }
@@ -183,17 +197,23 @@ impl Entrance {
     /// Returns the last transaction that has written the `ready` node, if the node exists.
     async fn opened_at(&self) -> Result<Option<Zxid>, RecipeError> {
         let ready = znode::path::join(&self.path, READY);
-        let looked = self.client.retry_idempotent(|| self.client.exists(&ready)).await;
-        Ok(looked.map_err(|error| self.failed(error))?.map(|stat| stat.mzxid))
+        let read = self.client.retry_idempotent(|| self.client.exists(&ready)).await;
+        let stat = read.map_err(|error| self.failed(error))?;
+        Ok(stat.map(|stat| stat.mzxid))
     }
 
     /// Waits for the next event of a member's node. Returns `false` if that member is not inside,
     /// so that there is no need to wait for it.
-    async fn await_departure(&self, member: &str, round: &Round) -> Result<bool, RecipeError> {
-        let (client, path) = (&self.client, znode::path::join(&self.path, member));
+    async fn wait_for_departure(&self, member: &str, round: &Round) -> Result<bool, RecipeError> {
+        let client = &self.client;
+        let path = znode::path::join(&self.path, member);
         match client.retry_idempotent(|| client.get_data_watched(&path)).await {
             Ok((data, stat, _)) if !round.includes(&data, stat.czxid) => Ok(false),
-            Ok((_, _, watcher)) => watcher.await.map(|_| true).map_err(|error| self.failed(error)),
+            Ok((_, _, watcher)) => {
+                watcher.await.map_err(|error| self.failed(error))?;
+                Ok(true)
+            }
+            // The member has left already.
             Err(error) if error.kind() == ErrorKind::NoNode => Ok(true),
             Err(error) => Err(self.failed(error)),
         }
@@ -206,7 +226,7 @@ mod tests {
 
     #[test]
     fn member_with_the_lowest_name_leaves_last() {
-        assert_eq!(next_leave_step(&[], "b"), LeaveStep::Out);
+        assert_eq!(next_leave_step(&[], "b"), LeaveStep::Done);
         assert_eq!(next_leave_step(&["b"], "b"), LeaveStep::Last);
         assert_eq!(next_leave_step(&["c", "b", "d"], "b"), LeaveStep::After("d"));
         assert_eq!(next_leave_step(&["c", "b", "d"], "c"), LeaveStep::Before("b"));
