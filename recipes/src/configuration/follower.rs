@@ -64,11 +64,11 @@ impl<T: Settings> Follower<T> {
 
             // The session is still alive, so a supervised subscription retries in it.
             if sessions.is_supervised() && !error.is_session_over() {
-                if self.refusals.is_news(&error) {
+                if self.refusals.record(&error) {
                     self.warn(&error, "cannot follow the settings of a configuration; retrying");
                     self.state.fail(error);
                 }
-                self.refusals.pause(sessions.client()).await;
+                self.refusals.back_off(sessions.client()).await;
                 continue;
             }
 

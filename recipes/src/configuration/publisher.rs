@@ -15,7 +15,7 @@ use crate::node::witness::{Committed, Witnesses};
 use crate::support::in_task::in_task;
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::Pauses;
+use crate::support::retry::RetryBackoff;
 
 /// A configuration in one session.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl Publisher {
         let _change_guard = self.change_lock.lock().await;
         let mut sync_first = false;
         let mut may_lack_versions = false;
-        let mut backoff = Pauses::new();
+        let mut backoff = RetryBackoff::new();
         let _kept_witness = self.witnesses().keep();
 
         loop {
@@ -120,7 +120,7 @@ impl Publisher {
                 // Without a witness node, the index may have been recreated since it was read. So
                 // it is read again.
                 Ok(Committed::NoWitness) => {}
-                Ok(Committed::Answered(_) | Committed::Unheard) => {
+                Ok(Committed::Replied(_) | Committed::ReplyLost) => {
                     store.delete_unused_trees(&after, self.witnesses()).await;
                     return Ok(after.next - 1);
                 }

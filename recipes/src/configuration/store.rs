@@ -171,7 +171,7 @@ impl Store {
             match witnesses.commit(ops, Some(witness)).await {
                 // The index may have been recreated, so the other trees may be in use, too.
                 Ok(Committed::NoWitness) => return,
-                Ok(Committed::Answered(_) | Committed::Unheard) => {}
+                Ok(Committed::Replied(_) | Committed::ReplyLost) => {}
                 Err(error) if is_missing(&error) => {}
                 Err(error) => tracing::warn!(
                     session_id = %self.client.session_id(),

@@ -106,14 +106,14 @@ impl Store {
         };
 
         let error = match witnesses.commit(vec![op], witness).await {
-            Ok(Committed::Answered(results)) => {
+            Ok(Committed::Replied(results)) => {
                 let written = stat_of(&results).map(|stat| Snapshot {
                     node: Some((after.to_vec(), stat)),
                     witness: witnesses.current(),
                 });
                 return Ok(Attempt::Written(written));
             }
-            Ok(Committed::Unheard) => return Ok(Attempt::Written(None)),
+            Ok(Committed::ReplyLost) => return Ok(Attempt::Written(None)),
             Ok(Committed::NoWitness) => return Ok(Attempt::Replaced(None)),
             Err(error) => error,
         };
@@ -157,8 +157,8 @@ impl Store {
         let read = self.client.get_data(&self.path);
         let op = Op::set_data(&*self.path, after, Version::ANY);
         let written = match witnesses.commit(vec![op], snapshot.witness).await {
-            Ok(Committed::Answered(results)) => stat_of(&results),
-            Ok(Committed::Unheard) => None,
+            Ok(Committed::Replied(results)) => stat_of(&results),
+            Ok(Committed::ReplyLost) => None,
             Ok(Committed::NoWitness) => return Ok(None),
             Err(error)
                 if error.client_error().map(znode::Error::kind) == Some(ErrorKind::NoNode) =>

@@ -15,7 +15,7 @@ use super::turns::Turns;
 use crate::error::RecipeError;
 use crate::node::witness::Witnesses;
 use crate::support::in_task::ScopedTask;
-use crate::support::retry::Pauses;
+use crate::support::retry::RetryBackoff;
 
 /// How long a change tries again while other clients write first. After that, it fails.
 const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -54,7 +54,7 @@ struct Progress {
     outdated: Option<Version>,
     contention: Contention,
     /// The backoff after the node, its parent or the witness was created or deleted.
-    race_backoff: Pauses,
+    race_backoff: RetryBackoff,
 }
 
 impl Writer {
@@ -244,7 +244,7 @@ impl Progress {
             is_synced: false,
             outdated: None,
             contention: Contention::new(),
-            race_backoff: Pauses::new(),
+            race_backoff: RetryBackoff::new(),
         }
     }
 }

@@ -83,7 +83,7 @@ debug_fields!(GuardedClient: lock);
 /// # Cancel safety
 /// If the future is dropped, a request that is already queued is still executed, but a deferred
 /// write is not sent.
-#[must_use = "the operation is under way, but its failure would go unnoticed"]
+#[must_use = "the operation is in flight, but its failure would go unnoticed"]
 pub struct GuardedReply<T> {
     state: WriteState,
     /// Converts the results of the caller's operations; returns `None` if they are of the wrong

@@ -145,7 +145,7 @@ impl Guard {
 
         let holding = Holding::begin(queue_node.client(), kind, &lock, queue_node.token());
         let validity = Validity::new(&queue_node, writer, options, holding);
-        let released = Released(Arc::clone(validity.verdict()));
+        let released = Released(Arc::clone(validity.loss_cell()));
         let monitor = Monitor::new(validity, options);
         let granted_at = queue_node.runtime().now();
 
@@ -292,17 +292,17 @@ impl Guard {
         };
 
         // If the wait is cut short, the next holder has to wait for the same death.
-        self.keep_death_record(true);
+        self.keep_previous_tombstone(true);
         self.run(delay).await?;
-        self.keep_death_record(false);
+        self.keep_previous_tombstone(false);
         Ok(())
     }
 
     /// Sets whether the next holder learns of the previous holder's death, too, after this guard
     /// was released. It must if the application never got this guard, or if the lock-delay was cut
     /// short.
-    pub(crate) fn keep_death_record(&self, is_kept: bool) {
-        self.queue_node.keep_death_record(is_kept);
+    pub(crate) fn keep_previous_tombstone(&self, is_kept: bool) {
+        self.queue_node.keep_previous_tombstone(is_kept);
     }
 
     /// Returns the current state of the lock, as far as the client knows it.

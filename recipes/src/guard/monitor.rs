@@ -85,7 +85,7 @@ impl Monitor {
             deletes_overdue_node: options.strict && !options.keeps_overdue_node,
         });
         session.validity.client().on_state_change(&session);
-        session.validity.verdict().set_check(Arc::downgrade(&session) as _);
+        session.validity.loss_cell().set_check(Arc::downgrade(&session) as _);
         // The session may have ended before the listener was added.
         session.state_changed();
 
@@ -154,7 +154,7 @@ impl SessionWatch {
         // Another thread may still be reporting the loss.
         self.validity.lost().await;
         // The holder may know a later deadline, if a server has since granted a shorter timeout.
-        if let Some(promised) = self.validity.verdict().promised() {
+        if let Some(promised) = self.validity.loss_cell().promised() {
             client.runtime().sleep_until(promised).await;
         }
 

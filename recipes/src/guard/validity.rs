@@ -59,7 +59,7 @@ impl Validity {
     }
 
     /// Returns the cell that stores the reason when the lock is lost or released.
-    pub(crate) fn verdict(&self) -> &Arc<LossCell> {
+    pub(crate) fn loss_cell(&self) -> &Arc<LossCell> {
         &self.loss_cell
     }
 
@@ -145,7 +145,7 @@ impl Validity {
     /// Sends a request, and waits for its reply. If the lock is `Suspect` only because the
     /// connection was silent, it is held again then, and no change of the session's state reports
     /// this. Waits forever if the client has no connection to a quorum.
-    pub(crate) async fn next_answer(&self) {
+    pub(crate) async fn next_reply(&self) {
         let (connection, _) = self.client.liveness();
         if connection.state != State::Connected {
             return std::future::pending().await;

@@ -250,7 +250,7 @@ impl Candidacy {
                 Some(validity) => tokio::select! {
                     biased;
                     () = changed => {}
-                    () = validity.next_answer() => {}
+                    () = validity.next_reply() => {}
                 },
                 None => changed.await,
             }
@@ -341,7 +341,7 @@ async fn participate(
                 },
             },
         };
-        interruption.forget();
+        interruption.reset();
 
         // After a lost leadership, the candidate joins the queue again.
         if let Some(mode) = lead(&guard, shared, &mut leave_request).await {
@@ -446,7 +446,7 @@ async fn wait_for_retry(
 ) -> Result<(), LockError> {
     let previous_generation = interruption.sessions().generation();
     interruption
-        .end(error, |error| shared.report(&LeaderEvent::Interrupted { error: error.clone() }))
+        .recover(error, |error| shared.report(&LeaderEvent::Interrupted { error: error.clone() }))
         .await?;
 
     let generation = interruption.sessions().generation();

@@ -145,7 +145,7 @@ impl ColdStandby {
             loop {
                 match standby.run_in_session(interruption.sessions().client(), &mut work).await {
                     Ok(value) => return Ok(value),
-                    Err(error) => interruption.pass(error).await?,
+                    Err(error) => interruption.recover_if_transient(error).await?,
                 }
             }
         }
@@ -182,7 +182,7 @@ impl ColdStandby {
                 tokio::select! {
                     biased;
                     changed = self.wait_for_free_job(&client, &mut changes) => changed?,
-                    () = refusals.pause(&client), if !search.skipped.is_empty() => {}
+                    () = refusals.back_off(&client), if !search.skipped.is_empty() => {}
                 }
             }
         }

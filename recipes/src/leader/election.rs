@@ -113,7 +113,7 @@ impl Election {
                 );
             }
         };
-        interruption.end(error, log_refusal).await
+        interruption.recover(error, log_refusal).await
     }
 
     /// Waits until this participant leads, in this session or a later one. Unlike
@@ -123,7 +123,7 @@ impl Election {
         loop {
             match self.acquire(interruption.sessions()).await {
                 Ok(guard) => return Ok(guard),
-                Err(error) => interruption.pass(error).await?,
+                Err(error) => interruption.recover_if_transient(error).await?,
             }
         }
     }

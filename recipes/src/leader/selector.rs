@@ -400,7 +400,7 @@ where
             _ = stopping.wait_for(|stop| *stop) => return Ok(None),
             acquired = election.lead_with_retries(&mut interruption) => acquired?,
         };
-        interruption.forget();
+        interruption.reset();
 
         // `is_leader` sees the leadership as long as this value exists.
         let leadership = leaderships.add(&guard);
@@ -420,7 +420,7 @@ where
             Err(error) => tokio::select! {
                 biased;
                 _ = stopping.wait_for(|stop| *stop) => return Ok(None),
-                recovered = interruption.pass(error) => recovered?,
+                recovered = interruption.recover_if_transient(error) => recovered?,
             },
         }
     }

@@ -228,10 +228,10 @@ impl HotStandby {
                         election.wait_for_retry(&mut interruption, error).await?;
                     }
                     // The work has returned `Continue`, or the leadership was lost.
-                    Ok(None) => interruption.forget(),
+                    Ok(None) => interruption.reset(),
                     // A supervised instance continues in the next session, or after a temporary
                     // error.
-                    Err(error) => interruption.pass(error).await?,
+                    Err(error) => interruption.recover_if_transient(error).await?,
                 }
             }
         }

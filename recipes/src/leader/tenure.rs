@@ -91,8 +91,8 @@ impl Drop for Tenure {
         let session = validity.client().hold_session();
         let (node, _) = guard.disarm();
 
-        let promised = validity.verdict().promised();
-        let deadline = match validity.verdict().decided() {
+        let promised = validity.loss_cell().promised();
+        let deadline = match validity.loss_cell().decided() {
             // There is no node left to keep.
             Some(LostReason::Deleted | LostReason::SessionExpired) => None,
             Some(LostReason::Overdue) => promised,

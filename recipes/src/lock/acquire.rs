@@ -26,7 +26,7 @@ use crate::node::sequence::{ContenderNode, Naming, Predecessors, QueuePosition};
 use crate::support::debug::debug_fields;
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::telemetry::{LockKind, LockRequest, LockWait, LongWait};
+use crate::support::telemetry::{AcquireMetrics, LockKind, LockRequest, SlowAcquireWarning};
 
 /// The maximum number of queue nodes that one request for a lock creates if other clients delete
 /// them. One deletion can have a harmless reason: the server removes an empty parent while the
@@ -203,17 +203,18 @@ impl LockQueue {
         let Contender { node, mut children, limits, started_at } = contender;
         let mut policy = GiveUpPolicy::new(limits);
         let mut watch = None;
-        let mut long_wait = LongWait::new(self.kind, started_at);
+        let mut slow_warning = SlowAcquireWarning::new(self.kind, started_at);
 
         loop {
-            let Predecessors { of: predecessor, position } = match self.locate(&node, &children)? {
-                QueuePosition::Predecessors(predecessors) => predecessors,
-                QueuePosition::Held => return Ok(Turn::First(node)),
-                QueuePosition::Gone => {
-                    node.log_deletion();
-                    return Ok(Turn::Deleted);
-                }
-            };
+            let Predecessors { nearest: predecessor, position } =
+                match self.locate(&node, &children)? {
+                    QueuePosition::Predecessors(predecessors) => predecessors,
+                    QueuePosition::Held => return Ok(Turn::First(node)),
+                    QueuePosition::Gone => {
+                        node.log_deletion();
+                        return Ok(Turn::Deleted);
+                    }
+                };
 
             let waited = self.client.runtime().now() - started_at;
             // Lazy, because finding the holder parses every name in the list.
@@ -246,7 +247,7 @@ impl LockQueue {
                     }
 
                     let event = pin!(self.wait_for_event(&place.ahead, &mut watch, timeout));
-                    long_wait
+                    slow_warning
                         .during(&self.client, &self.path, || place.ahead.clone(), event)
                         .await
                         .map_err(|error| self.client_error(error))?;
@@ -289,7 +290,7 @@ impl LockQueue {
         self.check_session().await?;
 
         // The caller now learns of the previous holder's death, so a release need not restore it.
-        node.keep_death_record(false);
+        node.keep_previous_tombstone(false);
         let params = GuardParams {
             lock: Arc::clone(&self.path),
             kind: self.kind,
@@ -318,7 +319,7 @@ impl LockQueue {
 
         let is_shared = self.mode == Mode::Shared;
         let request = LockRequest { kind: self.kind, path: &self.path, is_shared, may_wait };
-        let mut metrics = LockWait::begin(&self.client, request);
+        let mut metrics = AcquireMetrics::begin(&self.client, request);
 
         let acquired = RecipeSpan::begin("lock", &self.path).run(acquiring).await;
         if let Some(metrics) = &mut metrics {

@@ -26,7 +26,7 @@ use crate::node::read_after_sync::{find_own, read_after_sync};
 use crate::node::sequence::Naming;
 use crate::support::in_task::in_task;
 use crate::support::retry::races;
-use crate::support::telemetry::{LockKind, LockRequest, LockWait, LongWait};
+use crate::support::telemetry::{AcquireMetrics, LockKind, LockRequest, SlowAcquireWarning};
 use crate::support::uninterrupted::Uninterrupted;
 
 /// How often a request for several leases lets smaller requests go first. After that, it stays at
@@ -113,15 +113,16 @@ impl Leases {
             is_shared: false,
             may_wait: wait != Wait::Never,
         };
-        let mut metrics = LockWait::begin(client, request);
+        let mut metrics = AcquireMetrics::begin(client, request);
 
         // All clients wait for the mutex, and the caller may stop polling. So a task holds it.
         let leases = Arc::clone(&self);
         let creating = async move {
             let client = &leases.queue.client;
-            let mut long_wait = LongWait::new(LockKind::Semaphore, client.runtime().now());
+            let mut slow_warning =
+                SlowAcquireWarning::new(LockKind::Semaphore, client.runtime().now());
             let nodes = pin!(leases.wait_and_create(count, wait));
-            long_wait
+            slow_warning
                 .during(client, &leases.semaphore, || leases.parent.as_str().into(), nodes)
                 .await
         };

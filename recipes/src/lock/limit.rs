@@ -8,7 +8,7 @@ use znode::{Client, CreateMode, Error, ErrorKind, OneshotWatcher, Parents};
 
 use crate::counter::Counter;
 use crate::error::LockError;
-use crate::support::retry::{Pauses, make_parent, races};
+use crate::support::retry::{RetryBackoff, make_parent, races};
 
 /// The maximum number of leases of a semaphore.
 #[derive(Debug, Clone)]
@@ -53,7 +53,7 @@ impl Limit {
         let Self::Shared { path, .. } = self else { return Ok(false) };
         let data = encode(limit);
         let mut races = races();
-        let mut backoff = Pauses::new();
+        let mut backoff = RetryBackoff::new();
 
         loop {
             let (_, stat) = read_or_seed(client, path, limit, || client.get_data(path)).await?;

@@ -25,7 +25,7 @@ use crate::error::LockError;
 use crate::guard::{Guard, LockOptions};
 use crate::node::queue_node::QueueNode;
 use crate::support::runtime::AbortOnDrop;
-use crate::support::telemetry::{LockKind, LongWait};
+use crate::support::telemetry::{LockKind, SlowAcquireWarning};
 
 /// The local queues of a session that have callers.
 #[derive(Default)]
@@ -114,8 +114,8 @@ impl LockQueue {
 
         // Lazy, because only the warning about a long wait needs it.
         let find_blocking_node = || ticket.queue.shared.change(|state| state.blocking_node());
-        let mut long_wait = LongWait::new(self.kind, runtime.now());
-        long_wait.during(&self.client, &self.path, find_blocking_node, exit).await
+        let mut slow_warning = SlowAcquireWarning::new(self.kind, runtime.now());
+        slow_warning.during(&self.client, &self.path, find_blocking_node, exit).await
     }
 
     async fn wait_with_own_node(&self, node: QueueNode, wait: Wait) -> Result<Turn, LockError> {

@@ -17,7 +17,7 @@ use crate::error::{LockError, LockErrorKind};
 use crate::guard::{Guard, GuardedClient, LostReason};
 use crate::node::Mode;
 use crate::support::per_session::PerSession;
-use crate::support::retry::Pauses;
+use crate::support::retry::RetryBackoff;
 
 /// Several locks that are acquired together: all of them, or none.
 ///
@@ -253,7 +253,7 @@ impl MultiLock {
             queues.iter().all(|queue| queue.client.session_id() == client.session_id());
         let is_supervised = self.queues.iter().all(|queue| queue.supervisor().is_some());
 
-        let mut backoff = Pauses::new();
+        let mut backoff = RetryBackoff::new();
         let acquired = loop {
             match acquire_all(queues.clone(), wait).await {
                 // A strict lock is lost before its session, and the deletion of a node can be
@@ -314,7 +314,7 @@ async fn acquire_all(
             Ok(Some(guard)) => {
                 // The caller may never get this guard. The next holder must then still find the
                 // tombstone of a previous holder that has died.
-                guard.keep_death_record(true);
+                guard.keep_previous_tombstone(true);
                 held.0.push(guard);
             }
             Ok(None) => {
@@ -335,7 +335,7 @@ async fn acquire_all(
     }
 
     for guard in &held.0 {
-        guard.keep_death_record(false);
+        guard.keep_previous_tombstone(false);
     }
     Ok(Some(MultiGuard { guards: held }))
 }
@@ -400,7 +400,7 @@ impl MultiGuard {
                 // The last step of the work may have blocked for a long time.
                 for guard in self.iter() {
                     if let Some(reason) = guard.lost_by_now()
-                        && !guard.validity().verdict().is_voluntary()
+                        && !guard.validity().loss_cell().is_voluntary()
                     {
                         return Err(LockError::lost(guard.lock_path(), reason));
                     }

@@ -143,7 +143,7 @@ impl Stream for Waiting {
             // The stream may be dropped before it yields the guard. The next holder must then still
             // find the tombstone of a previous holder that has died.
             if let Ok(guard) = &result {
-                guard.keep_death_record(true);
+                guard.keep_previous_tombstone(true);
             }
             self.result = Some(result);
         }
@@ -159,7 +159,7 @@ impl Stream for Waiting {
 
         match self.result.take() {
             Some(Ok(guard)) => {
-                guard.keep_death_record(false);
+                guard.keep_previous_tombstone(false);
                 Poll::Ready(Some(Ok(Progress::Granted(guard))))
             }
             Some(Err(error)) => Poll::Ready(Some(Err(error))),

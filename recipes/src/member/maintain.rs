@@ -77,8 +77,8 @@ impl Maintainer {
                 // Too many requests are pending, or no server accepts writes. Both can pass in
                 // this session, so the error is only recorded for the backoff, and not reported.
                 Err(error) if is_transient(&error) => {
-                    refusals.is_news(&self.recipe_error(error));
-                    refusals.pause(&self.client).await;
+                    refusals.record(&self.recipe_error(error));
+                    refusals.back_off(&self.client).await;
                     continue;
                 }
                 Err(error) => Err(self.recipe_error(error)),

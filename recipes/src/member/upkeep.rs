@@ -189,7 +189,7 @@ impl Upkeep {
             }
             tokio::select! {
                 biased;
-                () = self.refusals.pause(self.sessions.client()) => {}
+                () = self.refusals.back_off(self.sessions.client()) => {}
                 // The server may accept other data.
                 () = self.status.until_newer_request(request_number) => {}
             }
@@ -203,7 +203,7 @@ impl Upkeep {
         if !matches!(self.status.state(), NodeState::Interrupted { .. }) {
             self.refusals = Refusals::new();
         }
-        if !self.refusals.is_news(error) {
+        if !self.refusals.record(error) {
             return;
         }
 

@@ -7,7 +7,7 @@ use znode::{Client, Error, ErrorKind};
 
 use super::queue_node::QueueNode;
 use super::read_after_sync::read_after_sync;
-use crate::support::retry::none_without_node;
+use crate::support::retry::empty_if_no_node;
 
 /// The number of nodes that are remembered. Older ones were deleted long ago, by the candidate or
 /// with their session.
@@ -40,7 +40,7 @@ impl CandidateNodes {
         }
 
         let listed = read_after_sync(&client, election, || client.get_children(election)).await;
-        for name in none_without_node(listed)? {
+        for name in empty_if_no_node(listed)? {
             if !prefixes.iter().any(|prefix| name.starts_with(prefix)) {
                 continue;
             }

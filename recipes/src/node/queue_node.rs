@@ -32,7 +32,7 @@ use super::layout::NameOptions;
 use super::mode::Mode;
 use super::sequence::Naming;
 use super::tombstone::Tombstone;
-use crate::support::retry::{is_retryable, none_without_node};
+use crate::support::retry::{empty_if_no_node, is_retryable};
 use crate::support::runtime::Runtime;
 
 /// A handle to the ephemeral sequential node by which a client waits for a lock or holds it. The
@@ -203,7 +203,7 @@ impl QueueNode {
     /// Returns the client's error if a server refuses the request or the session ends.
     pub(crate) async fn siblings(&self) -> Result<ChildNames, Error> {
         let node = &*self.node;
-        none_without_node(node.client.retry_idempotent(|| node.send_list()).await)
+        empty_if_no_node(node.client.retry_idempotent(|| node.send_list()).await)
     }
 
     /// Takes the reply to the [second list](Self::with_second_list) that has followed the newest
@@ -267,7 +267,7 @@ impl QueueNode {
     }
 
     /// Sets whether the deletion of this node restores the record of the lock's previous holder.
-    pub(crate) fn keep_death_record(&self, is_kept: bool) {
+    pub(crate) fn keep_previous_tombstone(&self, is_kept: bool) {
         if let Some(tombstone) = &self.node.tombstone {
             tombstone.keep_previous(is_kept);
         }
@@ -367,7 +367,7 @@ impl Node {
     ) -> Result<ChildNames, Error> {
         let listed =
             self.client.retry_idempotent(|| in_flight.take().unwrap_or_else(|| self.send_list()));
-        none_without_node(listed.await)
+        empty_if_no_node(listed.await)
     }
 
     /// Sends the delete request now, if that needs no other reply first.

@@ -64,7 +64,7 @@ pub(crate) enum QueuePosition<'a> {
 pub(crate) struct Predecessors<'a> {
     /// The name of the child to watch. The waiting contender cannot hold the lock before this child
     /// is deleted.
-    pub(crate) of: &'a str,
+    pub(crate) nearest: &'a str,
     /// The number of contenders before the waiting one.
     pub(crate) position: usize,
 }
@@ -321,7 +321,9 @@ impl Naming {
         }
         Ok(match predecessor {
             None => QueuePosition::Held,
-            Some(node) => QueuePosition::Predecessors(Predecessors { of: node.name, position }),
+            Some(node) => {
+                QueuePosition::Predecessors(Predecessors { nearest: node.name, position })
+            }
         })
     }
 

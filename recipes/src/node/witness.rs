@@ -73,9 +73,9 @@ pub(crate) struct KeptWitness<'a>(&'a Shared);
 #[derive(Debug)]
 pub(crate) enum Committed {
     /// The transaction was executed, with these results.
-    Answered(Vec<OpResult>),
+    Replied(Vec<OpResult>),
     /// The transaction was executed, but its reply was lost.
-    Unheard,
+    ReplyLost,
     /// The transaction was not executed, because its required witness was deleted or changed, or
     /// because it must not be repeated.
     NoWitness,
@@ -137,7 +137,7 @@ impl Witnesses {
 
         match self.shared.await_result(receiver).await? {
             // Several attempts may have sent a read. The last one precedes the executed attempt.
-            Committed::Answered(_) | Committed::Unheard => {
+            Committed::Replied(_) | Committed::ReplyLost => {
                 Ok(std::iter::from_fn(|| reads.try_recv().ok()).last())
             }
             Committed::NoWitness => Ok(None),

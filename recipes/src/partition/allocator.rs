@@ -308,9 +308,9 @@ async fn acquire_lock(
             return (part, Err(error));
         }
 
-        if refusals.is_news(&error) {
+        if refusals.record(&error) {
             shared.report_refusal(&part, RecipeError::of_lock(&error));
         }
-        refusals.pause(&queue.client).await;
+        refusals.back_off(&queue.client).await;
     }
 }

@@ -141,11 +141,13 @@ async fn rejoin(
     mut error: RecipeError,
 ) -> Result<Allocator, RecipeError> {
     loop {
-        interruption.end(error, |error| shared.report_interruption(&member.party, error)).await?;
+        interruption
+            .recover(error, |error| shared.report_interruption(&member.party, error))
+            .await?;
 
         match Allocator::join(member, interruption.sessions().client(), shared).await {
             Ok(allocator) => {
-                interruption.forget();
+                interruption.reset();
                 tracing::info!(
                     session_id = %interruption.sessions().client().session_id(),
                     path = &*member.party,

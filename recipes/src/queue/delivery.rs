@@ -20,7 +20,7 @@ use crate::node::identity::NodeIdentity;
 use crate::node::owned_node::{CleanupOp, OwnedNode};
 use crate::node::read_after_sync::find_own;
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::{ATTEMPTS_MAX, Pauses, is_retryable};
+use crate::support::retry::{ATTEMPTS_MAX, RetryBackoff, is_retryable};
 use crate::support::telemetry::{DeliveryOutcome, DeliveryReport};
 use crate::support::uninterrupted::Uninterrupted;
 
@@ -268,7 +268,7 @@ impl Delivery {
         let ops: Vec<Op> = deletions.into_iter().chain(operations.iter().cloned()).collect();
 
         let mut attempt = 1;
-        let mut backoff = Pauses::new();
+        let mut backoff = RetryBackoff::new();
         // The error of the newest attempt that a server may still execute.
         let mut late_attempt = None;
         let error = loop {

@@ -10,7 +10,7 @@ use znode::{Client, Error, ErrorKind, OneshotWatcher, Stat, Zxid};
 use super::backlog::{Input, Listing, Puts, Versions};
 use super::names::delayed_item;
 use super::paths::QueuePaths;
-use crate::support::retry::Pauses;
+use crate::support::retry::RetryBackoff;
 
 /// The watches on the lists of a queue. Dropping a watch that has not fired costs a request.
 #[derive(Debug, Default)]
@@ -144,7 +144,7 @@ async fn list_claims_if(
 
 /// Lists the children of a node. If the node does not exist, the watch is on its creation.
 async fn list_children(client: &Client, path: &str, watch: bool) -> Result<Children, Error> {
-    let mut backoff = Pauses::new();
+    let mut backoff = RetryBackoff::new();
     loop {
         let listed = if watch {
             let listed = client.retry_idempotent(|| client.get_children_watched(path)).await;

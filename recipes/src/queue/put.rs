@@ -227,7 +227,7 @@ pub(super) async fn commit(
     let committed =
         witnesses.commit(ops, None).await.map_err(|error| or_exhausted(paths, error))?;
     // After a lost reply, the names of the items are not known, and cannot be checked.
-    let Committed::Answered(results) = committed else { return Ok(()) };
+    let Committed::Replied(results) = committed else { return Ok(()) };
     if check_sequence_numbers(paths, &results) {
         return Ok(());
     }

@@ -15,7 +15,7 @@ use crate::error::{RecipeError, RecipeErrorKind};
 use crate::node::witness::Witnesses;
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::none_without_node;
+use crate::support::retry::empty_if_no_node;
 
 /// The settings of a [`Queue`](super::Queue), and what it remembers during a session.
 #[derive(Debug, Clone)]
@@ -122,7 +122,7 @@ impl SessionQueue {
         let id = sanitize_id(id);
         let client = &self.paths.client;
         let names = client.retry_idempotent(|| client.get_children(self.path())).await;
-        let mut names = none_without_node(names).map_err(|error| self.paths.failed(error))?;
+        let mut names = empty_if_no_node(names).map_err(|error| self.paths.failed(error))?;
         names.retain(|name| Order::Id.id(name) == Some(&id));
 
         let mut removed = 0;

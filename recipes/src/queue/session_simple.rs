@@ -17,7 +17,7 @@ use crate::node::Layout;
 use crate::node::witness::{Read, Witnesses};
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;
-use crate::support::retry::{Pauses, is_retryable, is_unreadable};
+use crate::support::retry::{RetryBackoff, is_retryable, is_unreadable};
 use crate::support::telemetry::{DeliveryOutcome, DeliveryReport};
 
 /// The suffix that is appended to the path of a queue for its witness nodes, which show whether a
@@ -173,7 +173,7 @@ impl SessionSimpleQueue {
     async fn remove(&self, item: &Candidate) -> Result<Option<Vec<u8>>, RecipeError> {
         let client = &self.paths.client;
         let path = self.paths.item(&item.position.name);
-        let mut backoff = Pauses::new();
+        let mut backoff = RetryBackoff::new();
         loop {
             let (data, stat) = match client.retry_idempotent(|| client.get_data(&path)).await {
                 Err(error) if error.kind() == ErrorKind::NoNode => {

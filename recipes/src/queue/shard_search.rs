@@ -18,7 +18,7 @@ use super::session_queue::SessionQueue;
 use super::shards::filter_shard_names;
 use super::wait_queue::task_timeout;
 use crate::error::RecipeError;
-use crate::support::retry::none_without_node;
+use crate::support::retry::empty_if_no_node;
 
 /// Looks for items in all shards of a sharded queue, for all tasks that wait for an item. All
 /// clones of a queue's handle use the same `ShardSearch`.
@@ -96,7 +96,7 @@ impl ShardSearch {
         let client = &self.client;
         let path = &*self.path;
         let listed = client.retry_idempotent(|| client.get_children(path)).await;
-        let names = none_without_node(listed).map_err(|error| RecipeError::client(path, error))?;
+        let names = empty_if_no_node(listed).map_err(|error| RecipeError::client(path, error))?;
         filter_shard_names(path, names)
     }
 }

@@ -185,7 +185,7 @@ async fn watch_predecessor(
         };
         let clients_ahead = predecessors.position;
 
-        let path = node.sibling(predecessors.of);
+        let path = node.sibling(predecessors.nearest);
         match client.retry_idempotent(|| client.get_data_watched(&path)).await {
             Ok((_, _, watcher)) => return Ok(Some(Predecessor { watcher, clients_ahead })),
             Err(error) if error.kind() != ErrorKind::NoNode => return Err(error),

@@ -22,7 +22,7 @@ impl<E: SessionError> Refusals<E> {
 
     /// Records an error. Returns whether it is the first of its kind since the last success, so
     /// that the caller reports each kind once.
-    pub(crate) fn is_news(&mut self, error: &E) -> bool {
+    pub(crate) fn record(&mut self, error: &E) -> bool {
         let cause = error.client_error();
         self.is_read_only = cause.map(Error::kind) == Some(ErrorKind::NotReadOnly);
         self.policy.record(error.kind(), cause)
@@ -38,7 +38,7 @@ impl<E: SessionError> Refusals<E> {
     ///
     /// # Cancel safety
     /// If the future is dropped, the failed attempt still counts.
-    pub(crate) async fn pause(&mut self, client: &Client) {
+    pub(crate) async fn back_off(&mut self, client: &Client) {
         let delay = self.policy.next_delay(client.random());
         client.runtime().sleep(delay).await;
         if self.is_read_only {
@@ -75,17 +75,17 @@ impl<E: SessionError> Interruption<E> {
     ///
     /// # Errors
     /// Returns `error` if there will be no other attempt.
-    pub(crate) async fn end(&mut self, error: E, report: impl FnOnce(&E)) -> Result<(), E> {
+    pub(crate) async fn recover(&mut self, error: E, report: impl FnOnce(&E)) -> Result<(), E> {
         if !self.sessions.is_supervised() || error.is_invalid() || self.sessions.is_final(&error) {
             return Err(error);
         }
 
-        if self.refusals.is_news(&error) {
+        if self.refusals.record(&error) {
             report(&error);
         }
 
         if !error.is_session_over() {
-            self.refusals.pause(self.sessions.client()).await;
+            self.refusals.back_off(self.sessions.client()).await;
             return Ok(());
         }
         self.next_session(error).await
@@ -96,15 +96,15 @@ impl<E: SessionError> Interruption<E> {
     ///
     /// # Errors
     /// Returns `error` if it has another cause, or if there will be no other session.
-    pub(crate) async fn pass(&mut self, error: E) -> Result<(), E> {
+    pub(crate) async fn recover_if_transient(&mut self, error: E) -> Result<(), E> {
         let is_temporary = error.client_error().is_some_and(is_transient);
         if !is_temporary || !self.sessions.is_supervised() {
             return self.next_session(error).await;
         }
 
         // The error is not reported, but it decides the length of the backoff.
-        self.refusals.is_news(&error);
-        self.refusals.pause(self.sessions.client()).await;
+        self.refusals.record(&error);
+        self.refusals.back_off(self.sessions.client()).await;
         Ok(())
     }
 
@@ -118,13 +118,13 @@ impl<E: SessionError> Interruption<E> {
         if !has_next_session {
             return Err(error);
         }
-        self.forget();
+        self.reset();
         Ok(())
     }
 
     /// Forgets the errors that were reported, because the recipe has succeeded. So the next error
     /// is reported again.
-    pub(crate) fn forget(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.refusals = Refusals::new();
     }
 }

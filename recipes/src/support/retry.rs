@@ -32,9 +32,9 @@ pub(crate) fn races() -> Retries {
 /// limit is needed, because each failure means that another client has succeeded, or that the
 /// connection was lost before the request was sent.
 #[derive(Debug)]
-pub(crate) struct Pauses(Retries);
+pub(crate) struct RetryBackoff(Retries);
 
-impl Pauses {
+impl RetryBackoff {
     pub(crate) fn new() -> Self {
         Self(policy().retries())
     }
@@ -97,7 +97,7 @@ pub(crate) fn is_unreadable(error: &Error) -> bool {
 }
 
 /// Replaces the error `NoNode` by an empty list, because a missing node has no children.
-pub(crate) fn none_without_node<T: Default>(listed: Result<T, Error>) -> Result<T, Error> {
+pub(crate) fn empty_if_no_node<T: Default>(listed: Result<T, Error>) -> Result<T, Error> {
     match listed {
         Err(error) if error.kind() == ErrorKind::NoNode => Ok(T::default()),
         listed => listed,

@@ -290,7 +290,7 @@ where
 
         // The previous item was an error, so the stream begins again after a backoff.
         if let Some(refusals) = &mut self.refusals {
-            refusals.pause(self.sessions.client()).await;
+            refusals.back_off(self.sessions.client()).await;
             self.stream = (self.begin)(self.sessions.client());
         }
 
@@ -307,7 +307,7 @@ where
                 }
                 Err(error) => {
                     // Each error is yielded. It is recorded only for the length of the backoff.
-                    self.refusals.get_or_insert_with(Refusals::new).is_news(&error);
+                    self.refusals.get_or_insert_with(Refusals::new).record(&error);
                     self.is_over = error.is_invalid();
                     return Some(Err(error));
                 }

@@ -20,7 +20,7 @@ use super::state::Transaction;
 use crate::error::RecipeError;
 use crate::member::child;
 use crate::support::per_session::SessionState;
-use crate::support::retry::{Pauses, is_unreadable, races};
+use crate::support::retry::{RetryBackoff, is_unreadable, races};
 
 /// The default timeout for a decision.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -149,7 +149,7 @@ impl Coordinator {
         let client = &self.client;
         let mut connection_losses = 0;
         let mut race_retries = races();
-        let mut unsent_backoff = Pauses::new();
+        let mut unsent_backoff = RetryBackoff::new();
 
         loop {
             // As a container, the node is deleted by the server when it is empty, even if all

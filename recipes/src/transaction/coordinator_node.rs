@@ -8,7 +8,7 @@ use znode::{Client, Error, ErrorKind, Op, Reservation, Version};
 
 use crate::node::read_after_sync::find_own;
 use crate::node::sweep_refused;
-use crate::support::retry::Pauses;
+use crate::support::retry::RetryBackoff;
 
 /// The prefix of a coordinator's node name. A GUID follows.
 pub(super) const COORDINATOR_PREFIX: &str = "coordinator";
@@ -145,7 +145,7 @@ impl Drop for CoordinatorNode {
 /// deletes the transaction.
 pub(super) async fn delete_child(client: &Client, path: &str) -> Result<(), Error> {
     let (parent, name) = znode::path::split(path).unwrap_or(("/", path));
-    let mut backoff = Pauses::new();
+    let mut backoff = RetryBackoff::new();
     loop {
         let children = match client.retry_idempotent(|| client.get_children(parent)).await {
             Ok(children) => children,

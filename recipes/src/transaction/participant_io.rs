@@ -14,7 +14,7 @@ use super::rules::{Intent, Plan, Step, StoredVote, View, next_step};
 use crate::error::RecipeError;
 use crate::node::read_after_sync::read_after_sync;
 use crate::support::debug::debug_fields;
-use crate::support::retry::Pauses;
+use crate::support::retry::RetryBackoff;
 
 /// How often the connection may be lost during one write before the caller gets an error. The write
 /// itself may be the reason: a server closes the connection if the data exceeds the server's limit.
@@ -170,7 +170,7 @@ impl ParticipantIo {
         let mut needs_sync = intent == Intent::ForceDecision;
         // Counts only the writes that were sent, and so may have been executed.
         let mut lost_replies = 0;
-        let mut backoff = Pauses::new();
+        let mut backoff = RetryBackoff::new();
 
         loop {
             let view = match self.read_view(needs_sync).await {

@@ -13,7 +13,7 @@ use znode::{
 
 use super::{Node, State, guid_tail, name};
 use crate::node::read_after_sync::{find_own, read_after_sync};
-use crate::support::retry::none_without_node;
+use crate::support::retry::empty_if_no_node;
 
 /// How often a request can find the parent missing before it fails. After the first four times,
 /// another client has deleted the parent again.
@@ -107,7 +107,7 @@ impl Node {
         let client = &self.client;
         let parent = self.parent();
         let listed = read_after_sync(client, parent, || client.child_names(parent)).await;
-        let children = none_without_node(listed)?;
+        let children = empty_if_no_node(listed)?;
 
         // The server has chosen the sequence number, so only the GUID identifies the node.
         let name_prefix = name(&self.prefix);

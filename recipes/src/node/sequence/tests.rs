@@ -156,7 +156,7 @@ proptest! {
             let writers = |at: &usize| modes[index] || modes[*at];
             let last = (0..index).rfind(writers).unwrap();
             let QueuePosition::Predecessors(behind) = position(&names[index]) else { panic!("must wait") };
-            prop_assert_eq!((behind.of, behind.position), (&names[last][..], index));
+            prop_assert_eq!((behind.nearest, behind.position), (&names[last][..], index));
         }
     }
 
@@ -171,7 +171,7 @@ proptest! {
 }
 
 fn behind(predecessor: &str, position: usize) -> QueuePosition<'_> {
-    QueuePosition::Predecessors(Predecessors { of: predecessor, position })
+    QueuePosition::Predecessors(Predecessors { nearest: predecessor, position })
 }
 
 #[test]

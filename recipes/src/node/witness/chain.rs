@@ -271,7 +271,7 @@ impl<T: Call> Chain<T> {
                 if let Some(witness) = &mut self.witness {
                     witness.executed = entry.position + 1;
                 }
-                self.resolve(entry, Ok(Committed::Answered(results)));
+                self.resolve(entry, Ok(Committed::Replied(results)));
             }
             Err(failure) => {
                 // All later transactions fail, too, so no further one is sent.
@@ -366,7 +366,7 @@ impl<T: Call> Chain<T> {
         let has_attempts_left = entry.losses < ATTEMPTS_MAX;
 
         match verdict {
-            Verdict::Executed => Some(Ok(Committed::Unheard)),
+            Verdict::Executed => Some(Ok(Committed::ReplyLost)),
             Verdict::Unknown => {
                 // A transaction that only writes the witness is idempotent, so it needs no proof.
                 let can_resend =

@@ -13,11 +13,11 @@ use super::chain::{Need, WitnessEnd};
 use super::sender::InFlight;
 use super::slots::Slot;
 use super::verdict::Failure;
-use crate::support::retry::Pauses;
+use crate::support::retry::RetryBackoff;
 
 struct Task {
     shared: Arc<Shared>,
-    backoff: Pauses,
+    backoff: RetryBackoff,
     is_finished: bool,
 }
 
@@ -25,7 +25,7 @@ struct Task {
 pub(super) fn run(shared: Arc<Shared>) -> impl Future<Output = ()> + Send {
     // Created outside of the future, so that its `Drop` fails the transactions even if the task has
     // never run.
-    let mut task = Task { shared, backoff: Pauses::new(), is_finished: false };
+    let mut task = Task { shared, backoff: RetryBackoff::new(), is_finished: false };
     async move {
         while !task.is_finished {
             let slot = Slot::acquire(&task.shared.client).await;
@@ -135,7 +135,7 @@ impl Task {
                     return;
                 }
                 Need::NextRound { needs_backoff: false } | Need::Reply => {
-                    self.backoff = Pauses::new();
+                    self.backoff = RetryBackoff::new();
                     return;
                 }
             }

@@ -66,7 +66,7 @@ pub(crate) struct LockRequest<'a> {
 
 /// Counts a call as a waiter until it is dropped, and then records how long it has waited and
 /// whether it has given up.
-pub(crate) struct LockWait<'a> {
+pub(crate) struct AcquireMetrics<'a> {
     client: &'a Client,
     request: LockRequest<'a>,
     began: Instant,
@@ -84,7 +84,7 @@ enum WaitOutcome {
 }
 
 /// Logs a wait once it is long, and counts it from then until this value is dropped.
-pub(crate) struct LongWait {
+pub(crate) struct SlowAcquireWarning {
     kind: LockKind,
     /// When the wait becomes long, unless that has happened or never will.
     long_at: Option<Instant>,
@@ -152,7 +152,7 @@ impl LockKind {
     }
 }
 
-impl<'a> LockWait<'a> {
+impl<'a> AcquireMetrics<'a> {
     /// Reports a request for a lock. Returns `None` if its end needs no report.
     pub(crate) fn begin(client: &'a Client, request: LockRequest<'a>) -> Option<Self> {
         let LockRequest { kind, path, may_wait, .. } = request;
@@ -210,7 +210,7 @@ impl<'a> LockWait<'a> {
     }
 }
 
-impl Drop for LockWait<'_> {
+impl Drop for AcquireMetrics<'_> {
     fn drop(&mut self) {
         let labels = [("kind", self.request.kind.label())];
         let now = self.client.runtime().now();
@@ -223,7 +223,7 @@ impl Drop for LockWait<'_> {
     }
 }
 
-impl LongWait {
+impl SlowAcquireWarning {
     pub(crate) fn new(kind: LockKind, began: Instant) -> Self {
         Self { kind, long_at: kind.has_waiters().then(|| began + LONG_WAIT), _waiter: None }
     }

@@ -19,7 +19,7 @@ use znode::Client;
 
 pub(crate) use self::deliveries::{DeliveryOutcome, DeliveryReport};
 pub(crate) use self::freshness::Freshness;
-pub(crate) use self::locks::{Holding, LockKind, LockRequest, LockWait, LongWait};
+pub(crate) use self::locks::{AcquireMetrics, Holding, LockKind, LockRequest, SlowAcquireWarning};
 
 /// The maximum number of lines with one message that a session logs in a [`PERIOD`]. That is enough
 /// for the elections or caches of a service, and little for a leader that changes all the time.

@@ -286,7 +286,7 @@ proptest! {
         for (number, is_cancelled) in model.cancellers.iter().enumerate() {
             let times = model.server.executed.iter().filter(|call| **call == number).count();
             let allowed = match model.results.get(&number) {
-                Some(Ok(Committed::Answered(_) | Committed::Unheard)) => 1..=1,
+                Some(Ok(Committed::Replied(_) | Committed::ReplyLost)) => 1..=1,
                 Some(Err(error)) if error.outcome() == Outcome::Unknown => 0..=1,
                 Some(Ok(Committed::NoWitness) | Err(_)) => 0..=0,
                 None if is_cancelled.get() => 0..=0,
