@@ -1,4 +1,5 @@
-//! Runs the questions that a session sends to servers while its own server is silent.
+//! Runs the liveness probes that a session sends while its own server is silent.
+//! `session/liveness.rs` decides when, and to which servers.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -10,54 +11,65 @@ use super::probe::question;
 use super::shared::Shared;
 use crate::hosts::connect_string::HostPort;
 
-/// The questions that wait for an answer, the oldest first.
+/// The liveness probes in flight.
 #[derive(Default)]
 pub(super) struct Questions {
-    running: Vec<(HostPort, BoxFuture<'static, Option<bool>>)>,
+    /// The probes, the oldest first. Each returns whether its server leads, or `None` if the server
+    /// shows no sign of life.
+    in_flight: Vec<(HostPort, BoxFuture<'static, Option<bool>>)>,
     /// The server of the session's connection, and its addresses. It is not looked up again,
     /// because a slow name server would make it seem frozen.
-    own: Option<(HostPort, Vec<SocketAddr>)>,
+    own_server: Option<(HostPort, Vec<SocketAddr>)>,
 }
 
 impl Questions {
-    /// Drops all questions, because the session begins another connection.
+    /// Drops all probes, because the session begins another connection.
     pub(super) fn connecting(&mut self, host: &HostPort, addresses: &[SocketAddr]) {
-        self.running.clear();
-        self.own = Some((host.clone(), addresses.to_vec()));
+        self.in_flight.clear();
+        self.own_server = Some((host.clone(), addresses.to_vec()));
     }
 
-    /// Sends `srvr` to a server, on a connection of its own, unless the server has yet to answer an
-    /// earlier question. More handshakes would only make an overloaded server slower.
+    /// Sends `srvr` to a server on a new connection, unless an earlier probe of that server is
+    /// still in flight. More handshakes would only make an overloaded server slower.
     #[cold]
     pub(super) fn start(&mut self, shared: &Arc<Shared>, host: HostPort) {
-        if self.running.iter().any(|(asked, _)| *asked == host) {
+        if self.in_flight.iter().any(|(probed_host, _)| *probed_host == host) {
             return;
         }
-        let known = self.own.clone().filter(|(own, _)| *own == host);
-        let asking = question(Arc::clone(shared), host.clone(), known.map(|(_, known)| known));
-        self.running.push((host, Box::pin(asking)));
+
+        let known_addresses = match &self.own_server {
+            Some((own_host, addresses)) if *own_host == host => Some(addresses.clone()),
+            _ => None,
+        };
+        let probe = question(Arc::clone(shared), host.clone(), known_addresses);
+        self.in_flight.push((host, Box::pin(probe)));
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.running.is_empty()
+        self.in_flight.is_empty()
     }
 
-    /// Waits for the next answer, and returns the server and whether it leads. Waits forever if no
-    /// server answers.
+    /// Waits for the next reply, and returns the server and whether it leads. Waits forever if no
+    /// server replies.
     ///
     /// # Cancel safety
-    /// Nothing is lost if the future is dropped: the questions stay in `self`.
+    /// Nothing is lost if the future is dropped: the probes stay in `self`.
     pub(super) async fn next(&mut self) -> (HostPort, bool) {
         std::future::poll_fn(|cx| self.poll_next(cx)).await
     }
 
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(HostPort, bool)> {
-        let mut at = 0;
-        while let Some((_, asking)) = self.running.get_mut(at) {
-            match asking.as_mut().poll(cx) {
-                Poll::Pending => at += 1,
-                Poll::Ready(None) => drop(self.running.remove(at)),
-                Poll::Ready(Some(leads)) => return Poll::Ready((self.running.remove(at).0, leads)),
+        let mut index = 0;
+        while let Some((_, probe)) = self.in_flight.get_mut(index) {
+            let Poll::Ready(reply) = probe.as_mut().poll(cx) else {
+                index += 1;
+                continue;
+            };
+
+            // A probe without a reply tells the session nothing new: the server is still silent.
+            let (host, _) = self.in_flight.remove(index);
+            if let Some(is_leader) = reply {
+                return Poll::Ready((host, is_leader));
             }
         }
         Poll::Pending

@@ -1,5 +1,5 @@
-//! The identities of the client: the session keeps them until it ends or they are replaced, and
-//! sends them again on each new connection.
+//! The client's identities, from its `auth` requests. The session keeps them until it ends or they
+//! are replaced, and sends them again on each new connection.
 
 use std::collections::VecDeque;
 
@@ -7,13 +7,13 @@ use crate::proto::Decoder;
 use crate::proto::requests::AuthRequest;
 use crate::types::secret::Secret;
 
-/// The identities of the client, with the callers that wait for a server's answer to them.
+/// The client's identities, with the callers that wait for a server to accept them.
 #[derive(Debug)]
 pub(super) struct Auth<R> {
     /// The identities, in the order in which they were last added.
     credentials: Vec<Credential<R>>,
-    /// The records that were sent on this connection and have no answer yet. Answers have no number
-    /// of their own, but arrive in order.
+    /// The records of the `auth` requests in flight on this connection. Their replies all have the
+    /// same xid, but arrive in order.
     unanswered: VecDeque<Secret>,
     /// The record that a server has refused.
     refused: Option<Secret>,
@@ -23,8 +23,8 @@ pub(super) struct Auth<R> {
 struct Credential<R> {
     /// The encoded record of the request.
     body: Secret,
-    /// The callers that wait for the next answer. An identity may be sent twice, so they continue
-    /// to wait after a lost connection.
+    /// The callers that wait for the next reply. `auth` is idempotent, so they continue to wait
+    /// after a lost connection.
     waiters: Vec<R>,
     /// Whether a server has accepted this identity.
     is_accepted: bool,
@@ -36,51 +36,58 @@ impl<R> Auth<R> {
     }
 
     /// Adds an identity. An identity that was added before becomes the newest one, and is not
-    /// stored again. So a program can add the same identity any number of times.
+    /// stored again. So an application can add the same identity any number of times.
     pub(super) fn add(&mut self, body: &[u8], waiter: R) {
-        let mut credential = match self.credentials.iter().position(|it| it.body.expose() == body) {
-            Some(at) => self.credentials.remove(at),
+        let position = self.credentials.iter().position(|known| known.body.expose() == body);
+        let mut credential = match position {
+            Some(index) => self.credentials.remove(index),
             None => Credential { body: Secret::new(body), waiters: Vec::new(), is_accepted: false },
         };
+
         credential.waiters.push(waiter);
         self.credentials.push(credential);
     }
 
-    /// Forgets all identities of `scheme` except the newest one. Callers that wait for the answer
-    /// to a forgotten identity get the answer to the newest one.
+    /// Forgets all identities of `scheme` except the newest one. Callers that wait for the reply to
+    /// a forgotten identity get the reply to the newest one.
     pub(super) fn keep_newest(&mut self, scheme: &str) {
-        let is_of_scheme =
-            |it: &mut Credential<R>| decode(&it.body).is_some_and(|(its, _)| its == scheme);
-        let mut all: Vec<_> = self.credentials.extract_if(.., is_of_scheme).collect();
-        let Some(mut newest) = all.pop() else { return };
-        newest.waiters.extend(all.into_iter().flat_map(|older| older.waiters));
+        let mut of_scheme: Vec<_> =
+            self.credentials.extract_if(.., |credential| credential.has_scheme(scheme)).collect();
+        let Some(mut newest) = of_scheme.pop() else { return };
+
+        for older in of_scheme {
+            newest.waiters.extend(older.waiters);
+        }
         self.credentials.push(newest);
     }
 
-    /// Marks an identity as sent on this connection.
-    pub(super) fn sent(&mut self, body: &[u8]) {
+    /// Marks an identity as in flight on this connection.
+    pub(super) fn mark_sent(&mut self, body: &[u8]) {
         self.unanswered.push_back(Secret::new(body));
     }
 
-    /// Returns all identities, and marks them as sent on a new connection.
-    pub(super) fn send_all(&mut self) -> impl Iterator<Item = &[u8]> {
-        self.unanswered = self.credentials.iter().map(|it| it.body.clone()).collect();
+    /// Returns all identities, and marks them as in flight on a new connection.
+    pub(super) fn resend_all(&mut self) -> impl Iterator<Item = &[u8]> {
+        self.unanswered =
+            self.credentials.iter().map(|credential| credential.body.clone()).collect();
         self.unanswered.iter().map(Secret::expose)
     }
 
-    /// Handles the acceptance of the oldest unanswered identity. Returns `None` if no answer was
-    /// expected, and otherwise the callers that wait for it.
-    pub(super) fn accept(&mut self) -> Option<Vec<R>> {
+    /// Records that the server has accepted the oldest identity in flight, and returns the callers
+    /// that wait for that. Returns `None` if no identity is in flight.
+    pub(super) fn record_accepted(&mut self) -> Option<Vec<R>> {
         let body = self.unanswered.pop_front()?;
-        let Some(credential) = self.credentials.iter_mut().find(|it| it.body == body) else {
-            return Some(Vec::new()); // it was replaced in the meantime
+        let Some(credential) = self.credentials.iter_mut().find(|known| known.body == body) else {
+            // The identity was replaced in the meantime.
+            return Some(Vec::new());
         };
+
         credential.is_accepted = true;
         Some(std::mem::take(&mut credential.waiters))
     }
 
-    /// Handles the refusal of the oldest unanswered identity.
-    pub(super) fn refuse(&mut self) {
+    /// Records that the server has refused the oldest identity in flight.
+    pub(super) fn record_refused(&mut self) {
         self.refused = self.unanswered.front().cloned();
     }
 
@@ -95,24 +102,31 @@ impl<R> Auth<R> {
         self.refused.as_ref().and_then(decode)
     }
 
-    /// Handles a lost connection. [`Self::send_all`] sends all identities again on the next
-    /// connection.
-    pub(super) fn connection_lost(&mut self) {
+    /// Forgets the requests of a connection that has ended. [`Self::resend_all`] sends all
+    /// identities again on the next connection.
+    pub(super) fn forget_in_flight(&mut self) {
         self.unanswered.clear();
     }
 
-    /// Removes and returns all callers that still wait for an answer. The `bool` says whether the
+    /// Removes and returns all callers that still wait for a reply. The `bool` says whether the
     /// identity was sent on this connection.
-    pub(super) fn waiters(&mut self) -> Vec<(R, bool)> {
-        let mut all = Vec::new();
+    pub(super) fn take_waiters(&mut self) -> Vec<(R, bool)> {
+        let mut waiters = Vec::new();
         for credential in &mut self.credentials {
             let is_sent = self.unanswered.contains(&credential.body);
-            all.extend(credential.waiters.drain(..).map(|waiter| (waiter, is_sent)));
+            waiters.extend(credential.waiters.drain(..).map(|waiter| (waiter, is_sent)));
         }
-        all
+        waiters
     }
 }
 
+impl<R> Credential<R> {
+    fn has_scheme(&self, scheme: &str) -> bool {
+        decode(&self.body).is_some_and(|(own_scheme, _)| own_scheme == scheme)
+    }
+}
+
+/// Returns the scheme and the payload in the record of an `auth` request.
 fn decode(body: &Secret) -> Option<(String, Secret)> {
     let request = Decoder::new(body.expose()).read::<AuthRequest<'_>>().ok()?;
     Some((request.scheme.into_owned(), Secret::new(request.auth.unwrap_or_default())))

@@ -1,23 +1,23 @@
-//! Recognises reads whose answers are too large to arrive.
+//! Recognises reads whose replies are too large to arrive.
 //!
-//! If an answer is too large for its connection, the connection breaks before its end every time. A
-//! caller that repeats such a read after each lost connection would do so without end. So the
-//! session reports the read as [`Cause::AnswerTooLarge`] after a few times.
+//! If a reply is too large for its connection, the connection breaks before the end of the reply
+//! every time. A caller that retries such a read after each lost connection would do so forever. So
+//! after a few times, the session fails the read with [`Cause::AnswerTooLarge`].
 //!
 //! [`Cause::AnswerTooLarge`]: super::Cause::AnswerTooLarge
 
 use super::pending::Sent;
 use crate::proto::OpCode;
 
-/// The number of connections that must be lost while the answer to the same read arrives, until the
-/// answer counts as too large. Fewer may be chance on a link that often breaks.
+/// The number of connections that must be lost during the reply to the same read, until the reply
+/// counts as too large. Fewer may be chance on a link that often breaks.
 const CUTS_MAX: u32 = 5;
 
 /// The maximum number of reads that are remembered. If there are more, the oldest is removed.
 const READS_MAX: usize = 16;
 
-/// The reads whose connection was lost while the answer arrived. A read is removed when it is
-/// answered. Nearly all sessions have none, so other requests cost no more than a look at the
+/// The reads whose reply was cut off by a lost connection. A read is removed when it gets a
+/// complete reply. Nearly all sessions have none, so other requests cost no more than a look at the
 /// length of this list.
 #[derive(Debug, Default)]
 pub(super) struct CutAnswers {
@@ -31,13 +31,13 @@ struct Read {
     /// The encoded record of the read. `None` after the first lost connection, because records are
     /// kept only for requests that may be one of these reads.
     body: Option<Box<[u8]>>,
-    /// How many connections were lost during the answer since the record is known.
+    /// How often the reply was cut off since the record is known.
     cuts: u32,
 }
 
 impl CutAnswers {
     /// Returns whether the session must keep the record of a request, in order to recognise the
-    /// request if a connection is lost during its answer.
+    /// request if its reply is cut off.
     #[inline]
     pub(super) fn may_include(&self, op: OpCode, len: usize) -> bool {
         !self.reads.is_empty() && self.includes(op, len)
@@ -45,12 +45,12 @@ impl CutAnswers {
 
     #[cold]
     fn includes(&self, op: OpCode, len: usize) -> bool {
-        self.reads.iter().any(|read| (read.op, read.len) == (op, len))
+        self.reads.iter().any(|read| read.op == op && read.len == len)
     }
 
-    /// Removes a read that was answered.
+    /// Forgets a read, because its reply has arrived completely.
     #[inline]
-    pub(super) fn answered<R>(&mut self, sent: &Sent<R>) {
+    pub(super) fn record_reply<R>(&mut self, sent: &Sent<R>) {
         if !self.reads.is_empty() {
             self.forget(sent);
         }
@@ -58,27 +58,29 @@ impl CutAnswers {
 
     #[cold]
     fn forget<R>(&mut self, sent: &Sent<R>) {
-        self.reads.retain(|read| !read.is_same(sent));
+        self.reads.retain(|read| !read.matches(sent));
     }
 
-    /// Records that a connection was lost while the answer to this request arrived. Returns whether
-    /// this has happened so often that the answer counts as too large.
-    pub(super) fn cut<R>(&mut self, sent: &Sent<R>) -> bool {
-        if !has_long_answers(sent.op) {
+    /// Records that a connection was lost during the reply to this request. Returns whether this
+    /// has happened so often that the reply counts as too large.
+    pub(super) fn record_cut<R>(&mut self, sent: &Sent<R>) -> bool {
+        if !has_long_replies(sent.op) {
             return false;
         }
-        let Some(read) = self.reads.iter_mut().find(|read| read.is_same(sent)) else {
+
+        let Some(read) = self.reads.iter_mut().find(|read| read.matches(sent)) else {
             if self.reads.len() == READS_MAX {
                 self.reads.remove(0);
             }
-            let (op, len, body) = (sent.op, sent.len, sent.body.clone());
-            let cuts = u32::from(body.is_some());
-            self.reads.push(Read { op, len, body, cuts });
+            let cuts = u32::from(sent.body.is_some());
+            self.reads.push(Read { op: sent.op, len: sent.len, body: sent.body.clone(), cuts });
             return false;
         };
+
         if read.body.is_none() {
             read.body.clone_from(&sent.body);
         }
+        // Without the record, this may be a read of another path with the same length.
         if read.body.is_some() {
             read.cuts += 1;
         }
@@ -86,8 +88,22 @@ impl CutAnswers {
     }
 }
 
-/// Returns whether the length of the answer to this operation depends on what the nodes contain.
-fn has_long_answers(op: OpCode) -> bool {
+impl Read {
+    /// Returns whether this may be the same request as `sent`: everything that is known about both
+    /// is equal.
+    fn matches<R>(&self, sent: &Sent<R>) -> bool {
+        if self.op != sent.op || self.len != sent.len {
+            return false;
+        }
+        match (&self.body, &sent.body) {
+            (Some(body), Some(sent_body)) => body == sent_body,
+            _ => true,
+        }
+    }
+}
+
+/// Returns whether the length of the reply to this operation depends on what the nodes contain.
+fn has_long_replies(op: OpCode) -> bool {
     matches!(
         op,
         OpCode::GetData
@@ -97,13 +113,4 @@ fn has_long_answers(op: OpCode) -> bool {
             | OpCode::GetEphemerals
             | OpCode::MultiRead
     )
-}
-
-impl Read {
-    /// Returns whether this may be the same request as `sent`: everything that is known about both
-    /// is equal.
-    fn is_same<R>(&self, sent: &Sent<R>) -> bool {
-        let is_other = |body: &[u8]| sent.body.as_deref().is_some_and(|sent| sent != body);
-        (self.op, self.len) == (sent.op, sent.len) && !self.body.as_deref().is_some_and(is_other)
-    }
 }

@@ -1,10 +1,9 @@
-//! Replaces operations that a server does not support by older forms.
+//! Falls back to older forms of the operations that a server does not support.
 //!
 //! A client cannot ask a server for its version. A server that does not support an operation
-//! answers `Unimplemented`, and then closes the connection. So the session gives up the connection,
-//! and sends the refused request in its older form on the next connection, before all other
-//! requests. A refusal that arrives before the answers to earlier requests is handled in
-//! `overtaking`.
+//! replies `Unimplemented`, and then closes the connection. So the session gives up the connection,
+//! and sends the refused request in its older form on the next connection, before all other queued
+//! requests. `overtaking.rs` handles a refusal that arrives before the replies to earlier requests.
 
 use std::borrow::Cow;
 
@@ -20,74 +19,73 @@ use crate::types::moment::Moment;
 
 /// How often in a row a server may close a connection after `setWatches2`, before the client
 /// connects without restoring its persistent watches.
-const UNANSWERED_CLOSES_MAX: u32 = 2;
+const CLOSES_MAX: u32 = 2;
 
-/// What the client knows about whether the servers support persistent watches. A server that does
-/// not support them closes the connection. Since connections also break for other reasons, a single
+/// What the client knows about the servers' support for persistent watches. A server that does not
+/// support them closes the connection. Since connections also break for other reasons, a single
 /// broken connection must not end any watch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PersistentSupport {
-    /// The number of connections in a row that the server has closed without answering
+    /// The number of connections in a row that the server has closed without a reply to
     /// `setWatches2`.
     Closes(u32),
-    /// The client has not restored its persistent watches on this connection, and the server has
-    /// not answered anything yet.
+    /// The client holds back its persistent watches on this connection, and the server has not sent
+    /// any reply yet.
     Without,
-    /// The server has answered on a connection without persistent watches, and the client has then
+    /// The server has replied on a connection without persistent watches, and the client has then
     /// requested these watches. If the server closes the connection now, the persistent watches are
     /// the reason.
     Requested,
 }
 
 impl PersistentSupport {
-    pub(super) const NONE: Self = Self::Closes(0);
+    pub(super) const NO_CLOSES: Self = Self::Closes(0);
 
     /// Returns whether a new connection restores persistent watches before any other request.
     pub(super) fn restores_persistent(self) -> bool {
-        matches!(self, Self::Closes(..UNANSWERED_CLOSES_MAX))
+        matches!(self, Self::Closes(..CLOSES_MAX))
     }
 
-    /// Returns what the client knows about support for persistent watches, after it has given up a
-    /// connection that the server had not closed.
-    pub(super) fn outlived(self) -> Self {
+    /// Returns the state for the next connection. If the server has closed the previous one,
+    /// [`Session::record_close_by_server`] has already counted that.
+    pub(super) fn after_lost_connection(self) -> Self {
         match self {
             Self::Closes(closes) => Self::Closes(closes),
+            // The client has given up the connection itself, which proves nothing. So the next
+            // connection restores all watches again.
             Self::Without | Self::Requested => Self::Closes(1),
         }
     }
 }
 
-/// Whether the servers support the operation `create2`, as far as answers in this session have
+/// Whether the servers support the `create2` operation, as far as replies in this session have
 /// shown it. Servers before 3.5 do not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Create2 {
-    /// Not known yet. The session keeps the record of each `create2` until it is answered.
+    /// Not known yet. The session keeps the record of each `create2` until its reply arrives.
     Untried,
-    /// A server has refused a transaction with `create2` as unreadable. The session sends the older
-    /// form of transactions, until an answer shows whether `create2` was the reason.
+    /// A server could not decode a `multi` with `create2`. The session sends the older form of each
+    /// `multi`, until a reply shows whether `create2` was the reason.
     Suspect,
+    /// A server has understood `create2`.
     Known,
     /// The session sends `create` instead. The records of both operations are equal, and the
-    /// session derives the metadata that the answer lacks.
+    /// session derives the `Stat` that the reply lacks.
     Missing,
 }
 
 impl Create2 {
-    /// Returns the operation to send instead of `op`, and whether the session must keep the record
-    /// of the request until it is answered.
-    pub(super) fn applied(self, op: OpCode) -> (OpCode, bool) {
-        match (op, self) {
-            (OpCode::Create2, Self::Missing) => (OpCode::Create, true),
-            (OpCode::Create2, Self::Untried | Self::Suspect) => (OpCode::Create2, true),
-            _ => (op, false),
-        }
+    /// Returns the operation to send for `op`.
+    pub(super) fn supported_op(self, op: OpCode) -> OpCode {
+        if op == OpCode::Create2 && self == Self::Missing { OpCode::Create } else { op }
     }
 }
 
 impl<R> Session<R> {
-    /// Learns from an answer what the server supports. Returns the request, or `None` if the
-    /// request is sent again in an older form.
-    pub(super) fn learn(
+    /// Learns from a reply what the server supports, and falls back if necessary. Returns the
+    /// request if the reply is to be handled as usual. Returns `None` if the request was queued
+    /// again in an older form, or is completely handled here.
+    pub(super) fn apply_fallbacks(
         &mut self,
         now: Moment,
         sent: Sent<R>,
@@ -95,40 +93,35 @@ impl<R> Session<R> {
         out: &mut Outbox<R>,
     ) -> Option<Sent<R>> {
         if code == ErrorCode::Unimplemented {
-            self.note_unknown(sent.op, out);
+            self.record_unimplemented(sent.op, out);
         }
+
         match (sent.op, code) {
             (OpCode::Create2, ErrorCode::Unimplemented) => {
-                self.give_up_connection(now, Unconfirmed::OlderServer, out);
-                let Sent { body, watch, reply, .. } = sent;
-                match body.filter(|_| self.ending().is_none()) {
-                    Some(body) => self.outgoing.push_first(OpCode::Create2, body, watch, reply),
-                    // An earlier server has known the operation, so the record was not kept.
-                    None => {
-                        let cause = self.ending().map_or(Cause::ConnectionLoss, Cause::Ended);
-                        self.fail(&watch, reply, Failure { cause, sent: false }, out);
-                    }
-                }
+                self.retry_as_create(now, sent, out);
                 None
             }
             (OpCode::Create2, _) => {
                 self.create2 = Create2::Known;
                 Some(sent)
             }
-            (OpCode::Multi, ErrorCode::MarshallingError) => self.multi_undecodable(now, sent, out),
-            (OpCode::Multi, ErrorCode::Ok) if self.is_trial(&sent) => {
+
+            (OpCode::Multi, ErrorCode::MarshallingError) => self.retry_older_multi(now, sent, out),
+            // The older form works, so `create2` was the reason for the refusal.
+            (OpCode::Multi, ErrorCode::Ok) if self.is_create2_trial(&sent) => {
                 self.avoid_newer_operations();
                 Some(sent)
             }
+
             (OpCode::SetWatches2, ErrorCode::Unimplemented | ErrorCode::MarshallingError) => {
                 self.give_up_persistent_watches(out);
                 self.give_up_connection(now, Unconfirmed::OlderServer, out);
                 None
             }
             (OpCode::SetWatches | OpCode::SetWatches2, ErrorCode::Ok) => {
-                self.pacer.served();
+                self.pacer.record_served();
                 if sent.op == OpCode::SetWatches2 {
-                    self.persistent_support = PersistentSupport::NONE;
+                    self.persistent_support = PersistentSupport::NO_CLOSES;
                 }
                 Some(sent)
             }
@@ -138,18 +131,29 @@ impl<R> Session<R> {
                 self.give_up_connection(now, Unconfirmed::Refused(code), out);
                 None
             }
+
+            // Servers from 3.6 to 3.8 do not know the watcher types of persistent watches.
             (OpCode::RemoveWatches, ErrorCode::MarshallingError) => {
-                self.removed_otherwise(sent, out)
+                self.handle_removal_refused(sent, out)
             }
+            (OpCode::CheckWatches, ErrorCode::MarshallingError) if sent.reply.is_none() => {
+                self.handle_mode_check_refused(&sent.body?, out);
+                None
+            }
+
+            // Without a retry, the watch would stay at the server until the connection ends.
             (OpCode::RemoveWatches, ErrorCode::ThrottledOp) => {
-                let asked = sent.body.as_ref().and_then(|body| Decoder::new(body).read().ok());
-                if let Some(WatchesRequest { path, kind }) = asked {
-                    self.watches.note_throttled(&path, kind);
+                if let Some(body) = &sent.body
+                    && let Ok(WatchesRequest { path, kind }) = Decoder::new(body).read()
+                {
+                    self.watches.record_throttled(&path, kind);
                 }
                 Some(sent)
             }
+
             // The server is closing the connection, so further requests on it would be lost.
-            // ClickHouse Keeper may keep it, and would end the session with it.
+            // ClickHouse Keeper, whose session passwords are all zeros, may keep the connection,
+            // and would end the session with it.
             (
                 OpCode::CreateContainer
                 | OpCode::RemoveWatches
@@ -160,20 +164,18 @@ impl<R> Session<R> {
                 | OpCode::WhoAmI,
                 ErrorCode::Unimplemented,
             ) if self.identity.password.expose().iter().any(|byte| *byte != 0) => {
-                self.leave_after_unknown(now, sent, out);
+                self.give_up_after_unimplemented(now, sent, out);
                 None
             }
-            (OpCode::CheckWatches, ErrorCode::MarshallingError) if sent.reply.is_none() => {
-                self.check_refused(&sent.body?, out);
-                None
-            }
+
             _ => Some(sent),
         }
     }
 
-    /// Learns from the refusal `Unimplemented` of an operation. Each unknown operation costs a
-    /// connection, so the first one that shows a server before 3.5 counts for the others, too.
-    pub(super) fn note_unknown(&mut self, op: OpCode, out: &mut Outbox<R>) {
+    /// Records that the server has refused an operation as `Unimplemented`. Each unknown operation
+    /// costs a connection, so the first one that reveals a server before 3.5 counts for the others,
+    /// too.
+    pub(super) fn record_unimplemented(&mut self, op: OpCode, out: &mut Outbox<R>) {
         match op {
             OpCode::Create2 | OpCode::CreateContainer | OpCode::RemoveWatches => {
                 self.avoid_newer_operations();
@@ -187,94 +189,124 @@ impl<R> Session<R> {
     /// when they get an unknown operation, this must happen before the first request.
     pub(super) fn avoid_newer_operations(&mut self) {
         self.create2 = Create2::Missing;
-        self.watches.keep_at_server();
+        self.watches.disable_removals();
     }
 
-    /// Handles a transaction that the server could not decode. An older server may be able to
-    /// decode the older form of the transaction, which is therefore sent before all other requests.
-    /// The server may have executed requests that were sent after the transaction, so these must
-    /// not be reported as not executed.
-    fn multi_undecodable(
+    /// Reconnects after the server has refused `create2`, and queues the request again.
+    /// [`send`](Self::send) then turns it into a `create`.
+    fn retry_as_create(&mut self, now: Moment, sent: Sent<R>, out: &mut Outbox<R>) {
+        self.give_up_connection(now, Unconfirmed::OlderServer, out);
+
+        let Sent { body, watch, reply, .. } = sent;
+        if self.ending().is_none()
+            && let Some(body) = body
+        {
+            self.outgoing.push_front(OpCode::Create2, body, watch, reply);
+        } else {
+            // The session has ended, or the record was not kept because an earlier server knew the
+            // operation.
+            let cause = self.ending().map_or(Cause::ConnectionLoss, Cause::Ended);
+            self.fail_request(&watch, reply, Failure { cause, sent: false }, out);
+        }
+    }
+
+    /// Handles a `multi` that the server could not decode. An older server may be able to decode
+    /// its older form, which is therefore queued before all other requests. Returns the request if
+    /// it is not retried.
+    fn retry_older_multi(
         &mut self,
         now: Moment,
         sent: Sent<R>,
         out: &mut Outbox<R>,
     ) -> Option<Sent<R>> {
-        if self.is_trial(&sent) {
+        // The older form was refused, too, so `create2` was not the reason.
+        if self.is_create2_trial(&sent) {
             self.create2 = Create2::Untried;
         }
-        let Some(older) = sent.body.as_deref().and_then(older_multi::older) else {
+
+        let Some(older_body) = sent.body.as_deref().and_then(older_multi::to_older_form) else {
             return Some(sent);
         };
         if self.create2 != Create2::Missing {
             self.create2 = Create2::Suspect;
         }
+
+        // The server may have executed requests that were sent after this one. They fail with an
+        // unknown outcome, and must not be reported as not executed.
         if !self.pending.is_empty() {
             self.give_up_connection(now, Unconfirmed::OlderServer, out);
         }
         if self.ending().is_some() {
             return Some(sent);
         }
-        self.outgoing.push_first(OpCode::Multi, older, sent.watch, sent.reply);
+
+        self.outgoing.push_front(OpCode::Multi, older_body, sent.watch, sent.reply);
         None
     }
 
-    /// Returns whether the answer to this transaction shows if the server knows `create2`.
-    fn is_trial(&self, sent: &Sent<R>) -> bool {
-        self.create2 == Create2::Suspect && sent.body.as_deref().is_some_and(older_multi::is_older)
+    /// Returns whether the reply to this `multi` shows if the server knows `create2`.
+    fn is_create2_trial(&self, sent: &Sent<R>) -> bool {
+        self.create2 == Create2::Suspect
+            && sent.body.as_deref().is_some_and(older_multi::is_older_form)
     }
 
-    /// Returns the record to send for a transaction, which may be its older form.
-    pub(super) fn applied_multi<'a>(&self, body: &'a [u8]) -> Cow<'a, [u8]> {
-        let older = match self.create2 {
-            Create2::Untried | Create2::Known => None,
-            Create2::Suspect | Create2::Missing => older_multi::older(body),
-        };
-        older.map_or(Cow::Borrowed(body), |older| Cow::Owned(older.into()))
+    /// Returns the record to send for a `multi`, which may be its older form.
+    pub(super) fn supported_multi<'a>(&self, body: &'a [u8]) -> Cow<'a, [u8]> {
+        if matches!(self.create2, Create2::Suspect | Create2::Missing)
+            && let Some(older_body) = older_multi::to_older_form(body)
+        {
+            return Cow::Owned(older_body.into());
+        }
+        Cow::Borrowed(body)
     }
 
-    /// Handles a connection that the server has closed. If there was no answer to a request for
-    /// persistent watches, the server may not support them. After the second time, the client
+    /// Records that the server has closed the connection. If it has done so in place of a reply to
+    /// `setWatches2`, it may not support persistent watches. After the second time, the client
     /// connects without them.
-    pub(super) fn closed_by_server(&mut self, out: &mut Outbox<R>) {
-        let upon_them = self.pending.front_op() == Some(OpCode::SetWatches2);
+    pub(super) fn record_close_by_server(&mut self, out: &mut Outbox<R>) {
+        use PersistentSupport::{Closes, Requested, Without};
+
+        let was_restoring = self.pending.front_op() == Some(OpCode::SetWatches2);
         self.persistent_support = match self.persistent_support {
-            PersistentSupport::Closes(closes) if upon_them => PersistentSupport::Closes(closes + 1),
-            PersistentSupport::Closes(closes) => PersistentSupport::Closes(closes),
-            PersistentSupport::Without => PersistentSupport::Closes(1),
-            PersistentSupport::Requested if upon_them => {
+            Closes(closes) if was_restoring => Closes(closes + 1),
+            Closes(closes) => Closes(closes),
+            // Connections also break without persistent watches, so the next one restores them.
+            Without => Closes(1),
+            // The connection has worked until the client requested them.
+            Requested if was_restoring => {
                 self.give_up_persistent_watches(out);
-                PersistentSupport::NONE
+                PersistentSupport::NO_CLOSES
             }
-            PersistentSupport::Requested => PersistentSupport::Closes(UNANSWERED_CLOSES_MAX),
+            // The trial has had no result, so the next connection repeats it.
+            Requested => Closes(CLOSES_MAX),
         };
     }
 
-    /// Returns whether the client connects without restoring its persistent watches, to see whether
-    /// they are the reason for closed connections.
-    pub(super) fn try_without_persistent(&mut self) -> bool {
-        let without = !self.persistent_support.restores_persistent()
+    /// Decides whether a new connection begins without the persistent watches, to see whether they
+    /// are the reason for closed connections. Returns `true` if it does.
+    pub(super) fn hold_back_persistent_watches(&mut self) -> bool {
+        let holds_back = !self.persistent_support.restores_persistent()
             && self.watches.persistent().next().is_some();
-        if without {
+        if holds_back {
             self.persistent_support = PersistentSupport::Without;
         }
-        without
+        holds_back
     }
 
-    /// Handles the first answer of a server. If persistent watches were not restored, the
-    /// connection works without them, and the client now requests them to see whether it works with
-    /// them, too.
-    pub(super) fn first_answer_received(&mut self, now: Moment, out: &mut Outbox<R>) {
+    /// Requests the persistent watches if they were held back. Call this after each reply: it shows
+    /// that the connection works without them, and the client now tests whether it also works with
+    /// them.
+    pub(super) fn replay_held_back_watches(&mut self, now: Moment, out: &mut Outbox<R>) {
         if self.persistent_support == PersistentSupport::Without {
             self.persistent_support = PersistentSupport::Requested;
-            self.restore_watches(now, replay::PERSISTENT, out);
+            self.replay_watches(now, replay::PERSISTENT, out);
             self.report_gap(out);
         }
     }
 
     /// Ends all persistent watches and notifies their watchers, because the new server does not
-    /// support such watches. The one-shot watches that were restored by the same request are
-    /// restored on the next connection.
+    /// support such watches. The one-shot watches in the same request are restored on the next
+    /// connection.
     fn give_up_persistent_watches(&mut self, out: &mut Outbox<R>) {
         for watcher in self.watches.take_persistent() {
             out.push(Output::Notify(watcher, Notice::Unsupported));
@@ -282,35 +314,38 @@ impl<R> Session<R> {
     }
 }
 
-/// Converts the answer to a `create` into that to a `create2`, by adding the metadata of the node.
-///
-/// The metadata of a node that was just created is known, except for its two times, which are 0:
-/// the transaction is that of the answer, and no client has written the node since.
-pub(super) fn with_stat(request: &[u8], answer: Answer, session: SessionId) -> Answer {
-    let created: Result<PathReply<'_>, _> = Decoder::new(&answer.body).read();
-    let asked: Result<CreateRequest<'_>, _> = Decoder::new(request).read();
-    let (ErrorCode::Ok, Ok(PathReply { path }), Ok(asked)) = (answer.code, created, asked) else {
-        return answer;
-    };
-    let stat = stat_of_created(&asked, answer.zxid, session);
+/// Converts the reply to a `create` into the reply to a `create2`, by adding the node's `Stat`.
+pub(super) fn with_stat(request: &[u8], response: Answer, session_id: SessionId) -> Answer {
+    if response.code != ErrorCode::Ok {
+        return response;
+    }
+    let Ok(PathReply { path }) = Decoder::new(&response.body).read() else { return response };
+    let Ok(create) = Decoder::new(request).read::<CreateRequest<'_>>() else { return response };
+
+    let stat = stat_of_new_node(&create, response.zxid, session_id);
     let mut body = Vec::new();
     body.put(&Create2Reply { path, stat });
-    Answer { body: body.into(), ..answer }
+    Answer { body: body.into(), ..response }
 }
 
-/// Returns the metadata of a node that was just created by the request `asked` in the transaction
-/// `zxid`. The two times are 0.
-pub(super) fn stat_of_created(asked: &CreateRequest<'_>, zxid: Zxid, session: SessionId) -> Stat {
-    let is_ephemeral = asked.flags & 1 == 1;
-    let data_length = i32::try_from(asked.data.unwrap_or_default().len());
+/// Returns the `Stat` of a node that `create` has just created in the transaction `zxid`. No client
+/// has written the node since, so everything is known except the two times, which are 0.
+pub(super) fn stat_of_new_node(
+    create: &CreateRequest<'_>,
+    zxid: Zxid,
+    session_id: SessionId,
+) -> Stat {
+    let is_ephemeral = create.flags & 1 == 1;
+    let data = create.data.unwrap_or_default();
+
     Stat {
-        ephemeral_owner: if is_ephemeral { session } else { SessionId::NONE },
-        data_length: data_length.expect("a request is bounded by the frame limit"),
-        ..created_by(zxid)
+        czxid: zxid,
+        mzxid: zxid,
+        pzxid: zxid,
+        version: Version(0),
+        aversion: Version(0),
+        ephemeral_owner: if is_ephemeral { session_id } else { SessionId::NONE },
+        data_length: i32::try_from(data.len()).expect("a request is bounded by the frame limit"),
+        ..Stat::default()
     }
-}
-
-fn created_by(zxid: Zxid) -> Stat {
-    let zero = Version(0);
-    Stat { czxid: zxid, mzxid: zxid, pzxid: zxid, version: zero, aversion: zero, ..Stat::default() }
 }

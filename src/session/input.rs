@@ -20,7 +20,7 @@ pub struct Config {
     pub hosts: Box<dyn HostProvider>,
     /// The session timeout that the client requests.
     pub session_timeout: Duration,
-    /// The time limit until the first connection, for all hosts and attempts together.
+    /// The timeout for the first connection, for all hosts and attempts together.
     pub connect_timeout: Duration,
     /// Whether the client accepts a read-only server.
     pub read_only: bool,
@@ -28,14 +28,13 @@ pub struct Config {
     pub resume: Option<Resume>,
     /// The limits for requests.
     pub limits: Limits,
-    /// The authentication by SASL, if it is configured.
+    /// The SASL login, if it is configured.
     pub sasl: Option<Sasl>,
     /// The `tickTime` of the servers, if it is known.
     pub tick: Option<Duration>,
 }
 
-/// The limits for requests in flight, which were sent and have no answer yet, and for queued
-/// requests.
+/// The limits for requests in flight and for queued requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// The maximum number of requests in flight; at least one is always allowed.
@@ -43,6 +42,7 @@ pub struct Limits {
     /// The maximum number of bytes of all requests in flight; a single request is always allowed.
     pub in_flight_bytes_max: usize,
     /// The maximum number of queued requests; further requests are refused.
+    #[doc(alias = "backpressure")]
     pub waiting_max: usize,
     /// The maximum number of bytes of one request, including its header.
     pub request_len_max: usize,
@@ -55,19 +55,19 @@ pub struct Resume {
     pub session_id: SessionId,
     /// The password of the session.
     pub password: Secret,
-    /// The newest transaction that the session has seen.
+    /// The newest zxid that the session has seen.
     pub last_zxid: Zxid,
 }
 
-/// An input for the state machine of a session. `R` identifies the caller that waits for an answer.
+/// An input for the state machine of a session. `R` identifies the caller that waits for a reply.
 #[derive(Debug)]
 pub enum Input<'a, R> {
     /// A caller requests an operation.
     Submit(Request<'a, R>),
     /// A watcher was dropped. Its watch may exist already, or may still be requested. The caller
-    /// gets an answer when the server has no watch for this watcher any more.
+    /// gets a reply when the server has no watch for this watcher any more.
     Unwatch(WatcherId, Option<R>),
-    /// The client stops when all requests are answered, and leaves the session alive.
+    /// The client stops when all requests have their replies, and leaves the session alive.
     Detach,
     /// The lookup that [`Output::Resolve`](super::Output::Resolve) requested has found the
     /// addresses of a host.
@@ -88,53 +88,52 @@ pub enum Input<'a, R> {
     /// that are submitted between these two inputs could not know of the broken connection. So
     /// these requests fail together with the earlier ones.
     Breaking,
-    /// How long the client waits before it tries the next server, unless a request is queued. This
-    /// input comes after the connection has broken, and `Broken` follows. The time is random, so
-    /// that the clients of a server that has died do not all reconnect at once.
+    /// The jitter: how long the client waits before it tries the next server, unless a request is
+    /// queued. This input comes after the connection has broken, and `Broken` follows. The time is
+    /// random, so that the clients of a server that has died do not all reconnect at once.
     ReconnectAfter(Duration),
     /// The connection could not be established, or has broken.
     Broken,
     /// A complete frame has arrived. Its length field is not included.
     Received(Bytes),
-    /// Bytes of a frame have arrived, but the frame is not complete yet. The number says which
-    /// request the frame answers. Notifications and the answers to pings have numbers of their own.
+    /// A part of a frame has arrived. The xid says to which request the frame replies. Watch events
+    /// and the replies to pings have their own xids.
     Arriving(Xid),
     /// The list of servers has changed. The new list is not empty.
     UpdateHosts(Vec<HostPort>),
     /// Of all identities of this scheme, only the newest one is sent on later connections.
     KeepNewestIdentity(String),
-    /// Whether the program depends on [`valid_until`](super::Session::valid_until) from now on. An
-    /// urgent session leaves a silent server early enough to extend that time at another one.
+    /// Whether the application depends on [`valid_until`](super::Session::valid_until) from now on.
+    /// An urgent session leaves a silent server early enough to extend that time at another one.
     Urgent(bool),
-    /// The probe of this server, which [`Output::Probe`](super::Output::Probe) requested, has had
-    /// this result.
+    /// The result of the search probe that [`Output::Probe`](super::Output::Probe) requested.
     Probed(HostPort, Probed),
     /// The step of a SASL login that [`Output::RunSasl`](super::Output::RunSasl) requested has
     /// returned.
     SaslReturned(SaslResult),
     /// The deadline of the session has passed.
     Tick,
-    /// The task of the session runs much later than planned, because the process was paused or
-    /// other tasks have blocked the runtime. This input comes before the requests that callers have
+    /// The session's task runs much later than planned, because the process was paused or other
+    /// tasks have blocked the runtime. This input comes before the requests that callers have
     /// submitted in the meantime.
     RanLate,
     /// A handle has reported that the session has expired, because
     /// [`expires_at`](super::Session::expires_at) had passed.
     Expired,
-    /// The task of the session stops: this step must output everything that is still to be written.
+    /// The session's task stops: this step must output everything that is still to be written.
     Shutdown,
 }
 
-/// The result of probing a server.
+/// The result of a search probe, which looks for a writable or nearer server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Probed {
     /// The server accepts writes.
     Writable,
     /// The server was cut off from its quorum, and is read-only.
     ReadOnly,
-    /// A server has answered, but has not said whether it accepts writes.
+    /// A server has replied, but has not said whether it accepts writes.
     Reachable,
-    /// No server has answered, or the server does not serve clients.
+    /// No server has replied, or the server does not serve clients.
     Unreachable,
 }
 
@@ -153,7 +152,7 @@ pub struct Request<'a, R> {
     pub body: &'a [u8],
     /// How the watches of the session change if the request succeeds.
     pub watch: WatchEffect,
-    /// Identifies the caller to answer. The session does not interpret it.
+    /// Identifies the caller that gets the reply. The session does not interpret it.
     pub reply: R,
 }
 

@@ -1,9 +1,12 @@
-//! Leaves a silent server early, if it also ignores a question while another server leads.
+//! Leaves a silent server early, if it also ignores a liveness probe while another server leads.
 //!
 //! Silence alone does not tell a frozen server from a slow ensemble, and a client that left slow
-//! servers would get no write done. A server answers `srvr` without its disk and without its
+//! servers would get no write done. A server replies to `srvr` without its disk and without its
 //! leader. So the session sends that word on a second connection: first to its own server, and then
 //! to the others. If none of them leads, none could serve the session either.
+//!
+//! `io/liveness_probes.rs` runs these probes. The search probes of `rebalance.rs` are unrelated:
+//! they look for a better server while the current one works.
 
 use std::time::Duration;
 
@@ -15,43 +18,37 @@ use crate::hosts::connect_string::HostPort;
 use crate::types::backoff::Backoff;
 use crate::types::moment::Moment;
 
-/// The silence after which the session asks its own server.
+/// The silence after which the session probes its own server.
 const SILENCE: Duration = Duration::from_secs(1);
 
-/// How long only the own server is asked. It can still answer afterwards, so on a slow link, too,
-/// it counts as frozen only if the leader is faster by this time.
+/// How long the session probes only its own server. That server can still reply afterwards, so on a
+/// slow link, too, it counts as frozen only if the leader is faster by this time.
 const HEAD_START: Duration = Duration::from_millis(750);
 
-/// The delay after each reply of the own server, which may be overloaded.
-const ANSWERED_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
-/// The delay between two rounds, while the session waits for the election of a leader.
+/// The backoff after each reply from the session's own server, which may be overloaded.
+const REPLIED_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
+
+/// The backoff between two rounds of probes, while the session waits for the election of a leader.
 const LEADERLESS_BACKOFF: Backoff =
     Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
-/// The longest time without a packet. An idle session notices a silence only after a ping.
+/// The longest ping interval. An idle session notices a silence only after a ping.
 const PING_MAX: Duration = Duration::from_secs(2);
 
-/// The questions of a session that leaves silent servers.
+/// The state of a session's liveness probes.
 #[derive(Debug)]
-pub(super) struct Inquiry {
+pub(super) struct Liveness {
     hosts: Vec<HostPort>,
-    /// The newest question that the own server has not answered. It ends with its silence.
-    question: Option<Question>,
-    pause: Option<Pause>,
+    /// The newest check. It ends when the session's own server replies to a probe, and no longer
+    /// counts once its silence has ended.
+    check: Option<Check>,
+    backoff: Option<ProbeBackoff>,
 }
 
-/// The pause after the newest answer of the own server. It does not delay questions to the next one.
-#[derive(Debug)]
-struct Pause {
-    host: HostPort,
-    /// The number of pauses right before this one.
-    earlier: u32,
-    until: Moment,
-}
-
+/// The liveness probes that one period of silence has caused.
 #[derive(Debug, Clone, Copy)]
-struct Question {
-    /// The beginning of the silence that has caused the question.
+struct Check {
+    /// The beginning of the silence.
     silent_since: Moment,
     stage: Stage,
     /// When the next stage begins.
@@ -60,114 +57,147 @@ struct Question {
 
 #[derive(Debug, Clone, Copy)]
 enum Stage {
-    AskedOwn,
-    /// The others were asked, too, after this number of earlier rounds. If none leads, all are
-    /// asked again.
-    AskedAll(u32),
+    /// The session has probed only its own server.
+    ProbedOwn,
+    /// The session has probed all servers. If none leads, it probes all again.
+    ProbedAll { earlier_rounds: u32 },
     /// Another server leads. The session reads what has arrived, and then leaves.
     LeaderFound,
 }
 
+/// The backoff after the newest reply from the session's own server. It does not delay probes of
+/// the next server.
+#[derive(Debug)]
+struct ProbeBackoff {
+    host: HostPort,
+    /// The number of delays right before this one.
+    earlier_delays: u32,
+    until: Moment,
+}
+
 impl<R> Session<R> {
-    /// Makes the session leave a silent server for another one of `hosts`, which are all servers.
+    /// Enables liveness probes. `hosts` is the list of all servers.
     pub(crate) fn leave_silent_server(&mut self, hosts: &[HostPort]) {
-        self.inquiry = Some(Inquiry { hosts: Vec::new(), question: None, pause: None });
-        self.update_inquiry(hosts);
+        self.liveness = Some(Liveness { hosts: Vec::new(), check: None, backoff: None });
+        self.update_liveness_hosts(hosts);
     }
 
-    /// Handles the answer of a server to one of the [`questions`](Outbox::questions). A server that
-    /// has closed the connection has answered, too.
+    /// Handles a server's reply to a [liveness probe](Outbox::questions). Closing the probe's
+    /// connection counts as a reply, too.
     pub(crate) fn question_answered(&mut self, now: Moment, host: &HostPort, is_leader: bool) {
-        let Some(inquiry) = &mut self.inquiry else { return };
-        let Some(question) = &mut inquiry.question else { return };
+        let Some(liveness) = &mut self.liveness else { return };
+        let Some(check) = &mut liveness.check else { return };
+
         if *host == self.host {
-            let silent_since = question.silent_since;
-            let earlier = match inquiry.pause_for(host) {
-                // The server was silent again soon after the previous pause.
-                Some(last) if silent_since < last.until + ANSWERED_BACKOFF.delay(last.earlier) => {
-                    last.earlier.saturating_add(1)
-                }
-                _ => 0,
-            };
-            let until = now + ANSWERED_BACKOFF.delay(earlier);
-            inquiry.pause = Some(Pause { host: host.clone(), earlier, until });
-            inquiry.question = None;
-        } else if is_leader && matches!(question.stage, Stage::AskedAll(_)) {
-            (question.stage, question.next_at) = (Stage::LeaderFound, now + LAST_READ);
+            // The server is slow, but not frozen, so the session stays.
+            let silent_since = check.silent_since;
+            liveness.check = None;
+            liveness.back_off(now, host, silent_since);
+        } else if is_leader && matches!(check.stage, Stage::ProbedAll { .. }) {
+            check.stage = Stage::LeaderFound;
+            check.next_at = now + LAST_READ;
         }
     }
 
-    /// Takes note of a new list of servers. With only one, the session neither asks nor pings more.
-    pub(super) fn update_inquiry(&mut self, hosts: &[HostPort]) {
-        if let Some(inquiry) = &mut self.inquiry {
-            inquiry.hosts = hosts.to_vec();
-            self.timers.limit_ping((hosts.len() > 1).then_some(PING_MAX));
+    /// Records a new list of servers. With only one server, the session sends neither probes nor
+    /// additional pings.
+    pub(super) fn update_liveness_hosts(&mut self, hosts: &[HostPort]) {
+        if let Some(liveness) = &mut self.liveness {
+            liveness.hosts = hosts.to_vec();
+            self.timers.limit_ping_interval((hosts.len() > 1).then_some(PING_MAX));
         }
     }
 
-    /// Returns when [`inquire`](Self::inquire) is due, if nothing arrives until then.
+    /// Returns when [`handle_liveness_deadline`](Self::handle_liveness_deadline) is due, if nothing
+    /// arrives until then.
     #[inline]
-    pub(super) fn inquiry_deadline(&self) -> Moment {
-        let Some(inquiry) = &self.inquiry else { return Moment::NEVER };
-        let Some(since) = self.silent_since().filter(|_| inquiry.hosts.len() > 1) else {
+    pub(super) fn liveness_deadline(&self) -> Moment {
+        let Some(liveness) = &self.liveness else { return Moment::NEVER };
+        // There is no other server to move to.
+        if liveness.hosts.len() <= 1 {
             return Moment::NEVER;
+        }
+        let Some(silent_since) = self.silent_since() else { return Moment::NEVER };
+
+        let due_at = if let Some(check) = liveness.check_for(silent_since) {
+            check.next_at
+        } else if let Some(backoff) = liveness.backoff_for(&self.host) {
+            backoff.until.max(silent_since + SILENCE)
+        } else {
+            silent_since + SILENCE
         };
-        let due = match inquiry.question_about(since) {
-            Some(question) => question.next_at,
-            None => {
-                let paused_until = inquiry.pause_for(&self.host).map_or(since, |pause| pause.until);
-                paused_until.max(since + SILENCE)
-            }
-        };
-        due.max(self.pacer.probes_from())
+        due_at.max(self.pacer.probes_allowed_at())
     }
 
-    /// Asks the next servers, or leaves the silent one.
-    pub(super) fn inquire(&mut self, now: Moment, out: &mut Outbox<R>) {
+    /// Begins the next [`Stage`]: probes the session's own server, probes all servers, or leaves
+    /// the silent one. The replies go to [`question_answered`](Self::question_answered).
+    pub(super) fn handle_liveness_deadline(&mut self, now: Moment, out: &mut Outbox<R>) {
         let Some(silent_since) = self.silent_since() else { return };
-        let Some(inquiry) = &mut self.inquiry else { return };
-        let stage = inquiry.question_about(silent_since).map(|question| question.stage);
-        let mut ask_all = |earlier: u32| {
-            out.questions.extend_from_slice(&inquiry.hosts);
-            (Stage::AskedAll(earlier), LEADERLESS_BACKOFF.delay(earlier))
+        let Some(liveness) = &mut self.liveness else { return };
+
+        let Some(check) = liveness.check_for(silent_since) else {
+            out.questions.push(self.host.clone());
+            let next_at = now + HEAD_START;
+            liveness.check = Some(Check { silent_since, stage: Stage::ProbedOwn, next_at });
+            return;
         };
-        let (stage, wait) = match stage {
-            None => {
-                out.questions.push(self.host.clone());
-                (Stage::AskedOwn, HEAD_START)
-            }
-            Some(Stage::AskedOwn) => ask_all(0),
-            Some(Stage::AskedAll(earlier)) => ask_all(earlier.saturating_add(1)),
-            Some(Stage::LeaderFound) if matches!(self.phase, Phase::Connected(_)) => {
+
+        let earlier_rounds = match check.stage {
+            Stage::ProbedOwn => 0,
+            Stage::ProbedAll { earlier_rounds } => earlier_rounds.saturating_add(1),
+            Stage::LeaderFound if matches!(self.phase, Phase::Connected(_)) => {
                 return self.give_up_connection(now, Unconfirmed::Silent, out);
             }
-            Some(Stage::LeaderFound) => return self.give_up_attempt(now, out),
+            Stage::LeaderFound => return self.give_up_attempt(now, out),
         };
-        inquiry.question = Some(Question { silent_since, stage, next_at: now + wait });
+
+        out.questions.extend_from_slice(&liveness.hosts);
+        liveness.check = Some(Check {
+            silent_since,
+            stage: Stage::ProbedAll { earlier_rounds },
+            next_at: now + LEADERLESS_BACKOFF.delay(earlier_rounds),
+        });
     }
 
-    /// Returns since when the session waits for its server without receiving anything.
+    /// Returns since when the session has waited for its server without receiving anything, or
+    /// `None` if it expects nothing from a server.
     fn silent_since(&self) -> Option<Moment> {
         match &self.phase {
             Phase::Connecting(connecting) => Some(connecting.began_at),
             Phase::Handshaking(handshaking) => Some(handshaking.sent_at),
-            Phase::Authenticating(login) => login.asked.as_ref().map(|asked| asked.sent_at),
+            Phase::Authenticating(login) => login.asked.as_ref().map(|request| request.sent_at),
             Phase::Connected(connected) => {
-                let request = self.pending.front().map(|sent| sent.sent_at);
-                let oldest = request.into_iter().chain(connected.pings.front().copied()).min()?;
-                Some(oldest.max(connected.last_received))
+                let request_sent_at = self.pending.front().map(|sent| sent.sent_at);
+                let ping_sent_at = connected.pings.front().copied();
+                let oldest_sent_at = request_sent_at.into_iter().chain(ping_sent_at).min()?;
+                Some(oldest_sent_at.max(connected.last_received))
             }
             Phase::Waiting(_) | Phase::Resolving(_) | Phase::Preparing | Phase::Over(_) => None,
         }
     }
 }
 
-impl Inquiry {
-    fn pause_for(&self, host: &HostPort) -> Option<&Pause> {
-        self.pause.as_ref().filter(|pause| pause.host == *host)
+impl Liveness {
+    /// Delays the next probe of `host`, which has replied to a probe after a silence.
+    fn back_off(&mut self, now: Moment, host: &HostPort, silent_since: Moment) {
+        let mut earlier_delays = 0;
+        // The backoff grows only if the server was silent again soon after the previous delay.
+        if let Some(previous) = self.backoff_for(host)
+            && silent_since < previous.until + REPLIED_BACKOFF.delay(previous.earlier_delays)
+        {
+            earlier_delays = previous.earlier_delays.saturating_add(1);
+        }
+
+        let until = now + REPLIED_BACKOFF.delay(earlier_delays);
+        self.backoff = Some(ProbeBackoff { host: host.clone(), earlier_delays, until });
     }
 
-    fn question_about(&self, silent_since: Moment) -> Option<Question> {
-        self.question.filter(|question| question.silent_since == silent_since)
+    fn backoff_for(&self, host: &HostPort) -> Option<&ProbeBackoff> {
+        self.backoff.as_ref().filter(|backoff| backoff.host == *host)
+    }
+
+    /// Returns the check for the silence that began at `silent_since`, if there is one.
+    fn check_for(&self, silent_since: Moment) -> Option<Check> {
+        self.check.filter(|check| check.silent_since == silent_since)
     }
 }

@@ -1,4 +1,4 @@
-//! The state machine of a session: it takes one input at a time, and puts out actions in order.
+//! The state machine of a session: it takes one input at a time, and outputs actions in order.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use super::cut_replies::CutAnswers;
 use super::fallback::{Create2, PersistentSupport};
 use super::handshake::Identity;
 use super::input::{Config, Input, Limits, Request, WatchEffect};
-use super::liveness::Inquiry;
-use super::outgoing::{Outgoing, Waiting as Queued};
+use super::liveness::Liveness;
+use super::outgoing::{Outgoing, Queued};
 use super::output::{Answer, Cause, Ending, Failure, Figures, Outbox, Output};
 use super::pacing::{History, Pacer};
 use super::pending::Pending;
@@ -26,44 +26,44 @@ use crate::proto::{JutePut, OpCode, RequestHeader, SessionId, Xid, Zxid};
 use crate::types::moment::Moment;
 use crate::types::secret::Secret;
 
-/// The session of one client, as a state machine that does no I/O. It has at most one connection at
-/// a time.
+/// One client's session, as a sans-IO state machine. It has at most one connection at a time.
 ///
-/// `R` identifies a caller that waits for an answer. The session does not interpret this value.
+/// `R` identifies a caller that waits for a reply. The session does not interpret this value.
 #[derive(Debug)]
+#[doc(alias = "ClientCnxn")]
 pub struct Session<R> {
     pub(super) phase: Phase,
     pub(super) hosts: Box<dyn HostProvider>,
-    /// The servers whose addresses are being looked up, whatever the phase of the session is.
+    /// The servers whose addresses are being looked up. Lookups continue in every phase.
     pub(super) lookups: Vec<HostPort>,
-    /// The server of the present connection, or of the most recent attempt to connect.
+    /// The server of the current connection, or of the most recent attempt to connect.
     pub(super) host: HostPort,
-    /// The number of addresses of this server when it was last looked up.
+    /// The number of addresses that `host` had when it was last looked up.
     pub(super) addresses: usize,
     pub(super) ruled_out: RuledOut,
     pub(super) pacer: Pacer,
-    /// The server to which the session moves, once the present one has answered every request.
+    /// The server to which the session moves once no request is in flight.
     pub(super) destination: Option<Destination>,
-    /// When a connection or a handshake has last ended while its server was silent. That server
-    /// may still read what it was sent. `START` if this has never happened.
+    /// When a connection or a handshake last ended while its server was silent. That server may
+    /// still read what it was sent. `START` if this has never happened.
     pub(super) silent_at: Moment,
     /// The newest value of [`Input::Urgent`].
     pub(super) is_urgent: bool,
-    /// `None` unless the session leaves silent servers.
-    pub(super) inquiry: Option<Inquiry>,
-    /// The number of servers that were probed in search of a better one.
+    /// `None` unless the session sends liveness probes.
+    pub(super) liveness: Option<Liveness>,
+    /// The number of search probes so far, which determines their backoff.
     pub(super) searches: u32,
     pub(super) timers: Timers,
     pub(super) validity: Validity,
+    /// The session's id and password. The client's credentials are in `auth`.
     pub(super) identity: Identity,
     pub(super) read_only_allowed: bool,
-    /// The newest transaction in an answer. Events do not count: the server may be sending several
-    /// for one transaction, and the rest would be lost if the client reconnected in between
+    /// The newest zxid in a reply. Events do not count: the server may be sending several for one
+    /// transaction, and the rest would be lost if the client reconnected in between
     /// (ZOOKEEPER-1289).
     pub(super) last_zxid: Zxid,
-    /// The newest transaction in an event. The next server must have applied it, or it could show
-    /// an older state than the event. Events of servers before 3.9 do not contain their
-    /// transaction.
+    /// The newest zxid in an event. The next server must have applied it, or it could show an older
+    /// state than the event. Events from servers before 3.9 contain no zxid.
     pub(super) reported_zxid: Zxid,
     pub(super) outgoing: Outgoing<R>,
     pub(super) pending: Pending<R>,
@@ -72,22 +72,23 @@ pub struct Session<R> {
     pub(super) auth: Auth<R>,
     pub(super) sasl: Option<Sasl>,
     pub(super) watches: Watches,
+    /// What the client knows about the servers' support for `create2`.
     pub(super) create2: Create2,
-    /// What the client knows about whether the servers support persistent watches.
+    /// What the client knows about the servers' support for persistent watches.
     pub(super) persistent_support: PersistentSupport,
     /// How the session will end, if a caller has requested its end.
     pub(super) leaving: Option<Leaving>,
     /// Whether a server has said that the session has expired, and not only the clock.
     pub(super) is_expiry_confirmed: bool,
-    /// The watchers to notify of the present event. The list is reused to save allocations.
+    /// The watchers to notify of the current event. The list is reused to save allocations.
     pub(super) notified: Vec<WatcherId>,
     /// The number of pings that were sent.
     pub(super) pings: u64,
-    /// The time from a ping to its answer, for the newest answered ping.
+    /// The round-trip time of the newest ping that has a reply.
     pub(super) last_ping: Duration,
-    /// The time from a request to its answer, for the newest answer, in nanoseconds.
+    /// The time from a request to its reply, for the newest reply, in nanoseconds.
     pub(super) last_latency: u64,
-    /// The longest time from a request to its answer so far, in nanoseconds.
+    /// The longest time from a request to its reply so far, in nanoseconds.
     pub(super) max_latency: u64,
 }
 
@@ -107,15 +108,17 @@ impl<R> Session<R> {
 
     /// Creates a session whose attempts to connect are timed by `pacer`.
     pub(crate) fn with_pacer(now: Moment, config: Config, mut pacer: Pacer) -> Self {
-        let mut hosts = config.hosts;
-        let timers = Timers::new(now, config.session_timeout, config.connect_timeout);
-        let (session_id, password, last_zxid) = match config.resume {
-            Some(resume) => (resume.session_id, resume.password, resume.last_zxid),
-            None => (SessionId::NONE, Secret::new([0; 16]), Zxid::ZERO),
+        let last_zxid = config.resume.as_ref().map_or(Zxid::ZERO, |resume| resume.last_zxid);
+        let identity = match config.resume {
+            Some(resume) => Identity::new(resume.session_id, resume.password),
+            None => Identity::new(SessionId::NONE, Secret::new([0; 16])),
         };
-        let Attempt { host, pause } = pacer.next_host(&mut *hosts);
+
+        let mut hosts = config.hosts;
+        let Attempt { host, pause: delay } = pacer.next_host(&mut *hosts);
+
         Self {
-            phase: Phase::Waiting(Waiting { host: host.clone(), until: now + pause }),
+            phase: Phase::Waiting(Waiting { host: host.clone(), until: now + delay }),
             hosts,
             lookups: Vec::new(),
             host,
@@ -125,11 +128,11 @@ impl<R> Session<R> {
             destination: None,
             silent_at: Moment::START,
             is_urgent: false,
-            inquiry: None,
+            liveness: None,
             searches: 0,
-            timers,
+            timers: Timers::new(now, config.session_timeout, config.connect_timeout),
             validity: Validity::new(config.tick),
-            identity: Identity { session_id, password, is_known: session_id != SessionId::NONE },
+            identity,
             read_only_allowed: config.read_only,
             last_zxid,
             reported_zxid: Zxid::ZERO,
@@ -141,7 +144,7 @@ impl<R> Session<R> {
             sasl: config.sasl,
             watches: Watches::default(),
             create2: Create2::Untried,
-            persistent_support: PersistentSupport::NONE,
+            persistent_support: PersistentSupport::NO_CLOSES,
             leaving: None,
             is_expiry_confirmed: false,
             notified: Vec::new(),
@@ -159,63 +162,83 @@ impl<R> Session<R> {
     }
 
     /// Handles one input at the time `now`, and appends the resulting actions to `out`.
-    // Inlined, so that requests and answers are not copied into an `Input` first.
+    // Inlined, so that requests and replies are not copied into an `Input` first.
     #[inline]
     pub fn step(&mut self, now: Moment, input: Input<'_, R>, out: &mut Outbox<R>) {
         match input {
+            // From callers.
             Input::Submit(request) => self.submit(now, request, out),
-            Input::Received(frame) => self.received(now, frame, out),
             Input::Unwatch(watcher, reply) => self.unwatch(watcher, reply, out),
-            Input::Detach => self.leaving = self.leaving.or(Some(Leaving::Detach)),
-            Input::Resolved { host, addresses } => self.resolved(now, host, addresses, out),
-            Input::Unresolved(host) => self.unresolved(now, &host, out),
-            Input::RuledOut(host) => self.ruled_out.add(host),
-            Input::Connected => self.connected(now, out),
+            Input::Detach => {
+                // An earlier close takes precedence.
+                if self.leaving.is_none() {
+                    self.leaving = Some(Leaving::Detach);
+                }
+            }
+            Input::UpdateHosts(hosts) => self.update_hosts(now, hosts, out),
+            Input::KeepNewestIdentity(scheme) => self.auth.keep_newest(&scheme),
+            Input::Urgent(is_urgent) => self.is_urgent = is_urgent,
+
+            // From the connection.
+            Input::Connected => self.send_connect_request(now, out),
+            Input::Received(frame) => self.handle_frame(now, frame, out),
+            Input::Arriving(xid) => self.handle_partial_frame(now, xid),
             Input::Breaking => {
                 if let Phase::Connected(connected) = &mut self.phase {
                     connected.is_broken = true;
                 }
             }
-            Input::ReconnectAfter(pause) => {
+            Input::ReconnectAfter(jitter) => {
+                // Only a lost connection causes jitter, not a failed attempt to connect.
                 if matches!(self.phase, Phase::Connected(_)) {
-                    self.pacer.set_jitter(now + pause);
+                    self.pacer.set_jitter(now + jitter);
                 }
             }
-            Input::Broken => self.broken(now, out),
-            Input::Arriving(xid) => self.arriving(now, xid),
-            Input::UpdateHosts(hosts) => self.update_hosts(now, hosts, out),
-            Input::KeepNewestIdentity(scheme) => self.auth.keep_newest(&scheme),
-            Input::Urgent(is_urgent) => self.is_urgent = is_urgent,
-            Input::Probed(host, found) => self.probed(now, host, found),
-            Input::SaslReturned(result) => self.sasl_returned(now, result, out),
-            Input::RanLate => self.process_paused(now, out),
-            Input::Expired if self.ending().is_none() => self.time_out(now, Ending::Expired, out),
+            Input::Broken => self.handle_broken(now, out),
+            Input::RuledOut(host) => self.ruled_out.add(host),
+
+            // From lookups, search probes and SASL mechanisms.
+            Input::Resolved { host, addresses } => self.handle_resolved(now, host, addresses, out),
+            Input::Unresolved(host) => self.handle_unresolved(now, &host, out),
+            Input::Probed(host, result) => self.handle_search_result(now, host, result),
+            Input::SaslReturned(result) => self.handle_sasl_result(now, result, out),
+
+            // From the clock and the task. A tick needs only `check_deadlines` below.
+            Input::Tick => {}
+            Input::RanLate => self.handle_process_pause(now, out),
+            Input::Expired => {
+                if self.ending().is_none() {
+                    self.end_on_timeout(now, Ending::Expired, out);
+                }
+            }
             Input::Shutdown => self.shut_down(now, out),
-            Input::Expired | Input::Tick => {}
         }
-        self.pump(now, out);
-        self.on_time(now, out);
+
+        // Any input may have made room for queued requests, or moved a deadline.
+        self.check_queue(now, out);
+        self.check_deadlines(now, out);
     }
 
     /// Returns when the session needs the next [`Input::Tick`]. This time may change with every
     /// input.
     pub fn next_deadline(&self) -> Moment {
-        let session = || self.timers.lost_at().min(self.timers.give_up_at());
-        let of_phase = match &self.phase {
-            Phase::Waiting(waiting) => self.attempt_at(waiting).min(session()),
-            Phase::Resolving(resolving) => resolving.next_at.min(session()),
-            Phase::Preparing => session(),
-            Phase::Connecting(connecting) => connecting.deadline.min(session()),
-            Phase::Handshaking(handshaking) => handshaking.deadline.min(session()),
-            Phase::Authenticating(authenticating) => authenticating.deadline.min(session()),
+        let timers = &self.timers;
+        let phase_deadline = match &self.phase {
+            Phase::Waiting(waiting) => self.attempt_at(waiting).min(timers.connect_by()),
+            Phase::Resolving(resolving) => resolving.next_at.min(timers.connect_by()),
+            Phase::Preparing => timers.connect_by(),
+            Phase::Connecting(connecting) => connecting.deadline.min(timers.connect_by()),
+            Phase::Handshaking(handshaking) => handshaking.deadline.min(timers.connect_by()),
+            Phase::Authenticating(login) => login.deadline.min(timers.connect_by()),
             Phase::Connected(connected) => {
-                let dead = connected.dead_at(self.timers.read());
-                let ping = connected.last_sent + self.timers.ping();
-                dead.min(ping).min(connected.search_at).min(self.silence_deadline(connected))
+                let dead_at = connected.dead_at(timers.read_timeout());
+                let ping_at = connected.last_sent + timers.ping_interval();
+                dead_at.min(ping_at).min(connected.search_at).min(self.urgency_deadline(connected))
             }
             Phase::Over(_) => Moment::NEVER,
         };
-        of_phase.min(self.inquiry_deadline())
+
+        phase_deadline.min(self.liveness_deadline())
     }
 
     /// Returns how the session has ended, or `None` if it has not.
@@ -226,17 +249,17 @@ impl<R> Session<R> {
         }
     }
 
-    /// Returns the server of the present connection, or of the most recent attempt to connect.
+    /// Returns the server of the current connection, or of the most recent attempt to connect.
     pub(crate) fn host(&self) -> &HostPort {
         &self.host
     }
 
-    /// Returns what the next session of the same application should know about the servers.
+    /// Returns what the application's next session should know about the servers.
     pub(crate) fn history(&self, now: Moment) -> History {
         self.pacer.history(now)
     }
 
-    /// Returns when a connection or a handshake has last ended while its server was silent.
+    /// Returns when a connection or a handshake last ended while its server was silent.
     pub(crate) fn last_silence(&self) -> Moment {
         self.silent_at
     }
@@ -247,12 +270,13 @@ impl<R> Session<R> {
         matches!(self.phase, Phase::Handshaking(_))
     }
 
-    /// Returns whether the client logs in by SASL, after the server has confirmed the session.
+    /// Returns whether a server has confirmed the session, and the SASL login is in progress.
     pub(crate) fn is_logging_in(&self) -> bool {
         matches!(self.phase, Phase::Authenticating(_))
     }
 
-    /// Returns the present statistics of the session.
+    /// Returns the session's current stats.
+    #[doc(alias("stats", "metrics"))]
     pub fn figures(&self) -> Figures {
         Figures {
             in_flight: self.pending.len(),
@@ -265,13 +289,13 @@ impl<R> Session<R> {
         }
     }
 
-    /// Returns the time until which the present connection counts as alive, even if no further
-    /// answer arrives.
+    /// Returns the time until which the current connection counts as alive, even if no further
+    /// reply arrives.
     pub fn live_until(&self) -> Moment {
         self.timers.live_until()
     }
 
-    /// Returns when the newest request was sent that a server has answered.
+    /// Returns the send time of the newest request that has a reply.
     pub fn answered_at(&self) -> Moment {
         self.timers.answered_at()
     }
@@ -298,7 +322,7 @@ impl<R> Session<R> {
         self.valid_until()
     }
 
-    /// Returns the newest transaction that an answer has shown.
+    /// Returns the newest zxid that a reply has shown.
     pub fn last_zxid(&self) -> Zxid {
         self.last_zxid
     }
@@ -314,45 +338,53 @@ impl<R> Session<R> {
         self.auth.refused()
     }
 
-    /// Returns whether a server has confirmed that the session does not exist any more.
+    /// Returns whether a server has confirmed that the session no longer exists.
     pub(crate) fn is_end_confirmed(&self) -> bool {
         self.is_expiry_confirmed || self.ending() == Some(Ending::Closed)
     }
 
+    /// Sends a caller's request, queues it, or refuses it.
     fn submit(&mut self, now: Moment, request: Request<'_, R>, out: &mut Outbox<R>) {
-        // After a pause of the process, this may happen before the tick that ends the session. The
-        // caller still relies on the session, but the request would come too late.
-        if self.is_lost(now) && self.ending().is_none() {
-            self.time_out(now, Ending::Expired, out);
+        // After a pause of the process, a request may come before the tick that ends the session.
+        // The caller still relies on the session, but the request would be too late.
+        if self.is_expired(now) && self.ending().is_none() {
+            self.end_on_timeout(now, Ending::Expired, out);
         }
-        let refused = match (&self.phase, self.leaving) {
-            (Phase::Over(ending), _) => Some(*ending),
-            (_, Some(_)) => Some(Ending::Closed),
+
+        let ending = match self.phase {
+            Phase::Over(ending) => Some(ending),
+            _ if self.leaving.is_some() => Some(Ending::Closed),
             _ => None,
         };
-        if let Some(ending) = refused {
+        if let Some(ending) = ending {
             let failure = Failure { cause: Cause::Ended(ending), sent: false };
             out.push(Output::Reply(request.reply, Err(failure)));
             return;
         }
+
+        // The limit of the queue does not apply to these two.
         match request.op {
             OpCode::Auth => return self.submit_auth(now, request, out),
             OpCode::CloseSession => return self.submit_close(now, request, out),
             _ => {}
         }
-        let goes_at_once = self.may_send() && self.outgoing.is_empty();
-        if !goes_at_once && self.outgoing.len() >= self.limits.waiting_max {
+
+        let can_skip_queue = self.may_send() && self.outgoing.is_empty();
+        if !can_skip_queue && self.outgoing.len() >= self.limits.waiting_max {
             let failure = Failure { cause: Cause::Overload, sent: false };
-            return out.push(Output::Reply(request.reply, Err(failure)));
+            out.push(Output::Reply(request.reply, Err(failure)));
+            return;
         }
+
         match &request.watch {
             WatchEffect::None => {}
-            WatchEffect::Register(registration) => self.watches.expect(registration),
-            WatchEffect::Remove { path, kind } => self.before_removal(path, *kind),
+            WatchEffect::Register(registration) => self.watches.begin_registration(registration),
+            WatchEffect::Remove { path, kind } => self.prepare_removal(path, *kind),
         }
         let body = self.without_shadowed_watch(&request);
-        // `before_removal` may have queued requests, which must be sent first.
-        if goes_at_once && self.outgoing.is_empty() {
+
+        // `prepare_removal` may have queued requests, which must be sent first.
+        if can_skip_queue && self.outgoing.is_empty() {
             let Request { op, watch, reply, .. } = request;
             self.send(now, op, &body, watch, Some(reply), out);
         } else {
@@ -360,43 +392,48 @@ impl<R> Session<R> {
         }
     }
 
+    /// Adds an identity, and sends it ahead of the queue. Without a connection,
+    /// [`replay_auth_and_watches`](Self::replay_auth_and_watches) sends it later.
     fn submit_auth(&mut self, now: Moment, request: Request<'_, R>, out: &mut Outbox<R>) {
         self.auth.add(request.body, request.reply);
         self.pacer.end_backoff();
+
         if let Phase::Connected(connected) = &mut self.phase {
             connected.last_sent = now;
-            self.auth.sent(request.body);
+            self.auth.mark_sent(request.body);
             put_request(out, Xid::AUTH, OpCode::Auth, request.body);
         }
     }
 
-    /// Handles a request to close the session. On a connection it is sent like any other request,
-    /// and during a handshake it waits, because the server may have opened the session already.
-    /// Without a connection it cannot be sent, and the session is left to expire. There is one
-    /// exception: a client that is in the random pause before reconnecting makes one attempt now,
-    /// because without the pause it would already have a connection.
+    /// Queues the request that closes the session. Without a connection it cannot be sent, and the
+    /// session is left to expire.
     fn submit_close(&mut self, now: Moment, request: Request<'_, R>, out: &mut Outbox<R>) {
         self.leaving = Some(Leaving::Close);
         self.outgoing.push(request);
+
         match &self.phase {
+            // Without the jitter the client would already have a connection, so it makes one
+            // attempt now.
             Phase::Waiting(waiting) if self.pacer.only_jitter_remains(now, waiting) => {}
             Phase::Waiting(_) | Phase::Resolving(_) | Phase::Preparing | Phase::Connecting(_) => {
                 self.end(Ending::LeftToExpire, out);
             }
-            _ => {}
+            // The request waits, because the server may have opened the session already.
+            Phase::Handshaking(_) | Phase::Authenticating(_) => {}
+            Phase::Connected(_) | Phase::Over(_) => {}
         }
     }
 
     /// Returns whether the next queued request may be sent. No more requests are sent to a server
     /// that the session is about to leave.
-    pub(super) fn may_send(&self) -> bool {
+    fn may_send(&self) -> bool {
         matches!(&self.phase, Phase::Connected(connected) if !connected.is_broken)
             && self.destination.is_none()
             && self.pending.has_room(&self.limits)
             && !self.pending.ends_with_close()
     }
 
-    /// Sends a request, and records that its answer is awaited.
+    /// Sends a request in a form that the servers support, and records that it is in flight.
     pub(super) fn send(
         &mut self,
         now: Moment,
@@ -406,80 +443,90 @@ impl<R> Session<R> {
         reply: Option<R>,
         out: &mut Outbox<R>,
     ) {
-        let (body, op, is_kept) = match op {
-            // Each leader may be of another version, so any answer may lack metadata.
-            OpCode::Multi => (self.applied_multi(body), op, true),
-            OpCode::RemoveWatches | OpCode::CheckWatches => {
-                (Cow::Borrowed(body), op, watch == WatchEffect::None)
-            }
-            _ => {
-                let (op, is_kept) = self.create2.applied(op);
-                (Cow::Borrowed(body), op, is_kept)
-            }
+        let fallback_needs_body = match op {
+            // Each leader may be of another version, so any reply may lack the `Stat` of new nodes.
+            OpCode::Multi => true,
+            // If the server refuses one of the session's own requests, the session needs its path.
+            OpCode::RemoveWatches | OpCode::CheckWatches => watch == WatchEffect::None,
+            OpCode::Create2 => self.create2 != Create2::Known,
+            _ => false,
         };
-        let is_kept = is_kept || self.cut_answers.may_include(op, body.len());
-        let kept = is_kept.then(|| (*body).into());
-        let xid = self.pending.push(now, op, body.len(), watch, reply, kept);
+        let body = match op {
+            OpCode::Multi => self.supported_multi(body),
+            _ => Cow::Borrowed(body),
+        };
+        let op = self.create2.supported_op(op);
+
+        let keeps_body = fallback_needs_body || self.cut_answers.may_include(op, body.len());
+        let kept_body = if keeps_body { Some(Box::from(&*body)) } else { None };
+        let xid = self.pending.push(now, op, body.len(), watch, reply, kept_body);
+
         put_request(out, xid, op, &body);
         if let Phase::Connected(connected) = &mut self.phase {
             connected.last_sent = now;
         }
     }
 
-    /// Sends queued requests up to the limits. Detaches the client if that was requested and no
-    /// request is left.
+    /// Calls [`send_queued`](Self::send_queued), unless that has nothing to do: no request is
+    /// queued, and a move or a detach would have to wait for requests in flight.
     #[inline]
-    pub(super) fn pump(&mut self, now: Moment, out: &mut Outbox<R>) {
+    fn check_queue(&mut self, now: Moment, out: &mut Outbox<R>) {
         if !self.outgoing.is_empty() || self.pending.is_empty() {
             self.send_queued(now, out);
         }
     }
 
+    /// Sends queued requests up to the limits. Then moves to another server or detaches the client,
+    /// if that has waited for the last reply.
     fn send_queued(&mut self, now: Moment, out: &mut Outbox<R>) {
-        while self.may_send() {
-            let Some(Queued { op, body, watch, reply }) = self.outgoing.pop() else {
-                break;
-            };
+        while self.may_send()
+            && let Some(Queued { op, body, watch, reply }) = self.outgoing.pop()
+        {
             self.send(now, op, &body, watch, reply, out);
         }
+
         if self.pending.is_empty() {
-            self.leave_if_asked(now, out);
+            self.move_to_destination(now, out);
         }
+
         let is_idle = self.outgoing.is_empty() && self.pending.is_empty();
         if self.leaving == Some(Leaving::Detach) && is_idle && self.ending().is_none() {
             self.end(Ending::Detached, out);
         }
     }
 
-    fn unwatch(&mut self, watcher: WatcherId, reply: Option<R>, out: &mut Outbox<R>) {
-        let removal = self.watches.release(watcher);
-        if let Some(reply) = self.remove_at_server(removal, reply) {
-            out.push(Output::Reply(reply, Ok(Answer::done(Xid(0)))));
+    /// Removes a watcher. The caller gets its reply at once, unless the server must remove a watch.
+    fn unwatch(&mut self, watcher: WatcherId, mut reply: Option<R>, out: &mut Outbox<R>) {
+        if let Some(removal) = self.watches.release(watcher) {
+            reply = self.remove_at_server(removal, reply);
+        }
+
+        if let Some(reply) = reply {
+            out.push(Output::Reply(reply, Ok(Answer::empty(Xid(0)))));
         }
     }
 
-    /// Requests the removal of a watch from the server. Without a connection this is not necessary,
-    /// because the watch has ended with the previous connection. Returns `reply` if nothing was
-    /// requested.
-    pub(super) fn remove_at_server(
-        &mut self,
-        removal: Option<Removal>,
-        reply: Option<R>,
-    ) -> Option<R> {
-        let Some(Removal { path, kind }) = removal else { return reply };
+    /// Queues a request that removes a watch from the server. Returns `reply` if no request is
+    /// necessary.
+    pub(super) fn remove_at_server(&mut self, removal: Removal, reply: Option<R>) -> Option<R> {
+        let Removal { path, kind } = removal;
         self.restore_shadowed(&path, kind);
+
+        // The server's watch has ended with the previous connection.
         if !matches!(self.phase, Phase::Connected(_)) {
             return reply;
         }
+
         let mut body = Vec::new();
         body.put(&WatchesRequest { path: (*path).into(), kind: kind.code() });
-        self.outgoing.push_own(OpCode::RemoveWatches, body.into(), reply);
+        self.outgoing.push_internal(OpCode::RemoveWatches, body.into(), reply);
         None
     }
 }
 
+/// Appends the frame of a request to the outbox.
 pub(super) fn put_request<R>(out: &mut Outbox<R>, xid: Xid, op: OpCode, body: &[u8]) {
-    out.frame(|bytes| {
+    out.push_frame(|bytes| {
         bytes.put(&RequestHeader { xid, op: op.code() });
         bytes.extend_from_slice(body);
     });

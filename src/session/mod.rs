@@ -1,38 +1,79 @@
-//! The session of a client as a state machine without I/O: it decides what to send, when to give up
-//! a server, and which callers and watchers to notify.
+//! A client's session as a sans-IO state machine: it decides what to send, when to leave a server,
+//! and which callers and watchers to notify.
 //!
-//! **Outside semver.** The module is public for simulations, which connect the session to a network
-//! of their own.
+//! **Outside semver.** The module is public for simulations, which connect the session to their own
+//! network.
 //!
-//! [`Session::step`] takes the time and one [`Input`], and appends the resulting actions to an
-//! [`Outbox`], in order. [`Session::next_deadline`] says when the session needs an [`Input::Tick`].
-//! The task of the session, in `io/send_task.rs`, passes the inputs and executes the actions.
+//! # Where to begin
 //!
-//! | file | content |
-//! |---|---|
-//! | [`input`], [`output`] | the inputs and the outputs |
-//! | `phase` | the phase of the connection: waiting, connecting, handshaking, authenticating, … |
-//! | `machine`, `connection`, `frames` | the state machine: requests, connections, time, answers |
-//! | `pacing` | when the client connects, how long an attempt lasts, and whether it may probe |
-//! | `resolving` | lookups of servers, several at once if one takes long |
-//! | `postponed` | servers that have not answered, and are tried after all others |
-//! | `handshake` | the connect request, and the check of the server's answer |
-//! | `outgoing`, `pending` | queued requests, and requests that were sent and have no answer yet |
-//! | `auth` | identities, which are sent again on every connection |
-//! | `fallback`, `older_multi` | operations that a server does not support, and their older forms |
-//! | `overtaking` | refusals that arrive before the answers to earlier requests |
-//! | `cut_answers` | reads whose answers are too large to arrive |
-//! | `sasl` | the SASL login before all requests, if it is configured |
-//! | `watches`, `watched_path` | watches by watcher and by path |
-//! | `replay` | restores all watches on a new connection |
-//! | `shadowed_watches` | one-shot watches that a persistent watch at the same path replaces |
-//! | `single_mode` | several modes of watches at one path, on servers that keep only one |
-//! | `rebalance` | moves from a working server to a better one, without losing a request |
-//! | `shutdown` | the last requests of a session whose task stops |
-//! | `timers` | pings, read timeouts, and when a silent session counts as lost |
-//! | `urgency` | leaves a silent server early, while the program has a strict guard |
-//! | `inquiry` | leaves a silent server early, if it ignores a liveness probe while another server leads |
-//! | `validity` | the time until which the leader certainly keeps the session |
+//! Begin with [`Session::step`] in `machine.rs`. It takes the time and one [`Input`], calls the
+//! handler of that input, and appends the resulting actions to an [`Outbox`], in order.
+//! [`Session::next_deadline`] says when the session needs an [`Input::Tick`]. Then read `phase.rs`,
+//! which lists the states of the connection.
+//!
+//! The session's task, in `io/send_task.rs`, does the IO: it passes the inputs and executes the
+//! actions. So a chain of calls here ends with an [`Output`], and continues in `step` with the
+//! input that reports the result.
+//!
+//! # A reconnect
+//!
+//! | input | functions | output | next phase |
+//! |---|---|---|---|
+//! | `Broken` | `connection.rs`: `handle_broken`, `lose_connection`, `schedule_next_attempt` | `State(Suspect)`; an error for each request | `Waiting` |
+//! | any, after the delay | `connection.rs`: `handle_deadlines`; `resolving.rs`: `start_lookup` | `Resolve` | `Resolving` |
+//! | `Resolved` | `resolving.rs`: `handle_resolved`; `connection.rs`: `start_connecting` | `Connect` | `Connecting` |
+//! | `Connected` | `handshake.rs`: `send_connect_request` | `Send` | `Handshaking` |
+//! | `Received` | `frames.rs`: `handle_frame`; `handshake.rs`: `handle_connect_response`, `enter_connected`; `replay.rs`: `replay_auth_and_watches` | `Established`, `Send`, `State(Connected)` | `Connected` |
+//!
+//! If the session itself drops the connection, for example to a silent server, the reconnect begins
+//! with `give_up_connection` in place of `handle_broken`. A failed attempt returns to
+//! `schedule_next_attempt`. SASL adds the phase `Authenticating` before `enter_connected`, and the
+//! phase `Preparing` before `start_connecting` if its mechanism may block.
+//!
+//! On the new connection, the session sends these requests, in this order:
+//!
+//! | request | how many | sent by |
+//! |---|---|---|
+//! | the connect request | one | `handshake.rs`: `send_connect_request` |
+//! | `sasl` | one per step of the login, if SASL is configured | `sasl.rs`: `send_token` |
+//! | `auth` | one per identity | `replay.rs`: `replay_auth_and_watches` |
+//! | `setWatches`, or `setWatches2` if the batch has persistent watches | one per batch of watched paths | `replay.rs`: `replay_watches` |
+//! | `setWatches` | one per path whose child watch a recursive watch may have replaced | `single_mode.rs`: `replay_replaced_child_watches` |
+//! | `ping` | one, only if `fallback.rs` holds back the persistent watches | `replay.rs`: `replay_auth_and_watches` |
+//! | requests queued since the loss | all, within the [`Limits`] | `machine.rs`: `send_queued` |
+//!
+//! The session waits for the replies to the connect request and to `sasl`, and pipelines the rest.
+//! Requests that were in flight when the connection broke have failed, and are not sent again. Only
+//! `fallback.rs` queues one again, if an older server has refused it.
+//!
+//! # The files
+//!
+//! | topic | file | content |
+//! |---|---|---|
+//! | core | `machine` | the state, `step`, and the path of a request to the server |
+//! | | [`input`], [`output`] | the inputs and the outputs |
+//! | | `phase` | the phases of the connection: waiting, connecting, handshaking, … |
+//! | | `frames` | the path of a reply or a watch event to its receiver |
+//! | | `outgoing`, `pending` | queued requests, and requests in flight |
+//! | | `shutdown` | the last requests of a session whose task stops |
+//! | connecting | `connection` | attempts to connect, lost connections, deadlines, and the end of the session |
+//! | | `pacing` | backoff, the timeout of each attempt, and whether the client may probe |
+//! | | `postponed`, `ruled_out` | silent servers, which are tried last, and servers with a permanent error |
+//! | | `resolving` | lookups of servers, several at once if one is slow |
+//! | | `handshake` | the connect request, and the server's response |
+//! | | `sasl`, `auth` | the SASL login, and the identities of `auth` requests |
+//! | | `replay` | sends the identities and the watches again on a new connection |
+//! | time | `timers` | heartbeats, the read timeout, and when the session counts as expired |
+//! | | `validity` | the time until which the leader certainly keeps the session |
+//! | changing servers | `liveness` | *liveness probes*: leaves a silent server that ignores them while another server leads |
+//! | | `urgency` | leaves a silent server early, while the application holds a strict guard |
+//! | | `rebalance` | *search probes*: moves from a working server to a writable or nearer one, without losing a request |
+//! | watches | [`watches`], `watched_path` | watches by watcher and by path |
+//! | | `shadowed_watches` | one-shot watches that a persistent watch at the same path replaces |
+//! | | `single_mode` | several watch modes at one path, on servers that keep only one |
+//! | special replies | `fallback`, `older_multi` | operations that a server does not support, and their older forms |
+//! | | `overtaking` | refusals that arrive before the replies to earlier requests |
+//! | | `cut_replies` | reads whose replies are too large to arrive |
 //!
 //! This module uses no clock, no socket, no `.await` and no unordered iteration. Its random
 //! numbers come from seeds that it is given.

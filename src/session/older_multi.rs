@@ -1,59 +1,68 @@
-//! Transactions on servers that do not fully support `create2` in them.
+//! Adapts a `multi` to servers that do not fully support `create2` in it.
 //!
-//! A server before 3.5 refuses such a transaction as unreadable, and keeps the connection. A newer
-//! server does the same with a malformed transaction. Only the answer to the older form shows which
-//! case it is.
+//! A server before 3.5 cannot decode such a `multi`: it refuses it, and keeps the connection. A
+//! newer server does the same with a malformed `multi`. Only the reply to the older form shows
+//! which case it is.
 //!
-//! Servers from 3.5 to 3.8.0 execute `create2` in a transaction as `create`. Their answer has the
-//! metadata of containers and of nodes with a time to live, but not of other new nodes.
+//! Servers from 3.5 to 3.8.0 execute `create2` in a `multi` as `create`. Their reply has the `Stat`
+//! of containers and of TTL nodes, but not of other new nodes.
 
-use super::fallback::stat_of_created;
+use super::fallback::stat_of_new_node;
 use super::output::Answer;
 use crate::proto::multi::{MultiOp, MultiRequest, MultiResponse, MultiResult};
 use crate::proto::replies::Create2Reply;
 use crate::proto::{Decoder, JutePut, OpCode, SessionId};
 
-/// Returns the older form of an encoded transaction, with `create` in place of `create2`. Returns
+/// Returns the older form of an encoded `multi`, with `create` in place of `create2`. Returns
 /// `None` if it contains no `create2`, or an operation that has no older form.
-pub(super) fn older(body: &[u8]) -> Option<Box<[u8]>> {
-    let MultiRequest { ops } = Decoder::new(body).read().ok()?;
-    let has_none =
-        |op: &MultiOp<'_>| matches!(op.op(), OpCode::CreateContainer | OpCode::CreateTtl);
-    if ops.iter().any(has_none) || !ops.iter().any(|op| op.op() == OpCode::Create2) {
+pub(super) fn to_older_form(body: &[u8]) -> Option<Box<[u8]>> {
+    let MultiRequest { mut ops } = Decoder::new(body).read().ok()?;
+
+    let has_create2 = ops.iter().any(|op| op.op() == OpCode::Create2);
+    let needs_newer_server =
+        ops.iter().any(|op| matches!(op.op(), OpCode::CreateContainer | OpCode::CreateTtl));
+    if !has_create2 || needs_newer_server {
         return None;
     }
-    let older = ops.into_iter().map(|op| match op {
-        MultiOp::Create(_, request) => MultiOp::Create(OpCode::Create, request),
-        other => other,
-    });
-    let mut out = Vec::with_capacity(body.len());
-    out.put(&MultiRequest { ops: older.collect() });
-    Some(out.into())
+
+    for op in &mut ops {
+        if let MultiOp::Create(op_code, _) = op {
+            *op_code = OpCode::Create;
+        }
+    }
+
+    let mut older_body = Vec::with_capacity(body.len());
+    older_body.put(&MultiRequest { ops });
+    Some(older_body.into())
 }
 
-/// Returns whether an encoded transaction is the result of [`older`].
-pub(super) fn is_older(body: &[u8]) -> bool {
+/// Returns whether an encoded `multi` is a result of [`to_older_form`].
+pub(super) fn is_older_form(body: &[u8]) -> bool {
     let request = Decoder::new(body).read::<MultiRequest<'_>>();
     request.is_ok_and(|request| request.ops.iter().any(|op| op.op() == OpCode::Create))
 }
 
-/// Adds the metadata of each new node to the answer to a transaction, where the server has sent
-/// none.
-pub(super) fn with_stats(request: &[u8], answer: Answer, session: SessionId) -> Answer {
-    let Ok(MultiResponse { mut results }) = Decoder::new(&answer.body).read() else {
-        return answer;
+/// Adds the `Stat` of each new node to the reply to a `multi`, where the server has sent none.
+pub(super) fn with_stats(request: &[u8], response: Answer, session_id: SessionId) -> Answer {
+    let Ok(MultiResponse { mut results }) = Decoder::new(&response.body).read() else {
+        return response;
     };
-    if !results.iter().any(|result| matches!(result, MultiResult::Create(_))) {
-        return answer;
+    let lacks_stat = results.iter().any(|result| matches!(result, MultiResult::Create(_)));
+    if !lacks_stat {
+        return response;
     }
-    let Ok(MultiRequest { ops }) = Decoder::new(request).read() else { return answer };
+
+    let Ok(MultiRequest { ops }) = Decoder::new(request).read() else { return response };
     for (result, op) in results.iter_mut().zip(&ops) {
-        if let (MultiResult::Create(path), MultiOp::Create(_, asked)) = (&*result, op) {
-            let stat = stat_of_created(asked, answer.zxid, session);
+        if let MultiResult::Create(path) = &*result
+            && let MultiOp::Create(_, create) = op
+        {
+            let stat = stat_of_new_node(create, response.zxid, session_id);
             *result = MultiResult::Create2(Create2Reply { path: path.clone(), stat });
         }
     }
+
     let mut body = Vec::new();
     body.put(&MultiResponse { results });
-    Answer { body: body.into(), ..answer }
+    Answer { body: body.into(), ..response }
 }

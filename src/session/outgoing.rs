@@ -10,20 +10,20 @@ use crate::proto::OpCode;
 /// `outgoingQueue`.
 #[derive(Debug)]
 pub(super) struct Outgoing<R> {
-    queue: VecDeque<Waiting<R>>,
+    queue: VecDeque<Queued<R>>,
 }
 
 /// A request that was not sent yet.
-pub(super) struct Waiting<R> {
+pub(super) struct Queued<R> {
     pub(super) op: OpCode,
     pub(super) body: Box<[u8]>,
     pub(super) watch: WatchEffect,
-    /// `None` for a request of the session itself, for which no caller waits.
+    /// `None` for one of the session's own requests, for which no caller waits.
     pub(super) reply: Option<R>,
 }
 
 /// Prints only the length of the record, because it may contain secrets.
-impl<R: fmt::Debug> fmt::Debug for Waiting<R> {
+impl<R: fmt::Debug> fmt::Debug for Queued<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Waiting")
             .field("op", &self.op)
@@ -47,31 +47,33 @@ impl<R> Outgoing<R> {
         self.queue.len()
     }
 
+    /// Queues a caller's request.
     pub(super) fn push(&mut self, request: Request<'_, R>) {
         let Request { op, body, watch, reply } = request;
-        self.queue.push_back(Waiting { op, body: body.into(), watch, reply: Some(reply) });
+        self.queue.push_back(Queued { op, body: body.into(), watch, reply: Some(reply) });
     }
 
-    pub(super) fn push_own(&mut self, op: OpCode, body: Box<[u8]>, reply: Option<R>) {
-        self.queue.push_back(Waiting { op, body, watch: WatchEffect::None, reply });
+    /// Queues a request that the session has made itself. A caller may still wait for its reply.
+    pub(super) fn push_internal(&mut self, op: OpCode, body: Box<[u8]>, reply: Option<R>) {
+        self.queue.push_back(Queued { op, body, watch: WatchEffect::None, reply });
     }
 
     /// Puts a request before all others in the queue.
-    pub(super) fn push_first(
+    pub(super) fn push_front(
         &mut self,
         op: OpCode,
         body: Box<[u8]>,
         watch: WatchEffect,
         reply: Option<R>,
     ) {
-        self.queue.push_front(Waiting { op, body, watch, reply });
+        self.queue.push_front(Queued { op, body, watch, reply });
     }
 
-    pub(super) fn pop(&mut self) -> Option<Waiting<R>> {
+    pub(super) fn pop(&mut self) -> Option<Queued<R>> {
         self.queue.pop_front()
     }
 
-    /// Releases memory that the queue does not need for `len` requests or its present ones.
+    /// Releases memory that the queue does not need for `len` requests or its current ones.
     pub(super) fn shrink_to(&mut self, len: usize) {
         self.queue.shrink_to(len);
     }

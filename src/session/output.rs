@@ -1,5 +1,5 @@
-//! The outputs of a session: an ordered list of actions for the task of the session, and the bytes
-//! to send.
+//! The outputs of a session: an ordered list of actions for the session's task, and the bytes to
+//! send.
 
 use std::fmt;
 use std::sync::Arc;
@@ -15,8 +15,8 @@ use crate::sasl::SaslError;
 use crate::types::secret::Secret;
 use crate::types::state::State;
 
-/// An action that the session requests from its task. `R` identifies the caller that waits for an
-/// answer.
+/// An action that the session requests from its task. `R` identifies the caller that waits for a
+/// reply.
 #[derive(Debug)]
 pub enum Output<R> {
     /// Look up the addresses of this host. Other lookups may be running at the same time. The
@@ -35,10 +35,11 @@ pub enum Output<R> {
         /// The frame that closes the session. It is empty if the client was detached, or if a
         /// caller has already requested the close.
         close: Box<[u8]>,
-        /// Whether the server has to answer earlier requests before it closes the session.
+        /// Whether the server has to reply to earlier requests before it closes the session.
         awaits_replies: bool,
     },
-    /// Probe this host, without affecting the present connection. The result is the input `Probed`.
+    /// Send a search probe to this host, without affecting the current connection. The result is
+    /// the input `Probed`.
     Probe(HostPort),
     /// Drop the connection, or the attempt to establish one. The input `Broken` must not follow.
     Disconnect,
@@ -58,7 +59,7 @@ pub enum Output<R> {
     RunSasl(SaslWork),
     /// The session has entered a state.
     State(State),
-    /// Answer a request. This happens exactly once for each request.
+    /// Pass the result of a request to its caller. This happens exactly once for each request.
     Reply(R, Result<Answer, Failure>),
     /// Notify a watcher.
     Notify(WatcherId, Notice),
@@ -67,10 +68,10 @@ pub enum Output<R> {
 /// Why the session has given up a server, although the server did not refuse the session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unconfirmed {
-    /// The connection was not established within the time for one attempt.
+    /// The connection was not established within the attempt's timeout.
     NoConnection,
-    /// The server accepted the connection, but did not confirm the session within the time for one
-    /// attempt.
+    /// The server accepted the connection, but did not confirm the session within the attempt's
+    /// timeout.
     NoAnswer,
     /// The SASL mechanism has not returned its next message in time.
     NoToken,
@@ -78,17 +79,17 @@ pub enum Unconfirmed {
     NoLocalSessions,
     /// The server serves no clients at the moment.
     NotServing,
-    /// The server's answer does not follow ZooKeeper's protocol.
+    /// The server's reply does not follow ZooKeeper's protocol.
     NotZooKeeper,
-    /// The server has confirmed the session, and then did not answer a request or a ping in time.
+    /// The server has confirmed the session, and then did not reply to a request or a ping in time.
     Silent,
-    /// The server has refused a ping, a request that restores watches, or a transaction because the
+    /// The server has refused a ping, a request that restores watches, or a `multi` because the
     /// session has moved to another server.
     Refused(ErrorCode),
     /// The server does not support an operation. If there is an older one, the client sends that on
     /// the next connection.
     OlderServer,
-    /// The server has answered a request that is not the oldest one.
+    /// The server has replied to a request that is not the oldest one.
     OutOfOrder,
 }
 
@@ -112,10 +113,11 @@ impl Established {
     }
 }
 
-/// The statistics of a session.
+/// The stats of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[doc(alias("Stats", "Metrics"))]
 pub struct Figures {
-    /// The number of requests that were sent and have no answer yet.
+    /// The number of requests that were sent and have no reply yet.
     pub in_flight: usize,
     /// The number of queued requests that were not sent yet.
     pub waiting: usize,
@@ -123,37 +125,38 @@ pub struct Figures {
     pub watches: usize,
     /// The number of pings that were sent.
     pub pings: u64,
-    /// The time from a ping to its answer, for the newest answered ping.
+    /// The round-trip time of the newest ping that has a reply.
     pub last_ping: Duration,
-    /// The time from a request to its answer, for the newest answer.
+    /// The time from a request to its reply, for the newest reply.
     pub last_latency: Duration,
-    /// The longest time from a request to its answer so far.
+    /// The longest time from a request to its reply so far.
     pub max_latency: Duration,
 }
 
-/// The answer of a server to a request.
+/// A server's reply to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias("Reply", "Response"))]
 pub struct Answer {
-    /// The number of the request, or 0 if the session itself has answered.
+    /// The xid of the request, or 0 if the session itself has replied.
     pub xid: Xid,
     /// The newest transaction that the server has applied; for a write, the transaction of that
     /// write.
     pub zxid: Zxid,
     /// `Ok`, or the reason why the request has failed.
     pub code: ErrorCode,
-    /// The encoded record of the answer. It has a meaning only if `code` is `Ok`.
+    /// The encoded record of the reply. It has a meaning only if `code` is `Ok`.
     pub body: Bytes,
 }
 
 impl Answer {
-    /// Creates the answer to a successful request, without a record. The session also uses this for
-    /// requests that it answers itself.
-    pub(super) fn done(xid: Xid) -> Self {
+    /// Creates the reply to a successful request, without a record. The session also uses this for
+    /// requests that it completes without a server.
+    pub(super) fn empty(xid: Xid) -> Self {
         Self { xid, zxid: Zxid::ZERO, code: ErrorCode::Ok, body: Bytes::new() }
     }
 }
 
-/// Why a request will never be answered, and whether it was sent.
+/// Why a request will never get a reply, and whether it was sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Failure {
     /// The reason.
@@ -162,12 +165,12 @@ pub struct Failure {
     pub sent: bool,
 }
 
-/// The reason why a request will never be answered.
+/// The reason why a request will never get a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Cause {
     /// The connection was lost; the session may still exist.
     ConnectionLoss,
-    /// The answer is too large: several connections were lost while it arrived.
+    /// The reply is too large: several connections were lost while it arrived.
     AnswerTooLarge,
     /// Too many requests are queued already.
     Overload,
@@ -181,10 +184,10 @@ pub enum Cause {
 pub enum Ending {
     /// No server confirmed the session in time.
     ConnectTimeout,
-    /// Every server has refused the client, for a reason that time does not change.
+    /// Every server has refused the client, with a permanent error.
     Unreachable,
-    /// A server did not know the session, or has answered with the id of another session. Or no
-    /// server has answered within the session timeout.
+    /// A server did not know the session, or has replied with the id of another session. Or no
+    /// server has replied within the session timeout.
     Expired,
     /// A server has refused an identity.
     AuthFailed,
@@ -195,7 +198,7 @@ pub enum Ending {
     LeftToExpire,
     /// The client has stopped, and left the session alive.
     Detached,
-    /// The task of the session was dropped, usually with its runtime, although the program had not
+    /// The session's task was dropped, usually with its runtime, although the application had not
     /// closed the client. Otherwise like `LeftToExpire`.
     RuntimeEnded,
 }
@@ -249,8 +252,8 @@ pub enum Notice {
 pub struct Outbox<R> {
     list: Vec<Output<R>>,
     bytes: Vec<u8>,
-    /// The servers to send `srvr` to, each on a new connection. Their order among the actions does
-    /// not matter. The answers go to `Session::question_answered`.
+    /// The servers that get a liveness probe: `srvr` on a new connection. Their order among the
+    /// actions does not matter. The replies go to `Session::question_answered`.
     pub(crate) questions: Vec<HostPort>,
 }
 
@@ -295,13 +298,16 @@ impl<R> Outbox<R> {
 
     /// Appends a frame whose content is written by `write`. Several frames in a row become one
     /// `Send`.
-    pub(super) fn frame(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+    pub(super) fn push_frame(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        // The length comes first, but is known only after the content is written.
         let start = self.bytes.len();
         self.bytes.extend_from_slice(&[0; 4]);
         write(&mut self.bytes);
+
         let len = self.bytes.len() - start;
-        let payload = u32::try_from(len - 4).expect("a request is bounded by the frame limit");
-        self.bytes[start..start + 4].copy_from_slice(&payload.to_be_bytes());
+        let content_len = u32::try_from(len - 4).expect("a request is bounded by the frame limit");
+        self.bytes[start..start + 4].copy_from_slice(&content_len.to_be_bytes());
+
         match self.list.last_mut() {
             Some(Output::Send(total)) => *total += len,
             _ => self.list.push(Output::Send(len)),

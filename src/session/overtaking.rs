@@ -1,11 +1,11 @@
-//! Handles the two refusals that Apache's servers send before the answers to earlier requests.
+//! Handles the two refusals that Apache's servers send before the replies to earlier requests.
 //!
 //! | refusal | sent by | afterwards |
 //! |---|---|---|
 //! | `Unimplemented` | the thread that receives an unknown operation | the server closes the connection |
-//! | `NotReadOnly` | the first thread of a read-only server | the earlier answers follow |
+//! | `NotReadOnly` | the first thread of a read-only server | the earlier replies follow |
 //!
-//! Any other answer out of order shows that the server does not follow the protocol.
+//! Any other reply out of order shows that the server does not follow the protocol.
 
 use bytes::Bytes;
 
@@ -17,24 +17,33 @@ use crate::proto::{ErrorCode, OpCode, ReplyHeader};
 use crate::types::moment::Moment;
 
 impl<R> Session<R> {
-    /// Handles an answer that does not belong to the oldest request.
+    /// Handles a reply that does not belong to the oldest request in flight.
     #[cold]
-    pub(super) fn overtaken(&mut self, now: Moment, header: ReplyHeader, out: &mut Outbox<R>) {
+    pub(super) fn handle_out_of_order_reply(
+        &mut self,
+        now: Moment,
+        header: ReplyHeader,
+        out: &mut Outbox<R>,
+    ) {
         if header.error == ErrorCode::Unimplemented
             && let Some(sent) = self.pending.remove(header.xid)
         {
-            return self.leave_after_unknown(now, sent, out);
+            self.give_up_after_unimplemented(now, sent, out);
+            return;
         }
-        match &mut self.phase {
-            Phase::Connected(connected)
-                if header.error == ErrorCode::NotReadOnly
-                    && connected.read_only
-                    && connected.early_refusals.len() < self.pending.len() =>
-            {
-                connected.early_refusals.push_back(header);
-            }
-            _ => self.out_of_order(now, out),
+
+        // The refusal waits for its turn. A correct server cannot send more refusals than there are
+        // requests in flight, which limits the queue.
+        if header.error == ErrorCode::NotReadOnly
+            && let Phase::Connected(connected) = &mut self.phase
+            && connected.read_only
+            && connected.early_refusals.len() < self.pending.len()
+        {
+            connected.early_refusals.push_back(header);
+            return;
         }
+
+        self.handle_protocol_violation(now, out);
     }
 
     /// Delivers the refusals of a read-only server whose requests have become the oldest.
@@ -45,26 +54,37 @@ impl<R> Session<R> {
             && self.pending.front().is_some_and(|sent| sent.xid == header.xid)
         {
             connected.early_refusals.pop_front();
+            // A refusal has no record, and `handle_reply` skips the bytes of the header.
             let frame = Bytes::from_static(&[0; ReplyHeader::LEN]);
-            self.answered(now, header, frame, out);
+            self.handle_reply(now, header, frame, out);
         }
     }
 
-    /// Gives up the connection after the server has refused an unknown operation. A `create2` is
-    /// not sent again in its older form: it must not take effect, because an earlier request may
-    /// not have. Its caller can repeat it safely.
-    pub(super) fn leave_after_unknown(&mut self, now: Moment, sent: Sent<R>, out: &mut Outbox<R>) {
+    /// Gives up the connection after the server has refused an unknown operation, and reports the
+    /// refusal to the caller.
+    pub(super) fn give_up_after_unimplemented(
+        &mut self,
+        now: Moment,
+        sent: Sent<R>,
+        out: &mut Outbox<R>,
+    ) {
         let Sent { xid, op, watch, reply, .. } = sent;
-        self.note_unknown(op, out);
+        self.record_unimplemented(op, out);
         self.give_up_connection(now, Unconfirmed::OlderServer, out);
-        let unsent = Failure { cause: Cause::ConnectionLoss, sent: false };
+
+        // A `create2` is not sent again in its older form: it must not take effect, because an
+        // earlier request may not have. Its caller can safely retry it.
+        let not_sent = Failure { cause: Cause::ConnectionLoss, sent: false };
         if op == OpCode::Create2 {
-            return self.fail(&watch, reply, unsent, out);
+            self.fail_request(&watch, reply, not_sent, out);
+            return;
         }
-        self.fail(&watch, None, unsent, out);
+
+        // The request has set no watch, but its caller gets the server's error.
+        self.fail_request(&watch, None, not_sent, out);
         if let Some(reply) = reply {
-            let answer = Answer { code: ErrorCode::Unimplemented, ..Answer::done(xid) };
-            out.push(Output::Reply(reply, Ok(answer)));
+            let response = Answer { code: ErrorCode::Unimplemented, ..Answer::empty(xid) };
+            out.push(Output::Reply(reply, Ok(response)));
         }
     }
 }

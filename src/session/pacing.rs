@@ -1,9 +1,9 @@
 //! Decides when a client connects, how long an attempt lasts, and whether it may probe.
 //!
-//! A connection costs a server much more than a request. With TLS, Apache ZooKeeper 3.9 spends
-//! 12 ms or more on each, on the threads that send replies, and even if the client has left. So
-//! connections make a server silent, and clients that answer silence with more connections keep it
-//! silent for ever.
+//! A connection costs a server much more than a request. With TLS, Apache ZooKeeper 3.9 spends 12
+//! ms or more on each, on the threads that send replies, and even if the client has left. So
+//! connections make a server silent, and clients that react to silence with more connections keep
+//! it silent forever.
 //!
 //! The pacer breaks this loop with one number: how long the client has waited in vain for servers
 //! that had accepted its connections. Refusals and unfinished TCP handshakes cost a server nothing
@@ -27,8 +27,8 @@ use crate::types::backoff::{Backoff, jittered};
 use crate::types::moment::Moment;
 use crate::types::random::Random;
 
-/// The time of waiting in vain beyond which the servers count as overloaded. One frozen server costs
-/// a client no more than that.
+/// The time of waiting in vain beyond which the servers count as overloaded. One frozen server
+/// costs a client no more than that.
 const OVERLOAD: Duration = Duration::from_secs(10);
 
 /// How long a connection must last until the servers count as healthy again.
@@ -41,8 +41,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(45);
 /// The backoff, as a multiple of the waiting beyond [`OVERLOAD`].
 const BACKOFF_FACTOR: u32 = 4;
 
-/// The number of timeouts after which attempts grow. Until then they shrink with the remaining time,
-/// so that a session can try three servers before it expires.
+/// The number of timeouts after which attempts grow. Until then they shrink with the remaining
+/// time, so that a session can try three servers before it expires.
 const TIMEOUTS_BEFORE_GROWTH: u32 = 2;
 
 /// An attempt that the other side closes after this time counts as a timeout: a server or a load
@@ -53,10 +53,10 @@ const SLOW: Duration = Duration::from_millis(500);
 /// servers is. An attempt that is shorter than a round trip could never succeed.
 const ATTEMPT_MIN: Duration = Duration::from_millis(20);
 
-/// The part of the session timeout that an attempt gets even if little time is left, as a divisor.
-/// If the last attempts were shorter, the client would report that they took too long, and not why
-/// a server refuses it.
-const ATTEMPT_PART: u32 = 20;
+/// An attempt gets at least the session timeout divided by this number, even if little time is
+/// left. If the last attempts were shorter, the client would report that they took too long, and
+/// not why a server refuses it.
+const ATTEMPT_DIVISOR: u32 = 20;
 
 /// The timeout of an urgent session's first attempt, and what each timeout adds to it.
 const URGENT_FIRST: Duration = Duration::from_secs(2);
@@ -66,8 +66,9 @@ const URGENT_STEP: Duration = Duration::from_secs(1);
 /// retries ever more rarely, so a new attempt finds a repaired network sooner.
 const DIAL_MAX: Duration = Duration::from_secs(4);
 
-/// How many connections in a row may be futile before the client connects less often. Until then,
-/// the reason may be a single server.
+/// How many connections in a row may be futile before the client backs off. A futile connection is
+/// lost before it has served a request or a ping. Up to this number, the reason may be a single
+/// server.
 const FUTILE_MAX: u32 = 2;
 
 /// The time from the beginning of a further futile connection to the next attempt.
@@ -123,7 +124,8 @@ pub(super) struct AttemptLimits {
     pub(super) servers: usize,
     /// Whether the servers know the session, which expires unless the client reconnects.
     pub(super) has_session: bool,
-    /// Whether the application holds a strict guard, whose deadline a frozen server must not use up.
+    /// Whether the application holds a strict guard, whose deadline a frozen server must not use
+    /// up.
     pub(super) is_urgent: bool,
     pub(super) is_tls: bool,
 }
@@ -177,20 +179,20 @@ impl Pacer {
         self.postponed.next(hosts)
     }
 
-    /// Plans the next attempt. `answered_at` is when the newest answered packet was sent.
-    pub(super) fn plan(
+    /// Plans the next attempt. `answered_at` is the send time of the newest packet with a reply.
+    pub(super) fn plan_attempt(
         &mut self,
         now: Moment,
         hosts: &mut dyn HostProvider,
         answered_at: Moment,
     ) -> Waiting {
-        let Attempt { host, pause } = self.next_host(hosts);
-        let mut until = now + pause;
+        let Attempt { host, pause: delay } = self.next_host(hosts);
+        let mut until = now + delay;
 
         // A server may confirm the session and then close the connection, which resets the backoff
         // of the provider. Such a connection has had its last reply at its beginning.
-        if let Some(earlier) = self.futile_connections.checked_sub(FUTILE_MAX + 1) {
-            until = until.max(answered_at + FUTILE_BACKOFF.delay(earlier));
+        if let Some(earlier_delays) = self.futile_connections.checked_sub(FUTILE_MAX + 1) {
+            until = until.max(answered_at + FUTILE_BACKOFF.delay(earlier_delays));
         }
         Waiting { host, until }
     }
@@ -206,11 +208,15 @@ impl Pacer {
         self.attempt_at(waiting, true) <= now && now < self.jitter_until
     }
 
-    /// Returns from when the client may send probes, and may leave a silent server early.
+    /// Returns from when the client may send search probes and liveness probes, and may leave a
+    /// silent server early.
     #[inline]
-    pub(super) fn probes_from(&self) -> Moment {
+    pub(super) fn probes_allowed_at(&self) -> Moment {
+        if self.waited <= OVERLOAD {
+            return Moment::START;
+        }
+
         match self.stage {
-            _ if self.waited <= OVERLOAD => Moment::START,
             Stage::Connected { since } => since + STABLE,
             Stage::Idle | Stage::Dialing | Stage::Accepted { .. } => Moment::NEVER,
         }
@@ -222,13 +228,13 @@ impl Pacer {
         // for another attempt, which behind a load balancer may reach another server.
         let servers = u32::try_from(limits.servers).unwrap_or(u32::MAX).max(1);
         let share = limits.session_timeout / servers;
-        let affordable = (limits.time_left / 2).max(limits.session_timeout / ATTEMPT_PART);
+        let affordable = (limits.time_left / 2).max(limits.session_timeout / ATTEMPT_DIVISOR);
         let mut timeout = share.min(affordable).max(ATTEMPT_MIN);
 
         // A frozen server must not use up the deadline of a strict guard. With TLS, that needs a
         // sign of such a server: after a mere restart, the short attempts would cause an overload.
-        let may_hurry = limits.is_urgent && (self.has_met_silence || !limits.is_tls);
-        if may_hurry {
+        let is_shortened = limits.is_urgent && (self.has_met_silence || !limits.is_tls);
+        if is_shortened {
             timeout = timeout.min(URGENT_FIRST + URGENT_STEP * self.timeouts);
         }
         let accept_by = now + timeout.min(self.dial_timeout);
@@ -237,12 +243,12 @@ impl Pacer {
         // session first tries two servers as usual, whatever happened before its last connection:
         // otherwise one frozen server could use up its remaining time.
         let is_overloaded = self.waited > OVERLOAD;
-        let grows = if self.timeouts >= TIMEOUTS_BEFORE_GROWTH {
-            is_overloaded || !may_hurry
+        let should_grow = if self.timeouts >= TIMEOUTS_BEFORE_GROWTH {
+            is_overloaded || !is_shortened
         } else {
             is_overloaded && !limits.has_session
         };
-        if grows {
+        if should_grow {
             timeout = timeout.max(self.waited.min(BACKOFF_MAX));
         }
 
@@ -253,7 +259,7 @@ impl Pacer {
 
     /// Records that a server has accepted the connection, and returns by when it must have
     /// confirmed the session.
-    pub(super) fn accepted(&mut self, now: Moment) -> Moment {
+    pub(super) fn record_accepted(&mut self, now: Moment) -> Moment {
         if matches!(self.stage, Stage::Dialing) {
             self.stage = Stage::Accepted { since: now };
         }
@@ -267,28 +273,32 @@ impl Pacer {
 
     /// Records that the attempt has ended without a reply in time. A client that `has_session`
     /// does not back off, because its session would expire meanwhile.
-    pub(super) fn timed_out(&mut self, now: Moment, has_session: bool) {
+    pub(super) fn record_timeout(&mut self, now: Moment, has_session: bool) {
         self.timeouts = self.timeouts.saturating_add(1);
+
+        // An unfinished TCP handshake has cost the server nothing.
         let Stage::Accepted { since } = self.stage else { return };
         self.stage = Stage::Idle;
 
-        // The time behind the deadline is a pause of this process, and says nothing about a server.
-        self.waited = self.waited.saturating_add(now.min(self.deadline).since(since));
+        // The time after the deadline is a pause of this process, and says nothing about a server.
+        let waited = now.min(self.deadline).since(since);
+        self.waited = self.waited.saturating_add(waited);
+
         if !has_session {
             let excess = self.waited.saturating_sub(OVERLOAD);
-            let longest = excess.saturating_mul(BACKOFF_FACTOR).min(BACKOFF_MAX);
-            self.backoff_until = now + jittered(longest, self.random.next_u64());
+            let backoff = excess.saturating_mul(BACKOFF_FACTOR).min(BACKOFF_MAX);
+            self.backoff_until = now + jittered(backoff, self.random.next_u64());
         }
     }
 
-    /// Records that one of `size` servers has been silent, so that all others are tried first.
-    pub(super) fn postpone(&mut self, host: &HostPort, size: usize) {
+    /// Records that one of `host_count` servers was silent, so that all others are tried first.
+    pub(super) fn postpone(&mut self, host: &HostPort, host_count: usize) {
         self.has_met_silence = true;
-        self.postponed.add(host, size);
+        self.postponed.add(host, host_count);
     }
 
     /// Records that a server has confirmed the session.
-    pub(super) fn connected(&mut self, now: Moment) {
+    pub(super) fn record_connected(&mut self, now: Moment) {
         self.stage = Stage::Connected { since: now };
         self.timeouts = 0;
         self.has_met_silence = false;
@@ -297,17 +307,17 @@ impl Pacer {
 
     /// Records that a server has served a request or a ping.
     #[inline]
-    pub(super) fn served(&mut self) {
+    pub(super) fn record_served(&mut self) {
         self.futile_connections = 0;
     }
 
     /// Records that the connection was lost. It counts as futile until another one is served.
-    pub(super) fn connection_lost(&mut self) {
+    pub(super) fn record_connection_lost(&mut self) {
         self.futile_connections = self.futile_connections.saturating_add(1);
     }
 
     /// Records the end of the attempt or the connection, whatever has ended it.
-    pub(super) fn disconnected(&mut self, now: Moment) {
+    pub(super) fn record_disconnected(&mut self, now: Moment) {
         if matches!(self.stage, Stage::Connected { since } if now >= since + STABLE) {
             self.waited = Duration::ZERO;
         }
@@ -320,13 +330,14 @@ impl Pacer {
     }
 
     /// Ends the backoff if the list of servers has changed, because other servers may be healthy.
-    pub(super) fn hosts_updated(&mut self, hosts: &[HostPort]) {
+    pub(super) fn record_hosts(&mut self, hosts: &[HostPort]) {
         if self.updated_hosts != hosts {
             self.updated_hosts = hosts.to_vec();
             self.end_backoff();
         }
     }
 
+    /// Ends the backoff that has followed a timeout.
     pub(super) fn end_backoff(&mut self) {
         self.backoff_until = Moment::START;
     }
@@ -368,8 +379,8 @@ mod tests {
         fn time_out(&mut self, limits: AttemptLimits, has_session: bool) -> u64 {
             let began_at = self.now;
             self.pacer.begin_attempt(began_at, AttemptLimits { has_session, ..limits });
-            self.now = self.pacer.accepted(began_at);
-            self.pacer.timed_out(self.now, has_session);
+            self.now = self.pacer.record_accepted(began_at);
+            self.pacer.record_timeout(self.now, has_session);
             self.pacer.postpone(&HostPort::new("zk", 1), limits.servers);
             self.now.since(began_at).as_secs()
         }
@@ -417,7 +428,7 @@ mod tests {
         paced.time_out(LIMITS, false);
         assert!((BACKOFF_MAX / 2..=BACKOFF_MAX).contains(&paced.backoff()));
         let mut hosts = ShuffledRing::new(vec![HostPort::new("zk", 1)], 1);
-        let waiting = paced.pacer.plan(paced.now, &mut hosts, Moment::NEVER);
+        let waiting = paced.pacer.plan_attempt(paced.now, &mut hosts, Moment::NEVER);
         assert_eq!(paced.pacer.attempt_at(&waiting, true), paced.now + paced.backoff());
     }
 
@@ -437,7 +448,7 @@ mod tests {
             assert_eq!(accept_by.since(paced.now), DIAL_MAX);
             assert!(!paced.pacer.is_slow(accept_by));
             paced.now = accept_by;
-            paced.pacer.timed_out(paced.now, false);
+            paced.pacer.record_timeout(paced.now, false);
             assert_eq!(paced.backoff(), Duration::ZERO);
         }
     }
@@ -446,24 +457,24 @@ mod tests {
     fn pause_of_the_process_does_not_count_as_waiting() {
         let mut paced = Paced::new(History::default());
         paced.pacer.begin_attempt(paced.now, LIMITS);
-        paced.pacer.accepted(paced.now);
+        paced.pacer.record_accepted(paced.now);
         paced.now += 3600 * SECOND;
-        paced.pacer.timed_out(paced.now, false);
+        paced.pacer.record_timeout(paced.now, false);
         assert!(!paced.pacer.history(paced.now).is_overloaded());
     }
 
     #[test]
     fn overload_ends_only_after_a_stable_connection() {
         let mut paced = Paced::overloaded();
-        assert_eq!(paced.pacer.probes_from(), Moment::NEVER);
+        assert_eq!(paced.pacer.probes_allowed_at(), Moment::NEVER);
         for (lasted, is_overloaded) in [(STABLE - SECOND, true), (STABLE, false)] {
-            paced.pacer.connected(paced.now);
-            assert_eq!(paced.pacer.probes_from(), paced.now + STABLE);
+            paced.pacer.record_connected(paced.now);
+            assert_eq!(paced.pacer.probes_allowed_at(), paced.now + STABLE);
             paced.now += lasted;
-            paced.pacer.disconnected(paced.now);
+            paced.pacer.record_disconnected(paced.now);
             assert_eq!(paced.pacer.history(paced.now).is_overloaded(), is_overloaded);
         }
-        assert_eq!(paced.pacer.probes_from(), Moment::START);
+        assert_eq!(paced.pacer.probes_allowed_at(), Moment::START);
     }
 
     #[test]
@@ -472,7 +483,7 @@ mod tests {
         let hosts = [HostPort::new("new", 1)];
         for is_changed in [true, false] {
             paced.time_out(LIMITS, false);
-            paced.pacer.hosts_updated(&hosts);
+            paced.pacer.record_hosts(&hosts);
             assert_eq!(paced.backoff().is_zero(), is_changed);
         }
     }

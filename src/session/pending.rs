@@ -1,4 +1,5 @@
-//! The requests that were sent and have no answer yet. The answers arrive in the same order.
+//! The requests in flight: they were sent, and have no reply yet. The replies arrive in the same
+//! order.
 
 use std::collections::VecDeque;
 
@@ -6,19 +7,19 @@ use super::input::{Limits, WatchEffect};
 use crate::proto::{OpCode, Xid};
 use crate::types::moment::Moment;
 
-/// The queue of requests that were sent and have no answer yet, and the counter of their numbers.
-/// In ZooKeeper's own client it is the `pendingQueue`.
+/// The queue of requests in flight, and the counter for their xids. In ZooKeeper's own client it is
+/// the `pendingQueue`.
 #[derive(Debug)]
 pub(super) struct Pending<R> {
     queue: VecDeque<Sent<R>>,
     /// The number of bytes of the records of all requests in the queue.
     bytes: usize,
     next_xid: i32,
-    /// The number of requests that have left the queue, answered or not.
+    /// The number of requests that have left the queue, with or without a reply.
     done: u64,
 }
 
-/// A request that was sent and has no answer yet.
+/// A request in flight.
 #[derive(Debug)]
 pub(super) struct Sent<R> {
     pub(super) xid: Xid,
@@ -27,15 +28,16 @@ pub(super) struct Sent<R> {
     pub(super) len: usize,
     pub(super) sent_at: Moment,
     pub(super) watch: WatchEffect,
-    /// `None` for a request of the session itself, for which no caller waits.
+    /// `None` for one of the session's own requests, for which no caller waits.
     pub(super) reply: Option<R>,
-    /// The record, if it may be needed when the answer arrives; see `fallback`.
+    /// The record, if it may be needed when the reply arrives; see `fallback.rs` and
+    /// `cut_replies.rs`.
     pub(super) body: Option<Box<[u8]>>,
 }
 
 impl<R> Sent<R> {
-    /// Returns whether the answer is only for the caller. If not, it may also change the session,
-    /// or may have to be completed.
+    /// Returns whether the reply is only for the caller. If not, it may also change the session, or
+    /// may have to be completed.
     #[inline]
     pub(super) fn is_plain(&self) -> bool {
         let is_for_session = matches!(
@@ -63,8 +65,8 @@ impl<R> Pending<R> {
     }
 
     /// Returns whether the request that closes the session was sent. Nothing may follow it: the
-    /// server closes its socket after the answer, so later bytes cause a reset, which discards the
-    /// answers that have not left the server yet.
+    /// server closes its socket after the reply, so later bytes cause a reset, which discards the
+    /// replies that have not left the server yet.
     pub(super) fn ends_with_close(&self) -> bool {
         self.queue.back().is_some_and(|sent| sent.op == OpCode::CloseSession)
     }
@@ -77,15 +79,15 @@ impl<R> Pending<R> {
         self.queue.is_empty()
     }
 
-    /// Returns the number for the next request. After the largest number comes 1 again, because
-    /// negative numbers have special meanings.
+    /// Returns the xid for the next request. After the largest xid comes 1 again, because negative
+    /// xids have special meanings.
     pub(super) fn take_xid(&mut self) -> Xid {
         let xid = Xid(self.next_xid);
         self.next_xid = self.next_xid.checked_add(1).unwrap_or(1);
         xid
     }
 
-    /// Adds a request that is being sent. Returns the number that it gets.
+    /// Adds a request that is being sent. Returns its xid.
     pub(super) fn push(
         &mut self,
         now: Moment,
@@ -101,28 +103,27 @@ impl<R> Pending<R> {
         xid
     }
 
-    /// Removes and returns the request that the answer with the number `xid` belongs to. This must
-    /// be the oldest request. Otherwise the result is `None`.
-    pub(super) fn answered(&mut self, xid: Xid) -> Option<Sent<R>> {
+    /// Removes and returns the oldest request, if it has this xid.
+    pub(super) fn pop_if_oldest(&mut self, xid: Xid) -> Option<Sent<R>> {
         if self.queue.front()?.xid == xid { self.pop() } else { None }
     }
 
-    /// Removes and returns the request with the number `xid`, wherever it is in the queue. The
-    /// caller must then give up the connection, because [`done`](Self::done) counts from the front.
+    /// Removes and returns the request with this xid, wherever it is in the queue. The caller must
+    /// then give up the connection, because [`done_count`](Self::done_count) counts from the front.
     pub(super) fn remove(&mut self, xid: Xid) -> Option<Sent<R>> {
-        let at = self.queue.iter().position(|sent| sent.xid == xid)?;
-        let sent = self.queue.remove(at)?;
+        let index = self.queue.iter().position(|sent| sent.xid == xid)?;
+        let sent = self.queue.remove(index)?;
         self.bytes -= sent.len;
         self.done += 1;
         Some(sent)
     }
 
-    /// Returns the oldest request without an answer.
+    /// Returns the oldest request in flight.
     pub(super) fn front(&self) -> Option<&Sent<R>> {
         self.queue.front()
     }
 
-    /// Returns the operation of the oldest request without an answer.
+    /// Returns the operation of the oldest request in flight.
     pub(super) fn front_op(&self) -> Option<OpCode> {
         self.front().map(|sent| sent.op)
     }
@@ -134,19 +135,19 @@ impl<R> Pending<R> {
         Some(sent)
     }
 
-    /// Releases memory that the queue does not need for `len` requests or its present ones.
+    /// Releases memory that the queue does not need for `len` requests or its current ones.
     pub(super) fn shrink_to(&mut self, len: usize) {
         self.queue.shrink_to(len);
     }
 
-    /// Returns how many requests of this session are no longer in the queue, because they were
-    /// answered or have failed.
-    pub(super) fn done(&self) -> u64 {
+    /// Returns how many requests of this session are no longer in the queue, because they have got
+    /// a reply or have failed.
+    pub(super) fn done_count(&self) -> u64 {
         self.done
     }
 
     /// Returns how many requests were sent in this session.
-    pub(super) fn sent(&self) -> u64 {
+    pub(super) fn sent_count(&self) -> u64 {
         self.done + self.queue.len() as u64
     }
 

@@ -9,6 +9,8 @@ use crate::proto::{ReplyHeader, Xid};
 use crate::sasl::SaslConversation;
 use crate::types::moment::Moment;
 
+/// The phases, in the order in which a connection goes through them. A failed attempt or a lost
+/// connection leads back to `Waiting`. `Over` is final.
 #[derive(Debug)]
 pub(super) enum Phase {
     Waiting(Waiting),
@@ -48,7 +50,7 @@ pub(super) struct Connecting {
 }
 
 /// The connect request was sent, and the server has not confirmed the session yet.
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
 pub(super) struct Handshaking {
     /// When the session gives up this server and tries the next one.
     pub(super) deadline: Moment,
@@ -64,18 +66,18 @@ pub(super) struct Authenticating {
     pub(super) deadline: Moment,
     /// Whether the server was cut off from its quorum.
     pub(super) read_only: bool,
-    /// The message that the server has to answer. `None` while the mechanism creates the next one.
+    /// The SASL request in flight. `None` while the mechanism creates the next one.
     pub(super) asked: Option<PendingSasl>,
 }
 
-/// A SASL message that was sent and has no answer yet.
+/// A SASL request in flight.
 #[derive(Debug)]
 pub(super) struct PendingSasl {
-    /// The login, which decides what follows after the answer.
+    /// The login, which decides what follows after the reply.
     pub(super) conversation: Box<dyn SaslConversation>,
-    /// The number of the request that contained the message.
+    /// The xid of the request.
     pub(super) xid: Xid,
-    /// When the message was sent.
+    /// When the request was sent.
     pub(super) sent_at: Moment,
 }
 
@@ -87,40 +89,39 @@ pub(super) struct Connected {
     /// When something last arrived. Two thirds of the session timeout later, the connection counts
     /// as dead.
     pub(super) last_received: Moment,
-    /// When the server must have answered the ping that follows a pause of the process. The
-    /// connection does not count as dead before. An urgent session also sets this time before it
-    /// leaves a silent server. `START` if neither has happened.
+    /// The deadline for the reply to the ping that follows a pause of the process. The connection
+    /// does not count as dead before. An urgent session also sets this deadline before it leaves a
+    /// silent server. `START` if neither has happened.
     pub(super) answer_by: Moment,
-    /// The request whose answer had begun to arrive, but was not complete, when bytes last arrived.
+    /// The request whose reply had begun to arrive, but was not complete, when bytes last arrived.
     pub(super) arriving: Option<Xid>,
-    /// When the pings without an answer were sent. There may be several, while the answers to other
+    /// The send times of the pings in flight. There may be several, while the replies to other
     /// requests take long.
     pub(super) pings: VecDeque<Moment>,
     /// Whether the server was cut off from its quorum.
     pub(super) read_only: bool,
-    /// The refusals of a read-only server that have overtaken the answers to earlier requests.
+    /// The refusals of a read-only server that have overtaken the replies to earlier requests.
     pub(super) early_refusals: VecDeque<ReplyHeader>,
     /// Whether the connection has broken, so that it is useless to send anything.
     pub(super) is_broken: bool,
-    /// When the next server is probed, to find one that accepts writes or is nearer. `NEVER` while
-    /// a probe is running, or if no server would be better.
+    /// When the next search probe is due, to find a writable or nearer server. `NEVER` while such a
+    /// probe is running, or if no server would be better.
     pub(super) search_at: Moment,
 }
 
 impl Connected {
-    /// Returns when the connection counts as dead if nothing arrives until then. `silence_max` is
-    /// how long the server may be silent.
+    /// Returns when the connection counts as dead if nothing arrives until then.
     #[inline]
-    pub(super) fn dead_at(&self, silence_max: Duration) -> Moment {
-        (self.last_received + silence_max).max(self.answer_by)
+    pub(super) fn dead_at(&self, read_timeout: Duration) -> Moment {
+        (self.last_received + read_timeout).max(self.answer_by)
     }
 
-    /// Records that something has arrived. It does not count if the process has been stopped for
-    /// longer than the session timeout: the bytes may have waited here, and do not show that the
-    /// server is still there.
+    /// Records that something has arrived. It does not count if the process was paused for longer
+    /// than the session timeout: the bytes may have waited here, and do not show that the server is
+    /// still there.
     #[inline]
-    pub(super) fn note_received(&mut self, now: Moment, timeout: Duration) {
-        if now < self.last_received + timeout {
+    pub(super) fn record_received(&mut self, now: Moment, session_timeout: Duration) {
+        if now < self.last_received + session_timeout {
             self.last_received = now;
         }
     }
@@ -129,7 +130,7 @@ impl Connected {
 /// The server to which a session moves although its connection works.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Destination {
-    /// A server that was probed, and is better.
+    /// A better server that a search probe has found.
     Host(HostPort),
     /// The server that the host provider names next.
     Next,

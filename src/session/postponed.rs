@@ -1,6 +1,6 @@
-//! The servers that have not answered in time. The session tries all other servers before them.
+//! The servers that have not replied in time. The session tries all other servers before them.
 //!
-//! A frozen server accepts a connection, and reads the handshake when it continues. That gives the
+//! A frozen server accepts a connection, and reads the handshake when it continues. That moves the
 //! session back to this server, which then executes the requests of the previous connection.
 
 use crate::hosts::connect_string::HostPort;
@@ -11,10 +11,12 @@ use crate::hosts::{Attempt, HostProvider};
 pub(super) struct Postponed(Vec<(HostPort, usize)>);
 
 impl Postponed {
-    /// Postpones one of `size` servers.
-    pub(super) fn add(&mut self, host: &HostPort, size: usize) {
+    /// Postpones one of `host_count` servers, unless it is the only one.
+    pub(super) fn add(&mut self, host: &HostPort, host_count: usize) {
         self.0.retain(|(other, _)| other != host);
-        self.0.extend((size > 1).then(|| (host.clone(), size - 1)));
+        if host_count > 1 {
+            self.0.push((host.clone(), host_count - 1));
+        }
     }
 
     /// Forgets all servers, because one has confirmed the session.
@@ -22,21 +24,25 @@ impl Postponed {
         self.0.clear();
     }
 
-    /// Returns the next attempt of `hosts` whose server is not postponed, with the longest pause of
-    /// the skipped attempts.
+    /// Returns the next attempt of `hosts` whose server is not postponed, or the last one of a
+    /// round if all are.
     pub(super) fn next(&mut self, hosts: &mut dyn HostProvider) -> Attempt {
         let mut attempt = hosts.next();
         for _ in 1..hosts.size() {
-            if self.0.iter().all(|(host, _)| *host != attempt.host) {
+            let is_postponed = self.0.iter().any(|(host, _)| *host == attempt.host);
+            if !is_postponed {
                 break;
             }
-            let Attempt { host, pause } = hosts.next();
-            attempt = Attempt { host, pause: pause.max(attempt.pause) };
+
+            // Skipping a server must not skip the provider's backoff, so the longest delay counts.
+            let following = hosts.next();
+            attempt = Attempt { host: following.host, pause: following.pause.max(attempt.pause) };
         }
-        self.0.retain_mut(|(_, attempts)| {
-            *attempts -= 1;
-            *attempts > 0
-        });
+
+        for (_, attempts_before) in &mut self.0 {
+            *attempts_before -= 1;
+        }
+        self.0.retain(|(_, attempts_before)| *attempts_before > 0);
         attempt
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::hosts::connect_string::HostPort;
 
 /// The servers that certainly cannot be used, because another attempt to connect to them would fail
-/// in the same way. They are recorded only with the option `fail_fast`, and only until a server has
+/// in the same way. They are recorded only with the `fail_fast` option, and only until a server has
 /// confirmed the session.
 #[derive(Debug, Default)]
 pub(super) struct RuledOut {
@@ -43,8 +43,8 @@ impl RuledOut {
         self.hosts = None;
     }
 
-    /// Returns whether all `size` servers of the list are ruled out.
-    pub(super) fn is_complete(&self, size: usize) -> bool {
-        self.hosts.as_ref().is_some_and(|hosts| hosts.len() >= size)
+    /// Returns whether all `host_count` servers of the list are ruled out.
+    pub(super) fn is_complete(&self, host_count: usize) -> bool {
+        self.hosts.as_ref().is_some_and(|hosts| hosts.len() >= host_count)
     }
 }

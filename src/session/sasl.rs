@@ -1,7 +1,7 @@
 //! The SASL login, which comes before all other requests on a connection, if it is configured.
 //!
-//! A mechanism that may block is never called by the session itself. The session puts out each step
-//! of the login, and the task of the session runs it on a thread. The first step comes before the
+//! A mechanism that may block is never called by the session itself. The session outputs each step
+//! of the login, and the session's task runs it on a thread. The first step comes before the
 //! session connects, so that a slow ticket server takes no time from the attempt to connect.
 
 use std::sync::Arc;
@@ -69,12 +69,15 @@ impl Sasl {
 
     /// Begins a new login to `host`, and returns its first step.
     fn begin(&mut self, host: &HostPort) -> SaslWork {
-        let random = u128::from(self.random.next_u64()) << 64 | u128::from(self.random.next_u64());
+        let high_bits = u128::from(self.random.next_u64());
+        let low_bits = u128::from(self.random.next_u64());
+        let random = high_bits << 64 | low_bits;
+
         let conversation = self.mechanism.begin(host, random.to_be_bytes());
-        self.work(conversation, Call::Open)
+        self.next_step(conversation, Call::Open)
     }
 
-    fn work(&mut self, conversation: Box<dyn SaslConversation>, call: Call) -> SaslWork {
+    fn next_step(&mut self, conversation: Box<dyn SaslConversation>, call: Call) -> SaslWork {
         self.step += 1;
         SaslWork { number: self.step, conversation, call }
     }
@@ -88,7 +91,9 @@ impl SaslWork {
             Call::Open => conversation.open().map(SaslStep::Send),
             Call::Answer(token) => conversation.answer(token.as_ref().map(Secret::expose)),
         };
-        SaslResult { number, outcome: next.map(|next| Progress { conversation, next }) }
+
+        let outcome = next.map(|next| Progress { conversation, next });
+        SaslResult { number, outcome }
     }
 
     /// Returns the number of the step.
@@ -105,149 +110,175 @@ impl SaslResult {
 }
 
 impl<R> Session<R> {
-    /// If the mechanism may block, requests the first message of the login before the session
+    /// If the mechanism may block, requests the first token of the login before the session
     /// connects, and returns `true`. Otherwise there is nothing to prepare.
     pub(super) fn prepare_sasl(&mut self, out: &mut Outbox<R>) -> bool {
         let Some(sasl) = &mut self.sasl else { return false };
+
+        // Every connection needs a new token.
         sasl.prepared = None;
         if !sasl.mechanism.may_block() {
             return false;
         }
+
         self.phase = Phase::Preparing;
         out.push(Output::RunSasl(sasl.begin(&self.host)));
         true
     }
 
-    /// Begins the login after a server has confirmed the session. Returns `false` if SASL is not
-    /// configured.
+    /// Begins the login after a server has confirmed the session. A successful login ends in
+    /// [`enter_connected`](Self::enter_connected).
     pub(super) fn begin_sasl(
         &mut self,
         now: Moment,
         deadline: Moment,
         read_only: bool,
         out: &mut Outbox<R>,
-    ) -> bool {
-        let Some(sasl) = &mut self.sasl else { return false };
+    ) {
+        let Some(sasl) = &mut self.sasl else { return };
         self.phase = Phase::Authenticating(Authenticating { deadline, read_only, asked: None });
+
         match sasl.prepared.take() {
-            Some(progress) => self.proceed_with_sasl(now, progress, out),
+            Some(progress) => self.continue_sasl(now, progress, out),
             None => {
                 let work = sasl.begin(&self.host);
                 self.run_sasl(now, work, out);
             }
         }
-        true
     }
 
-    pub(super) fn sasl_answered(&mut self, now: Moment, frame: &Bytes, out: &mut Outbox<R>) {
-        let Phase::Authenticating(phase) = &mut self.phase else { return };
-        let mut from = Decoder::new(frame);
-        let Ok(header) = from.read::<ReplyHeader>() else {
-            return self.give_up_server(now, out);
+    /// Handles a frame during the login, and passes the server's token to the mechanism.
+    pub(super) fn handle_sasl_reply(&mut self, now: Moment, frame: &Bytes, out: &mut Outbox<R>) {
+        let Phase::Authenticating(login) = &mut self.phase else { return };
+
+        let mut decoder = Decoder::new(frame);
+        let Ok(header) = decoder.read::<ReplyHeader>() else {
+            return self.give_up_login(now, out);
         };
-        // This connection has no watches yet, so a notification concerns no watcher.
+        // This connection has no watches yet, so an event concerns no watcher.
         if header.xid == Xid::NOTIFICATION {
             return;
         }
-        let Some(asked) = phase.asked.take_if(|asked| asked.xid == header.xid) else {
-            return self.give_up_server(now, out);
+
+        let request = match login.asked.take() {
+            Some(request) if request.xid == header.xid => request,
+            // Only the SASL request can have a reply now.
+            _ => return self.give_up_login(now, out),
         };
-        self.timers.answered(asked.sent_at);
+        self.timers.record_reply(request.sent_at);
+
         if header.error != ErrorCode::Ok {
             let error = match header.error {
-                // Servers that require SASL answer a wrong user or password in this way.
+                // Servers that require SASL refuse a wrong user or password in this way.
                 ErrorCode::SessionClosedRequireSaslAuth | ErrorCode::AuthFailed => {
-                    asked.conversation.refused()
+                    request.conversation.refused()
                 }
                 ErrorCode::Unimplemented => {
                     SaslError::new("the server does not support logins by SASL")
                 }
                 error => SaslError::new(format!("the server refuses the login: {error}")),
             };
-            return self.refuse_sasl(now, error, out);
+            return self.handle_sasl_error(now, error, out);
         }
-        let Ok(SaslRequest { token }) = from.read() else {
-            return self.give_up_server(now, out);
+
+        let Ok(SaslRequest { token }) = decoder.read() else {
+            return self.give_up_login(now, out);
         };
         if let Some(sasl) = &mut self.sasl {
-            let work = sasl.work(asked.conversation, Call::Answer(token.map(Secret::new)));
+            let call = Call::Answer(token.map(Secret::new));
+            let work = sasl.next_step(request.conversation, call);
             self.run_sasl(now, work, out);
         }
     }
 
-    /// Handles the result of a step, unless its connection was given up in the meantime.
-    pub(super) fn sasl_returned(&mut self, now: Moment, result: SaslResult, out: &mut Outbox<R>) {
+    /// Handles the result of one step of the mechanism.
+    pub(super) fn handle_sasl_result(
+        &mut self,
+        now: Moment,
+        result: SaslResult,
+        out: &mut Outbox<R>,
+    ) {
+        let Some(sasl) = &mut self.sasl else { return };
+
+        // The step may belong to a connection that was given up in the meantime.
         let is_awaited = match &self.phase {
             Phase::Preparing => true,
-            Phase::Authenticating(phase) => phase.asked.is_none(),
+            Phase::Authenticating(login) => login.asked.is_none(),
             _ => false,
         };
-        let Some(sasl) = &mut self.sasl else { return };
         if !is_awaited || result.number != sasl.step {
             return;
         }
+
         match result.outcome {
-            Err(error) => self.refuse_sasl(now, error, out),
+            Err(error) => self.handle_sasl_error(now, error, out),
+            // `begin_sasl` sends the first token after the handshake.
             Ok(progress) if matches!(self.phase, Phase::Preparing) => {
                 sasl.prepared = Some(progress);
-                self.connect(now, out);
+                self.start_connecting(now, out);
             }
-            Ok(progress) => self.proceed_with_sasl(now, progress, out),
+            Ok(progress) => self.continue_sasl(now, progress, out),
         }
     }
 
-    /// Runs a step of the login immediately, or requests that the task of the session runs it on a
-    /// thread, if the mechanism may block.
+    /// Runs a step of the login immediately. If the mechanism may block, requests instead that the
+    /// session's task runs it on a thread.
     fn run_sasl(&mut self, now: Moment, work: SaslWork, out: &mut Outbox<R>) {
         if self.sasl.as_ref().is_some_and(|sasl| sasl.mechanism.may_block()) {
             out.push(Output::RunSasl(work));
         } else {
-            self.sasl_returned(now, work.run(), out);
+            self.handle_sasl_result(now, work.run(), out);
         }
     }
 
-    fn proceed_with_sasl(&mut self, now: Moment, progress: Progress, out: &mut Outbox<R>) {
+    /// Sends the mechanism's next token, or completes the login.
+    fn continue_sasl(&mut self, now: Moment, progress: Progress, out: &mut Outbox<R>) {
         let Progress { conversation, next } = progress;
         match next {
             SaslStep::Send(token) => {
                 let xid = self.send_token(&token, out);
-                if let Phase::Authenticating(phase) = &mut self.phase {
-                    phase.asked = Some(PendingSasl { conversation, xid, sent_at: now });
+                if let Phase::Authenticating(login) = &mut self.phase {
+                    login.asked = Some(PendingSasl { conversation, xid, sent_at: now });
                 }
             }
             SaslStep::Done => {
-                let Phase::Authenticating(Authenticating { read_only, .. }) = self.phase else {
-                    return;
-                };
-                out.push(Output::SaslAuthenticated);
-                self.enter_connected(now, read_only, out);
+                if let Phase::Authenticating(Authenticating { read_only, .. }) = self.phase {
+                    out.push(Output::SaslAuthenticated);
+                    self.enter_connected(now, read_only, out);
+                }
             }
         }
     }
 
-    /// Leaves a server and tries the next one, because the server does not follow the protocol, or
-    /// because the SASL mechanism has no message for the server at the moment.
-    fn give_up_server(&mut self, now: Moment, out: &mut Outbox<R>) {
-        if !matches!(self.phase, Phase::Preparing) {
-            out.push(Output::Disconnect);
-        }
-        self.try_next(now, out);
-    }
-
+    /// Sends a `sasl` request, and returns its xid. The reply goes to
+    /// [`handle_sasl_reply`](Self::handle_sasl_reply).
     fn send_token(&mut self, token: &[u8], out: &mut Outbox<R>) -> Xid {
         let mut body = Vec::new();
         body.put(&SaslRequest { token: Some(token) });
+
         let xid = self.pending.take_xid();
         put_request(out, xid, OpCode::Sasl, &body);
         xid
     }
 
-    fn refuse_sasl(&mut self, now: Moment, error: SaslError, out: &mut Outbox<R>) {
+    /// Tries the next server after a temporary error, and ends the session after a permanent one.
+    fn handle_sasl_error(&mut self, now: Moment, error: SaslError, out: &mut Outbox<R>) {
         if error.is_temporary() {
             out.push(Output::SaslPostponed(error));
-            return self.give_up_server(now, out);
+            self.give_up_login(now, out);
+        } else {
+            out.push(Output::SaslFailed(error));
+            self.end(Ending::AuthFailed, out);
         }
-        out.push(Output::SaslFailed(error));
-        self.end(Ending::AuthFailed, out);
+    }
+
+    /// Leaves a server and tries the next one, because the server does not follow the protocol, or
+    /// because the SASL mechanism has no token for the server at the moment.
+    fn give_up_login(&mut self, now: Moment, out: &mut Outbox<R>) {
+        // While the first token is prepared, there is no connection yet.
+        if !matches!(self.phase, Phase::Preparing) {
+            out.push(Output::Disconnect);
+        }
+        self.schedule_next_attempt(now, out);
     }
 }

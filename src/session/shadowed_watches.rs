@@ -1,12 +1,12 @@
 //! Shadowed watches: one-shot watches at a path that also has a persistent watch. The client does
 //! not request them from the server.
 //!
-//! Servers from 3.6 to 3.8 keep only one watch for a connection and a path, whatever its kind: a
-//! later watch replaces the earlier one (ZOOKEEPER-4466). So a read with a watch at the root of a
-//! cache would end all notifications of the cache. A persistent watch reports everything that a
-//! one-shot watch would, so the session derives the one-shot events from it. When the persistent
-//! watch is removed, the session requests the shadowed watches with `setWatches`, as on a new
-//! connection, so that no change in between is missed.
+//! Servers from 3.6 to 3.8 keep only one watch per connection and path, whatever its kind: a later
+//! watch replaces the earlier one (ZOOKEEPER-4466). So a read with a watch at the root of a cache
+//! would end all notifications of the cache. A persistent watch reports everything that a one-shot
+//! watch would, so the session derives the one-shot events from it. When the persistent watch is
+//! removed, the session requests the shadowed watches with `setWatches`, as on a new connection, so
+//! that no change in between is missed.
 
 use std::borrow::Cow;
 
@@ -19,7 +19,7 @@ use super::watched_path::WatchKind;
 use crate::proto::requests::{SetWatchesRequest, WatchesRequest};
 use crate::proto::{Decoder, ErrorCode, JutePut, OpCode, WatcherType};
 
-/// The types of persistent watches. Servers before 3.9 do not know these types in requests.
+/// The watcher types of persistent watches. Servers before 3.9 do not know these types in requests.
 const PERSISTENT: [WatcherType; 2] = [WatcherType::Persistent, WatcherType::PersistentRecursive];
 
 impl<R> Session<R> {
@@ -30,106 +30,128 @@ impl<R> Session<R> {
         if let WatchEffect::Register(registration) = &request.watch
             // Otherwise the next server would get this request before the persistent watches.
             && self.persistent_support.restores_persistent()
-            && self.watches.shadows(registration)
-            && let Some(watch) = body.to_mut().last_mut()
+            && self.watches.is_shadowed(registration)
+            // The last byte of a read is its `watch` flag.
+            && let Some(watch_flag) = body.to_mut().last_mut()
         {
-            *watch = 0;
+            *watch_flag = 0;
         }
         body
     }
 
-    /// Requests one-shot watches at a path from the server. The server does not have them yet,
-    /// because a persistent watch at this path has replaced them. This persistent watch is removed
-    /// now. `gone` is the type of the watches that are removed. Without a connection, no request is
-    /// necessary, but requests in flight may have relied on the persistent watch.
-    ///
-    /// Also removes the one-shot watches that were dropped while the persistent watch existed.
-    pub(super) fn restore_shadowed(&mut self, path: &str, gone: WatcherType) {
-        if gone != WatcherType::Any && !PERSISTENT.contains(&gone) {
+    /// Requests the one-shot watches that a persistent watch at this path has shadowed until now.
+    /// `removed` is the type of the watches that are being removed there.
+    pub(super) fn restore_shadowed(&mut self, path: &str, removed: WatcherType) {
+        let removes_persistent = removed == WatcherType::Any || PERSISTENT.contains(&removed);
+        if !removes_persistent {
             return;
         }
+
+        // These one-shot watches were dropped while the persistent watch existed.
         for removal in self.watches.take_postponed(path) {
-            self.remove_at_server(Some(removal), None);
+            self.remove_at_server(removal, None);
         }
-        let kinds = self.watches.unshadowed_kinds(path);
+
+        // Without a connection, no request is necessary. But `unshadow` still is: queued requests
+        // may have relied on the persistent watch.
+        let kinds = self.watches.unshadow(path);
         if !kinds.is_empty() && matches!(self.phase, Phase::Connected(_)) {
-            self.arm(path, &kinds);
+            self.queue_set_watches(path, &kinds);
         }
     }
 
-    /// Requests one-shot watches at a path from the server. The server reports at once if the node
-    /// has changed in the meantime.
-    pub(super) fn arm(&mut self, path: &str, kinds: &[WatchKind]) {
-        self.outgoing.push_own(OpCode::SetWatches, self.arming(path, kinds), None);
+    /// Queues a `setWatches` request for one-shot watches at a path. The server triggers them at
+    /// once if the node has changed in the meantime.
+    pub(super) fn queue_set_watches(&mut self, path: &str, kinds: &[WatchKind]) {
+        let body = self.encode_set_watches(path, kinds);
+        self.outgoing.push_internal(OpCode::SetWatches, body, None);
     }
 
-    /// Returns the record of the request that [`arm`](Self::arm) queues.
-    pub(super) fn arming(&self, path: &str, kinds: &[WatchKind]) -> Box<[u8]> {
-        let list = |kind| match kinds.contains(&kind) {
-            true => vec![Cow::Borrowed(path)],
-            false => vec![],
-        };
-        let mut body = Vec::new();
-        body.put(&SetWatchesRequest {
+    /// Returns the record of a `setWatches` request for one-shot watches at a path.
+    pub(super) fn encode_set_watches(&self, path: &str, kinds: &[WatchKind]) -> Box<[u8]> {
+        let mut request = SetWatchesRequest {
             relative_zxid: self.last_zxid,
-            data: list(WatchKind::Data),
-            exist: list(WatchKind::Exist),
-            child: list(WatchKind::Child),
-        });
+            data: vec![],
+            exist: vec![],
+            child: vec![],
+        };
+        if kinds.contains(&WatchKind::Data) {
+            request.data.push(Cow::Borrowed(path));
+        }
+        if kinds.contains(&WatchKind::Exist) {
+            request.exist.push(Cow::Borrowed(path));
+        }
+        if kinds.contains(&WatchKind::Child) {
+            request.child.push(Cow::Borrowed(path));
+        }
+
+        let mut body = Vec::new();
+        body.put(&request);
         body.into()
     }
 
-    /// Handles the answer with `code` to a request that was to set a watch. If a persistent watch
-    /// does not exist, requests the one-shot watches that have relied on it.
-    pub(super) fn registered(&mut self, registration: &Registration, code: ErrorCode) {
-        let was_to_shadow =
+    /// Handles the reply to a request that was to set a watch. Requests the one-shot watches that
+    /// have relied on a persistent watch, if that watch was removed meanwhile or was refused.
+    pub(super) fn restore_shadowed_after_reply(
+        &mut self,
+        registration: &Registration,
+        code: ErrorCode,
+    ) {
+        let is_persistent =
             matches!(registration.want, Want::Persistent | Want::PersistentRecursive);
-        let is_unshadowed = self.watches.is_unshadowed(&registration.path);
-        if is_unshadowed || (was_to_shadow && code != ErrorCode::Ok) {
+        let was_refused = is_persistent && code != ErrorCode::Ok;
+        let was_removed = self.watches.take_unshadowed(&registration.path);
+
+        if was_removed || was_refused {
             self.restore_shadowed(&registration.path, WatcherType::Persistent);
         }
     }
 
     /// Prepares the removal of all watches of one type at a path. The server must first have all
-    /// watches that are to be removed. So this method requests those that a persistent watch has
-    /// replaced.
-    pub(super) fn before_removal(&mut self, path: &str, kind: WatcherType) {
+    /// watches that are to be removed, so this method requests the shadowed ones.
+    pub(super) fn prepare_removal(&mut self, path: &str, kind: WatcherType) {
         let kinds: &[WatchKind] = match kind {
             WatcherType::Data => &[WatchKind::Data, WatchKind::Exist],
             WatcherType::Children => &[WatchKind::Child],
             WatcherType::Any | WatcherType::Persistent | WatcherType::PersistentRecursive => &[],
         };
+
         let shadowed = self.watches.shadowed(path, kinds);
         if !shadowed.is_empty() {
-            self.arm(path, &shadowed);
+            self.queue_set_watches(path, &shadowed);
         }
     }
 
-    /// Handles the refusal of a request to remove a persistent watch. Servers from 3.6 to 3.8
-    /// cannot remove such a watch by its type. If the client has no other watchers at the path, the
-    /// session removes all watches there instead. Otherwise one of the other watches replaces the
-    /// persistent one.
-    pub(super) fn removed_otherwise(
+    /// Handles a `removeWatches` request that the server could not decode. Servers from 3.6 to 3.8
+    /// cannot remove a persistent watch by its type. Returns the request if that is not the reason,
+    /// so that the caller gets the error.
+    pub(super) fn handle_removal_refused(
         &mut self,
         sent: Sent<R>,
         out: &mut Outbox<R>,
     ) -> Option<Sent<R>> {
-        let asked = sent.body.as_ref().and_then(|body| Decoder::new(body).read().ok());
-        let Some(WatchesRequest { path, kind }) = asked else { return Some(sent) };
-        if !PERSISTENT.iter().any(|typed| typed.code() == kind) {
+        let Some(body) = &sent.body else { return Some(sent) };
+        let Ok(WatchesRequest { path, kind }) = Decoder::new(body).read() else {
+            return Some(sent);
+        };
+        if !PERSISTENT.iter().any(|watcher_type| watcher_type.code() == kind) {
             return Some(sent);
         }
+
+        // The client has no other watchers at the path, so it can remove all watches there.
         if !self.watches.is_watched(&path) {
-            let mut body = Vec::new();
-            body.put(&WatchesRequest { path, kind: WatcherType::Any.code() });
-            self.outgoing.push_own(OpCode::RemoveWatches, body.into(), sent.reply);
+            let mut retry = Vec::new();
+            retry.put(&WatchesRequest { path, kind: WatcherType::Any.code() });
+            self.outgoing.push_internal(OpCode::RemoveWatches, retry.into(), sent.reply);
             return None;
         }
+
+        // Otherwise one of the other watches replaces the persistent one at the server.
         if kind == WatcherType::PersistentRecursive.code() {
             self.restore_mode(&path, out);
         }
         if let Some(reply) = sent.reply {
-            out.push(Output::Reply(reply, Ok(Answer::done(sent.xid))));
+            out.push(Output::Reply(reply, Ok(Answer::empty(sent.xid))));
         }
         None
     }

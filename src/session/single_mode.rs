@@ -1,18 +1,18 @@
-//! Lets several modes of watches at one path work on servers from 3.6 to 3.8.
+//! Makes several watch modes at one path work on servers from 3.6 to 3.8.
 //!
 //! Such a server has two tables of watches, one for data and one for children. Each table keeps one
-//! mode for a connection and a path, the one that was set last (ZOOKEEPER-4466). A persistent or
-//! recursive watch sets its mode in both tables. `shadowed_watches` keeps one-shot watches from
+//! mode per connection and path, the one that was set last (ZOOKEEPER-4466). A persistent or
+//! recursive watch sets its mode in both tables. `shadowed_watches.rs` keeps one-shot watches from
 //! replacing it. This module handles the remaining conflicts:
 //!
-//! | conflict | remedy |
+//! | conflict | solution |
 //! |---|---|
-//! | a recursive watch replaces a watch of children | the session sets the watch of children again |
-//! | a persistent and a recursive watch replace each other | the server gets the recursive watch, and the session derives the events for lists of children |
+//! | a recursive watch replaces a child watch | the session sets the child watch again |
+//! | a persistent and a recursive watch replace each other | the server gets the recursive watch, and the session derives the `NodeChildrenChanged` events |
 //! | the removal of one watch removes or leaves another mode | the session sets the needed mode again |
 //!
-//! The session recognises such a server by its `MarshallingError` for the types of persistent
-//! watches, and by its events, which name no transaction.
+//! The session recognises such a server by its `MarshallingError` for the watcher types of
+//! persistent watches, and by its events, which have no zxid.
 
 use std::borrow::Cow;
 
@@ -28,57 +28,75 @@ use crate::types::path;
 
 impl<R> Session<R> {
     /// Handles a watch that the server has set, and that may have replaced another one.
-    pub(super) fn mode_added(&mut self, registration: &Registration) {
+    pub(super) fn handle_mode_added(&mut self, registration: &Registration) {
         let path = &registration.path;
         match registration.want {
-            Want::PersistentRecursive => self.restore_children(path),
-            Want::Persistent if self.has(path, PersistentRecursive) => self.check_modes(path),
+            Want::PersistentRecursive => self.restore_child_watch(path),
+            Want::Persistent if self.has_watch(path, PersistentRecursive) => {
+                self.queue_mode_check(path);
+            }
             _ => {}
         }
     }
 
-    /// Handles watches that the server has removed at the request of a caller.
-    pub(super) fn mode_removed(&mut self, path: &str, kind: WatcherType) {
-        if matches!(kind, WatcherType::Data | WatcherType::Children) && self.mode(path).is_some() {
-            self.check_modes(path);
+    /// Handles watches that the server has removed at a caller's request.
+    pub(super) fn handle_mode_removed(&mut self, path: &str, kind: WatcherType) {
+        let was_one_shot = matches!(kind, WatcherType::Data | WatcherType::Children);
+        if was_one_shot && self.needed_mode(path).is_some() {
+            self.queue_mode_check(path);
         }
     }
 
-    /// Sets the watches of children again that the restored recursive watches have replaced.
+    /// Sets the child watches again that the restored recursive watches have replaced.
     ///
     /// The requests are sent before all queued ones. Behind a read that sets a new watch, they
     /// would trigger it with a change that the read has already shown.
-    pub(super) fn modes_restored(&mut self, now: Moment, out: &mut Outbox<R>) {
-        let paths = self.watches.paths(PersistentRecursive);
-        let paths = paths.filter(|path| self.needs_child_watch(path));
-        for body in paths.map(|path| self.arming(path, &[Child])).collect::<Vec<_>>() {
+    pub(super) fn replay_replaced_child_watches(&mut self, now: Moment, out: &mut Outbox<R>) {
+        let mut bodies = Vec::new();
+        for path in self.watches.paths(PersistentRecursive) {
+            if self.needs_child_watch(path) {
+                bodies.push(self.encode_set_watches(path, &[Child]));
+            }
+        }
+
+        for body in bodies {
             self.send(now, OpCode::SetWatches, &body, WatchEffect::None, None, out);
         }
     }
 
-    /// Handles the refusal of the request of [`check_modes`](Self::check_modes) with this record.
-    pub(super) fn check_refused(&mut self, record: &[u8], out: &mut Outbox<R>) {
-        if let Ok(WatchesRequest { path, .. }) = Decoder::new(record).read() {
+    /// Handles the refusal of a [mode check](Self::queue_mode_check), which shows that the server
+    /// keeps only one mode. `body` is the record of the request.
+    pub(super) fn handle_mode_check_refused(&mut self, body: &[u8], out: &mut Outbox<R>) {
+        if let Ok(WatchesRequest { path, .. }) = Decoder::new(body).read() {
             self.restore_mode(&path, out);
         }
     }
 
     /// Sets the mode that the persistent watchers at a path need, on a server that keeps only one
-    /// mode. These watchers get a gap, because the server has had another mode until now.
+    /// mode.
     pub(super) fn restore_mode(&mut self, path: &str, out: &mut Outbox<R>) {
-        let Some(mode) = self.mode(path) else { return };
-        let list = |kind| if kind == mode { vec![Cow::Borrowed(path)] } else { vec![] };
-        let mut body = Vec::new();
-        body.put(&SetWatches2Request {
+        let Some(mode) = self.needed_mode(path) else { return };
+
+        let mut request = SetWatches2Request {
             relative_zxid: self.last_zxid,
             data: vec![],
             exist: vec![],
             child: vec![],
-            persistent: list(Persistent),
-            persistent_recursive: list(PersistentRecursive),
-        });
-        self.outgoing.push_own(OpCode::SetWatches2, body.into(), None);
-        self.restore_children(path);
+            persistent: vec![],
+            persistent_recursive: vec![],
+        };
+        if mode == PersistentRecursive {
+            request.persistent_recursive.push(Cow::Borrowed(path));
+        } else {
+            request.persistent.push(Cow::Borrowed(path));
+        }
+
+        let mut body = Vec::new();
+        body.put(&request);
+        self.outgoing.push_internal(OpCode::SetWatches2, body.into(), None);
+        self.restore_child_watch(path);
+
+        // The server has had another mode until now, so the watchers may have missed events.
         for kind in [Persistent, PersistentRecursive] {
             for watcher in self.watches.watchers_at(path, kind) {
                 out.push(Output::Notify(watcher, Notice::Gap));
@@ -86,43 +104,49 @@ impl<R> Session<R> {
         }
     }
 
-    /// Returns the parent of `path` if this event of an older server has changed a list of
-    /// children that the server does not report, because it has only the recursive watch there.
+    /// Returns the parent of `path` if this event has changed its children, but an older server
+    /// does not report that, because it has only the recursive watch there.
     pub(super) fn unreported_parent<'a>(&self, kind: EventType, path: &'a str) -> Option<&'a str> {
-        let changes_list = matches!(kind, EventType::NodeCreated | EventType::NodeDeleted);
-        path::parent(path).filter(|parent| {
-            changes_list && self.has(parent, Persistent) && self.has(parent, PersistentRecursive)
-        })
-    }
-
-    /// Asks whether the server keeps several modes at a path. ClickHouse Keeper is not asked,
-    /// because it may not know the request.
-    fn check_modes(&mut self, path: &str) {
-        if self.create2 != Create2::Missing {
-            let mut body = Vec::new();
-            body.put(&WatchesRequest { path: path.into(), kind: WatcherType::Persistent.code() });
-            self.outgoing.push_own(OpCode::CheckWatches, body.into(), None);
+        if !matches!(kind, EventType::NodeCreated | EventType::NodeDeleted) {
+            return None;
         }
+
+        let parent = path::parent(path)?;
+        let has_both_modes =
+            self.has_watch(parent, Persistent) && self.has_watch(parent, PersistentRecursive);
+        has_both_modes.then_some(parent)
     }
 
-    /// Sets the watch of children at a path again, if the server needs one.
-    fn restore_children(&mut self, path: &str) {
+    /// Queues a `checkWatches` request, which a server refuses if it keeps only one mode per path.
+    fn queue_mode_check(&mut self, path: &str) {
+        // ClickHouse Keeper may not know the request.
+        if self.create2 == Create2::Missing {
+            return;
+        }
+
+        let mut body = Vec::new();
+        body.put(&WatchesRequest { path: path.into(), kind: WatcherType::Persistent.code() });
+        self.outgoing.push_internal(OpCode::CheckWatches, body.into(), None);
+    }
+
+    /// Sets the child watch at a path again, if the server needs one.
+    fn restore_child_watch(&mut self, path: &str) {
         if self.needs_child_watch(path) {
-            self.arm(path, &[Child]);
+            self.queue_set_watches(path, &[Child]);
         }
     }
 
-    /// Returns whether a path has a watch of children that no persistent watch shadows.
+    /// Returns whether a path has a child watch that no persistent watch shadows.
     fn needs_child_watch(&self, path: &str) -> bool {
-        self.has(path, Child) && !self.has(path, Persistent)
+        self.has_watch(path, Child) && !self.has_watch(path, Persistent)
     }
 
     /// Returns the mode that serves all persistent watchers at a path, if there are any.
-    fn mode(&self, path: &str) -> Option<WatchKind> {
-        [PersistentRecursive, Persistent].into_iter().find(|kind| self.has(path, *kind))
+    fn needed_mode(&self, path: &str) -> Option<WatchKind> {
+        [PersistentRecursive, Persistent].into_iter().find(|kind| self.has_watch(path, *kind))
     }
 
-    fn has(&self, path: &str, kind: WatchKind) -> bool {
+    fn has_watch(&self, path: &str, kind: WatchKind) -> bool {
         self.watches.watchers_at(path, kind).next().is_some()
     }
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::types::moment::Moment;
 
-/// How many answered packets are remembered at most in the time of one session timeout. Packets in
-/// between are ignored.
+/// How many packets with a reply are remembered at most per session timeout. Packets in between are
+/// ignored.
 const PACKETS_PER_TIMEOUT: u32 = 64;
 
-/// The maximum number of answered packets that are remembered: those of two session timeouts. Older
-/// packets prove nothing about whether the session still exists.
+/// The maximum number of packets that are remembered: those of two session timeouts. Older packets
+/// prove nothing about whether the session still exists.
 const PACKETS_MAX: usize = 128;
 
 /// Computes until when the leader certainly keeps a session.
@@ -18,27 +18,29 @@ const PACKETS_MAX: usize = 128;
 /// # What the servers do
 /// Only the leader ends a silent session: it does so a session timeout after it was last informed
 /// that the client is alive, rounded up to a full tick (the `tickTime` of the servers). A follower
-/// answers pings and reads by itself. It reports to the leader which clients are alive only when it
-/// answers the leader's own pings, which are sent every half tick. A write that it passes on to the
-/// leader does not prolong the session.
+/// replies to pings and reads by itself. It reports to the leader which clients are alive only when
+/// it replies to the leader's own pings, which are sent every half tick. A write that it forwards
+/// to the leader does not extend the session.
 ///
-/// So an answered ping proves nothing about the leader, and one committed write proves too little.
+/// So the reply to a ping proves nothing about the leader, and one committed write proves too
+/// little.
+///
 /// Suppose that packets from the leader to the follower are delayed. Then the follower has no ping
-/// to answer, but the client's write still reaches the leader. The leader commits it, and ends the
-/// session a moment later. The answer arrives when the link recovers, and by then another client
+/// to reply to, but the client's write still reaches the leader. The leader commits it, and ends
+/// the session a moment later. The reply arrives when the link recovers, and by then another client
 /// has the lock.
 ///
 /// # What two writes prove
-/// Write `A` was committed, and its answer had arrived before write `B` was sent; `B` was committed
-/// as well. Let `P` be a packet of this client that had been answered half a tick before `A` was
+/// Write `A` was committed, and its reply had arrived before write `B` was sent; `B` was committed
+/// as well. Let `P` be a packet of this client whose reply had arrived half a tick before `A` was
 /// sent. Then the session lives at least until `P` was sent plus the session timeout:
 ///
 /// 1. At most half a tick before the leader committed `A`, it sent a ping. That was after the
-///    follower had answered `P`, so the follower's answer to this ping reports the session.
-/// 2. The link keeps the order of packets. So the follower answered this ping before it learnt that
-///    `A` was committed, and before it passed `B` on.
+///    follower had replied to `P`, so the follower's reply to this ping reports the session.
+/// 2. The link keeps the order of packets. So the follower replied to this ping before it learnt
+///    that `A` was committed, and before it forwarded `B`.
 /// 3. So the report reached the leader before `B` did. The leader accepted `B`, which it does not
-///    if the session has ended: the report came in time, and prolonged the session.
+///    if the session has ended: the report came in time, and extended the session.
 ///
 /// A new leader gives every session its full timeout, counted from when a quorum follows it. If it
 /// is elected after `A` was committed, the quorum follows it only after `A` was sent, because some
@@ -59,11 +61,11 @@ pub(super) struct Validity {
     timeout: Duration,
     /// The minimum time between two packets that are remembered.
     spacing: Duration,
-    /// When the connect request of the present connection was sent.
+    /// When the connect request of the current connection was sent.
     handshake_sent_at: Moment,
-    /// Packets that were answered on the present connection, the newest last.
+    /// Packets that have got a reply on the current connection, the newest last.
     packets: VecDeque<Packet>,
-    /// When the next answered packet will be remembered.
+    /// From when the next packet that gets a reply is remembered.
     next_packet: Moment,
     /// The packet that the next committed write proves something about.
     reported: Option<Reported>,
@@ -93,7 +95,7 @@ pub(super) struct Committed {
     pub(super) sent_at: Moment,
     /// The number of requests that were sent before the write.
     pub(super) number: u64,
-    /// The number of requests that were sent before the answer to the write arrived.
+    /// The number of requests that were sent before the reply to the write arrived.
     pub(super) sent: u64,
 }
 
@@ -119,32 +121,35 @@ impl Validity {
 
     /// Records that a server has confirmed the session on a new connection; a read-only server does
     /// not count. `sent_at` is when the connect request was sent. `is_new` says whether this
-    /// request has created the session. `sent` is the number of requests that were sent in the
-    /// session so far.
+    /// request has created the session. `sent_count` is the number of requests that were sent in
+    /// the session so far.
     ///
-    /// Answers of earlier servers do not count any more, because those servers may never have
+    /// Replies from earlier servers do not count any more, because those servers may never have
     /// reported them to the leader.
-    pub(super) fn confirmed(
+    pub(super) fn record_handshake(
         &mut self,
         sent_at: Moment,
         timeout: Duration,
         is_new: bool,
-        sent: u64,
+        sent_count: u64,
     ) {
         self.timeout = if is_new { timeout } else { self.timeout.min(timeout) };
         self.spacing = timeout / PACKETS_PER_TIMEOUT;
+
         self.handshake_sent_at = sent_at;
         self.packets.clear();
         self.next_packet = Moment::START;
-        self.reported = Some(Reported { sent_at, proven_by: sent });
+        self.reported = Some(Reported { sent_at, proven_by: sent_count });
+
+        // Resuming a session extends nothing before a write is committed. But a shorter timeout
+        // holds from now on.
         let until = sent_at + self.timeout;
-        // A shorter timeout holds from now on.
         self.until = if is_new { until } else { self.until.min(until) };
     }
 
-    /// Records that the server has answered a packet that was sent at `sent_at`.
+    /// Records that the server has replied to a packet that was sent at `sent_at`.
     #[inline]
-    pub(super) fn answered(&mut self, now: Moment, sent_at: Moment) {
+    pub(super) fn record_reply(&mut self, now: Moment, sent_at: Moment) {
         if now >= self.next_packet {
             self.next_packet = now + self.spacing;
             if self.packets.len() == PACKETS_MAX {
@@ -155,16 +160,21 @@ impl Validity {
     }
 
     /// Records that a write of this session was committed.
-    pub(super) fn committed(&mut self, write: Committed) {
+    pub(super) fn record_commit(&mut self, write: Committed) {
+        // In the proof above, this write is `B` for the previous one.
         if let Some(reported) = self.reported {
+            // It was sent before the reply to `A` arrived, so it proves nothing.
             if write.number < reported.proven_by {
                 return;
             }
             self.until = self.until.max(reported.sent_at + self.timeout);
         }
+
+        // It also becomes `A` for the next write. `P` is the newest packet that is old enough, or
+        // else the handshake.
         let delay = report_delay(self.tick, self.timeout);
-        let is_reported = |packet: &&Packet| packet.answered_at + delay <= write.sent_at;
-        let packet = self.packets.iter().rev().find(is_reported);
+        let packet =
+            self.packets.iter().rfind(|packet| packet.answered_at + delay <= write.sent_at);
         let sent_at = packet.map_or(self.handshake_sent_at, |packet| packet.sent_at);
         self.reported = Some(Reported { sent_at, proven_by: write.sent });
     }
@@ -193,7 +203,7 @@ mod tests {
         Moment::START + Duration::from_secs(seconds)
     }
 
-    /// A session whose writes are answered one after the other.
+    /// A session whose writes get their replies one after the other.
     struct Session {
         validity: Validity,
         sent: u64,
@@ -203,19 +213,19 @@ mod tests {
         /// Creates the session by a handshake that was sent at 100 s.
         fn new() -> Self {
             let mut validity = Validity::new(Some(TICK));
-            validity.confirmed(at(100), T, true, 0);
+            validity.record_handshake(at(100), T, true, 0);
             Self { validity, sent: 0 }
         }
 
         fn ping(&mut self, second: u64) {
-            self.validity.answered(at(second), at(second));
+            self.validity.record_reply(at(second), at(second));
         }
 
-        fn write(&mut self, sent: u64, answered: u64) {
+        fn write(&mut self, sent: u64, replied: u64) {
             let (sent_at, number) = (at(sent), self.sent);
             self.sent += 1;
-            self.validity.committed(Committed { sent_at, number, sent: self.sent });
-            self.validity.answered(at(answered), sent_at);
+            self.validity.record_commit(Committed { sent_at, number, sent: self.sent });
+            self.validity.record_reply(at(replied), sent_at);
         }
 
         fn until(&self) -> Moment {
@@ -232,9 +242,9 @@ mod tests {
         assert_eq!(session.until(), at(100) + T);
     }
 
-    /// Tests one write while the leader's pings do not reach the follower. So the follower answers
-    /// the client's pings, but cannot report them. The leader accepts the write at 111 s and ends
-    /// the session at 112 s. The answer arrives when the link has recovered.
+    /// Tests one write while the leader's pings do not reach the follower. So the follower replies
+    /// to the client's pings, but cannot report them. The leader accepts the write at 111 s and
+    /// ends the session at 112 s. The reply arrives when the link has recovered.
     #[test]
     fn first_write_does_not_confirm_earlier_pings() {
         let mut session = Session::new();
@@ -263,10 +273,10 @@ mod tests {
         session.ping(104);
         let validity = &mut session.validity;
         for number in 0..3 {
-            validity.committed(Committed { sent_at: at(108), number, sent: 3 });
+            validity.record_commit(Committed { sent_at: at(108), number, sent: 3 });
         }
         assert_eq!(validity.until(), at(100) + T);
-        validity.committed(Committed { sent_at: at(110), number: 3, sent: 4 });
+        validity.record_commit(Committed { sent_at: at(110), number: 3, sent: 4 });
         assert_eq!(validity.until(), at(104) + T);
     }
 
@@ -277,7 +287,7 @@ mod tests {
         let mut session = Session::new();
         session.ping(104);
         session.write(106, 106);
-        session.validity.confirmed(at(108), T, false, 1);
+        session.validity.record_handshake(at(108), T, false, 1);
         assert_eq!(session.until(), at(100) + T);
         session.write(109, 109);
         assert_eq!(session.until(), at(108) + T);
@@ -288,9 +298,9 @@ mod tests {
     #[test]
     fn shortest_granted_session_timeout_determines_the_validity() {
         let mut session = Session::new();
-        session.validity.confirmed(at(103), T / 2, false, 0);
+        session.validity.record_handshake(at(103), T / 2, false, 0);
         assert_eq!(session.until(), at(103) + T / 2);
-        session.validity.confirmed(at(104), T, false, 0);
+        session.validity.record_handshake(at(104), T, false, 0);
         session.write(105, 105);
         assert_eq!(session.until(), at(104) + T / 2, "a new leader may use it again");
     }

@@ -1,7 +1,7 @@
 //! The watchers of one path, grouped by the kind of their watch.
 //!
-//! Many tasks of a program may watch the same node. So the time to add or to remove a watcher must
-//! not grow in proportion to their number.
+//! Many tasks of an application may watch the same node. So the time to add or to remove a watcher
+//! must not grow in proportion to their number.
 
 use std::collections::BTreeSet;
 
@@ -36,15 +36,15 @@ const SLOTS: usize = 4;
 pub(super) struct WatchedPath {
     /// The watchers by the kind of their watch. No group is empty.
     groups: Vec<Group>,
-    /// The number of unanswered requests that will set a watch, for each [`Slot`]. As long as there
-    /// is such a request, the client must not remove a watch of this slot at the server, because
-    /// the watch might be that of the request.
+    /// The number of requests without a reply that will set a watch, for each [`Slot`]. As long as
+    /// there is such a request, the client must not remove a watch of this slot at the server,
+    /// because the watch might be that of the request.
     expected: [u32; SLOTS],
     /// Whether there may be a request in flight that does not ask for its one-shot watch, because a
     /// persistent watch replaced it, and that persistent watch has been removed since.
     unshadowed: bool,
-    /// Whether the last watcher of a [`Slot`] was dropped while such a request was in flight. If
-    /// the request then sets no watch, that of the watcher still exists at the server.
+    /// Whether the last watcher of a [`Slot`] was dropped while a request for that slot was in
+    /// flight. If the request then sets no watch, the watcher's watch still exists at the server.
     left: [bool; SLOTS],
 }
 
@@ -120,26 +120,26 @@ impl WatchedPath {
         self.groups.iter().any(|group| group.kind == kind)
     }
 
-    /// Records that a request was accepted that will set a watch.
-    pub(super) fn expect(&mut self, slot: Slot) {
+    /// Records that a caller has submitted a request that will set a watch.
+    pub(super) fn begin_request(&mut self, slot: Slot) {
         self.expected[slot as usize] += 1;
     }
 
-    /// Records that a request that was to set a watch was answered, or will never be answered.
+    /// Records that a request that was to set a watch has got a reply, or will never get one.
     /// Returns whether the server may still have a watch whose watcher was dropped in the meantime.
-    pub(super) fn settle(&mut self, slot: Slot) -> bool {
+    pub(super) fn finish_request(&mut self, slot: Slot) -> bool {
         self.expected[slot as usize] -= 1;
         std::mem::take(&mut self.left[slot as usize])
     }
 
     /// Records that a watcher was dropped, but that its watch was not removed at the server.
-    pub(super) fn leave(&mut self, slot: Slot) {
+    pub(super) fn record_dropped_watcher(&mut self, slot: Slot) {
         self.left[slot as usize] = self.expected[slot as usize] > 0;
     }
 
     /// Returns whether the client needs this watch at the server, for a watcher or for a request in
     /// flight.
-    pub(super) fn wants(&self, slot: Slot) -> bool {
+    pub(super) fn needs(&self, slot: Slot) -> bool {
         self.expected[slot as usize] > 0
             || self.groups.iter().any(|group| group.kind.slot() == slot)
     }
@@ -147,30 +147,36 @@ impl WatchedPath {
     /// Returns whether a persistent watch at this path, existing or requested, reports everything
     /// that the one-shot watch `slot` would. Recursive watches do not report changed lists of
     /// children.
-    pub(super) fn shadows(&self, slot: Slot) -> bool {
+    pub(super) fn is_shadowed(&self, slot: Slot) -> bool {
         match slot {
-            Slot::Data => self.wants(Slot::Persistent) || self.wants(Slot::PersistentRecursive),
-            Slot::Child => self.wants(Slot::Persistent),
+            Slot::Data => self.needs(Slot::Persistent) || self.needs(Slot::PersistentRecursive),
+            Slot::Child => self.needs(Slot::Persistent),
             Slot::Persistent | Slot::PersistentRecursive => false,
         }
     }
 
     /// Records that a persistent watch at this path may have been removed. If requests in flight
     /// have not asked for their one-shot watches because of it, these watches are requested after
-    /// the answers; see [`take_unshadowed`](Self::take_unshadowed).
+    /// the replies; see [`take_unshadowed`](Self::take_unshadowed).
     pub(super) fn unshadow(&mut self) {
-        self.unshadowed |= [Slot::Data, Slot::Child]
-            .into_iter()
-            .any(|slot| self.expected[slot as usize] > 0 && !self.shadows(slot));
+        for slot in [Slot::Data, Slot::Child] {
+            if self.expected[slot as usize] > 0 && !self.is_shadowed(slot) {
+                self.unshadowed = true;
+            }
+        }
     }
 
-    /// Returns whether the server may lack the one-shot watch of a request that was just answered.
-    /// This happens if the request did not ask for the watch, because a persistent watch replaced
-    /// it, and the persistent watch was removed in the meantime.
+    /// Returns whether the server may lack the one-shot watch of a request whose reply has just
+    /// arrived. This happens if the request did not ask for the watch, because a persistent watch
+    /// shadowed it, and the persistent watch was removed in the meantime.
     pub(super) fn take_unshadowed(&mut self) -> bool {
         let is_unshadowed = self.unshadowed;
-        let under_way = self.expected[Slot::Data as usize] + self.expected[Slot::Child as usize];
-        self.unshadowed &= under_way > 0;
+
+        // The flag stays set while other requests may have relied on the persistent watch, too.
+        let in_flight = self.expected[Slot::Data as usize] + self.expected[Slot::Child as usize];
+        if in_flight == 0 {
+            self.unshadowed = false;
+        }
         is_unshadowed
     }
 
@@ -183,8 +189,10 @@ impl WatchedPath {
     /// Adds a watcher with this kind of watch. The default watcher may be added again.
     pub(super) fn insert(&mut self, kind: WatchKind, watcher: WatcherId) {
         if let Some(group) = self.groups.iter_mut().find(|group| group.kind == kind) {
-            return group.watchers.insert(watcher);
+            group.watchers.insert(watcher);
+            return;
         }
+
         // Most paths have one group, and a vector would make room for four.
         self.groups.reserve_exact(1);
         self.groups.push(Group { kind, watchers: WatcherSet::One(watcher) });
@@ -192,11 +200,11 @@ impl WatchedPath {
 
     /// Removes a watcher with this kind of watch.
     pub(super) fn remove(&mut self, kind: WatchKind, watcher: WatcherId) {
-        let at = self.groups.iter().position(|group| group.kind == kind);
-        if let Some(at) = at
-            && self.groups[at].watchers.remove(watcher)
-        {
-            self.groups.remove(at);
+        let Some(index) = self.groups.iter().position(|group| group.kind == kind) else { return };
+
+        let is_empty = self.groups[index].watchers.remove(watcher);
+        if is_empty {
+            self.groups.remove(index);
         }
     }
 
@@ -212,7 +220,9 @@ impl WatcherSet {
         match self {
             Self::One(only) if *only == watcher => {}
             Self::One(only) => *self = Self::Many(Box::new(BTreeSet::from([*only, watcher]))),
-            Self::Many(all) => _ = all.insert(watcher),
+            Self::Many(all) => {
+                all.insert(watcher);
+            }
         }
     }
 
@@ -227,12 +237,16 @@ impl WatcherSet {
         }
     }
 
-    /// Returns all watchers of the set, in the order of their numbers.
+    /// Returns all watchers of the set, in the order of their ids.
     pub(super) fn iter(&self) -> impl Iterator<Item = WatcherId> {
-        let (one, many) = match self {
-            Self::One(only) => (Some(*only), None),
-            Self::Many(all) => (None, Some(&**all)),
+        let single = match self {
+            Self::One(only) => Some(*only),
+            Self::Many(_) => None,
         };
-        one.into_iter().chain(many.into_iter().flatten().copied())
+        let many = match self {
+            Self::One(_) => None,
+            Self::Many(all) => Some(&**all),
+        };
+        single.into_iter().chain(many.into_iter().flatten().copied())
     }
 }

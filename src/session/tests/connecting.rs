@@ -19,8 +19,8 @@ fn connect_request_of_a_new_session_has_the_session_id_zero() {
 #[test]
 fn requests_wait_until_the_handshake_is_complete() {
     let mut pair = Pair::new(config());
-    pair.ask(OpCode::GetData, "a");
-    pair.ask(OpCode::SetData, "b");
+    pair.submit(OpCode::GetData, "a");
+    pair.submit(OpCode::SetData, "b");
     assert!(pair.inbox.is_empty());
     pair.shake_hands(7);
     assert_eq!(pair.requests(), [(1, OpCode::GetData), (2, OpCode::SetData)]);
@@ -29,7 +29,7 @@ fn requests_wait_until_the_handshake_is_complete() {
 #[test]
 fn attempt_to_connect_ends_at_the_connect_timeout() {
     let mut pair = Pair::new(config());
-    pair.ask(OpCode::GetData, "a");
+    pair.submit(OpCode::GetData, "a");
     pair.step(Input::Broken);
     pair.wait(Duration::from_secs(5));
     let log = pair.log();
@@ -80,7 +80,7 @@ fn silent_server_does_not_use_up_the_connect_timeout() {
 
 /// The servers close each new connection before the handshake.
 #[test]
-fn pauses_limit_the_number_of_reconnects() {
+fn backoff_limits_the_number_of_reconnects() {
     let mut pair = Pair::new(Config { connect_timeout: Duration::from_secs(60), ..config() });
     let mut attempts = 0;
     while pair.now < Moment::START + Duration::from_secs(10) {
@@ -93,18 +93,18 @@ fn pauses_limit_the_number_of_reconnects() {
     assert!((10..30).contains(&attempts), "{attempts} attempts in 10 s");
 }
 
-/// Returns a session whose connection has broken, and the pause before the client reconnects.
-fn pausing() -> (Pair, Duration) {
-    let (mut pair, pause) = (Pair::connected(), Duration::from_millis(70));
-    pair.step(Input::ReconnectAfter(pause));
+/// Returns a session whose connection has broken, and the jitter before the client reconnects.
+fn in_jitter() -> (Pair, Duration) {
+    let (mut pair, delay) = (Pair::connected(), Duration::from_millis(70));
+    pair.step(Input::ReconnectAfter(delay));
     pair.step(Input::Broken);
-    (pair, pause)
+    (pair, delay)
 }
 
 #[test]
-fn idle_client_reconnects_after_a_pause() {
-    let (mut pair, pause) = pausing();
-    pair.wait(pause - Duration::from_millis(1));
+fn idle_client_reconnects_after_its_jitter() {
+    let (mut pair, delay) = in_jitter();
+    pair.wait(delay - Duration::from_millis(1));
     assert_eq!(pair.log(), ["state Suspect"]);
     pair.wait(Duration::from_millis(1));
     assert_eq!(pair.log(), ["connect zk:1"]);
@@ -112,22 +112,22 @@ fn idle_client_reconnects_after_a_pause() {
 
 #[test]
 fn new_request_makes_the_client_reconnect_immediately() {
-    let (mut pair, _) = pausing();
-    pair.ask(OpCode::GetData, "a");
+    let (mut pair, _) = in_jitter();
+    pair.submit(OpCode::GetData, "a");
     assert_eq!(pair.log(), ["state Suspect", "connect zk:1"]);
 }
 
 #[test]
 fn closing_the_session_makes_the_client_reconnect_immediately() {
-    let (mut pair, _) = pausing();
-    pair.ask(OpCode::CloseSession, "close");
+    let (mut pair, _) = in_jitter();
+    pair.submit(OpCode::CloseSession, "close");
     assert_eq!(pair.log(), ["state Suspect", "connect zk:1"]);
     pair.step(Input::Connected);
     pair.greet(7, 9000);
     assert_eq!(pair.requests().last().unwrap().1, OpCode::CloseSession);
 
-    let (mut pair, _) = pausing();
-    pair.ask(OpCode::CloseSession, "close");
+    let (mut pair, _) = in_jitter();
+    pair.submit(OpCode::CloseSession, "close");
     pair.log();
     pair.step(Input::Broken);
     assert_eq!(
@@ -147,7 +147,7 @@ fn next_server_is_tried_immediately_after_a_failure() {
 }
 
 #[test]
-fn session_expires_if_a_server_answers_with_another_session_id() {
+fn session_expires_if_a_server_replies_with_another_session_id() {
     let mut pair = Pair::connected();
     pair.step(Input::Broken);
     pair.log();
@@ -179,7 +179,7 @@ fn client_leaves_a_server_after_an_invalid_handshake() {
     assert_eq!(pair.log(), ["connect zk:1"]);
 }
 
-/// Tests the answer of a ClickHouse Keeper without a leader.
+/// Tests the reply of a ClickHouse Keeper without a leader.
 #[test]
 fn client_leaves_a_server_that_serves_no_clients() {
     let mut pair = Pair::new(config());
@@ -203,7 +203,7 @@ fn client_leaves_a_server_that_serves_no_clients() {
 
 /// Returns a session with two servers that ends as soon as neither of them can be used
 /// (`fail_fast`).
-fn hasty() -> Pair {
+fn fail_fast_session() -> Pair {
     let connect_timeout = Duration::from_secs(60);
     let mut pair = Pair::new(Config { hosts: ring(1..3), connect_timeout, ..config() });
     pair.session.fail_fast();
@@ -220,7 +220,7 @@ fn refuse(pair: &mut Pair) {
 
 #[test]
 fn fail_fast_session_ends_if_no_server_is_reachable() {
-    let mut pair = hasty();
+    let mut pair = fail_fast_session();
     refuse(&mut pair);
     assert_eq!(pair.session.ending(), None);
     refuse(&mut pair);
@@ -229,7 +229,7 @@ fn fail_fast_session_ends_if_no_server_is_reachable() {
 
 #[test]
 fn fail_fast_session_continues_while_a_server_accepts_connections() {
-    let mut pair = hasty();
+    let mut pair = fail_fast_session();
     refuse(&mut pair);
     // This server may get a quorum soon.
     pair.step(Input::Connected);
@@ -244,7 +244,7 @@ fn fail_fast_session_continues_while_a_server_accepts_connections() {
 
 #[test]
 fn fail_fast_has_no_effect_on_a_confirmed_session() {
-    let mut pair = hasty();
+    let mut pair = fail_fast_session();
     pair.shake_hands(7);
     pair.step(Input::Broken);
     pair.wait(Duration::from_millis(100));

@@ -6,9 +6,9 @@ use super::*;
 fn requests_and_watches_fail_when_the_session_expires() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Data, "r");
-    pair.answer(1, 1, ErrorCode::Ok);
+    pair.reply(1, 1, ErrorCode::Ok);
     pair.step(Input::Broken);
-    pair.ask(OpCode::SetData, "a");
+    pair.submit(OpCode::SetData, "a");
     pair.log();
     pair.step(Input::Connected);
     pair.greet(0, 0);
@@ -21,7 +21,7 @@ fn requests_and_watches_fail_when_the_session_expires() {
             "watcher 1 Over(Expired)"
         ]
     );
-    pair.ask(OpCode::GetData, "b");
+    pair.submit(OpCode::GetData, "b");
     assert_eq!(pair.log(), ["b failed unsent Ended(Expired)"]);
 }
 
@@ -29,13 +29,13 @@ fn requests_and_watches_fail_when_the_session_expires() {
 #[test]
 fn closing_the_session_waits_for_earlier_requests() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::SetData, "a");
-    pair.ask(OpCode::CloseSession, "close");
-    pair.ask(OpCode::SetData, "b");
+    pair.submit(OpCode::SetData, "a");
+    pair.submit(OpCode::CloseSession, "close");
+    pair.submit(OpCode::SetData, "b");
     assert_eq!(pair.requests(), [(1, OpCode::SetData), (2, OpCode::CloseSession)]);
     assert_eq!(pair.log(), ["b failed unsent Ended(Closed)"]);
-    pair.answer(1, 1, ErrorCode::Ok);
-    pair.answer(2, 2, ErrorCode::Ok);
+    pair.reply(1, 1, ErrorCode::Ok);
+    pair.reply(2, 2, ErrorCode::Ok);
     assert_eq!(pair.log(), ["a Ok", "close Ok", "disconnect", "state Closed"]);
 }
 
@@ -44,14 +44,14 @@ fn no_removal_of_a_watch_and_no_ping_follows_the_close() {
     for is_shut_down in [false, true] {
         let mut pair = Pair::connected();
         pair.watch(1, "/a", Want::Data, "r");
-        pair.answer(1, 1, ErrorCode::Ok);
-        pair.ask(OpCode::CloseSession, "close");
+        pair.reply(1, 1, ErrorCode::Ok);
+        pair.submit(OpCode::CloseSession, "close");
         pair.step(Input::Unwatch(WatcherId(1), Some("removal")));
         pair.wait(T / 2);
         if is_shut_down {
             pair.step(Input::Shutdown);
         } else {
-            pair.answer(2, 2, ErrorCode::Ok);
+            pair.reply(2, 2, ErrorCode::Ok);
         }
         assert_eq!(pair.requests(), [(1, OpCode::GetData), (2, OpCode::CloseSession)]);
         assert!(pair.log().iter().any(|line| line.starts_with("removal failed unsent")));
@@ -64,7 +64,7 @@ fn disconnected_client_cannot_close_its_session() {
     let mut pair = Pair::connected();
     pair.step(Input::Broken);
     pair.log();
-    pair.ask(OpCode::CloseSession, "close");
+    pair.submit(OpCode::CloseSession, "close");
     assert_eq!(
         pair.log(),
         ["disconnect", "state Closed", "close failed unsent Ended(LeftToExpire)"]
@@ -73,12 +73,12 @@ fn disconnected_client_cannot_close_its_session() {
 
 /// The client does not close its session.
 #[test]
-fn detaching_the_client_waits_for_pending_answers() {
+fn detaching_the_client_waits_for_replies_in_flight() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::SetData, "a");
+    pair.submit(OpCode::SetData, "a");
     pair.step(Input::Detach);
     assert_eq!(pair.requests(), [(1, OpCode::SetData)]);
-    pair.answer(1, 1, ErrorCode::Ok);
+    pair.reply(1, 1, ErrorCode::Ok);
     assert_eq!(pair.log(), ["a Ok", "disconnect", "state Closed"]);
     assert_eq!(pair.session.ending(), Some(Ending::Detached));
     assert!(pair.inbox.is_empty());
@@ -89,7 +89,7 @@ fn shutdown_sends_all_queued_requests() {
     let mut pair = Pair::connected();
     // Three may be in flight at once.
     for who in ["a", "b", "c", "d", "e"] {
-        pair.ask(OpCode::SetData, who);
+        pair.submit(OpCode::SetData, who);
     }
     assert_eq!(pair.requests().len(), 3);
     pair.step(Input::Shutdown);
@@ -115,7 +115,7 @@ fn shutdown_of_an_idle_session_waits_for_no_reply() {
 #[test]
 fn shutdown_closes_the_session_only_once() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::CloseSession, "close");
+    pair.submit(OpCode::CloseSession, "close");
     pair.step(Input::Shutdown);
     assert_eq!(pair.requests(), [(1, OpCode::CloseSession)]);
     assert_eq!(pair.session.ending(), Some(Ending::LeftToExpire));
@@ -124,7 +124,7 @@ fn shutdown_closes_the_session_only_once() {
 #[test]
 fn shutdown_does_not_close_the_session_of_a_detached_client() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::SetData, "a");
+    pair.submit(OpCode::SetData, "a");
     pair.step(Input::Detach);
     pair.step(Input::Shutdown);
     assert_eq!(pair.requests(), [(1, OpCode::SetData)]);
@@ -136,7 +136,7 @@ fn shutdown_does_not_close_the_session_of_a_detached_client() {
 fn shutdown_closes_a_session_that_is_being_resumed() {
     let mut pair = Pair::connected();
     pair.step(Input::Broken);
-    pair.ask(OpCode::SetData, "a");
+    pair.submit(OpCode::SetData, "a");
     pair.step(Input::Connected);
     pair.inbox.clear();
     pair.log();
@@ -146,10 +146,10 @@ fn shutdown_closes_a_session_that_is_being_resumed() {
 }
 
 #[test]
-fn shutdown_without_a_connection_answers_all_callers() {
+fn shutdown_without_a_connection_fails_all_callers() {
     let mut pair = Pair::connected();
     pair.step(Input::Broken);
-    pair.ask(OpCode::SetData, "a");
+    pair.submit(OpCode::SetData, "a");
     pair.log();
     pair.step(Input::Shutdown);
     assert!(pair.inbox.is_empty());

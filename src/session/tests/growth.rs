@@ -39,7 +39,7 @@ fn comparisons(watchers: u64, end: fn(&mut Pair, u64)) -> u64 {
     let before = COMPARISONS.get();
     for watcher in 1..=watchers {
         pair.watch(watcher, "/a", Want::Data, "r");
-        pair.answer(i32::try_from(watcher).unwrap(), 5, ErrorCode::Ok);
+        pair.reply(i32::try_from(watcher).unwrap(), 5, ErrorCode::Ok);
     }
     assert_eq!(pair.session.figures().watches, usize::try_from(watchers).unwrap());
     end(&mut pair, watchers);

@@ -4,7 +4,7 @@ use super::*;
 
 proptest::proptest! {
     /// Checks that the session does not panic, whatever a server sends at whatever time, and that
-    /// it answers each request exactly once.
+    /// it completes each request exactly once.
     #[test]
     fn every_request_gets_exactly_one_result(
         script in proptest::collection::vec(hostile(), 1..60),
@@ -16,7 +16,7 @@ proptest::proptest! {
             match act {
                 Hostile::Connected => pair.step(Input::Connected),
                 Hostile::Greet(id) => pair.greet(id, 9000),
-                Hostile::Answer(xid, error) => pair.answer(xid, 3, ErrorCode::from(error)),
+                Hostile::Reply(xid, error) => pair.reply(xid, 3, ErrorCode::from(error)),
                 Hostile::Notify => pair.notify(EventType::NodeDeleted, "/a"),
                 Hostile::Garbage(bytes) => pair.step(Input::Received(Bytes::from(bytes))),
                 Hostile::Broken => pair.step(Input::Broken),
@@ -27,7 +27,7 @@ proptest::proptest! {
                 }
                 Hostile::Create => {
                     asked += 1;
-                    pair.ask(OpCode::Create2, "who");
+                    pair.submit(OpCode::Create2, "who");
                 }
                 Hostile::AddWatch => {
                     asked += 1;
@@ -40,14 +40,14 @@ proptest::proptest! {
                 }
                 Hostile::Close => {
                     asked += 1;
-                    pair.ask(OpCode::CloseSession, "who");
+                    pair.submit(OpCode::CloseSession, "who");
                 }
             }
         }
         pair.step(Input::Broken);
         pair.wait(T + Duration::from_secs(6));
-        let answered = pair.log().iter().filter(|word| word.starts_with("who ")).count();
-        proptest::prop_assert_eq!(answered, usize::try_from(asked).unwrap());
+        let replies = pair.log().iter().filter(|word| word.starts_with("who ")).count();
+        proptest::prop_assert_eq!(replies, usize::try_from(asked).unwrap());
         proptest::prop_assert!(pair.session.ending().is_some());
     }
 }
@@ -56,7 +56,7 @@ proptest::proptest! {
 enum Hostile {
     Connected,
     Greet(i64),
-    Answer(i32, i32),
+    Reply(i32, i32),
     Notify,
     Garbage(Vec<u8>),
     Broken,
@@ -77,7 +77,7 @@ fn hostile() -> impl proptest::strategy::Strategy<Value = Hostile> {
         4 => Just(Hostile::Connected),
         4 => prop_oneof![Just(7), Just(0), Just(8)].prop_map(Hostile::Greet),
         6 => (-4..6i32, prop_oneof![Just(0), Just(-6), Just(-101), Just(-115)])
-            .prop_map(|(xid, error)| Hostile::Answer(xid, error)),
+            .prop_map(|(xid, error)| Hostile::Reply(xid, error)),
         2 => Just(Hostile::Notify),
         1 => prop::collection::vec(any::<u8>(), 0..40).prop_map(Hostile::Garbage),
         2 => Just(Hostile::Broken),

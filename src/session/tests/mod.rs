@@ -48,7 +48,7 @@ struct Pair {
     inbox: Vec<Vec<u8>>,
     /// All other outputs of the session, as one line of text each.
     log: Vec<String>,
-    /// Whether the test itself answers lookups. Otherwise each lookup succeeds at once.
+    /// Whether the test itself completes lookups. Otherwise each lookup succeeds at once.
     looks_up: bool,
     /// The steps of SASL logins that the session has requested.
     steps: Vec<SaslWork>,
@@ -120,8 +120,8 @@ impl Pair {
                 Output::SaslPostponed(error) => self.log.push(format!("postponed: {error}")),
                 Output::RunSasl(work) => self.steps.push(work),
                 Output::State(state) => self.log.push(format!("state {state:?}")),
-                Output::Reply(who, Ok(answer)) => {
-                    self.log.push(format!("{who} {:?}", answer.code));
+                Output::Reply(who, Ok(reply)) => {
+                    self.log.push(format!("{who} {:?}", reply.code));
                 }
                 Output::Reply(who, Err(Failure { cause, sent })) => {
                     let word = if sent { "sent" } else { "unsent" };
@@ -136,7 +136,7 @@ impl Pair {
                 }
             }
         }
-        self.log.extend(self.out.questions.drain(..).map(|host| format!("ask {host}")));
+        self.log.extend(self.out.questions.drain(..).map(|host| format!("liveness probe {host}")));
         self.out.clear(0);
         for host in found {
             self.step(Input::Resolved { host, addresses: 1 });
@@ -184,7 +184,7 @@ impl Pair {
         });
     }
 
-    fn answer(&mut self, xid: i32, zxid: i64, error: ErrorCode) {
+    fn reply(&mut self, xid: i32, zxid: i64, error: ErrorCode) {
         self.receive(|out| out.put(&ReplyHeader { xid: Xid(xid), zxid: Zxid(zxid), error }));
     }
 
@@ -196,7 +196,7 @@ impl Pair {
         });
     }
 
-    fn ask(&mut self, op: OpCode, who: &'static str) {
+    fn submit(&mut self, op: OpCode, who: &'static str) {
         let watch = WatchEffect::None;
         self.step(Input::Submit(Request { op, body: &[], watch, reply: who }));
     }

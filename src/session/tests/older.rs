@@ -40,10 +40,10 @@ impl Pair {
         let body = outputs
             .into_iter()
             .find_map(|output| match output {
-                Output::Reply(_, Ok(answer)) => Some(answer.body),
+                Output::Reply(_, Ok(reply)) => Some(reply.body),
                 _ => None,
             })
-            .expect("an answer");
+            .expect("a reply");
         self.out.clear(0);
         let read: MultiResponse<'_> = Decoder::new(&body).read().unwrap();
         let own = |result| match result {
@@ -61,7 +61,7 @@ fn transaction_on_an_old_server_uses_create_instead_of_create2() {
     let mut pair = Pair::connected();
     pair.multi(OpCode::Create2, "m");
     assert_eq!(pair.asked(), [OpCode::Create2]);
-    pair.answer(1, 5, ErrorCode::MarshallingError);
+    pair.reply(1, 5, ErrorCode::MarshallingError);
     assert_eq!(pair.asked(), [OpCode::Create]);
     assert!(pair.log().is_empty(), "the caller must not notice it");
     let read = pair.results(2, vec![MultiResult::Create("/a".into())]);
@@ -85,8 +85,8 @@ fn transaction_on_an_old_server_uses_create_instead_of_create2() {
 fn client_returns_to_create2_if_the_older_form_is_refused_too() {
     let mut pair = Pair::connected();
     pair.multi(OpCode::Create2, "m");
-    pair.answer(1, 5, ErrorCode::MarshallingError);
-    pair.answer(2, 6, ErrorCode::MarshallingError);
+    pair.reply(1, 5, ErrorCode::MarshallingError);
+    pair.reply(2, 6, ErrorCode::MarshallingError);
     assert_eq!(pair.log(), ["m MarshallingError"]);
     pair.inbox.clear();
     pair.multi(OpCode::Create2, "n");
@@ -98,8 +98,8 @@ fn client_returns_to_create2_if_the_older_form_is_refused_too() {
 fn refused_transaction_makes_later_requests_fail() {
     let mut pair = Pair::connected();
     pair.multi(OpCode::Create2, "m");
-    pair.ask(OpCode::SetData, "behind");
-    pair.answer(1, 5, ErrorCode::MarshallingError);
+    pair.submit(OpCode::SetData, "behind");
+    pair.reply(1, 5, ErrorCode::MarshallingError);
     assert_eq!(
         pair.log(),
         ["disconnect", "state Suspect", "behind failed sent ConnectionLoss", "connect zk:1"]
@@ -132,16 +132,16 @@ fn client_derives_the_metadata_that_an_older_server_does_not_return() {
 fn closed_upon_restoring() -> Pair {
     let mut pair = Pair::connected();
     pair.watch(1, "/p", Want::Persistent, "r");
-    pair.answer(1, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
     pair.watch(2, "/o", Want::Data, "r");
-    pair.answer(2, 5, ErrorCode::Ok);
+    pair.reply(2, 5, ErrorCode::Ok);
     pair.step(Input::Broken);
     pair
 }
 
-fn answer_oldest(pair: &mut Pair, code: ErrorCode) {
+fn reply_to_oldest(pair: &mut Pair, code: ErrorCode) {
     let xid = pair.session.pending.front_xid().unwrap();
-    pair.answer(xid, 5, code);
+    pair.reply(xid, 5, code);
 }
 
 fn reconnect(pair: &mut Pair) -> Vec<OpCode> {
@@ -163,9 +163,9 @@ fn persistent_watches_end_if_the_server_cannot_restore_them() {
     assert!(!pair.log().iter().any(|line| line.contains("watcher")), "the cause is not known yet");
     // The connection works. If the server closes it after the request for persistent watches, they
     // are the reason.
-    pair.answer(-2, 5, ErrorCode::Ok);
+    pair.reply(-2, 5, ErrorCode::Ok);
     assert_eq!(pair.log(), ["watcher 1 Gap"]);
-    answer_oldest(&mut pair, ErrorCode::Ok);
+    reply_to_oldest(&mut pair, ErrorCode::Ok);
     pair.step(Input::Broken);
     assert_eq!(pair.log(), ["watcher 1 Unsupported", "state Suspect", "connect zk:1"]);
     assert_eq!(reconnect(&mut pair), [OpCode::SetWatches]);
@@ -183,11 +183,11 @@ fn persistent_watches_can_be_restored_after_two_failures() {
     }
     reconnect(&mut pair);
     pair.log();
-    pair.answer(-2, 5, ErrorCode::Ok);
+    pair.reply(-2, 5, ErrorCode::Ok);
     assert_eq!(pair.requests().pop().unwrap().1, OpCode::SetWatches2);
     assert_eq!(pair.log(), ["watcher 1 Gap"]);
-    answer_oldest(&mut pair, ErrorCode::Ok);
-    answer_oldest(&mut pair, ErrorCode::Ok);
+    reply_to_oldest(&mut pair, ErrorCode::Ok);
+    reply_to_oldest(&mut pair, ErrorCode::Ok);
     pair.notify(EventType::NodeDataChanged, "/p");
     assert_eq!(pair.log(), ["watcher 1 NodeDataChanged /p"]);
     pair.step(Input::Broken);
@@ -206,7 +206,7 @@ fn persistent_watches_survive_an_unreliable_network() {
     pair.step(Input::Broken);
     assert_eq!(reconnect(&mut pair), [OpCode::SetWatches2]);
     pair.log();
-    answer_oldest(&mut pair, ErrorCode::Ok);
+    reply_to_oldest(&mut pair, ErrorCode::Ok);
     assert!(pair.log().is_empty());
     // The counter was reset.
     for _ in 0..2 {
@@ -220,12 +220,12 @@ fn unsupported_removal_of_watches_is_requested_only_once() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Data, "r");
     pair.watch(2, "/b", Want::Data, "s");
-    pair.answer(1, 5, ErrorCode::Ok);
-    pair.answer(2, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
+    pair.reply(2, 5, ErrorCode::Ok);
     pair.requests();
     pair.step(Input::Unwatch(WatcherId(1), None));
     assert_eq!(pair.requests(), [(3, OpCode::RemoveWatches)]);
-    pair.answer(3, 5, ErrorCode::Unimplemented);
+    pair.reply(3, 5, ErrorCode::Unimplemented);
     pair.step(Input::Broken);
     assert_eq!(reconnect(&mut pair), [OpCode::SetWatches]);
     pair.log();
@@ -243,10 +243,10 @@ fn clickhouse_keeper_receives_only_basic_operations() {
     pair.step(Input::Connected);
     pair.inbox.clear();
     pair.greet_with(&[0; 16], 7, 9000, false);
-    pair.ask(OpCode::Create2, "c");
+    pair.submit(OpCode::Create2, "c");
     pair.watch(1, "/a", Want::Data, "r");
-    pair.answer(1, 5, ErrorCode::NodeExists);
-    pair.answer(2, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::NodeExists);
+    pair.reply(2, 5, ErrorCode::Ok);
     pair.step(Input::Unwatch(WatcherId(1), None));
     assert_eq!(pair.requests(), [(1, OpCode::Create), (2, OpCode::GetData)]);
     pair.multi(OpCode::Create2, "m");

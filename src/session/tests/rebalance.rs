@@ -3,17 +3,17 @@
 use super::*;
 
 #[test]
-fn pending_requests_are_answered_before_the_session_moves() {
+fn requests_in_flight_get_their_replies_before_the_session_moves() {
     let mut pair = Pair::new(Config { hosts: ring(1..2), ..config() });
     pair.shake_hands(7);
-    pair.ask(OpCode::SetData, "a");
+    pair.submit(OpCode::SetData, "a");
     pair.log();
     pair.requests();
     pair.step(Input::UpdateHosts(vec![HostPort::new("new", 1)]));
-    pair.ask(OpCode::SetData, "b");
+    pair.submit(OpCode::SetData, "b");
     assert!(pair.requests().is_empty());
     assert!(pair.log().is_empty());
-    pair.answer(1, 1, ErrorCode::Ok);
+    pair.reply(1, 1, ErrorCode::Ok);
     assert_eq!(pair.log(), ["a Ok", "disconnect", "state Suspect", "connect new:1"]);
     pair.shake_hands(7);
     assert_eq!(pair.requests(), [(2, OpCode::SetData)]);
@@ -118,7 +118,7 @@ fn client_moves_to_a_near_server_that_is_added_to_the_list() {
     assert_eq!(pair.log(), ["disconnect", "state Suspect", "connect near:1"]);
 }
 
-/// Tests a program that passes the same list to `update_hosts` again and again.
+/// Tests an application that passes the same list to `update_hosts` again and again.
 #[test]
 fn updates_of_the_list_do_not_postpone_the_search_for_a_near_server() {
     let (near, far) = (HostPort::new("near", 1), HostPort::new("far", 1));
@@ -136,16 +136,16 @@ fn updates_of_the_list_do_not_postpone_the_search_for_a_near_server() {
 }
 
 #[test]
-fn pauses_grow_after_failed_moves_to_a_better_server() {
+fn backoff_grows_after_failed_moves_to_a_better_server() {
     let (near, far) = (HostPort::new("near", 1), HostPort::new("far", 1));
     let hosts = NearestFirst::new(vec![near.clone(), far], vec![near.clone()], 1);
     let mut pair = Pair::new(Config { hosts: Box::new(hosts), ..config() });
     pair.step(Input::Broken);
     pair.log();
-    for pause in [100, 200, 400] {
+    for delay in [100, 200, 400] {
         pair.shake_hands(7);
         assert_eq!(pair.log(), ["state Connected"]);
-        pair.wait(Duration::from_millis(pause - 1));
+        pair.wait(Duration::from_millis(delay - 1));
         assert!(pair.log().is_empty());
         pair.wait(Duration::from_millis(1));
         assert_eq!(pair.log(), ["probe near:1"]);

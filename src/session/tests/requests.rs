@@ -1,4 +1,4 @@
-//! Tests of requests and answers, and of requests in flight when a connection is lost.
+//! Tests of requests and replies, and of requests in flight when a connection is lost.
 
 use super::*;
 use crate::proto::multi::{MultiResponse, MultiResult};
@@ -7,10 +7,10 @@ use crate::proto::multi::{MultiResponse, MultiResult};
 fn number_of_requests_in_flight_is_limited() {
     let mut pair = Pair::connected();
     for who in ["a", "b", "c", "d", "e"] {
-        pair.ask(OpCode::GetData, who);
+        pair.submit(OpCode::GetData, who);
     }
     assert_eq!(pair.requests().len(), 3);
-    pair.answer(1, 1, ErrorCode::Ok);
+    pair.reply(1, 1, ErrorCode::Ok);
     assert_eq!(pair.requests(), [(4, OpCode::GetData)]);
     assert_eq!(pair.log(), ["a Ok"]);
 }
@@ -25,7 +25,7 @@ fn number_of_bytes_in_flight_is_limited() {
         pair.watch(watcher, "/more-than-ten-bytes", Want::Data, "r");
     }
     assert_eq!(pair.requests().len(), 1);
-    pair.answer(1, 1, ErrorCode::Ok);
+    pair.reply(1, 1, ErrorCode::Ok);
     assert_eq!(pair.requests().len(), 1);
 }
 
@@ -36,11 +36,11 @@ fn requests_are_refused_when_the_queue_is_full() {
     pair.shake_hands(7);
     pair.log();
     for who in ["a", "b", "c", "d"] {
-        pair.ask(OpCode::GetData, who);
+        pair.submit(OpCode::GetData, who);
     }
     assert_eq!(pair.log(), ["d failed unsent Overload"]);
-    pair.answer(1, 1, ErrorCode::Ok);
-    pair.ask(OpCode::GetData, "e");
+    pair.reply(1, 1, ErrorCode::Ok);
+    pair.submit(OpCode::GetData, "e");
     assert_eq!(pair.log(), ["a Ok"]);
 }
 
@@ -48,7 +48,7 @@ fn requests_are_refused_when_the_queue_is_full() {
 fn sent_and_queued_requests_fail_when_the_connection_is_lost() {
     let mut pair = Pair::connected();
     for who in ["a", "b", "c", "d"] {
-        pair.ask(OpCode::GetData, who);
+        pair.submit(OpCode::GetData, who);
     }
     pair.step(Input::Broken);
     assert_eq!(
@@ -68,7 +68,7 @@ fn sent_and_queued_requests_fail_when_the_connection_is_lost() {
 fn request_after_a_lost_connection_waits_for_the_next_connection() {
     let mut pair = Pair::connected();
     pair.step(Input::Broken);
-    pair.ask(OpCode::SetData, "a");
+    pair.submit(OpCode::SetData, "a");
     pair.log();
     pair.shake_hands(7);
     assert_eq!(pair.requests(), [(1, OpCode::SetData)]);
@@ -76,10 +76,10 @@ fn request_after_a_lost_connection_waits_for_the_next_connection() {
 }
 
 #[test]
-fn wrong_order_of_answers_closes_the_connection() {
+fn wrong_order_of_replies_closes_the_connection() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::GetData, "a");
-    pair.answer(2, 1, ErrorCode::Ok);
+    pair.submit(OpCode::GetData, "a");
+    pair.reply(2, 1, ErrorCode::Ok);
     assert_eq!(
         pair.log(),
         ["disconnect", "state Suspect", "a failed sent ConnectionLoss", "connect zk:1"]
@@ -90,7 +90,7 @@ fn wrong_order_of_answers_closes_the_connection() {
 #[test]
 fn client_reconnects_if_its_session_has_moved_to_another_server() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::Multi, "m");
+    pair.submit(OpCode::Multi, "m");
     pair.receive(|out| {
         out.put(&ReplyHeader { xid: Xid(1), zxid: Zxid(5), error: ErrorCode::Ok });
         let refused = [ErrorCode::SessionMoved, ErrorCode::RuntimeInconsistency];
@@ -104,33 +104,33 @@ fn client_reconnects_if_its_session_has_moved_to_another_server() {
 fn xid_one_follows_the_largest_xid() {
     let mut pair = Pair::connected();
     pair.session.pending.start_at(i32::MAX);
-    pair.ask(OpCode::GetData, "a");
-    pair.ask(OpCode::GetData, "b");
+    pair.submit(OpCode::GetData, "a");
+    pair.submit(OpCode::GetData, "b");
     assert_eq!(pair.requests(), [(i32::MAX, OpCode::GetData), (1, OpCode::GetData)]);
 }
 
 #[test]
-fn newest_zxid_is_taken_from_answers_and_not_from_events() {
+fn newest_zxid_is_taken_from_replies_and_not_from_events() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::GetData, "a");
-    pair.answer(1, 5, ErrorCode::Ok);
+    pair.submit(OpCode::GetData, "a");
+    pair.reply(1, 5, ErrorCode::Ok);
     pair.notify(EventType::NodeDataChanged, "/a");
-    pair.ask(OpCode::GetData, "b");
-    pair.answer(2, 4, ErrorCode::Ok);
+    pair.submit(OpCode::GetData, "b");
+    pair.reply(2, 4, ErrorCode::Ok);
     assert_eq!(pair.session.last_zxid(), Zxid(5));
 }
 
 #[test]
 fn credentials_are_sent_first_after_a_reconnect() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::Auth, "auth");
+    pair.submit(OpCode::Auth, "auth");
     assert_eq!(pair.requests(), [(-4, OpCode::Auth)]);
     pair.step(Input::Broken);
-    pair.ask(OpCode::GetData, "a");
+    pair.submit(OpCode::GetData, "a");
     pair.log();
     pair.shake_hands(7);
     assert_eq!(pair.requests(), [(-4, OpCode::Auth), (1, OpCode::GetData)]);
-    pair.answer(-4, 0, ErrorCode::Ok);
+    pair.reply(-4, 0, ErrorCode::Ok);
     assert_eq!(pair.log(), ["state Connected", "auth Ok"]);
 }
 
@@ -138,9 +138,9 @@ fn credentials_are_sent_first_after_a_reconnect() {
 fn identity_that_is_added_again_is_restored_only_once() {
     let mut pair = Pair::connected();
     for _ in 0..3 {
-        pair.ask(OpCode::Auth, "auth");
+        pair.submit(OpCode::Auth, "auth");
         assert_eq!(pair.requests(), [(-4, OpCode::Auth)]);
-        pair.answer(-4, 0, ErrorCode::Ok);
+        pair.reply(-4, 0, ErrorCode::Ok);
         assert_eq!(pair.log(), ["auth Ok"]);
     }
     pair.step(Input::Broken);
@@ -151,9 +151,9 @@ fn identity_that_is_added_again_is_restored_only_once() {
 #[test]
 fn refused_credentials_end_the_session() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::Auth, "auth");
-    pair.ask(OpCode::GetData, "a");
-    pair.answer(-4, 0, ErrorCode::AuthFailed);
+    pair.submit(OpCode::Auth, "auth");
+    pair.submit(OpCode::GetData, "a");
+    pair.reply(-4, 0, ErrorCode::AuthFailed);
     assert_eq!(
         pair.log(),
         [

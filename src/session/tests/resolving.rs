@@ -43,7 +43,7 @@ fn slow_lookup_does_not_shorten_the_next_connection_attempt() {
     assert_eq!(pair.log(), ["state Connected"]);
 }
 
-/// A name may lead to several servers, of which the first one does not answer.
+/// A name may lead to several servers, of which the first one does not reply.
 #[test]
 fn number_of_addresses_limits_the_time_for_each_connection_attempt() {
     for (addresses, limit) in [(1, T), (2, T / 2), (3, T / 3), (100, T / 3)] {
@@ -83,7 +83,7 @@ fn refused_connection_does_not_interrupt_a_lookup() {
 }
 
 #[test]
-fn failed_lookups_are_repeated_after_a_pause() {
+fn failed_lookups_are_repeated_after_a_delay() {
     let (mut pair, turns) = looking_up(2);
     for host in turns {
         assert!(pair.log().is_empty());
@@ -105,7 +105,7 @@ fn number_of_running_lookups_is_limited() {
 #[test]
 fn connect_timeout_applies_to_endless_lookups() {
     let (mut pair, _) = looking_up(2);
-    pair.ask(OpCode::GetData, "a");
+    pair.submit(OpCode::GetData, "a");
     pair.wait(Duration::from_secs(60));
     assert_eq!(pair.log(), ["state Closed", "a failed unsent Ended(ConnectTimeout)"]);
 }
@@ -113,7 +113,7 @@ fn connect_timeout_applies_to_endless_lookups() {
 #[test]
 fn closing_the_session_does_not_wait_for_a_lookup() {
     let (mut pair, turns) = looking_up(1);
-    pair.ask(OpCode::CloseSession, "close");
+    pair.submit(OpCode::CloseSession, "close");
     assert_eq!(pair.log(), ["state Closed", "close failed unsent Ended(LeftToExpire)"]);
     pair.step(Input::Resolved { host: turns[0].clone(), addresses: 1 });
     assert!(pair.log().is_empty());

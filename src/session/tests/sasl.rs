@@ -60,11 +60,11 @@ impl Pair {
 #[test]
 fn requests_wait_for_the_end_of_the_sasl_exchange() {
     let mut pair = Pair::new(polite());
-    pair.ask(OpCode::Auth, "identity");
-    pair.ask(OpCode::GetData, "a");
+    pair.submit(OpCode::Auth, "identity");
+    pair.submit(OpCode::GetData, "a");
     pair.shake_hands(7);
     assert_eq!(pair.tokens(), ["hello"]);
-    pair.ask(OpCode::SetData, "b");
+    pair.submit(OpCode::SetData, "b");
     pair.token(1, Some(b"more"));
     assert_eq!(pair.tokens(), ["and more"]);
     pair.log();
@@ -80,7 +80,7 @@ fn every_connection_is_authenticated_before_watches_are_restored() {
     pair.shake_hands(7);
     pair.token(1, Some(b"bye"));
     pair.watch(1, "/a", Want::Data, "r");
-    pair.answer(2, 1, ErrorCode::Ok);
+    pair.reply(2, 1, ErrorCode::Ok);
     pair.step(Input::Broken);
     pair.shake_hands(7);
     assert_eq!(pair.tokens(), ["hello"]);
@@ -91,13 +91,13 @@ fn every_connection_is_authenticated_before_watches_are_restored() {
 #[test]
 fn failed_authentication_ends_the_session_with_a_reason() {
     type Script = fn(&mut Pair);
-    let refusal: Script = |pair| pair.answer(1, 0, ErrorCode::AuthFailed);
+    let refusal: Script = |pair| pair.reply(1, 0, ErrorCode::AuthFailed);
     let impostor: Script = |pair| pair.token(1, Some(b"who?"));
     let no_login: Script = |pair| pair.token(1, None);
     let scripts = [(refusal, "refused"), (impostor, "impolite"), (no_login, "impolite")];
     for (script, why) in scripts {
         let mut pair = Pair::new(polite());
-        pair.ask(OpCode::GetData, "a");
+        pair.submit(OpCode::GetData, "a");
         pair.shake_hands(7);
         pair.log();
         script(&mut pair);
@@ -112,7 +112,7 @@ fn failed_authentication_ends_the_session_with_a_reason() {
 #[test]
 fn authentication_starts_again_after_a_lost_connection() {
     let mut pair = Pair::new(polite());
-    pair.ask(OpCode::GetData, "a");
+    pair.submit(OpCode::GetData, "a");
     pair.shake_hands(7);
     pair.log();
     pair.step(Input::Broken);
@@ -129,7 +129,7 @@ fn authentication_starts_again_after_a_lost_connection() {
 }
 
 #[test]
-fn sasl_login_has_a_time_limit() {
+fn sasl_login_has_a_timeout() {
     let mut pair = Pair::new(Config { hosts: ring(1..4), ..polite() });
     pair.shake_hands(7);
     pair.log();
@@ -142,9 +142,9 @@ fn sasl_login_has_a_time_limit() {
 }
 
 #[test]
-fn client_leaves_a_server_after_an_unexpected_sasl_answer() {
+fn client_leaves_a_server_after_an_unexpected_sasl_reply() {
     let mut pair = Pair::new(polite());
-    pair.ask(OpCode::GetData, "a");
+    pair.submit(OpCode::GetData, "a");
     pair.shake_hands(7);
     pair.log();
     pair.token(9, Some(b"bye"));
@@ -157,7 +157,7 @@ fn client_leaves_a_server_after_an_unexpected_sasl_answer() {
 fn closing_the_session_waits_for_the_end_of_the_sasl_exchange() {
     let mut pair = Pair::new(polite());
     pair.shake_hands(7);
-    pair.ask(OpCode::CloseSession, "close");
+    pair.submit(OpCode::CloseSession, "close");
     assert_eq!(pair.tokens(), ["hello"]);
     pair.token(1, Some(b"bye"));
     assert_eq!(pair.requests(), [(2, OpCode::CloseSession)]);
@@ -177,7 +177,7 @@ impl SaslMechanism for BlockingMechanism {
     }
 }
 
-fn patient() -> Config {
+fn blocking() -> Config {
     Config { sasl: Some(Sasl::new(Arc::new(BlockingMechanism), 1)), ..config() }
 }
 
@@ -192,9 +192,9 @@ impl Pair {
 
 #[test]
 fn client_waits_for_the_first_sasl_token_before_it_connects() {
-    let mut pair = Pair::new(patient());
-    pair.ask(OpCode::GetData, "a");
-    // The attempt to connect, which has a time limit, has not begun yet.
+    let mut pair = Pair::new(blocking());
+    pair.submit(OpCode::GetData, "a");
+    // The attempt to connect, which has a timeout, has not begun yet.
     pair.wait(Duration::from_secs(4));
     assert!(pair.log().is_empty());
     pair.run_step();
@@ -213,7 +213,7 @@ fn client_waits_for_the_first_sasl_token_before_it_connects() {
 
 #[test]
 fn every_connection_uses_a_new_sasl_token() {
-    let mut pair = Pair::new(patient());
+    let mut pair = Pair::new(blocking());
     pair.run_step();
     pair.shake_hands(7);
     pair.token(1, Some(b"more"));
@@ -232,7 +232,7 @@ fn every_connection_uses_a_new_sasl_token() {
 
 #[test]
 fn creation_of_the_first_sasl_token_is_repeated_after_an_error() {
-    let mut pair = Pair::new(patient());
+    let mut pair = Pair::new(blocking());
     let step = pair.steps.pop().unwrap();
     let error = SaslError::new("no thread is free").temporary();
     pair.step(Input::SaslReturned(SaslResult::failed(step.number(), error)));
@@ -244,7 +244,7 @@ fn creation_of_the_first_sasl_token_is_repeated_after_an_error() {
 
 #[test]
 fn connect_timeout_includes_the_wait_for_the_first_sasl_token() {
-    let mut pair = Pair::new(patient());
+    let mut pair = Pair::new(blocking());
     pair.wait(Duration::from_secs(5));
     assert_eq!(pair.session.ending(), Some(Ending::ConnectTimeout));
     pair.run_step();
@@ -253,8 +253,8 @@ fn connect_timeout_includes_the_wait_for_the_first_sasl_token() {
 
 #[test]
 fn closing_the_session_does_not_wait_for_the_first_sasl_token() {
-    let mut pair = Pair::new(patient());
-    pair.ask(OpCode::CloseSession, "close");
+    let mut pair = Pair::new(blocking());
+    pair.submit(OpCode::CloseSession, "close");
     assert_eq!(pair.session.ending(), Some(Ending::LeftToExpire));
     assert!(!pair.log().contains(&"disconnect".to_owned()), "there is no connection");
 }

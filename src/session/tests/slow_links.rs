@@ -1,11 +1,11 @@
-//! Tests of answers that take long to arrive, or never arrive completely.
+//! Tests of replies that take long to arrive, or never arrive completely.
 
 use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 impl Pair {
-    /// Lets some bytes of the answer to a request arrive once a second, for this number of seconds.
+    /// Lets some bytes of the reply to a request arrive once a second, for this number of seconds.
     fn trickle(&mut self, xid: i32, seconds: u32) {
         for _ in 0..seconds {
             self.wait(SECOND);
@@ -23,9 +23,9 @@ impl Pair {
         self.requests()[0].0
     }
 
-    /// Sends a read of a node, and breaks the connection while the answer arrives. Returns the
+    /// Sends a read of a node, and breaks the connection while the reply arrives. Returns the
     /// failure of the read.
-    fn cut_answer(&mut self, path: &str) -> String {
+    fn cut_reply(&mut self, path: &str) -> String {
         let xid = self.read(path);
         self.log();
         self.step(Input::Arriving(Xid(xid)));
@@ -40,20 +40,20 @@ impl Pair {
 #[test]
 fn slow_reply_can_take_longer_than_the_session_timeout() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::GetData, "long");
+    pair.submit(OpCode::GetData, "long");
     pair.requests();
     pair.trickle(1, 30);
     assert!(pair.log().is_empty());
     let pings = pair.requests();
     assert!(pings.len() >= 9 && pings.iter().all(|(_, op)| *op == OpCode::Ping), "{pings:?}");
-    pair.answer(1, 1, ErrorCode::Ok);
+    pair.reply(1, 1, ErrorCode::Ok);
     assert_eq!(pair.log(), ["long Ok"]);
 }
 
 #[test]
 fn incomplete_reply_does_not_prolong_the_session() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::GetData, "long");
+    pair.submit(OpCode::GetData, "long");
     let (live, valid) = (pair.session.live_until(), pair.session.valid_until());
     pair.trickle(1, 30);
     assert_eq!((pair.session.live_until(), pair.session.valid_until()), (live, valid));
@@ -69,7 +69,7 @@ fn incomplete_reply_does_not_prolong_the_session() {
 #[test]
 fn incomplete_reply_does_not_save_an_expired_session() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::GetData, "long");
+    pair.submit(OpCode::GetData, "long");
     pair.now += T;
     pair.step(Input::Arriving(Xid(1)));
     let expired = "long failed sent Ended(Expired)";
@@ -82,11 +82,11 @@ fn read_fails_if_its_reply_is_repeatedly_cut_off() {
     let mut pair = Pair::connected();
     // The record of the first one was not kept.
     for _ in 0..5 {
-        assert_eq!(pair.cut_answer("/large"), "read failed sent ConnectionLoss");
+        assert_eq!(pair.cut_reply("/large"), "read failed sent ConnectionLoss");
     }
-    assert_eq!(pair.cut_answer("/large"), "read failed sent AnswerTooLarge");
-    assert_eq!(pair.cut_answer("/other"), "read failed sent ConnectionLoss");
-    assert_eq!(pair.cut_answer("/large"), "read failed sent AnswerTooLarge");
+    assert_eq!(pair.cut_reply("/large"), "read failed sent AnswerTooLarge");
+    assert_eq!(pair.cut_reply("/other"), "read failed sent ConnectionLoss");
+    assert_eq!(pair.cut_reply("/large"), "read failed sent AnswerTooLarge");
 }
 
 #[test]
@@ -94,10 +94,10 @@ fn successful_read_resets_the_count_of_incomplete_replies() {
     let mut pair = Pair::connected();
     for _ in 0..3 {
         for _ in 0..5 {
-            assert_eq!(pair.cut_answer("/large"), "read failed sent ConnectionLoss");
+            assert_eq!(pair.cut_reply("/large"), "read failed sent ConnectionLoss");
         }
         let xid = pair.read("/large");
-        pair.answer(xid, 1, ErrorCode::Ok);
+        pair.reply(xid, 1, ErrorCode::Ok);
     }
 }
 
@@ -106,7 +106,7 @@ fn successful_read_resets_the_count_of_incomplete_replies() {
 fn lost_reply_does_not_count_as_too_large() {
     let mut pair = Pair::connected();
     for _ in 0..20 {
-        pair.ask(OpCode::GetData, "read");
+        pair.submit(OpCode::GetData, "read");
         pair.step(Input::Arriving(Xid::PING));
         pair.step(Input::Broken);
         assert!(pair.log().contains(&"read failed sent ConnectionLoss".to_owned()));

@@ -9,7 +9,7 @@ fn an_idle_session_pings_after_a_third_of_its_timeout() {
     assert!(pair.inbox.is_empty());
     pair.wait(Duration::from_millis(1));
     assert_eq!(pair.requests(), [(-2, OpCode::Ping)]);
-    pair.answer(-2, 0, ErrorCode::Ok);
+    pair.reply(-2, 0, ErrorCode::Ok);
     pair.wait(T / 3);
     assert_eq!(pair.requests(), [(-2, OpCode::Ping)]);
 }
@@ -28,40 +28,40 @@ fn client_leaves_a_silent_server_after_two_thirds_of_the_timeout() {
     assert_eq!(pair.session.next_deadline(), Moment::NEVER);
 }
 
-/// Only the newest answered request counts, and not the time at which its answer arrived.
+/// Only the newest request with a reply counts, and not the time at which its reply arrived.
 #[test]
 fn session_timeout_starts_when_a_request_is_sent() {
     let mut pair = Pair::connected();
     pair.wait(Duration::from_secs(1));
-    pair.ask(OpCode::GetData, "a");
+    pair.submit(OpCode::GetData, "a");
     pair.wait(Duration::from_secs(4));
-    pair.answer(1, 1, ErrorCode::Ok);
+    pair.reply(1, 1, ErrorCode::Ok);
     pair.step(Input::Broken);
     pair.log();
-    // Sent at 1 s and answered at 5 s: lost at 10 s.
+    // Sent at 1 s and replied to at 5 s: lost at 10 s.
     pair.wait(Duration::from_secs(5) - Duration::from_millis(1));
     assert!(!pair.log().contains(&"state Expired".to_owned()));
     pair.wait(Duration::from_millis(1));
     assert!(pair.log().contains(&"state Expired".to_owned()));
 }
 
-/// Tests a session with several slow answers. Answers arrive in order, including those to pings, so
-/// a ping behind a large answer has to wait for it.
+/// Tests a session with several slow replies. Replies arrive in order, including those to pings, so
+/// a ping behind a large reply has to wait for it.
 #[test]
-fn session_survives_while_a_long_answer_arrives() {
+fn session_survives_while_a_long_reply_arrives() {
     let mut pair = Pair::connected();
     for who in ["a", "b", "c"] {
-        pair.ask(OpCode::GetData, who);
+        pair.submit(OpCode::GetData, who);
     }
     pair.requests();
     for (seconds, xid) in [(5, 1), (5, 2), (5, 3)] {
         pair.wait(Duration::from_secs(seconds));
         let pings = pair.requests();
         assert!(!pings.is_empty() && pings.iter().all(|(_, op)| *op == OpCode::Ping), "{pings:?}");
-        pair.answer(xid, 1, ErrorCode::Ok);
+        pair.reply(xid, 1, ErrorCode::Ok);
     }
     assert_eq!(pair.log(), ["a Ok", "b Ok", "c Ok"]);
-    // The link breaks before a ping is answered: there is as much time as after any silence.
+    // The link breaks before a ping gets its reply: there is as much time as after any silence.
     pair.step(Input::Broken);
     assert_eq!(pair.log(), ["state Suspect", "connect zk:1"]);
     pair.wait(T / 3 - Duration::from_millis(1));
@@ -70,13 +70,13 @@ fn session_survives_while_a_long_answer_arrives() {
     assert_eq!(pair.session.ending(), Some(Ending::Expired));
 }
 
-/// Tests an answer that waits unread while the process is paused: the server has sent it long ago.
+/// Tests a reply that waits unread while the process is paused: the server has sent it long ago.
 #[test]
 fn unread_reply_does_not_save_an_expired_session() {
     let mut pair = Pair::connected();
-    pair.ask(OpCode::GetData, "a");
+    pair.submit(OpCode::GetData, "a");
     pair.now += T;
-    pair.answer(1, 1, ErrorCode::Ok);
+    pair.reply(1, 1, ErrorCode::Ok);
     assert_eq!(pair.log(), ["a Ok", "disconnect", "state Expired"]);
 }
 
@@ -86,10 +86,10 @@ fn connection_survives_a_pause_of_the_process() {
     let mut pair = Pair::connected();
     pair.now += T * 8 / 9;
     pair.step(Input::RanLate);
-    pair.ask(OpCode::SetData, "a");
+    pair.submit(OpCode::SetData, "a");
     assert_eq!(pair.requests(), [(-2, OpCode::Ping), (1, OpCode::SetData)]);
-    pair.answer(-2, 0, ErrorCode::Ok);
-    pair.answer(1, 1, ErrorCode::Ok);
+    pair.reply(-2, 0, ErrorCode::Ok);
+    pair.reply(1, 1, ErrorCode::Ok);
     assert_eq!(pair.log(), ["a Ok"]);
 }
 
@@ -126,20 +126,20 @@ fn reads_do_not_prolong_the_validity_of_a_session() {
     let mut pair = Pair::connected();
     assert_eq!(pair.session.valid_until(), Moment::START + T);
     pair.wait(Duration::from_secs(2));
-    pair.ask(OpCode::GetData, "read");
-    pair.answer(1, 1, ErrorCode::Ok);
+    pair.submit(OpCode::GetData, "read");
+    pair.reply(1, 1, ErrorCode::Ok);
     pair.wait(Duration::from_secs(2));
     for (xid, op, error) in [
         (2, OpCode::SetData, ErrorCode::Ok),
         (3, OpCode::SetData, ErrorCode::NoNode),
         (4, OpCode::Sync, ErrorCode::Ok),
     ] {
-        pair.ask(op, "first or refused");
-        pair.answer(xid, 1, error);
+        pair.submit(op, "first or refused");
+        pair.reply(xid, 1, error);
         assert_eq!(pair.session.valid_until(), Moment::START + T);
     }
-    pair.ask(OpCode::Delete, "second");
-    pair.answer(5, 2, ErrorCode::Ok);
+    pair.submit(OpCode::Delete, "second");
+    pair.reply(5, 2, ErrorCode::Ok);
     assert_eq!(pair.session.valid_until(), after(2) + T, "from when the read was sent");
     pair.wait(Duration::from_secs(1));
     pair.step(Input::Broken);
@@ -147,18 +147,18 @@ fn reads_do_not_prolong_the_validity_of_a_session() {
     pair.shake_hands(7);
     assert_eq!(pair.session.valid_until(), after(2) + T);
     pair.wait(Duration::from_secs(1));
-    pair.ask(OpCode::Create, "behind the handshake");
-    pair.answer(6, 3, ErrorCode::Ok);
+    pair.submit(OpCode::Create, "behind the handshake");
+    pair.reply(6, 3, ErrorCode::Ok);
     assert_eq!(pair.session.valid_until(), after(5) + T);
 }
 
-/// Tests the answer that Apache's server gives if the leader has just ended the session.
+/// Tests the reply that Apache's server gives if the leader has just ended the session.
 #[test]
 fn refused_transaction_does_not_prolong_the_validity_of_a_session() {
     let mut pair = Pair::connected();
-    let mut answer = |xid, first_result: i32| {
+    let mut reply = |xid, first_result: i32| {
         pair.wait(Duration::from_secs(2));
-        pair.ask(OpCode::Multi, "transaction");
+        pair.submit(OpCode::Multi, "transaction");
         pair.receive(|out| {
             out.put(&ReplyHeader { xid: Xid(xid), zxid: Zxid(1), error: ErrorCode::Ok });
             out.put(&first_result);
@@ -167,11 +167,11 @@ fn refused_transaction_does_not_prolong_the_validity_of_a_session() {
     };
     let refused = -1;
     for xid in 1..=3 {
-        assert_eq!(answer(xid, refused), Moment::START + T);
+        assert_eq!(reply(xid, refused), Moment::START + T);
     }
     let check = OpCode::Check.code();
-    answer(4, check);
-    assert!(answer(5, check) > Moment::START + T);
+    reply(4, check);
+    assert!(reply(5, check) > Moment::START + T);
 }
 
 #[test]
@@ -183,12 +183,12 @@ fn read_only_server_cannot_prove_that_a_session_is_valid() {
     assert_eq!(pair.session.valid_until(), Moment::START);
 }
 
-/// Tests a request after the process was paused, before the session has learnt the present time.
+/// Tests a request after the process was paused, before the session has learnt the current time.
 #[test]
 fn no_request_is_sent_after_the_session_has_expired() {
     let mut pair = Pair::connected();
     pair.now += T;
-    pair.ask(OpCode::SetData, "late");
+    pair.submit(OpCode::SetData, "late");
     assert!(pair.requests().is_empty());
     let expired = "late failed unsent Ended(Expired)".to_owned();
     assert_eq!(pair.log(), ["disconnect".to_owned(), "state Expired".to_owned(), expired]);

@@ -7,9 +7,9 @@ use crate::proto::WatcherType;
 fn watches_are_restored_before_queued_requests_are_sent() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Data, "r");
-    pair.answer(1, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
     pair.step(Input::Broken);
-    pair.ask(OpCode::GetData, "a");
+    pair.submit(OpCode::GetData, "a");
     pair.requests();
     pair.step(Input::Connected);
     pair.inbox.clear();
@@ -25,7 +25,7 @@ fn many_watches_are_restored_in_several_requests() {
     let path = |i: u32| format!("/{i:0>1000}");
     for i in 1..=300u32 {
         pair.watch(u64::from(i), &path(i), Want::Data, "r");
-        pair.answer(i32::try_from(i).unwrap(), 5, ErrorCode::Ok);
+        pair.reply(i32::try_from(i).unwrap(), 5, ErrorCode::Ok);
     }
     pair.step(Input::Broken);
     pair.shake_hands(7);
@@ -38,7 +38,7 @@ fn many_watches_are_restored_in_several_requests() {
 fn persistent_watcher_reports_a_gap_in_its_events_after_a_reconnect() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Persistent, "r");
-    pair.answer(1, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
     pair.step(Input::Broken);
     pair.log();
     pair.requests();
@@ -53,7 +53,7 @@ fn persistent_watcher_reports_a_gap_in_its_events_after_a_reconnect() {
 fn old_watch_is_removed_before_a_new_watch_is_set() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Data, "r");
-    pair.answer(1, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
     pair.step(Input::Unwatch(WatcherId(1), None));
     pair.watch(2, "/a", Want::Data, "s");
     assert_eq!(
@@ -67,29 +67,29 @@ fn throttled_removal_is_repeated_unless_the_watch_is_needed_again() {
     for (path, repeated) in [("/a", &[][..]), ("/b", &[(4, OpCode::RemoveWatches)])] {
         let mut pair = Pair::connected();
         pair.watch(1, "/a", Want::Data, "r");
-        pair.answer(1, 5, ErrorCode::Ok);
+        pair.reply(1, 5, ErrorCode::Ok);
         pair.step(Input::Unwatch(WatcherId(1), None));
-        pair.answer(2, 5, ErrorCode::ThrottledOp);
+        pair.reply(2, 5, ErrorCode::ThrottledOp);
         pair.watch(2, path, Want::Data, "s");
         assert_eq!(pair.requests().len(), 3);
-        pair.answer(3, 5, ErrorCode::Ok);
+        pair.reply(3, 5, ErrorCode::Ok);
         assert_eq!(pair.requests(), repeated);
     }
 }
 
 #[test]
-fn caller_gets_an_answer_when_the_server_has_removed_the_watch() {
+fn caller_gets_a_reply_when_the_server_has_removed_the_watch() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Persistent, "r");
     pair.watch(2, "/a", Want::Persistent, "s");
-    pair.answer(1, 5, ErrorCode::Ok);
-    pair.answer(2, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
+    pair.reply(2, 5, ErrorCode::Ok);
     pair.log();
     pair.step(Input::Unwatch(WatcherId(1), Some("first")));
     assert_eq!(pair.log(), ["first Ok"]);
     pair.step(Input::Unwatch(WatcherId(2), Some("second")));
     assert!(pair.log().is_empty());
-    pair.answer(3, 5, ErrorCode::Ok);
+    pair.reply(3, 5, ErrorCode::Ok);
     assert_eq!(pair.log(), ["second Ok"]);
     pair.step(Input::Unwatch(WatcherId(2), Some("again")));
     assert_eq!(pair.log(), ["again Ok"]);
@@ -99,7 +99,7 @@ fn caller_gets_an_answer_when_the_server_has_removed_the_watch() {
 fn failed_read_sets_no_watch() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Data, "r");
-    pair.answer(1, 5, ErrorCode::NoNode);
+    pair.reply(1, 5, ErrorCode::NoNode);
     pair.notify(EventType::NodeCreated, "/a");
     assert_eq!(pair.log(), ["r NoNode"]);
 }
@@ -112,7 +112,7 @@ fn interrupted_restoration_of_watches_misses_no_change() {
     for watcher in 1..=300u32 {
         let path = format!("/{watcher:0>1000}");
         pair.watch(u64::from(watcher), &path, Want::Data, "r");
-        pair.answer(i32::try_from(watcher).unwrap(), 5, ErrorCode::Ok);
+        pair.reply(i32::try_from(watcher).unwrap(), 5, ErrorCode::Ok);
     }
     for _ in 0..2 {
         pair.step(Input::Broken);
@@ -123,7 +123,7 @@ fn interrupted_restoration_of_watches_misses_no_change() {
             assert_eq!(restored.relative_zxid, Zxid(5));
         }
         let xid = pair.session.pending.front_xid().unwrap();
-        pair.answer(xid, 9, ErrorCode::Ok);
+        pair.reply(xid, 9, ErrorCode::Ok);
     }
 }
 
@@ -131,11 +131,11 @@ fn interrupted_restoration_of_watches_misses_no_change() {
 fn client_leaves_a_server_that_refuses_to_restore_watches() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Data, "r");
-    pair.answer(1, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
     pair.step(Input::Broken);
     pair.shake_hands(7);
     pair.log();
-    pair.answer(2, 9, ErrorCode::ThrottledOp);
+    pair.reply(2, 9, ErrorCode::ThrottledOp);
     assert_eq!(pair.log(), ["disconnect", "state Suspect", "connect zk:1"]);
     pair.step(Input::Connected);
     pair.inbox.clear();
@@ -146,10 +146,10 @@ fn client_leaves_a_server_that_refuses_to_restore_watches() {
 
 /// Tests servers that were configured to require authentication (`enforce.auth.enabled`).
 #[test]
-fn pauses_grow_while_all_servers_refuse_to_restore_watches() {
+fn backoff_grows_while_all_servers_refuse_to_restore_watches() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Data, "r");
-    pair.answer(1, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
     pair.step(Input::Broken);
     for _ in 0..20 {
         while !pair.log().contains(&"connect zk:1".to_owned()) {
@@ -157,20 +157,20 @@ fn pauses_grow_while_all_servers_refuse_to_restore_watches() {
         }
         pair.shake_hands(7);
         let xid = pair.session.pending.front_xid().unwrap();
-        pair.answer(xid, 5, ErrorCode::SessionClosedRequireSaslAuth);
+        pair.reply(xid, 5, ErrorCode::SessionClosedRequireSaslAuth);
     }
     let took = pair.now.since(Moment::START);
     assert!(took > Duration::from_secs(10), "20 connections in {took:?}");
 }
 
 /// Tests the connect request after an event. The next server must have applied the transaction of
-/// the last event. The restored watches report all changes after the last answer, because another
+/// the last event. The restored watches report all changes after the last reply, because another
 /// event of the same transaction may have been lost with the connection.
 #[test]
 fn connect_request_contains_the_zxid_of_the_newest_event() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Data, "r");
-    pair.answer(1, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
     pair.notify(EventType::NodeDataChanged, "/b");
     pair.step(Input::Broken);
     pair.requests();
@@ -193,7 +193,7 @@ fn read_with_a_watch_does_not_replace_a_persistent_watch() {
     pair.watch(3, "/b", Want::Data, "t");
     assert_eq!(pair.watches_asked(), [("/a", true), ("/a", false), ("/b", true)]);
     for xid in 1..=3 {
-        pair.answer(xid, 5, ErrorCode::Ok);
+        pair.reply(xid, 5, ErrorCode::Ok);
     }
     pair.log();
     pair.notify(EventType::NodeDataChanged, "/a");
@@ -202,10 +202,10 @@ fn read_with_a_watch_does_not_replace_a_persistent_watch() {
     // these.
     pair.watch(4, "/a", Want::Children, "u");
     assert_eq!(pair.watches_asked(), [("/a", true)]);
-    pair.answer(4, 6, ErrorCode::Ok);
+    pair.reply(4, 6, ErrorCode::Ok);
     // A watcher that is dropped does not remove it either.
     pair.watch(5, "/a", Want::Data, "v");
-    pair.answer(5, 6, ErrorCode::Ok);
+    pair.reply(5, 6, ErrorCode::Ok);
     pair.requests();
     pair.step(Input::Unwatch(WatcherId(5), None));
     assert!(pair.requests().is_empty());
@@ -216,8 +216,8 @@ fn removal_of_a_persistent_watch_keeps_one_shot_watches() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Persistent, "r");
     pair.watch(2, "/a", Want::Data, "s");
-    pair.answer(1, 5, ErrorCode::Ok);
-    pair.answer(2, 6, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
+    pair.reply(2, 6, ErrorCode::Ok);
     // One existing watch, and one whose request is in flight.
     pair.watch(3, "/a", Want::Children, "t");
     pair.inbox.clear();
@@ -225,12 +225,12 @@ fn removal_of_a_persistent_watch_keeps_one_shot_watches() {
     let restored: SetWatchesRequest<'_> = Decoder::new(&pair.inbox[0][8..]).read().unwrap();
     assert_eq!((restored.relative_zxid, &restored.data[..]), (Zxid(6), &["/a".into()][..]));
     assert_eq!(pair.requests(), [(4, OpCode::SetWatches), (5, OpCode::RemoveWatches)]);
-    pair.answer(3, 7, ErrorCode::Ok);
+    pair.reply(3, 7, ErrorCode::Ok);
     let restored: SetWatchesRequest<'_> = Decoder::new(&pair.inbox[0][8..]).read().unwrap();
     assert_eq!((restored.relative_zxid, &restored.child[..]), (Zxid(7), &["/a".into()][..]));
-    pair.answer(4, 9, ErrorCode::Ok);
-    pair.answer(5, 9, ErrorCode::Ok);
-    pair.answer(6, 9, ErrorCode::Ok);
+    pair.reply(4, 9, ErrorCode::Ok);
+    pair.reply(5, 9, ErrorCode::Ok);
+    pair.reply(6, 9, ErrorCode::Ok);
     pair.log();
     pair.notify(EventType::NodeDeleted, "/a");
     assert_eq!(pair.log(), ["watcher 2 NodeDeleted /a", "watcher 3 NodeDeleted /a"]);
@@ -241,9 +241,9 @@ fn removal_of_a_persistent_watch_keeps_one_shot_watches() {
 fn child_watch_beside_a_recursive_watch_is_restored_before_queued_reads() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::PersistentRecursive, "r");
-    pair.answer(1, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
     pair.watch(2, "/a", Want::Children, "s");
-    pair.answer(2, 5, ErrorCode::Ok);
+    pair.reply(2, 5, ErrorCode::Ok);
     pair.step(Input::Broken);
     pair.watch(3, "/a", Want::Children, "t");
     pair.shake_hands(7);
@@ -257,13 +257,13 @@ fn child_watch_beside_a_recursive_watch_is_restored_before_queued_reads() {
 fn queued_read_keeps_its_watch_without_the_persistent_watch() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Persistent, "r");
-    pair.answer(1, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
     pair.step(Input::Broken);
     pair.watch(2, "/a", Want::Data, "s");
     pair.step(Input::Unwatch(WatcherId(1), None));
     pair.shake_hands(7);
     assert_eq!(pair.watches_asked(), [("/a", false)]);
-    pair.answer(2, 6, ErrorCode::Ok);
+    pair.reply(2, 6, ErrorCode::Ok);
     let restored: SetWatchesRequest<'_> = Decoder::new(&pair.inbox[0][8..]).read().unwrap();
     assert_eq!((restored.relative_zxid, &restored.data[..]), (Zxid(6), &["/a".into()][..]));
 }
@@ -272,14 +272,14 @@ fn queued_read_keeps_its_watch_without_the_persistent_watch() {
 fn removal_of_all_watches_keeps_the_watch_of_a_later_read() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Persistent, "r");
-    pair.answer(1, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
     let watch = WatchEffect::Remove { path: "/a".into(), kind: WatcherType::Any };
     let op = OpCode::RemoveWatches;
     pair.step(Input::Submit(Request { op, body: &[], watch, reply: "all" }));
     pair.watch(2, "/a", Want::Data, "s");
-    pair.answer(2, 5, ErrorCode::Ok);
+    pair.reply(2, 5, ErrorCode::Ok);
     pair.inbox.clear();
-    pair.answer(3, 6, ErrorCode::Ok);
+    pair.reply(3, 6, ErrorCode::Ok);
     assert_eq!(pair.requests(), [(4, OpCode::SetWatches)]);
 }
 
@@ -288,14 +288,14 @@ fn removal_of_all_watches_keeps_the_watch_of_a_later_read() {
 fn client_can_remove_persistent_watches_from_an_older_server() {
     let mut pair = Pair::connected();
     pair.watch(1, "/a", Want::Persistent, "r");
-    pair.answer(1, 5, ErrorCode::Ok);
+    pair.reply(1, 5, ErrorCode::Ok);
     pair.requests();
     pair.log();
     pair.step(Input::Unwatch(WatcherId(1), Some("left")));
-    pair.answer(2, 5, ErrorCode::MarshallingError);
+    pair.reply(2, 5, ErrorCode::MarshallingError);
     assert_eq!(pair.requests(), [(2, OpCode::RemoveWatches), (3, OpCode::RemoveWatches)]);
     assert!(pair.log().is_empty());
-    pair.answer(3, 5, ErrorCode::Ok);
+    pair.reply(3, 5, ErrorCode::Ok);
     assert_eq!(pair.log(), ["left Ok"]);
 }
 
