@@ -13,23 +13,33 @@ pub(crate) fn client_addresses(config: &str, scheme: Scheme) -> Vec<HostPort> {
     config.lines().filter_map(|line| client_address(line.trim(), scheme)).collect()
 }
 
+/// Returns the client address in one line of the configuration, if it has one.
 fn client_address(line: &str, scheme: Scheme) -> Option<HostPort> {
     let (key, value) = line.split_once('=')?;
-    let number = key.trim().strip_prefix("server.")?;
-    number.parse::<u32>().ok()?;
-    let (quorum, client) = value.trim().split_once(';')?;
-    let mut clients = client.split(';');
-    let client = match scheme {
-        Scheme::Tcp => clients.next()?.trim(),
-        Scheme::Tls => clients.nth(1)?.trim(),
+    let server_id = key.trim().strip_prefix("server.")?;
+    if server_id.parse::<u32>().is_err() {
+        return None;
+    }
+
+    let (quorum_part, client_part) = value.trim().split_once(';')?;
+    let mut client_entries = client_part.split(';');
+    let client_entry = match scheme {
+        Scheme::Tcp => client_entries.next()?.trim(),
+        Scheme::Tls => client_entries.nth(1)?.trim(),
     };
+
     // Several addresses of one member are separated by bars; the first one is enough.
-    let quorum_host = quorum_host(quorum.split('|').next()?)?;
-    let address = if client.bytes().all(|byte| byte.is_ascii_digit()) {
-        HostPort::new(quorum_host, client.parse().ok()?)
+    let quorum_address = quorum_part.split('|').next()?;
+    let quorum_host = quorum_host(quorum_address)?;
+
+    let is_port_only = client_entry.bytes().all(|byte| byte.is_ascii_digit());
+    let address = if is_port_only {
+        HostPort::new(quorum_host, client_entry.parse().ok()?)
     } else {
-        parse_host(client).ok()?
+        parse_host(client_entry).ok()?
     };
+
+    // A wildcard address does not say where a client can reach the server.
     let address = match address.host() {
         "0.0.0.0" | "::" | "0:0:0:0:0:0:0:0" => HostPort::new(quorum_host, address.port()),
         _ => address,

@@ -62,6 +62,7 @@ impl fmt::Display for Scheme {
 /// # Ok::<(), std::net::AddrParseError>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[doc(alias = "endpoint")]
 pub struct HostPort {
     host: String,
     port: u16,
@@ -140,9 +141,9 @@ impl fmt::Display for HostPort {
 /// `[::1]:2181`.
 ///
 /// A scheme can precede the name of a server: `tcp://`, which is the default, or `tls://`. For
-/// `tls://`, the client needs the option `ConnectOptions::tls` (feature `tls`), or a custom
-/// connector that supports TLS. A scheme also applies to all servers after it, until another scheme
-/// follows. So if only the first server has the scheme `tls://`, the connections to the others are
+/// `tls://`, the client needs `ConnectOptions::tls`, from the `tls` feature, or a custom connector
+/// that supports TLS. A scheme also applies to all servers after it, until another scheme follows.
+/// So if only the first server has the scheme `tls://`, the connections to the others are
 /// encrypted, too.
 ///
 /// ```
@@ -156,6 +157,7 @@ impl fmt::Display for HostPort {
 /// # Ok::<(), znode::InvalidConnectString>(())
 /// ```
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias("ConnectStringParser", "connection_string", "endpoints"))]
 pub struct ConnectString {
     hosts: Vec<HostPort>,
     chroot: Path,
@@ -163,17 +165,19 @@ pub struct ConnectString {
 
 impl ConnectString {
     /// Returns the servers in the order in which they were written. There is at least one.
+    #[doc(alias = "getServerAddresses")]
     pub fn hosts(&self) -> &[HostPort] {
         &self.hosts
     }
 
     /// Returns a connect string with other servers and the same chroot. `hosts` must not be empty.
-    pub(crate) fn at(&self, hosts: Vec<HostPort>) -> Self {
+    pub(crate) fn with_hosts(&self, hosts: Vec<HostPort>) -> Self {
         Self { hosts, chroot: self.chroot.clone() }
     }
 
     /// Returns the chroot, the path that the client puts in front of all its paths. It is `/` if
     /// the connect string has none.
+    #[doc(alias("getChrootPath", "namespace"))]
     pub fn chroot(&self) -> &Path {
         &self.chroot
     }
@@ -224,7 +228,7 @@ pub enum InvalidConnectString {
     /// The text after the hosts is not a path.
     #[error("chroot: {0}")]
     Chroot(#[source] InvalidPath),
-    /// The chroot is a valid path, but has text that was hardly meant to belong to it.
+    /// The chroot is a valid path, but has text that is probably not meant to belong to it.
     #[doc(hidden)]
     #[error("the chroot {0:?} {1}; if the node really has this name, use with_chroot")]
     MistypedChroot(String, &'static str),
@@ -234,10 +238,11 @@ impl FromStr for ConnectString {
     type Err = InvalidConnectString;
 
     fn from_str(text: &str) -> Result<Self, InvalidConnectString> {
-        Self::parse(text).map_err(|error| match text.contains('@') {
-            true => InvalidConnectString::Credentials,
-            false => error,
-        })
+        match Self::parse(text) {
+            // The other errors quote the text, which may contain a password.
+            Err(_) if text.contains('@') => Err(InvalidConnectString::Credentials),
+            result => result,
+        }
     }
 }
 
@@ -246,27 +251,30 @@ impl ConnectString {
         // The text of files and environment variables may begin with a byte order mark and end with
         // a line break.
         let text = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-        let (hosts, chroot) = match chroot_at(text) {
-            Some(at) => text.split_at(at),
-            None => (text, "/"),
-        };
+        let (host_list, chroot) = split_chroot(text);
+
         // Java ignores a slash that follows the hosts, and one at the end of the chroot.
-        let chroot = match chroot.strip_suffix('/') {
-            None => chroot,
-            Some("") => "/",
-            Some(shorter) => shorter,
+        let chroot = match chroot.strip_suffix('/').unwrap_or(chroot) {
+            "" => "/",
+            chroot => chroot,
         };
         if let Some(mistake) = mistake_in_chroot(chroot) {
             return Err(InvalidConnectString::MistypedChroot(chroot.to_owned(), mistake));
         }
         let chroot = Path::parse(chroot).map_err(InvalidConnectString::Chroot)?;
+
+        let mut hosts = Vec::new();
         let mut scheme = Scheme::Tcp;
-        let hosts = hosts
-            .split(',')
-            .map(str::trim)
-            .filter(|host| !host.is_empty())
-            .map(|host| parse_server(host, &mut scheme))
-            .collect::<Result<Vec<_>, _>>()?;
+        for entry in host_list.split(',').map(str::trim) {
+            if entry.is_empty() {
+                continue;
+            }
+            // A scheme also applies to the servers that follow.
+            let host = parse_server(entry, scheme)?;
+            scheme = host.scheme;
+            hosts.push(host);
+        }
+
         if hosts.is_empty() {
             return Err(InvalidConnectString::NoHost(text.to_owned()));
         }
@@ -276,106 +284,129 @@ impl ConnectString {
 
 impl fmt::Display for ConnectString {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut before = Scheme::Tcp;
-        for (i, host) in self.hosts.iter().enumerate() {
-            let comma = if i == 0 { "" } else { "," };
-            let plain = if host.scheme < before { "tcp://" } else { "" };
-            write!(f, "{comma}{plain}{host}")?;
-            before = host.scheme;
+        let mut previous_scheme = Scheme::Tcp;
+        for (index, host) in self.hosts.iter().enumerate() {
+            if index > 0 {
+                f.write_str(",")?;
+            }
+            // `HostPort` omits `tcp://`, but this server must not inherit `tls://` when parsed.
+            if host.scheme == Scheme::Tcp && previous_scheme != Scheme::Tcp {
+                f.write_str("tcp://")?;
+            }
+            write!(f, "{host}")?;
+            previous_scheme = host.scheme;
         }
-        if self.chroot.is_root() { Ok(()) } else { write!(f, "{}", self.chroot) }
+
+        if !self.chroot.is_root() {
+            write!(f, "{}", self.chroot)?;
+        }
+        Ok(())
     }
 }
 
-/// Returns the position where the chroot begins: the first slash that is not part of `://`.
-fn chroot_at(text: &str) -> Option<usize> {
-    let mut from = 0;
-    loop {
-        let at = from + text[from..].find('/')?;
-        if !(text[..at].ends_with(':') && text[at..].starts_with("//")) {
-            return Some(at);
+/// Splits a text into its servers and its chroot, which may be empty. The chroot begins at the
+/// first slash that is not part of `://`.
+fn split_chroot(text: &str) -> (&str, &str) {
+    let mut start = 0;
+    while let Some(offset) = text[start..].find('/') {
+        let (before, after) = text.split_at(start + offset);
+        let follows_scheme = before.ends_with(':') && after.starts_with("//");
+        if !follows_scheme {
+            return (before, after);
         }
-        from = at + "//".len();
+        start = before.len() + "//".len();
     }
+    (text, "")
 }
 
 /// Returns what is wrong with a chroot that would separate a client from the others, and from their
-/// locks. It is refused and not corrected, because running programs may use it.
+/// locks. It is refused and not corrected, because running applications may use it.
 fn mistake_in_chroot(chroot: &str) -> Option<&'static str> {
     if chroot.ends_with(|c: char| c.is_whitespace() || c == ',') || chroot.contains(" #") {
         return Some("ends with a space, a comma or a comment; remove that");
     }
-    let (first, rest) = chroot.split_once(',')?;
-    let is_server = |item: &str| {
-        let (host, path) = item.split_at(chroot_at(item).unwrap_or(item.len()));
-        let is_repeated = path.trim_end_matches('/') == first.trim_end().trim_end_matches('/');
-        (is_repeated || host.contains(':')) && parse_server(host, &mut Scheme::Tcp).is_ok()
-    };
-    let mistake = "contains a server; write the chroot once, after the last server";
-    rest.split(',').map(str::trim).any(is_server).then_some(mistake)
-}
 
-/// Parses one server of a connect string. A server without a scheme gets `scheme`, the one of the
-/// server before it. A server with a scheme replaces `scheme`.
-fn parse_server(text: &str, scheme: &mut Scheme) -> Result<HostPort, InvalidConnectString> {
-    let mut host = text;
-    if let Some((named, rest)) = text.split_once("://") {
-        let unknown = || {
-            let (host, scheme) = (text.to_owned(), named.to_owned());
-            InvalidConnectString::Scheme { host, scheme }
-        };
-        *scheme = Scheme::parse(named).ok_or_else(unknown)?;
-        host = rest;
+    // The user may have written the chroot after each server, or before further servers.
+    let (intended, rest) = chroot.split_once(',')?;
+    let intended = intended.trim_end().trim_end_matches('/');
+    for entry in rest.split(',').map(str::trim) {
+        let (host, path) = split_chroot(entry);
+        let repeats_chroot = path.trim_end_matches('/') == intended;
+        let looks_like_server = repeats_chroot || host.contains(':');
+        if looks_like_server && parse_server(host, Scheme::Tcp).is_ok() {
+            return Some("contains a server; write the chroot once, after the last server");
+        }
     }
-    Ok(parse_host(host)?.with_scheme(*scheme))
+    None
 }
 
+/// Parses `[scheme://]host[:port]`. A server without a scheme gets `default_scheme`.
+fn parse_server(text: &str, default_scheme: Scheme) -> Result<HostPort, InvalidConnectString> {
+    let Some((scheme_name, address)) = text.split_once("://") else {
+        return Ok(parse_host(text)?.with_scheme(default_scheme));
+    };
+
+    let Some(scheme) = Scheme::parse(scheme_name) else {
+        return Err(InvalidConnectString::Scheme {
+            host: text.to_owned(),
+            scheme: scheme_name.to_owned(),
+        });
+    };
+    Ok(parse_host(address)?.with_scheme(scheme))
+}
+
+/// Parses `host[:port]`. The host may be an IPv6 address, with or without brackets.
 pub(crate) fn parse_host(text: &str) -> Result<HostPort, InvalidConnectString> {
-    let invalid = || InvalidConnectString::Host(text.to_owned());
-    let (host, port) = if let Some(rest) = text.strip_prefix('[') {
-        let (host, rest) = rest.split_once(']').ok_or_else(invalid)?;
-        match rest.strip_prefix(':') {
-            Some(port) => (host, Some(port)),
-            None if rest.is_empty() => (host, None),
-            None => return Err(invalid()),
-        }
-    } else {
-        match text.split_once(':') {
-            Some((_, rest)) if rest.contains(':') => split_ipv6(text),
-            Some((host, port)) => (host, Some(port)),
-            None => (text, None),
-        }
+    let (host, port) = match split_port(text) {
+        Some((host, port)) if is_valid_host(host) => (host, port),
+        _ => return Err(InvalidConnectString::Host(text.to_owned())),
     };
-    let legal = |c: char| c.is_ascii_alphanumeric() || "-._:%".contains(c);
-    if host.is_empty() || !host.chars().all(legal) {
-        return Err(invalid());
+
+    let Some(port) = port else { return Ok(HostPort::new(host, DEFAULT_PORT)) };
+    match port.parse::<NonZeroU16>() {
+        Ok(number) => Ok(HostPort::new(host, number.get())),
+        Err(_) => Err(InvalidConnectString::Port { host: host.to_owned(), port: port.to_owned() }),
     }
-    let port = match port {
-        None => DEFAULT_PORT,
-        Some(port) => match port.parse() {
-            Ok(number) if number != 0 => number,
-            _ => {
-                let (host, port) = (host.to_owned(), port.to_owned());
-                return Err(InvalidConnectString::Port { host, port });
-            }
-        },
-    };
-    Ok(HostPort::new(host, port))
+}
+
+/// Splits a host from its port. Returns `None` if a bracket is not closed, or is followed by
+/// something other than a colon.
+fn split_port(text: &str) -> Option<(&str, Option<&str>)> {
+    if let Some(bracketed) = text.strip_prefix('[') {
+        let (host, rest) = bracketed.split_once(']')?;
+        if rest.is_empty() {
+            return Some((host, None));
+        }
+        let port = rest.strip_prefix(':')?;
+        return Some((host, Some(port)));
+    }
+
+    match text.split_once(':') {
+        Some((_, rest)) if rest.contains(':') => Some(split_ipv6(text)),
+        Some((host, port)) => Some((host, Some(port))),
+        None => Some((text, None)),
+    }
 }
 
 /// Splits an IPv6 address without brackets from its port, as Apache's client does: the last colon
 /// separates the port if the text before it is an address.
 fn split_ipv6(text: &str) -> (&str, Option<&str>) {
-    let is_address = |host: &str| {
-        let address = host.split_once('%').map_or(host, |(address, _zone)| address);
-        address.parse::<Ipv6Addr>().is_ok()
-    };
     match text.rsplit_once(':') {
-        Some((host, port)) if is_address(host) && port.parse::<NonZeroU16>().is_ok() => {
+        Some((host, port)) if is_ipv6(host) && port.parse::<NonZeroU16>().is_ok() => {
             (host, Some(port))
         }
         _ => (text, None),
     }
+}
+
+/// Returns whether `host` is an IPv6 address, with or without a zone.
+fn is_ipv6(host: &str) -> bool {
+    let address = host.split_once('%').map_or(host, |(address, _zone)| address);
+    address.parse::<Ipv6Addr>().is_ok()
+}
+
+fn is_valid_host(host: &str) -> bool {
+    !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._:%".contains(c))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::provider::{Attempt, HostProvider};
-use super::shuffled::pause;
+use super::shuffled::round_backoff;
 use crate::hosts::connect_string::HostPort;
 use crate::types::random::Random;
 
@@ -23,6 +23,7 @@ use crate::types::random::Random;
 /// assert_eq!(hosts.better(), Some(near));
 /// ```
 #[derive(Debug)]
+#[doc(alias("zone_aware", "locality"))]
 pub struct NearestFirst {
     /// The servers that are near. The list of servers may lack some of them.
     near: BTreeSet<HostPort>,
@@ -32,6 +33,7 @@ pub struct NearestFirst {
     /// The position in `order` of the server that is tried next. Every search begins with the near
     /// ones.
     next: usize,
+    /// How many servers were tried since a server last confirmed the session.
     tried: usize,
     /// The server that was the last to confirm the session.
     current: Option<HostPort>,
@@ -61,30 +63,41 @@ impl NearestFirst {
         provider
     }
 
+    /// Replaces the list of servers, and begins again with the near ones.
     fn arrange(&mut self, hosts: Vec<HostPort>) {
         assert!(!hosts.is_empty(), "the list of servers must not be empty");
+
         let (mut near, mut far): (Vec<_>, Vec<_>) =
             hosts.into_iter().partition(|host| self.near.contains(host));
         self.random.shuffle(&mut near);
         self.random.shuffle(&mut far);
+
         self.near_count = near.len();
-        near.append(&mut far);
-        (self.order, self.next) = (near, 0);
+        self.order = near;
+        self.order.append(&mut far);
+        self.next = 0;
     }
 }
 
 impl HostProvider for NearestFirst {
     fn next(&mut self) -> Attempt {
-        let lap = self.tried / self.order.len();
-        let pause = if self.next == 0 { pause(lap, &mut self.random) } else { Duration::ZERO };
+        let failed_rounds = self.tried / self.order.len();
+        let begins_round = self.next == 0;
+        let delay = if begins_round {
+            round_backoff(failed_rounds, &mut self.random)
+        } else {
+            Duration::ZERO
+        };
+
         let host = self.order[self.next].clone();
         self.next = (self.next + 1) % self.order.len();
         self.tried = self.tried.saturating_add(1);
-        Attempt { host, pause }
+        Attempt { host, pause: delay }
     }
 
     fn confirmed(&mut self, host: &HostPort) {
-        (self.next, self.tried) = (0, 0);
+        self.next = 0;
+        self.tried = 0;
         self.current = Some(host.clone());
     }
 
@@ -99,9 +112,12 @@ impl HostProvider for NearestFirst {
 
     fn better(&mut self) -> Option<HostPort> {
         let near = self.order.get(..self.near_count)?;
-        if near.is_empty() || near.contains(self.current.as_ref()?) {
+        let current = self.current.as_ref()?;
+        if near.is_empty() || near.contains(current) {
             return None;
         }
+
+        // Each call offers another near server, because some of them may be down.
         self.offered = (self.offered + 1) % near.len();
         Some(near[self.offered].clone())
     }
@@ -142,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn client_pauses_between_attempts_if_no_server_is_near() {
+    fn client_backs_off_between_attempts_if_no_server_is_near() {
         let mut provider = NearestFirst::new(vec![host(1)], vec![host(9)], 1);
         assert_eq!(provider.next().pause, Duration::ZERO);
         assert_eq!(provider.better(), None);

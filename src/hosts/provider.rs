@@ -20,17 +20,18 @@ use crate::hosts::connect_string::HostPort;
 pub struct Attempt {
     /// The server.
     pub host: HostPort,
-    /// The pause before the attempt.
+    /// The delay before the attempt.
+    #[doc(alias("backoff", "delay"))]
     pub pause: Duration,
 }
 
 /// Chooses the server to which a client connects next. An implementation must not read a clock, and
-/// must generate random numbers from a seed, so that a simulation can be repeated.
+/// must generate random numbers from a seed, so that a simulation is deterministic.
 ///
 /// The client calls [`next`](Self::next) before each attempt to connect, and
 /// [`confirmed`](Self::confirmed) when a server has confirmed the session. Until `confirmed` is
-/// called, the pauses that `next` returns should grow. They should also grow if servers accept
-/// connections but do not confirm the session.
+/// called, the delays that `next` returns should grow, as a backoff. They should also grow if
+/// servers accept connections but do not confirm the session.
 ///
 /// ```
 /// use std::time::Duration;
@@ -70,17 +71,18 @@ pub struct Attempt {
 /// # let _ = options;
 /// ```
 pub trait HostProvider: fmt::Debug + Send + 'static {
-    /// Returns the next server to try, and the pause before the attempt.
+    /// Returns the next server to try, and the delay before the attempt.
     fn next(&mut self) -> Attempt;
 
     /// Records that the server `host` has confirmed the session.
+    #[doc(alias = "onConnected")]
     fn confirmed(&mut self, host: &HostPort);
 
-    /// Returns the number of servers in the list, which is at least one. The time limit for an
-    /// attempt to connect is the session timeout divided by this number, so that the client can try
-    /// all servers. If the host name of a server has more addresses than the list has servers, the
+    /// Returns the number of servers in the list, which is at least one. The timeout of an attempt
+    /// to connect is the session timeout divided by this number, so that the client can try all
+    /// servers. If the host name of a server has more addresses than the list has servers, the
     /// number of addresses counts instead, but at most three. To leave time for another attempt, an
-    /// attempt also takes at most about half of the time that is left until the session is lost, or
+    /// attempt also takes at most about half of the time that is left until the session expires, or
     /// until the connect timeout. Attempts get more time once several servers have accepted a
     /// connection and not replied.
     fn size(&self) -> usize;
@@ -90,6 +92,7 @@ pub trait HostProvider: fmt::Debug + Send + 'static {
     ///
     /// Returns whether the client should leave `current` for another server, either because the new
     /// list lacks `current`, or to spread the load of many clients over the new list.
+    #[doc(alias = "updateServerList")]
     fn update(&mut self, hosts: Vec<HostPort>, current: Option<&HostPort>) -> bool;
 
     /// Returns a server that is better than the one to which the client is connected, or `None` if

@@ -1,5 +1,5 @@
-//! Tries the servers of a list in a random order, again and again. After each round without success
-//! there is a pause.
+//! Tries the servers of a list in a random order, again and again. It backs off after each round
+//! without success.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,8 +9,8 @@ use crate::hosts::connect_string::HostPort;
 use crate::types::backoff::Backoff;
 use crate::types::random::Random;
 
-/// The delay after each round through all servers without success. With its maximum, clients find a
-/// restarted server within about a second, and do not overload an ensemble that is starting.
+/// The backoff after each round through all servers without success. With its maximum, clients find
+/// a restarted server within about a second, and do not overload an ensemble that is starting.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// The default [`HostProvider`]. It shuffles the list of servers once, and then tries the servers
@@ -31,6 +31,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 /// # Ok::<(), znode::InvalidConnectString>(())
 /// ```
 #[derive(Debug)]
+#[doc(alias = "StaticHostProvider")]
 pub struct ShuffledRing {
     hosts: Vec<HostPort>,
     /// The position in `hosts` of the server that is tried next.
@@ -57,7 +58,7 @@ struct RebalanceGroups {
     joined_odds: Probability,
 }
 
-/// A probability as a fraction.
+/// A probability as a fraction: `of` divided by `out_of`.
 #[derive(Debug, Clone, Copy)]
 struct Probability {
     of: usize,
@@ -77,10 +78,15 @@ impl ShuffledRing {
     }
 
     fn next_host(&mut self) -> HostPort {
-        if let Some(host) = self.spread.as_mut().and_then(|spread| spread.draw(&mut self.random)) {
+        // After the list has changed, each server is first tried once in the order that spreads the
+        // load.
+        if let Some(groups) = &mut self.spread
+            && let Some(host) = groups.draw(&mut self.random)
+        {
             return host;
         }
         self.spread = None;
+
         let host = self.hosts[self.next].clone();
         self.next = (self.next + 1) % self.hosts.len();
         host
@@ -90,11 +96,17 @@ impl ShuffledRing {
 impl HostProvider for ShuffledRing {
     fn next(&mut self) -> Attempt {
         let host = self.next_host();
-        let lap = self.tried / self.hosts.len();
-        let is_lap = self.tried.is_multiple_of(self.hosts.len());
-        let pause = if is_lap { pause(lap, &mut self.random) } else { Duration::ZERO };
+
+        let failed_rounds = self.tried / self.hosts.len();
+        let begins_round = self.tried.is_multiple_of(self.hosts.len());
+        let delay = if begins_round {
+            round_backoff(failed_rounds, &mut self.random)
+        } else {
+            Duration::ZERO
+        };
+
         self.tried = self.tried.saturating_add(1);
-        Attempt { host, pause }
+        Attempt { host, pause: delay }
     }
 
     fn confirmed(&mut self, _: &HostPort) {
@@ -108,55 +120,76 @@ impl HostProvider for ShuffledRing {
 
     fn update(&mut self, mut hosts: Vec<HostPort>, current: Option<&HostPort>) -> bool {
         self.random.shuffle(&mut hosts);
-        let before = self.hosts.len();
-        let known: BTreeSet<&HostPort> = self.hosts.iter().collect();
+        let old_hosts: BTreeSet<&HostPort> = self.hosts.iter().collect();
         let (stayed, joined): (Vec<_>, Vec<_>) =
-            hosts.iter().cloned().partition(|host| known.contains(host));
-        let (after, kept) = (hosts.len(), stayed.len());
-        let has_stayed = current.is_some_and(|current| hosts.contains(current));
-        (self.hosts, self.next) = (hosts, 0);
+            hosts.iter().cloned().partition(|host| old_hosts.contains(host));
+        let current_stayed = current.is_some_and(|current| hosts.contains(current));
 
-        let (leaves, joined_odds) = if after > before {
+        let old_count = self.hosts.len();
+        let new_count = hosts.len();
+        self.hosts = hosts;
+        self.next = 0;
+
+        self.spread = if new_count > old_count {
             // Servers were added: enough clients move to them that the load is even.
-            let leaves = Probability { of: after - before, out_of: after }.draw(&mut self.random);
-            (!has_stayed || leaves, Probability { of: 1, out_of: 1 })
-        } else if has_stayed {
-            (false, Probability { of: 1, out_of: 1 })
+            let move_odds = Probability { of: new_count - old_count, out_of: new_count };
+            let is_chosen = move_odds.draw(&mut self.random);
+            if is_chosen || !current_stayed {
+                Some(RebalanceGroups { joined, stayed, joined_odds: Probability::CERTAIN })
+            } else {
+                None
+            }
+        } else if current_stayed {
+            None
         } else {
             // Clients whose server was removed are divided among old and new servers, so that each
             // gets its share.
-            let stayed_odds =
-                Probability { of: kept * (before - after), out_of: after * (before - kept).max(1) };
-            (true, stayed_odds.against())
+            let removed_count = old_count - stayed.len();
+            let stayed_odds = Probability {
+                of: stayed.len() * (old_count - new_count),
+                out_of: new_count * removed_count.max(1),
+            };
+            Some(RebalanceGroups { joined, stayed, joined_odds: stayed_odds.complement() })
         };
-        self.spread = leaves.then_some(RebalanceGroups { joined, stayed, joined_odds });
-        leaves && current.is_some()
+
+        // A client without a server uses the groups, too, but has nothing to leave.
+        self.spread.is_some() && current.is_some()
     }
 }
 
 impl RebalanceGroups {
+    /// Removes and returns the next server to try, or `None` if both groups are empty.
     fn draw(&mut self, random: &mut Random) -> Option<HostPort> {
-        let joined =
-            !self.joined.is_empty() && (self.stayed.is_empty() || self.joined_odds.draw(random));
-        if joined { self.joined.pop() } else { self.stayed.pop() }
+        if self.joined.is_empty() {
+            self.stayed.pop()
+        } else if self.stayed.is_empty() || self.joined_odds.draw(random) {
+            self.joined.pop()
+        } else {
+            self.stayed.pop()
+        }
     }
 }
 
 impl Probability {
+    const CERTAIN: Self = Self { of: 1, out_of: 1 };
+
+    /// Returns `true` with this probability.
     fn draw(self, random: &mut Random) -> bool {
-        let as_u64 = |number: usize| u64::try_from(number).expect("a usize fits");
-        random.below(as_u64(self.out_of)) < as_u64(self.of)
+        let numerator = u64::try_from(self.of).expect("a usize fits");
+        let denominator = u64::try_from(self.out_of).expect("a usize fits");
+        random.below(denominator) < numerator
     }
 
-    fn against(self) -> Self {
+    fn complement(self) -> Self {
         Self { of: self.out_of.saturating_sub(self.of), out_of: self.out_of }
     }
 }
 
-/// Returns the delay before a round through all servers. The first round has none.
-pub(super) fn pause(lap: usize, random: &mut Random) -> Duration {
-    let Some(earlier) = lap.checked_sub(1) else { return Duration::ZERO };
-    BACKOFF.jittered(u32::try_from(earlier).unwrap_or(u32::MAX), random.next_u64())
+/// Returns the delay before a round through all servers, with jitter. The first round has none.
+pub(super) fn round_backoff(failed_rounds: usize, random: &mut Random) -> Duration {
+    let Some(earlier_delays) = failed_rounds.checked_sub(1) else { return Duration::ZERO };
+    let earlier_delays = u32::try_from(earlier_delays).unwrap_or(u32::MAX);
+    BACKOFF.jittered(earlier_delays, random.next_u64())
 }
 
 #[cfg(test)]
@@ -181,14 +214,14 @@ mod tests {
     }
 
     #[test]
-    fn pauses_between_attempts_grow_until_a_server_confirms_the_session() {
+    fn backoff_grows_until_a_server_confirms_the_session() {
         let mut ring = ShuffledRing::new(hosts(1..3), 3);
-        let mut pauses: Vec<_> = (0..40).map(|_| ring.next().pause).collect();
-        pauses.retain(|pause| !pause.is_zero());
-        assert_eq!(pauses.len(), 19);
-        assert!((10..=20).contains(&pauses[0].as_millis()));
-        assert!(*pauses.last().unwrap() >= Duration::from_millis(500));
-        assert!(pauses.iter().all(|pause| *pause <= Duration::from_secs(1)));
+        let mut delays: Vec<_> = (0..40).map(|_| ring.next().pause).collect();
+        delays.retain(|pause| !pause.is_zero());
+        assert_eq!(delays.len(), 19);
+        assert!((10..=20).contains(&delays[0].as_millis()));
+        assert!(*delays.last().unwrap() >= Duration::from_millis(500));
+        assert!(delays.iter().all(|pause| *pause <= Duration::from_secs(1)));
         ring.confirmed(&HostPort::new("h", 1));
         assert_eq!(ring.next().pause, Duration::ZERO);
     }

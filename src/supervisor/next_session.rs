@@ -63,7 +63,7 @@ impl NextSession {
     /// all members of an ensemble may have been replaced, or all addresses behind a name.
     pub(super) fn ensemble(&self) -> ConnectString {
         match &self.known {
-            Some(known) if self.tries_known() => self.configured.at(known.clone()),
+            Some(known) if self.tries_known() => self.configured.with_hosts(known.clone()),
             _ => self.configured.clone(),
         }
     }
