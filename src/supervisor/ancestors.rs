@@ -13,7 +13,7 @@ use crate::proto::ErrorCode;
 use crate::types::acl::Acl;
 use crate::types::path;
 
-/// The maximum number of ancestors whose access control lists are remembered.
+/// The maximum number of ancestors whose ACLs are remembered.
 const KNOWN_MAX: usize = 10_000;
 
 /// What is known about the ancestors of registered nodes, by their paths without a chroot. All
@@ -21,11 +21,11 @@ const KNOWN_MAX: usize = 10_000;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Ancestors(Arc<Mutex<BTreeMap<String, KnownAcl>>>);
 
-/// What is known about the access control list of a node.
+/// What is known about a node's ACL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum KnownAcl {
-    Whole(Vec<Acl>),
-    /// This client cannot read the list, or can read it only without the hashes of its digest ids.
+    Readable(Vec<Acl>),
+    /// This client cannot read the ACL, or can read it only without the hashes of its digest ids.
     Hidden,
 }
 
@@ -33,27 +33,35 @@ impl Ancestors {
     /// Returns whether the parent of a node was read, in this session or an earlier one. This is
     /// always so for the root.
     pub(super) fn knows_parent(&self, client: &Client, path: &str) -> bool {
-        let is_known = |parent| self.lock().contains_key(&*client.chroot.full(parent));
-        above(path).next().is_none_or(is_known)
+        match ancestors_of(path).next() {
+            Some(parent) => self.lock().contains_key(&*client.chroot.full(parent)),
+            None => true,
+        }
     }
 
-    /// Reads and remembers the access control lists of all ancestors of a node. If an ancestor does
-    /// not exist any more, the list that was read before is kept.
+    /// Reads and remembers the ACLs of all ancestors of a node. If an ancestor does not exist any
+    /// more, the ACL that was read before is kept.
     ///
     /// # Errors
     /// Those of [`Client::get_acl`], except `NoNode` and `NoAuth`.
     pub(super) async fn remember(&self, client: &Client, path: &str) -> Result<(), Error> {
-        let reads = above(path).map(|ancestor| (ancestor, client.get_acl(ancestor)));
-        let reads = reads.map(|(ancestor, read)| async move { (ancestor, read.await) });
-        for (ancestor, read) in join_all(reads.collect::<Vec<_>>()).await {
-            let seen = match read {
-                Ok((acl, _)) => KnownAcl::of(acl),
+        // Each call queues its request, so all reads are in flight together.
+        let mut reads = Vec::new();
+        for ancestor in ancestors_of(path) {
+            let reply = client.get_acl(ancestor);
+            reads.push(async move { (ancestor, reply.await) });
+        }
+
+        for (ancestor, result) in join_all(reads).await {
+            let acl = match result {
+                Ok((acl, _)) => KnownAcl::new(acl),
                 Err(error) if error.kind() == ErrorKind::NoAuth => KnownAcl::Hidden,
                 Err(error) if error.kind() == ErrorKind::NoNode => continue,
                 Err(error) => return Err(error),
             };
+
             let mut known = self.lock();
-            known.insert(client.chroot.full(ancestor).into_owned(), seen);
+            known.insert(client.chroot.full(ancestor).into_owned(), acl);
             if known.len() > KNOWN_MAX {
                 known.pop_first();
             }
@@ -61,31 +69,34 @@ impl Ancestors {
         Ok(())
     }
 
-    /// Creates the missing ancestors of a node again, as containers. Each gets the access control
-    /// list that it had. If that is not known, it gets `default_acl`, unless this list allows
-    /// everything to everybody.
+    /// Recreates the missing ancestors of a node, as containers. Each gets the ACL that it had. If
+    /// that is not known, it gets `default_acl`, unless that ACL allows everything to everybody.
     ///
     /// # Errors
-    /// `refused`, if the client has never seen the parent; `NoAuth` from `get_acl`, if neither list
+    /// `no_node`, if the client has never seen the parent; `NoAuth` from `get_acl`, if neither ACL
     /// can be used for an ancestor; those of [`Client::ensure_path`].
     pub(super) async fn restore(
         &self,
         client: &Client,
         path: &str,
         default_acl: &[Acl],
-        refused: Error,
+        no_node: Error,
     ) -> Result<(), Error> {
-        let seen = self.lock().clone();
-        let find = |path: &str| seen.get(&*client.chroot.full(path));
-        let Some(parent) = path::parent(path).filter(|parent| find(parent).is_some()) else {
-            return Err(refused);
-        };
-        let acl = |path: &str| match find(path) {
-            Some(KnownAcl::Whole(acl)) => Ok(acl.clone()),
+        // A copy, because the lock must not be held across the requests.
+        let known = self.lock().clone();
+
+        let Some(parent) = path::parent(path) else { return Err(no_node) };
+        if !known.contains_key(&*client.chroot.full(parent)) {
+            return Err(no_node);
+        }
+
+        let acl_for = |ancestor: &str| match known.get(&*client.chroot.full(ancestor)) {
+            Some(KnownAcl::Readable(acl)) => Ok(acl.clone()),
             _ if !is_open(default_acl) => Ok(default_acl.to_vec()),
-            _ => Err(Error::rejected("get_acl", ErrorCode::NoAuth).with_path(Some(path))),
+            // The node may have been protected, and must not come back open to everybody.
+            _ => Err(Error::rejected("get_acl", ErrorCode::NoAuth).with_path(Some(ancestor))),
         };
-        client.ensure_path_with(parent, Parents::Container, acl).await
+        client.ensure_path_with(parent, Parents::Container, acl_for).await
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, KnownAcl>> {
@@ -94,20 +105,21 @@ impl Ancestors {
 }
 
 impl KnownAcl {
-    fn of(acl: Vec<Acl>) -> Self {
-        // Without ADMIN a server shows `x` in place of the hash.
-        let is_masked = |entry: &Acl| entry.scheme() == "digest" && entry.id().ends_with(":x");
-        if acl.iter().any(is_masked) { Self::Hidden } else { Self::Whole(acl) }
+    fn new(acl: Vec<Acl>) -> Self {
+        // Without the ADMIN permission, a server shows `x` in place of the hash.
+        let is_masked =
+            acl.iter().any(|entry| entry.scheme() == "digest" && entry.id().ends_with(":x"));
+        if is_masked { Self::Hidden } else { Self::Readable(acl) }
     }
 }
 
-/// Returns whether an access control list grants all permissions to every client.
+/// Returns whether an ACL grants all permissions to every client.
 fn is_open(acl: &[Acl]) -> bool {
     acl.contains(&Acl::open())
 }
 
 /// Returns the ancestors of a path, without the root, from the parent upwards.
-fn above(path: &str) -> impl Iterator<Item = &str> {
+fn ancestors_of(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(path::parent(path), |ancestor| path::parent(ancestor))
         .take_while(|ancestor| *ancestor != "/")
 }
@@ -119,16 +131,19 @@ mod tests {
 
     #[test]
     fn ancestors_of_a_node_do_not_include_the_root() {
-        assert_eq!(above("/a/b/c").collect::<Vec<_>>(), ["/a/b", "/a"]);
-        assert_eq!(above("/a").count(), 0);
+        assert_eq!(ancestors_of("/a/b/c").collect::<Vec<_>>(), ["/a/b", "/a"]);
+        assert_eq!(ancestors_of("/a").count(), 0);
     }
 
     #[test]
-    fn access_control_list_with_masked_hashes_counts_as_unreadable() {
+    fn acl_with_masked_hashes_counts_as_unreadable() {
         let digest = |id| Acl::new(Perms::ALL, "digest", id).unwrap();
         let hash = "bob:kpXhvbkSRl7R6wVXYt6oGqUwQO8=";
-        assert_eq!(KnownAcl::of(vec![Acl::read_only(), digest("bob:x")]), KnownAcl::Hidden);
-        assert!(matches!(KnownAcl::of(vec![Acl::read_only(), digest(hash)]), KnownAcl::Whole(_)));
-        assert!(matches!(KnownAcl::of(vec![Acl::open()]), KnownAcl::Whole(_)));
+        assert_eq!(KnownAcl::new(vec![Acl::read_only(), digest("bob:x")]), KnownAcl::Hidden);
+        assert!(matches!(
+            KnownAcl::new(vec![Acl::read_only(), digest(hash)]),
+            KnownAcl::Readable(_)
+        ));
+        assert!(matches!(KnownAcl::new(vec![Acl::open()]), KnownAcl::Readable(_)));
     }
 }

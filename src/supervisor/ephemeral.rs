@@ -42,6 +42,7 @@ const RACES_MAX: usize = 3;
 /// ```
 #[derive(Debug)]
 #[must_use = "dropping it deletes the node"]
+#[doc(alias = "PersistentEphemeralNode")]
 pub struct SupervisedEphemeral {
     supervisor: Supervisor,
     id: u64,
@@ -57,36 +58,43 @@ pub(super) struct EphemeralSpec {
     ancestors: Ancestors,
 }
 
-/// The task of creating a registered node, and creating it again, in one session.
-pub(super) struct Keeping {
+/// Creates a registered node in one session, and recreates it after each deletion.
+pub(super) struct EphemeralKeeper {
     spec: EphemeralSpec,
     shared: Weak<Shared>,
     /// The owner of another client's node at the path, if the log already names it.
     taken_by: Option<SessionId>,
     /// Whether the node was registered in an earlier session, and does not exist in this one yet.
     is_interrupted: bool,
+    /// Keeps the sweeper from deleting the node.
     ownership: Option<Ownership>,
-    /// The client of a create that has no reply, and the moment before the first such create.
-    unanswered: Option<(Client, SendMark)>,
+    /// The client of a `create` whose outcome is unknown, and the moment before the first such
+    /// `create`.
+    uncertain_create: Option<(Client, SendMark)>,
 }
 
-/// The task of deleting a registered node in one session, after its handle was dropped.
-pub(super) struct Withdrawal(EphemeralSpec);
+/// Deletes a registered node in one session, after its handle was dropped.
+pub(super) struct EphemeralDeletion(pub(super) EphemeralSpec);
 
 /// A node that exists at the path of a registered node, and the watch that reports its next change.
 /// It may belong to another session.
-pub(super) struct Found {
+pub(super) struct ExistingNode {
     stat: Stat,
     is_ours: bool,
-    changed: OneshotWatcher,
+    watcher: OneshotWatcher,
 }
 
 impl SupervisedEphemeral {
     pub(super) fn register(supervisor: &Supervisor, path: Path, data: Vec<u8>) -> Self {
-        let (shared, view) = (&supervisor.shared, supervisor.view.clone());
+        let shared = &supervisor.shared;
         let id = shared.next_id.fetch_add(1, Ordering::Relaxed);
-        let (data, ancestors) = (data.into(), shared.ancestors.clone());
-        let spec = EphemeralSpec { path: path.clone(), data, view, ancestors };
+        let spec = EphemeralSpec {
+            path: path.clone(),
+            data: data.into(),
+            view: supervisor.view.clone(),
+            ancestors: shared.ancestors.clone(),
+        };
+
         // A supervisor that was closed keeps nothing.
         let _ = shared.commands.send(Command::Add(id, Spec::Ephemeral(spec)));
         Self { supervisor: supervisor.clone(), id, path }
@@ -110,44 +118,91 @@ impl EphemeralSpec {
     pub(super) fn client(&self, client: &Client) -> Client {
         self.view.apply(client).without_deadline()
     }
+}
 
-    pub(super) fn keeping(self, shared: Weak<Shared>, is_interrupted: bool) -> Keeping {
-        Keeping {
-            spec: self,
+impl EphemeralKeeper {
+    pub(super) fn new(spec: EphemeralSpec, shared: Weak<Shared>, is_interrupted: bool) -> Self {
+        Self {
+            spec,
             shared,
             taken_by: None,
             is_interrupted,
             ownership: None,
-            unanswered: None,
+            uncertain_create: None,
         }
     }
 
-    pub(super) fn withdrawal(self) -> Withdrawal {
-        Withdrawal(self)
+    /// Reports that this session's node exists.
+    fn report_ours(&mut self, client: &Client, stat: &Stat) {
+        let path = self.spec.path.as_str().to_owned();
+        if self.taken_by.is_some() || self.is_interrupted {
+            tracing::info!(
+                session_id = %client.session_id(),
+                path,
+                "this client's node exists, after an interruption"
+            );
+        }
+        self.taken_by = None;
+        self.is_interrupted = false;
+
+        report(&self.shared, |generation| SupervisorEvent::EphemeralStands {
+            path,
+            czxid: stat.czxid,
+            generation,
+        });
+    }
+
+    /// Reports that another node exists at the path. The log names each owner only once in a row.
+    fn report_taken(&mut self, client: &Client, owner: SessionId) {
+        let path = self.spec.path.as_str().to_owned();
+        if self.taken_by != Some(owner) {
+            self.taken_by = Some(owner);
+            tracing::warn!(
+                session_id = %client.session_id(),
+                path,
+                %owner,
+                "another client has a node at the path of an ephemeral node of \
+                 znode::Supervisor; waiting until that node is deleted"
+            );
+        }
+
+        report(&self.shared, |_| SupervisorEvent::EphemeralTaken { path, owner });
     }
 }
 
-impl Registration for Keeping {
-    type Registered = Found;
+impl Registration for EphemeralKeeper {
+    type Registered = ExistingNode;
 
     /// Creates the node unless one exists, and sets a watch on the existing one.
-    async fn request(&mut self, client: &Client) -> Result<Found, Error> {
+    async fn request(&mut self, client: &Client) -> Result<ExistingNode, Error> {
         let EphemeralSpec { path, data, view, ancestors } = &self.spec;
         let path = path.as_str();
-        // Before the node exists: a container that has had a child can be deleted at any time, and
-        // the session may end before another request is answered.
+
+        // This comes before the node exists: a container that has had a child can be deleted at any
+        // time, and the session may end before another request gets its reply.
         if !ancestors.knows_parent(client, path) {
             ancestors.remember(client, path).await?;
         }
-        self.ownership.get_or_insert_with(|| Ownership::new(client, path));
+        if self.ownership.is_none() {
+            self.ownership = Some(Ownership::new(client, path));
+        }
+
         for _ in 0..RACES_MAX {
-            let is_first = self.unanswered.is_none();
-            self.unanswered.get_or_insert_with(|| (client.weak(), SendMark::new(client)));
-            let created = client.create(path, data, CreateMode::Ephemeral).await;
-            if is_first && !created.as_ref().is_err_and(|it| it.outcome() == Outcome::Unknown) {
-                self.unanswered = None;
+            // The mark is set before the request, because this task may be aborted while it waits.
+            // Once an outcome was unknown, the mark stays: that `create` may still be executed.
+            let was_uncertain = self.uncertain_create.is_some();
+            if !was_uncertain {
+                self.uncertain_create = Some((client.weak(), SendMark::new(client)));
             }
+            let created = client.create(path, data, CreateMode::Ephemeral).await;
+            let is_uncertain =
+                matches!(&created, Err(error) if error.outcome() == Outcome::Unknown);
+            if !was_uncertain && !is_uncertain {
+                self.uncertain_create = None;
+            }
+
             match created {
+                // The parent is missing.
                 Err(error) if error.kind() == ErrorKind::NoNode => {
                     ancestors.restore(client, path, view.default_acl(), error).await?;
                     continue;
@@ -155,47 +210,34 @@ impl Registration for Keeping {
                 Err(error) if error.kind() != ErrorKind::NodeExists => return Err(error),
                 _ => {}
             }
-            // The owner decides whose node it is: one of a create whose reply was lost is ours.
-            if let (Some(stat), changed) = client.exists_watched(path).await? {
+
+            // Only the owner shows whose node it is: `NodeExists` may be caused by this session's
+            // own `create` whose reply was lost.
+            if let (Some(stat), watcher) = client.exists_watched(path).await? {
                 let is_ours = stat.ephemeral_owner == client.session_id();
-                return Ok(Found { stat, is_ours, changed });
+                return Ok(ExistingNode { stat, is_ours, watcher });
             }
         }
+
         Err(Error::rejected("create", ErrorCode::NoNode).with_path(Some(path)))
     }
 
-    async fn hold(&mut self, client: &Client, found: Found) -> ControlFlow<()> {
-        let path = self.spec.path.as_str().to_owned();
-        let Found { stat, is_ours, changed } = found;
+    /// Reports whose node exists, and waits until it changes.
+    async fn hold(&mut self, client: &Client, node: ExistingNode) -> ControlFlow<()> {
+        let ExistingNode { stat, is_ours, watcher } = node;
+
         if is_ours {
-            if self.taken_by.take().is_some() || self.is_interrupted {
-                let what = "this client's node exists, after an interruption";
-                tracing::info!(session_id = %client.session_id(), path, "{what}");
-            }
-            self.is_interrupted = false;
-            let czxid = stat.czxid;
-            report(&self.shared, |generation| SupervisorEvent::EphemeralStands {
-                path,
-                czxid,
-                generation,
-            });
-            // Their access control lists may have changed. If the session ends, the old ones count.
-            let (ancestors, path) = (&self.spec.ancestors, self.spec.path.as_str());
+            self.report_ours(client, &stat);
+
+            // The ancestors' ACLs may have changed. If the session ends, the old ones count.
+            let ancestors = &self.spec.ancestors;
+            let path = self.spec.path.as_str();
             let _ = client.retry_idempotent(|| ancestors.remember(client, path)).await;
         } else {
-            let owner = stat.ephemeral_owner;
-            if self.taken_by.replace(owner) != Some(owner) {
-                tracing::warn!(
-                    session_id = %client.session_id(),
-                    path,
-                    %owner,
-                    "another client has a node at the path of an ephemeral node of \
-                     znode::Supervisor; waiting until that node is deleted"
-                );
-            }
-            report(&self.shared, |_| SupervisorEvent::EphemeralTaken { path, owner });
+            self.report_taken(client, stat.ephemeral_owner);
         }
-        match changed.await {
+
+        match watcher.await {
             Ok(_) => ControlFlow::Continue(()),
             Err(_) => ControlFlow::Break(()),
         }
@@ -205,43 +247,48 @@ impl Registration for Keeping {
         self.spec.path.as_str()
     }
 
-    fn failure(&self) -> &'static str {
+    fn refusal_message(&self) -> &'static str {
         "cannot create an ephemeral node of znode::Supervisor; retrying"
     }
 
-    fn refused(&self, error: Error) -> SupervisorEvent {
+    fn refusal_event(&self, error: Error) -> SupervisorEvent {
         SupervisorEvent::EphemeralRefused { path: self.spec.path.as_str().to_owned(), error }
     }
 }
 
-/// A create without a reply may be executed after the node was withdrawn.
-impl Drop for Keeping {
+/// Hands the node to the sweeper if a `create` without a reply may be executed after the node was
+/// unregistered.
+impl Drop for EphemeralKeeper {
     fn drop(&mut self) {
-        let Some((client, mark)) = self.unanswered.take() else { return };
+        let Some((client, mark)) = self.uncertain_create.take() else { return };
         let EphemeralSpec { path, data, .. } = self.spec.clone();
-        drop(client.runtime().clone().spawn(async move {
+
+        let runtime = client.runtime().clone();
+        runtime.spawn(async move {
             let has_server = client.retry_idempotent(|| client.exists("/")).await.is_ok();
             if has_server && mark.may_be_late(&client) {
                 let node = OrphanNode::late(&client, path.as_str(), Reservation::default());
                 node.with_data(&data).sweep();
             }
-        }));
+        });
     }
 }
 
-impl Registration for Withdrawal {
+impl Registration for EphemeralDeletion {
     type Registered = ();
 
     /// Deletes the node if it belongs to this session.
     async fn request(&mut self, client: &Client) -> Result<(), Error> {
         let path = self.0.path.as_str();
-        let found = client.exists(path).await?;
-        if found.is_none_or(|stat| stat.ephemeral_owner != client.session_id()) {
+        let stat = client.exists(path).await?;
+        let is_ours = stat.is_some_and(|stat| stat.ephemeral_owner == client.session_id());
+        if !is_ours {
             return Ok(());
         }
+
         match client.delete(path, Version::ANY).await {
             Err(error) if error.kind() == ErrorKind::NoNode => Ok(()),
-            deleted => deleted,
+            result => result,
         }
     }
 
@@ -253,11 +300,11 @@ impl Registration for Withdrawal {
         self.0.path.as_str()
     }
 
-    fn failure(&self) -> &'static str {
+    fn refusal_message(&self) -> &'static str {
         "cannot delete an ephemeral node of znode::Supervisor; retrying"
     }
 
-    fn refused(&self, error: Error) -> SupervisorEvent {
+    fn refusal_event(&self, error: Error) -> SupervisorEvent {
         SupervisorEvent::EphemeralRefused { path: self.0.path.as_str().to_owned(), error }
     }
 }

@@ -46,7 +46,7 @@ pub enum SupervisorEvent {
         /// The id of the session.
         session_id: SessionId,
     },
-    /// A registered ephemeral node exists in the present session.
+    /// A registered ephemeral node exists in the current session.
     EphemeralStands {
         /// The path of the node.
         path: String,
@@ -66,8 +66,8 @@ pub enum SupervisorEvent {
         owner: SessionId,
     },
     /// A server has refused a request for a registered ephemeral node: to create it, or to delete
-    /// it after its handle was dropped. The supervisor repeats the request in this session, after
-    /// growing pauses, until it succeeds. Until then, each kind of refusal is reported once.
+    /// it after its handle was dropped. The supervisor retries the request in this session, with
+    /// exponential backoff, until it succeeds. Until then, each kind of refusal is reported once.
     EphemeralRefused {
         /// The path of the node.
         path: String,
@@ -76,21 +76,20 @@ pub enum SupervisorEvent {
         /// request, for example because its data is longer than the `jute.maxbuffer`.
         error: Error,
     },
-    /// A server has refused a registered watch. The supervisor requests it again, after growing
-    /// pauses.
+    /// A server has refused a registered watch. The supervisor retries, with exponential backoff.
     WatchRefused {
         /// The path of the watch.
         path: String,
-        /// The reason of the refusal.
+        /// The reason for the refusal.
         error: Error,
     },
-    /// The supervisor cannot open a new session at the moment. It tries again, after growing
-    /// pauses. Until a session is open, each kind of failure is reported only once.
+    /// The supervisor cannot open a new session at the moment. It retries, with exponential
+    /// backoff. Until a session is open, each kind of failure is reported only once.
     Unreachable {
-        /// The reason of the newest failure.
+        /// The reason for the newest failure.
         error: Error,
     },
-    /// Servers refuse an identity that they had accepted, and the supervisor has given it up. Later
+    /// Servers refuse an identity that they had accepted, and the supervisor has dropped it. Later
     /// sessions may lack permissions; see [`Supervisor::replace_auth`].
     IdentityDropped {
         /// The scheme of the identity.

@@ -1,10 +1,10 @@
-//! Decides with which identities a supervisor opens its next session, after the program has
+//! Decides with which identities a supervisor opens its next session, after the application has
 //! replaced some or servers have refused some.
 
 use crate::types::secret::Secret;
 
-/// How often in a row servers refuse the last identity of a scheme before the supervisor gives it
-/// up. The pauses between these attempts add up to about half a minute, so a short outage of the
+/// How often in a row servers refuse the last identity of a scheme before the supervisor drops it.
+/// The backoff between these attempts adds up to about half a minute, so a short outage of the
 /// service that checks tokens costs no permissions.
 const REFUSALS_MAX: u32 = 10;
 
@@ -15,8 +15,8 @@ type Identity = (String, Secret);
 #[derive(Debug)]
 pub(super) struct Identities {
     all: Vec<Identity>,
-    /// The schemes of the identities in the options. The program has asked for sessions with these,
-    /// so no session is opened without them.
+    /// The schemes of the identities in the options. The application has asked for sessions with
+    /// these, so no session is opened without them.
     required: Vec<String>,
     /// The identity that servers have refused last, and how often in a row.
     refused: Option<(Identity, u32)>,
@@ -40,27 +40,36 @@ impl Identities {
 
     /// Replaces all identities of a scheme, except those that were added later.
     pub(super) fn replace(&mut self, identity: Identity, added_later: &[Secret]) {
-        self.all.retain(|(scheme, auth)| *scheme != identity.0 || added_later.contains(auth));
+        let (replaced_scheme, _) = &identity;
+        self.all.retain(|(scheme, auth)| scheme != replaced_scheme || added_later.contains(auth));
+
         if !self.all.contains(&identity) {
             self.all.push(identity);
         }
     }
 
-    /// Records that a server has refused an identity. Returns whether it is given up.
-    pub(super) fn refuse(&mut self, identity: &Identity) -> bool {
-        let Some(at) = self.all.iter().position(|known| known == identity) else { return false };
+    /// Records that a server has refused an identity. Returns whether the identity is dropped.
+    pub(super) fn record_refusal(&mut self, identity: &Identity) -> bool {
+        // The identity may have been replaced in the meantime.
+        let Some(index) = self.all.iter().position(|known| known == identity) else { return false };
+
         let refusals = match self.refused.take() {
-            Some((last, refusals)) if last == *identity => refusals.saturating_add(1),
+            Some((previous, refusals)) if previous == *identity => refusals.saturating_add(1),
             _ => 1,
         };
         self.refused = Some((identity.clone(), refusals));
-        let (scheme, _) = identity;
-        let has_other = self.all.iter().any(|other| other.0 == *scheme && other != identity);
-        let is_given_up = has_other || refusals >= REFUSALS_MAX && !self.required.contains(scheme);
-        if is_given_up {
-            self.all.remove(at);
+
+        let (scheme, auth) = identity;
+        let has_alternative = self
+            .all
+            .iter()
+            .any(|(other_scheme, other_auth)| other_scheme == scheme && other_auth != auth);
+        let is_required = self.required.contains(scheme);
+        let is_dropped = has_alternative || (refusals >= REFUSALS_MAX && !is_required);
+        if is_dropped {
+            self.all.remove(index);
         }
-        is_given_up
+        is_dropped
     }
 }
 
@@ -73,11 +82,11 @@ mod tests {
     }
 
     #[test]
-    fn last_identity_of_a_required_scheme_is_never_given_up() {
+    fn last_identity_of_a_required_scheme_is_never_dropped() {
         let mut identities = Identities::new(vec![token("configured")]);
         identities.inherit(vec![token("configured"), token("added")]);
-        assert!(identities.refuse(&token("configured")));
-        assert!((0..2 * REFUSALS_MAX).all(|_| !identities.refuse(&token("added"))));
+        assert!(identities.record_refusal(&token("configured")));
+        assert!((0..2 * REFUSALS_MAX).all(|_| !identities.record_refusal(&token("added"))));
         assert_eq!(identities.all(), [token("added")]);
     }
 
@@ -86,9 +95,9 @@ mod tests {
         let mut identities = Identities::new(Vec::new());
         for text in ["first", "second"] {
             identities.replace(token(text), &[]);
-            assert!((1..REFUSALS_MAX).all(|_| !identities.refuse(&token(text))));
+            assert!((1..REFUSALS_MAX).all(|_| !identities.record_refusal(&token(text))));
         }
-        assert!(identities.refuse(&token("second")));
+        assert!(identities.record_refusal(&token("second")));
         assert_eq!(identities.all(), []);
     }
 }

@@ -2,6 +2,11 @@
 //! supervisor opens a new session, registers its ephemeral nodes and watches again, and reports
 //! every step.
 //!
+//! Begin with `Task::run` in `task.rs`. Its loop has two steps: `maintain_session` spawns one
+//! keeper task for each registered node or watch, and waits for the end of the session. Then
+//! `replace_session` opens the next one. A reconnect *within* a session does not involve the
+//! supervisor; `session/mod.rs` describes it.
+//!
 //! | file | content |
 //! |---|---|
 //! | `task` | the task that opens one session after the other |
@@ -9,11 +14,11 @@
 //! | `session` | a session and its generation |
 //! | `events` | what a supervisor reports |
 //! | `next_session` | the options, servers and identities for the next session |
-//! | `identities` pure | which identities are replaced, or given up after refusals |
-//! | `keep` | the loop that keeps a registration in one session |
+//! | `identities`, sans-IO | which identities are replaced, or dropped after refusals |
+//! | `keep` | a keeper's retry loop, for one registration in one session |
 //! | `ephemeral`, `watch` | ephemeral nodes and watches that are registered in every session |
 //! | `watched` | the data and the children of a node, followed through all sessions |
-//! | `ancestors` | parents that are created again as they were |
+//! | `ancestors` | parents that are recreated with their former ACLs |
 //! | `view` | the chroot and other settings that apply in every session |
 
 mod ancestors;
@@ -46,7 +51,7 @@ use crate::ops::AddWatchMode;
 use crate::types::path::Path;
 use ancestors::Ancestors;
 use next_session::NextSession;
-use task::{Command, Task, confirm_end};
+use task::{Command, Task, check_end_confirmed};
 use view::View;
 
 pub use ephemeral::SupervisedEphemeral;
@@ -67,7 +72,7 @@ pub use watch::SupervisedWatcher;
 /// ended. No operation is repeated in the next session. The supervisor does not acquire lost locks
 /// again.
 ///
-/// The present session is closed after you have dropped the supervisor, its clones, the handles of
+/// The current session is closed after you have dropped the supervisor, its clones, the handles of
 /// all registered nodes and watches, and all guards and deliveries of recipes.
 ///
 /// ```no_run
@@ -93,30 +98,32 @@ pub use watch::SupervisedWatcher;
 /// # }
 /// ```
 #[derive(Clone)]
+#[doc(alias("CuratorFramework", "reconnect", "session_recovery"))]
 pub struct Supervisor {
     shared: Arc<Shared>,
     view: View,
-    /// Not in `Shared`, which tasks hold for moments. The last field, because its drop waits until
-    /// the task has closed the session.
+    /// This is not in `Shared`, because tasks briefly hold that, too. It must be the last field,
+    /// because its drop waits until the task has closed the session.
     owner: Option<Arc<Owner>>,
 }
 
+/// The state that the supervisor's handles share with its task.
 #[derive(Debug)]
 struct Shared {
-    present: Mutex<CurrentSession>,
+    current: Mutex<CurrentSession>,
     /// Notified after each new session, and when the supervisor has ended. Waiting tasks continue
-    /// in the order in which they began to wait, so that a simulation can be repeated.
+    /// in the order in which they began to wait, so that a simulation is deterministic.
     opened: Arc<Notify>,
     /// The commands to the supervisor's task. The channel has no limit, because dropping a handle
     /// must not wait. The task reads commands all the time, except for the seconds in which it
     /// closes a session.
     commands: mpsc::UnboundedSender<Command>,
-    /// The number of the next registration.
+    /// The id of the next registration.
     next_id: AtomicU64,
     ancestors: Ancestors,
 }
 
-/// The present session, and the streams of events.
+/// The current session, and the streams of events.
 #[derive(Debug)]
 struct CurrentSession {
     client: Client,
@@ -128,7 +135,7 @@ struct CurrentSession {
     missed: Option<Missed>,
 }
 
-/// The newest event about sessions, which the program has had no stream for.
+/// The newest event about sessions from the time when the application had no stream of events.
 #[derive(Debug, Default)]
 struct Missed(Option<SupervisorEvent>);
 
@@ -150,6 +157,7 @@ impl Supervisor {
         let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
         options.link_if_simulated(&ensemble);
         let client = options.clone().connect_to(&ensemble).await?;
+
         let (supervisor, task) = Self::new(&client, options, ensemble);
         client.runtime().spawn(task.run(client.for_background()));
         Ok(supervisor)
@@ -159,37 +167,41 @@ impl Supervisor {
     fn new(client: &Client, mut options: ConnectOptions, ensemble: ConnectString) -> (Self, Task) {
         options.runtime = Some(client.runtime().clone());
         let next = NextSession::new(options, ensemble);
-        let (commands, receiver) = mpsc::unbounded_channel();
         let owner = client.owner();
-        let (client, view) = (client.for_background(), View::of(client));
-        let present = CurrentSession {
-            client,
+        let view = View::of(client);
+
+        let current = CurrentSession {
+            client: client.for_background(),
             generation: 0,
             is_closed: false,
             listeners: Vec::new(),
             missed: None,
         };
+        let (commands, receiver) = mpsc::unbounded_channel();
         let shared = Arc::new(Shared {
-            present: Mutex::new(present),
+            current: Mutex::new(current),
             opened: Arc::default(),
             commands,
             next_id: AtomicU64::new(0),
             ancestors: Ancestors::default(),
         });
+
+        // The task has only a weak reference, so dropping the last handle closes its channel.
         let task = Task::new(Arc::downgrade(&shared), next, receiver, Arc::clone(&shared.opened));
         (Self { shared, view, owner }, task)
     }
 
-    /// Returns a client for the present session. While the supervisor opens a new session, this
+    /// Returns a client for the current session. While the supervisor opens a new session, this
     /// method returns the client of the previous session, and all requests of that client fail.
     /// Before the [first session](Self::start), the requests of the client wait for that session.
     pub fn client(&self) -> Client {
         self.session().client
     }
 
-    /// Returns the generation of the present session: the number of sessions before it.
+    /// Returns the generation of the current session: the number of sessions before it.
+    #[doc(alias = "getInstanceIndex")]
     pub fn generation(&self) -> u64 {
-        self.shared.present().generation
+        self.shared.current().generation
     }
 
     /// Returns a stream of the supervisor's events from now on. The stream ends when the supervisor
@@ -206,16 +218,18 @@ impl Supervisor {
     /// }
     /// # }
     /// ```
+    #[doc(alias("ConnectionStateListener", "getConnectionStateListenable"))]
     pub fn events(&self) -> SupervisorEvents {
         let (sender, events) = event_queue(Keep::Newest, SupervisorEvent::Lagged);
-        let mut present = self.shared.present();
-        present.listeners.retain(|listener| !listener.is_closed());
+        let mut current = self.shared.current();
+        current.listeners.retain(|listener| !listener.is_closed());
+
         // Dropping the sender ends the stream: a closed supervisor reports nothing.
         if !self.shared.commands.is_closed() {
-            if let Some(Missed(Some(event))) = present.missed.take() {
+            if let Some(Missed(Some(event))) = current.missed.take() {
                 sender.send(event);
             }
-            present.listeners.push(sender);
+            current.listeners.push(sender);
         }
         SupervisorEvents(events)
     }
@@ -229,10 +243,10 @@ impl Supervisor {
     /// example by a server because the parent is an empty container, the supervisor creates the
     /// parent again, as a container.
     ///
-    /// The new parent gets the access control list of the deleted parent. If the client had no
-    /// permission to read that list, the new parent gets the default list of this handle instead;
-    /// see [`with_default_acl`](Self::with_default_acl). There is one exception: if the default
-    /// list allows everything to everybody, the supervisor does not create the parent, and reports
+    /// The new parent gets the ACL of the deleted parent. If the client had no permission to read
+    /// that ACL, the new parent gets this handle's default ACL instead; see
+    /// [`with_default_acl`](Self::with_default_acl). There is one exception: if the default ACL
+    /// allows everything to everybody, the supervisor does not create the parent, and reports
     /// `NoAuth`.
     ///
     /// Before the supervisor uses a new session, it closes the previous session. Otherwise the
@@ -240,12 +254,13 @@ impl Supervisor {
     ///
     /// # Errors
     /// `InvalidPath`. Refusals of a server are reported as events.
+    #[doc(alias = "PersistentEphemeralNode")]
     pub fn ephemeral(
         &self,
         path: &str,
         data: impl Into<Vec<u8>>,
     ) -> Result<SupervisedEphemeral, Error> {
-        let path = parse("ephemeral", path)?;
+        let path = parse_path("ephemeral", path)?;
         Ok(SupervisedEphemeral::register(self, path, data.into()))
     }
 
@@ -261,20 +276,21 @@ impl Supervisor {
     ///
     /// # Errors
     /// `InvalidPath`. Refusals of a server are reported as events.
+    #[doc(alias = "addWatch")]
     pub fn watch(&self, path: &str, mode: AddWatchMode) -> Result<SupervisedWatcher, Error> {
-        let path = parse("watch", path)?;
+        let path = parse_path("watch", path)?;
         Ok(SupervisedWatcher::register(self, path, mode))
     }
 
-    /// Replaces all identities of a scheme, in the present session and in all later ones; see
+    /// Replaces all identities of a scheme, in the current session and in all later ones; see
     /// [`Client::replace_auth`]. This also works while there is no session. A refusal of the new
     /// identity ends the session, and is reported as an event.
     ///
     /// Each new session has the identities of the previous one. If servers refuse one of them, the
-    /// supervisor gives it up: at once if there is another identity of the same scheme, and
-    /// otherwise after 10 refusals in a row. It then logs a warning, and reports
-    /// [`SupervisorEvent::IdentityDropped`]. But it never gives up the last identity of a scheme
-    /// that was passed to [`ConnectOptions::auth`]: it opens no session until servers accept that
+    /// supervisor drops it: at once if there is another identity of the same scheme, and otherwise
+    /// after 10 refusals in a row. It then logs a warning, and reports
+    /// [`SupervisorEvent::IdentityDropped`]. But it never drops the last identity of a scheme that
+    /// was passed to [`ConnectOptions::auth`]: it opens no session until servers accept that
     /// identity, or this method replaces it.
     ///
     /// ```no_run
@@ -284,12 +300,13 @@ impl Supervisor {
     /// ```
     pub fn replace_auth(&self, scheme: &str, auth: impl AsRef<[u8]>) {
         let auth = auth.as_ref();
-        drop(self.shared.present().client.replace_auth(scheme, auth));
+        // The call queues the request. A refusal ends the session, so nobody awaits the reply.
+        drop(self.shared.current().client.replace_auth(scheme, auth));
     }
 
-    /// Closes the present session, and ends the supervisor. Returns `Ok` if the supervisor was
-    /// already closed, or if no server has ever opened a session for it. A server also opens one for
-    /// a login that it then refuses.
+    /// Closes the current session, and ends the supervisor. Returns `Ok` if the supervisor was
+    /// already closed, or if no server has ever opened a session for it. A server also opens one
+    /// for a login that it then refuses.
     ///
     /// # Errors
     /// `ConnectionLoss` if no server has confirmed the end of the last session, for example during
@@ -300,12 +317,16 @@ impl Supervisor {
     /// The supervisor begins to close the session when the future is polled for the first time.
     /// Dropping the future after that does not stop this.
     pub async fn close(&self) -> Result<(), Error> {
-        let (done, closed) = oneshot::channel();
-        if self.shared.commands.send(Command::Close(done)).is_err() {
+        let (closer, closed) = oneshot::channel();
+        if self.shared.commands.send(Command::Close(closer)).is_err() {
             return Ok(());
         }
-        // The task has ended without an answer: after another call, or with its runtime.
-        closed.await.unwrap_or_else(|_| confirm_end(&self.client()))
+
+        match closed.await {
+            Ok(result) => result,
+            // The task has ended without a reply: after another call, or with its runtime.
+            Err(_) => check_end_confirmed(&self.client()),
+        }
     }
 }
 
@@ -321,24 +342,26 @@ impl fmt::Debug for Supervisor {
     }
 }
 
-fn parse(op: &'static str, path: &str) -> Result<Path, Error> {
+fn parse_path(op: &'static str, path: &str) -> Result<Path, Error> {
     Path::parse(path).map_err(|invalid| Error::invalid_path(op, invalid))
 }
 
 impl Shared {
-    fn present(&self) -> MutexGuard<'_, CurrentSession> {
-        self.present.lock().expect("nothing panics while it holds this lock")
+    fn current(&self) -> MutexGuard<'_, CurrentSession> {
+        self.current.lock().expect("nothing panics while it holds this lock")
     }
 
-    fn report(&self, event: &SupervisorEvent) {
+    /// Sends an event to all streams, and forgets the streams that were dropped.
+    fn broadcast(&self, event: &SupervisorEvent) {
         use SupervisorEvent::{SessionLost, SessionOpened, Unreachable};
 
-        let mut present = self.present();
-        if let Some(Missed(newest)) = &mut present.missed
+        let mut current = self.current();
+        if let Some(Missed(newest)) = &mut current.missed
             && matches!(event, SessionOpened { .. } | SessionLost { .. } | Unreachable { .. })
         {
             *newest = Some(event.clone());
         }
-        present.listeners.retain(|listener| listener.send(event.clone()));
+
+        current.listeners.retain(|listener| listener.send(event.clone()));
     }
 }

@@ -18,30 +18,32 @@ pub(super) struct NextSession {
     known: Option<Vec<HostPort>>,
     /// The number of failed attempts to open a session since the previous session has ended, or
     /// since the list of servers was replaced.
-    failed: u32,
+    failures: u32,
 }
 
 impl NextSession {
     pub(super) fn new(options: ConnectOptions, configured: ConnectString) -> Self {
         let identities = Identities::new(options.auth.clone());
-        Self { options, identities, configured, known: None, failed: 0 }
+        Self { options, identities, configured, known: None, failures: 0 }
     }
 
-    /// Adopts the servers and identities that were replaced in the session of `last`, before or
+    /// Adopts the servers and identities that were replaced in the session of `previous`, before or
     /// after its end. If that session has ended, the next one replaces it.
-    pub(super) fn learn(&mut self, last: &Client) {
-        if last.shared().ending().is_some() {
-            self.options.prepare_next(last);
+    pub(super) fn update_from(&mut self, previous: &Client) {
+        if previous.shared().ending().is_some() {
+            self.options.prepare_next(previous);
         }
-        if let Some(hosts) = last.shared().hosts()
+
+        if let Some(hosts) = previous.shared().hosts()
             && self.known.as_ref() != Some(&hosts)
         {
             self.known = Some(hosts);
             // The next attempt uses the new list.
-            self.failed = 0;
+            self.failures = 0;
         }
-        for (scheme, new) in last.shared().handover.take_replacements() {
-            self.identities.replace((scheme, new.auth), &new.added);
+
+        for (scheme, replacement) in previous.shared().handover.take_replacements() {
+            self.identities.replace((scheme, replacement.auth), &replacement.added);
         }
     }
 
@@ -52,6 +54,7 @@ impl NextSession {
         self.options.history.backoff
     }
 
+    /// Returns the options for the next attempt, with the current identities.
     pub(super) fn options(&self) -> ConnectOptions {
         let mut options = self.options.clone();
         options.auth = self.identities.all().to_vec();
@@ -63,24 +66,26 @@ impl NextSession {
     /// all members of an ensemble may have been replaced, or all addresses behind a name.
     pub(super) fn ensemble(&self) -> ConnectString {
         match &self.known {
-            Some(known) if self.tries_known() => self.configured.with_hosts(known.clone()),
+            Some(known) if self.uses_known_servers() => self.configured.with_hosts(known.clone()),
             _ => self.configured.clone(),
         }
     }
 
-    pub(super) fn failed(&mut self) {
-        self.failed = self.failed.saturating_add(1);
+    /// Records that an attempt to open a session has failed.
+    pub(super) fn record_failure(&mut self) {
+        self.failures = self.failures.saturating_add(1);
     }
 
-    pub(super) fn opened(&mut self) {
-        if !self.tries_known() {
+    /// Records that a session was opened. The next one begins with the list of servers that worked.
+    pub(super) fn record_success(&mut self) {
+        if !self.uses_known_servers() {
             self.known = None;
         }
-        self.failed = 0;
+        self.failures = 0;
     }
 
-    fn tries_known(&self) -> bool {
-        self.failed.is_multiple_of(2)
+    fn uses_known_servers(&self) -> bool {
+        self.failures.is_multiple_of(2)
     }
 }
 
@@ -100,14 +105,14 @@ mod tests {
         assert_eq!(hosts(&next), "old1:2181,old2:2181/app");
         next.known = Some(vec![HostPort::new("new", 1)]);
         assert_eq!(hosts(&next), "new:1/app");
-        next.failed();
+        next.record_failure();
         assert_eq!(hosts(&next), "old1:2181,old2:2181/app");
-        next.failed();
+        next.record_failure();
         assert_eq!(hosts(&next), "new:1/app");
-        next.opened();
+        next.record_success();
         assert_eq!(hosts(&next), "new:1/app", "the next session begins where this one was opened");
-        next.failed();
-        next.opened();
+        next.record_failure();
+        next.record_success();
         assert_eq!(hosts(&next), "old1:2181,old2:2181/app");
     }
 }

@@ -29,7 +29,7 @@ impl Supervisor {
     /// Returns the state of the supervisor, without a request:
     ///
     /// - `Connecting` while it has no session, before the first one or between two;
-    /// - `Connected`, `ConnectedReadOnly` or `Suspect`: the [state](Client::state) of the present
+    /// - `Connected`, `ConnectedReadOnly` or `Suspect`: the [state](Client::state) of the current
     ///   session, by the clock;
     /// - `Closed` once it is closed, or its runtime has stopped. This is its only terminal state.
     ///
@@ -39,15 +39,20 @@ impl Supervisor {
     /// # }
     /// ```
     pub fn state(&self) -> State {
-        let present = self.shared.present();
-        match present.client.state() {
-            _ if present.is_closed => State::Closed,
-            state if state.is_terminal() => State::Connecting,
-            state => state,
+        let current = self.shared.current();
+        let state = current.client.state();
+
+        if current.is_closed {
+            State::Closed
+        } else if state.is_terminal() {
+            // Only the session has ended, and the supervisor opens the next one.
+            State::Connecting
+        } else {
+            state
         }
     }
 
-    /// Returns the client and the generation of the present session. While the supervisor opens a
+    /// Returns the client and the generation of the current session. While the supervisor opens a
     /// new session, this method returns the previous session, and all requests of its client fail.
     /// Before the [first session](Self::start), it returns that session, whose requests wait.
     ///
@@ -64,9 +69,11 @@ impl Supervisor {
     /// # }
     /// ```
     pub fn session(&self) -> SupervisedSession {
-        let present = self.shared.present();
-        let (client, generation) = (self.view.apply(&present.client), present.generation);
-        drop(present);
+        let current = self.shared.current();
+        let client = self.view.apply(&current.client);
+        let generation = current.generation;
+        drop(current);
+
         SupervisedSession { client: client.with_owner(self.owner.as_ref()), generation }
     }
 
@@ -78,16 +85,19 @@ impl Supervisor {
     /// Cancel safe: it only waits.
     pub async fn next_session(&self, generation: u64) -> Option<SupervisedSession> {
         loop {
+            // This comes before the checks, so that no notification in between is missed.
             let mut opened = pin!(self.shared.opened.notified());
             opened.as_mut().enable();
+
             let session = self.session();
             if session.generation > generation && !session.client.state().is_terminal() {
                 return Some(session);
             }
-            // The supervisor's task receives them, until it ends.
+            // The channel is closed when the supervisor's task has ended.
             if self.shared.commands.is_closed() {
                 return None;
             }
+
             opened.await;
         }
     }

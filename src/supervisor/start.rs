@@ -32,7 +32,7 @@ impl Supervisor {
     /// Returns a supervisor at once, and opens its first session in the background. Use this for a
     /// service that must start while no server can be reached.
     ///
-    /// The supervisor tries without a time limit, with growing pauses, also while the names of the
+    /// The supervisor retries forever, with exponential backoff, also while the names of the
     /// servers do not resolve. If it has no session after the
     /// [connect timeout](ConnectOptions::connect_timeout), it logs a warning and reports
     /// [`Unreachable`](super::SupervisorEvent::Unreachable). It reports the first session as
@@ -46,7 +46,7 @@ impl Supervisor {
     /// [`waiting_max`](ConnectOptions::waiting_max). They are sent in their order after the
     /// identities of the options, and they fail with `Closed` if the supervisor is closed before.
     /// With the options [`create_chroot`](ConnectOptions::create_chroot) and
-    /// [`replace`](ConnectOptions::replace), a short session of its own does this work first. The
+    /// [`replace`](ConnectOptions::replace), a short, separate session does this work first. The
     /// supervisor retries that session until it succeeds, and reports its errors as `Unreachable`.
     /// Queued requests wait meanwhile, also if a server refuses an identity or the chroot.
     ///
@@ -77,8 +77,11 @@ impl Supervisor {
         options.purpose = Purpose::Supervised;
         let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
         let mut starting = options.start_in_background(&ensemble)?;
+
         let (supervisor, task) = Self::new(&starting.client, options, ensemble);
-        supervisor.shared.present().missed = Some(Missed::default());
+        supervisor.shared.current().missed = Some(Missed::default());
+
+        // The task's client must not count as one of the application's handles.
         starting.client = starting.client.for_background();
         supervisor.client().runtime().spawn(task.start(starting));
         Ok(supervisor)

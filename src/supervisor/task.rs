@@ -1,5 +1,5 @@
-//! The task of a supervisor: it opens one session after the other, and registers all nodes and
-//! watches in each.
+//! The supervisor's task: it opens one session after the other, and registers all nodes and watches
+//! in each. Begin with [`Task::run`].
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -12,21 +12,21 @@ use futures::{FutureExt, StreamExt};
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-use super::ephemeral::EphemeralSpec;
-use super::keep::keep;
+use super::ephemeral::{EphemeralDeletion, EphemeralKeeper, EphemeralSpec};
+use super::keep::keep_registered;
 use super::next_session::NextSession;
-use super::watch::WatchSpec;
+use super::watch::{WatchKeeper, WatchSpec};
 use super::{Shared, SupervisorEvent};
 use crate::client::Client;
 use crate::connect::options::background::Starting;
 use crate::error::Error;
-use crate::error::refusals::{Consequence, Refusals};
+use crate::error::refusals::Refusals;
 use crate::framework::retry::{Retries, RetryPolicy};
 use crate::session::Ending;
 use crate::types::path::Path;
 use crate::types::state::State;
 
-/// The shortest time between two checks why the first session is not open yet.
+/// The shortest time between two checks of why the first session is not open yet.
 const CHECK_PERIOD_MIN: Duration = Duration::from_secs(1);
 
 /// A session that ends within this time counts as a failed attempt to open one.
@@ -35,7 +35,7 @@ const SESSION_AGE_MIN: Duration = Duration::from_secs(1);
 /// The channel to the caller that waits until the supervisor is closed.
 type Closer = oneshot::Sender<Result<(), Error>>;
 
-/// What the handles of a supervisor request from its task.
+/// What the supervisor's handles request from its task.
 #[derive(Debug)]
 pub(super) enum Command {
     Add(u64, Spec),
@@ -50,12 +50,11 @@ pub(super) enum Spec {
     Watch(WatchSpec),
 }
 
-/// Why the task stops maintaining a session.
-enum SessionEnd {
-    /// The session has ended, but the supervisor has not.
-    Lost,
-    /// All handles of the supervisor were dropped, or it was closed.
-    Done(Option<Closer>),
+/// The supervisor has to stop: a caller has closed it, or all of its handles were dropped. Each
+/// wait of the task can end with this error.
+struct Stop {
+    /// The caller of [`Supervisor::close`](super::Supervisor::close), if there is one.
+    closer: Option<Closer>,
 }
 
 pub(super) struct Task {
@@ -64,14 +63,15 @@ pub(super) struct Task {
     commands: mpsc::UnboundedReceiver<Command>,
     /// Notified after each new session.
     opened: Arc<Notify>,
-    /// Whether servers have accepted all identities with which the present session was opened.
+    /// Whether servers have accepted all identities with which the current session was opened.
     is_authenticated: bool,
+    /// The registered nodes and watches, by their ids.
     specs: BTreeMap<u64, Spec>,
-    /// The task that keeps each registration in the present session.
+    /// The task that keeps each of them registered in the current session.
     keepers: BTreeMap<u64, JoinHandle<()>>,
     /// Running deletions of nodes whose handles were dropped. If a node is registered again at the
     /// same path, it is created after its deletion has ended.
-    withdrawals: BTreeMap<Path, SharedFuture<BoxFuture<'static, ()>>>,
+    deletions: BTreeMap<Path, SharedFuture<BoxFuture<'static, ()>>>,
 }
 
 impl Task {
@@ -81,48 +81,63 @@ impl Task {
         commands: mpsc::UnboundedReceiver<Command>,
         opened: Arc<Notify>,
     ) -> Self {
-        let (specs, keepers, withdrawals) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        let is_authenticated = true;
-        Self { shared, next, commands, opened, is_authenticated, specs, keepers, withdrawals }
+        Self {
+            shared,
+            next,
+            commands,
+            opened,
+            is_authenticated: true,
+            specs: BTreeMap::new(),
+            keepers: BTreeMap::new(),
+            deletions: BTreeMap::new(),
+        }
     }
 
-    /// Waits for the first session, and then continues like [`run`](Self::run).
+    /// Waits for the first session, and then continues with [`run`](Self::run).
     pub(super) async fn start(mut self, starting: Starting) {
         let client = starting.client.clone();
-        match self.await_first(starting).await {
+        match self.wait_for_first_session(starting).await {
             Ok(()) => self.run(client).await,
-            Err(closed) => self.close(&client, closed).await,
+            Err(stop) => self.close(&client, stop).await,
         }
     }
 
     /// Maintains one session after the other, beginning with that of `client`, until the supervisor
-    /// ends.
+    /// stops.
     pub(super) async fn run(mut self, mut client: Client) {
-        let mut is_again = false;
-        let mut short_sessions = pauses_after_short_sessions();
+        let mut is_later_session = false;
+        let mut backoff = short_session_backoff();
+
         loop {
-            let end = self.live(&client, is_again).await;
-            is_again = true;
-            self.keepers.values().for_each(JoinHandle::abort);
+            let result = self.maintain_session(&client, is_later_session).await;
+            is_later_session = true;
+
+            self.abort_keepers();
             self.keepers.clear();
             // The server deletes the nodes with their session.
-            self.withdrawals.clear();
-            if let SessionEnd::Done(closed) = end {
-                return self.close(&client, closed).await;
+            self.deletions.clear();
+
+            if let Err(stop) = result {
+                return self.close(&client, stop).await;
             }
-            self.report(|generation| SupervisorEvent::SessionLost {
+
+            report(&self.shared, |generation| SupervisorEvent::SessionLost {
                 generation,
                 state: client.state(),
             });
+
+            // The backoff grows only while servers end each new session at once.
             if client.shared().age() >= SESSION_AGE_MIN {
-                short_sessions = pauses_after_short_sessions();
+                backoff = short_session_backoff();
             }
-            match self.reopen(&client, &mut short_sessions).await {
-                Ok(next) => client = next,
-                Err(closed) => {
+
+            match self.replace_session(&client, &mut backoff).await {
+                Ok(next_client) => client = next_client,
+                // The last session has already ended, so there is nothing to close.
+                Err(stop) => {
                     self.mark_closed();
-                    if let Some(closed) = closed {
-                        drop(closed.send(confirm_end(&client)));
+                    if let Some(closer) = stop.closer {
+                        let _ = closer.send(check_end_confirmed(&client));
                     }
                     return;
                 }
@@ -130,272 +145,333 @@ impl Task {
         }
     }
 
-    /// Waits until the first session is open or has ended. Returns an error if the supervisor ends
-    /// before.
-    async fn await_first(&mut self, starting: Starting) -> Result<(), Option<Closer>> {
+    /// Waits until the first session is open or has ended.
+    async fn wait_for_first_session(&mut self, starting: Starting) -> Result<(), Stop> {
         let Starting { client, identities, gate, connect_timeout } = starting;
         self.is_authenticated = false;
+
+        // Queued requests must not overtake the creation of the chroot or the close of a replaced
+        // session. So a short session does that work, before the gate lets the client connect.
         if let Some(gate) = gate {
-            self.next.learn(&client);
-            drop(self.open(&client).await?);
-            self.next.opened();
+            self.next.update_from(&client);
+            let short_session = self.open_session(&client).await?;
+            drop(short_session);
+            self.next.record_success();
             drop(gate);
         }
-        let mut authenticated = pin!(async {
+
+        let mut authenticating = pin!(async {
             client.established().await?;
             try_join_all(identities).await
         });
-        let (period, mut reported) = (connect_timeout.max(CHECK_PERIOD_MIN), Vec::new());
+        let check_period = connect_timeout.max(CHECK_PERIOD_MIN);
+        let mut reported_kinds = Vec::new();
         let authenticated = loop {
-            let waiting = client.runtime().timeout(period, &mut authenticated);
-            if let Ok(answer) = self.without_session(waiting).await? {
-                break answer;
+            let waiting = client.runtime().timeout(check_period, &mut authenticating);
+            if let Ok(result) = self.unless_stopped(waiting).await? {
+                break result;
             }
+
+            // This client never gives up, so the task reports what `connect` would have returned.
             let error = client.connect_error(Ending::ConnectTimeout);
-            if client.state() == State::Connecting && !reported.contains(&error.kind()) {
-                reported.push(error.kind());
+            if client.state() == State::Connecting && !reported_kinds.contains(&error.kind()) {
+                reported_kinds.push(error.kind());
                 self.report_unreachable(error, None);
             }
         };
-        // The session has ended, which the caller reports.
-        let Ok(_) = authenticated else { return Ok(()) };
+
+        // The session has ended, which `run` reports.
+        if authenticated.is_err() {
+            return Ok(());
+        }
         self.is_authenticated = true;
-        // Warns of a missing chroot, and closes the replaced session if the server was read-only.
-        let (options, ensemble) = (self.next.options().create_chroot(false), self.next.ensemble());
+
+        let options = self.next.options().create_chroot(false);
+        let ensemble = self.next.ensemble();
         let session_id = client.session_id();
-        self.report(|generation| SupervisorEvent::SessionOpened { generation, session_id });
-        // Only the creation of a chroot can fail.
-        self.without_session(options.prepare(&ensemble, &client)).await.map(drop)
+        report(&self.shared, |generation| SupervisorEvent::SessionOpened {
+            generation,
+            session_id,
+        });
+
+        // This warns of a missing chroot, and closes the replaced session if the server was
+        // read-only. Only the creation of a chroot could fail, and that is disabled.
+        let _ = self.unless_stopped(options.prepare(&ensemble, &client)).await?;
+        Ok(())
     }
 
-    /// Closes the last session of the supervisor, and answers the caller that has asked for that.
-    async fn close(&mut self, client: &Client, closed: Option<Closer>) {
+    /// Closes the supervisor's last session, and replies to the caller that has asked for that.
+    async fn close(&mut self, client: &Client, stop: Stop) {
         self.mark_closed();
-        if closed.is_none() {
-            // No caller has asked for the close, so it must not take a lock from its guard.
+
+        // No caller has asked for the close, so it must not take a lock from its guard.
+        if stop.closer.is_none() {
             tokio::select! {
                 biased;
                 () = client.shared().until_no_holds() => {}
                 () = client.shared().ended() => {}
             }
         }
-        let result = client.close().await.and_then(|()| confirm_end(client));
-        if let Some(closed) = closed {
-            drop(closed.send(result));
+
+        let result = client.close().await.and_then(|()| check_end_confirmed(client));
+        if let Some(closer) = stop.closer {
+            // The caller may have stopped waiting.
+            let _ = closer.send(result);
         }
     }
 
     fn mark_closed(&self) {
         if let Some(shared) = self.shared.upgrade() {
-            shared.present().is_closed = true;
+            shared.current().is_closed = true;
         }
     }
 
-    /// Maintains all registrations in one session, until the session or the supervisor ends.
-    /// `is_again` says whether there was an earlier session.
-    async fn live(&mut self, client: &Client, is_again: bool) -> SessionEnd {
+    /// Maintains all registrations in one session. Returns `Ok` when the session has ended.
+    async fn maintain_session(
+        &mut self,
+        client: &Client,
+        is_later_session: bool,
+    ) -> Result<(), Stop> {
         for (id, spec) in self.specs.clone() {
-            self.keep(client, id, spec, is_again);
+            self.spawn_keeper(client, id, spec, is_later_session);
         }
+
         let mut states = client.states();
         loop {
             tokio::select! {
                 biased;
                 change = states.next() => {
                     if change.is_none_or(|change| change.state.is_terminal()) {
-                        return SessionEnd::Lost;
+                        return Ok(());
                     }
                 }
                 command = self.commands.recv() => match command {
                     Some(Command::Add(id, spec)) => {
                         self.specs.insert(id, spec.clone());
-                        self.keep(client, id, spec, false);
+                        self.spawn_keeper(client, id, spec, false);
                     }
-                    Some(Command::Remove(id)) => self.remove(client, id),
-                    Some(Command::Close(closed)) => return SessionEnd::Done(Some(closed)),
-                    None => return SessionEnd::Done(None),
+                    Some(Command::Remove(id)) => self.unregister(client, id),
+                    Some(Command::Close(closer)) => return Err(Stop { closer: Some(closer) }),
+                    None => return Err(Stop { closer: None }),
                 },
             }
         }
     }
 
-    /// Starts a task that maintains a registered node or watch in this session. `is_again` says
-    /// whether it also existed in an earlier session.
-    fn keep(&mut self, client: &Client, id: u64, spec: Spec, is_again: bool) {
+    /// Spawns the task that keeps a node or a watch registered in this session. `is_interrupted`
+    /// says whether it was already registered before the supervisor replaced a lost session.
+    fn spawn_keeper(&mut self, client: &Client, id: u64, spec: Spec, is_interrupted: bool) {
         let shared = Weak::clone(&self.shared);
         let runtime = client.runtime();
-        let keeper = match spec {
+
+        let handle = match spec {
             Spec::Ephemeral(spec) => {
                 let client = spec.client(client);
-                let withdrawal = self.withdrawals.get(&spec.path).cloned();
+                let deletion = self.deletions.get(&spec.path).cloned();
                 runtime.spawn(async move {
-                    if let Some(withdrawal) = withdrawal {
-                        withdrawal.await;
+                    // Otherwise the deletion of an earlier node at this path could hit the new one.
+                    if let Some(deletion) = deletion {
+                        deletion.await;
                     }
-                    keep(&client, &shared, spec.keeping(Weak::clone(&shared), is_again)).await;
+
+                    let keeper = EphemeralKeeper::new(spec, Weak::clone(&shared), is_interrupted);
+                    keep_registered(&client, &shared, keeper).await;
                 })
             }
             Spec::Watch(spec) => {
                 let client = spec.client(client);
                 runtime.spawn(async move {
-                    keep(&client, &shared, spec.watching(is_again)).await;
+                    keep_registered(&client, &shared, WatchKeeper::new(spec, is_interrupted)).await;
                 })
             }
         };
-        self.keepers.insert(id, keeper);
+        self.keepers.insert(id, handle);
     }
 
-    /// Ends a registration. If a node was registered, deletes the node, and repeats the request
-    /// until a server accepts it.
-    fn remove(&mut self, client: &Client, id: u64) {
+    fn abort_keepers(&self) {
+        for keeper in self.keepers.values() {
+            keeper.abort();
+        }
+    }
+
+    /// Ends a registration. If it is a node, deletes the node, and retries until a server accepts
+    /// the request.
+    fn unregister(&mut self, client: &Client, id: u64) {
         let keeper = self.keepers.remove(&id);
         if let Some(keeper) = &keeper {
             keeper.abort();
         }
+
+        // A watch needs no more: its keeper owns the watcher, and dropping that removes the watch.
         let Some(Spec::Ephemeral(spec)) = self.specs.remove(&id) else { return };
-        self.withdrawals.retain(|_, withdrawal| withdrawal.peek().is_none());
+
+        // Forget the deletions that are known to have ended.
+        self.deletions.retain(|_, deletion| deletion.peek().is_none());
+        let earlier_deletion = self.deletions.remove(&spec.path);
+
         let runtime = client.runtime();
-        let (client, shared) = (spec.client(client), Weak::clone(&self.shared));
-        let (path, earlier) = (spec.path.clone(), self.withdrawals.remove(&spec.path));
-        let withdrawing = runtime.spawn(async move {
-            // Its last request is queued once the task has stopped.
+        let client = spec.client(client);
+        let shared = Weak::clone(&self.shared);
+        let path = spec.path.clone();
+        let handle = runtime.spawn(async move {
+            // The keeper may queue another `create` until it has stopped.
             if let Some(keeper) = keeper {
-                drop(keeper.await);
+                let _ = keeper.await;
             }
-            if let Some(earlier) = earlier {
-                earlier.await;
+            if let Some(earlier_deletion) = earlier_deletion {
+                earlier_deletion.await;
             }
-            keep(&client, &shared, spec.withdrawal()).await;
+            keep_registered(&client, &shared, EphemeralDeletion(spec)).await;
         });
-        self.withdrawals.insert(path, withdrawing.map(drop).boxed().shared());
+
+        let deletion = handle.map(|_| ()).boxed();
+        self.deletions.insert(path, deletion.shared());
     }
 
-    /// Opens the next session, however long this takes. Closes the previous session if the servers
-    /// still keep it, because its ephemeral nodes would prevent the creation of the new ones.
-    /// Returns an error if the supervisor ends before a session is open.
-    async fn reopen(
+    /// Opens the next session, however long this takes, and makes it the current one. Closes the
+    /// previous session if the servers still keep it, because its ephemeral nodes would prevent the
+    /// creation of the new ones.
+    async fn replace_session(
         &mut self,
-        last: &Client,
-        pauses: &mut Retries,
-    ) -> Result<Client, Option<Closer>> {
+        previous: &Client,
+        backoff: &mut Retries,
+    ) -> Result<Client, Stop> {
         // These retries have no limit, so the result is not an error.
-        let _ = self.without_session(pauses.pause(last, ())).await?;
-        if let Some(accepted) = last.shared().handover.accepted().filter(|_| self.is_authenticated)
+        let _ = self.unless_stopped(backoff.pause(previous, ())).await?;
+
+        // A session that ended before it was authenticated knows only some of the identities.
+        if self.is_authenticated
+            && let Some(accepted) = previous.shared().handover.accepted()
         {
             self.next.identities.inherit(accepted);
         }
-        self.next.learn(last);
-        self.next.inherit_history(last);
-        self.note_refused_identity(last);
-        if last.state() != State::Expired && !last.is_closing() {
-            // The servers still keep this session, and the next one closes it. That must not free
-            // a lock before the deadline of a guard that exists.
-            let released = last.shared().until_no_holds();
-            let released = last.runtime().timeout_at(last.session_valid_until(), released);
-            let _ = self.without_session(released).await?;
+        self.next.update_from(previous);
+        self.next.inherit_history(previous);
+        self.record_refused_identity(previous);
+
+        // The servers still keep this session, and the next one closes it. That must not free a
+        // lock before the deadline of a guard that exists.
+        if previous.state() != State::Expired && !previous.is_closing() {
+            let released = previous.shared().until_no_holds();
+            let released = previous.runtime().timeout_at(previous.session_valid_until(), released);
+            let _ = self.unless_stopped(released).await?;
         }
-        let client = self.open(last).await?;
-        self.publish(last, client)
+
+        let client = self.open_session(previous).await?;
+        self.publish_session(previous, client)
     }
 
-    /// Opens a session, with a backoff between the attempts. `last` is the client that the
-    /// handles use meanwhile. Returns an error if the supervisor ends before a session is open.
-    async fn open(&mut self, last: &Client) -> Result<Client, Option<Closer>> {
+    /// Opens a session, with a backoff between the attempts. `previous` is the client that the
+    /// handles use meanwhile.
+    async fn open_session(&mut self, previous: &Client) -> Result<Client, Stop> {
         let mut refusals = Refusals::default();
-        let handover = &last.shared().handover;
-        let mut replaced = pin!(handover.replaced.notified());
+        let handover = &previous.shared().handover;
+        let mut settings_replaced = pin!(handover.replaced.notified());
+
         loop {
-            let mut backoff = Duration::ZERO;
-            let (options, ensemble) = (self.next.options(), self.next.ensemble());
-            let error = match self.without_session(options.begin(&ensemble)).await? {
+            let options = self.next.options();
+            let ensemble = self.next.ensemble();
+
+            // This is `ConnectOptions::connect` in two steps, because the next attempt must learn
+            // from a client that has failed.
+            let mut overload_backoff = Duration::ZERO;
+            let error = match self.unless_stopped(options.begin(&ensemble)).await? {
                 Ok(client) => {
-                    match self.without_session(options.complete(&ensemble, &client)).await? {
+                    match self.unless_stopped(options.complete(&ensemble, &client)).await? {
                         Ok(()) => return Ok(client),
                         Err(error) => {
-                            self.note_refused_identity(&client);
-                            backoff = self.next.inherit_history(&client);
+                            self.record_refused_identity(&client);
+                            overload_backoff = self.next.inherit_history(&client);
                             error
                         }
                     }
                 }
                 Err(error) => error,
             };
-            self.next.failed();
-            let Consequence { pause, is_reported } = refusals.refused(&error, false, last.random());
-            let pause = pause.max(backoff);
-            if is_reported {
-                self.report_unreachable(error, Some(pause));
+            self.next.record_failure();
+
+            let consequence = refusals.refused(&error, false, previous.random());
+            let delay = consequence.pause.max(overload_backoff);
+            if consequence.is_reported {
+                self.report_unreachable(error, Some(delay));
             }
 
-            let _ = self.without_session(last.runtime().timeout(pause, &mut replaced)).await?;
-            // The list of servers or an identity may have been replaced since the last attempt.
-            replaced.set(handover.replaced.notified());
-            self.next.learn(last);
+            // A new list of servers or a new identity ends the backoff, and the next attempt uses
+            // it.
+            let backoff = previous.runtime().timeout(delay, &mut settings_replaced);
+            let _ = self.unless_stopped(backoff).await?;
+            settings_replaced.set(handover.replaced.notified());
+            self.next.update_from(previous);
         }
     }
 
-    /// Waits for `work` while there is no session, and records the commands in the meantime.
-    /// Returns an error if the supervisor ends first.
-    async fn without_session<F: Future>(&mut self, work: F) -> Result<F::Output, Option<Closer>> {
+    /// Waits for `work` while there is no session, unless the supervisor stops first. Registrations
+    /// in the meantime are only recorded, for the next session.
+    async fn unless_stopped<F: Future>(&mut self, work: F) -> Result<F::Output, Stop> {
         let mut work = pin!(work);
         loop {
             tokio::select! {
                 biased;
-                done = &mut work => return Ok(done),
+                output = &mut work => return Ok(output),
                 command = self.commands.recv() => match command {
-                    Some(Command::Add(id, spec)) => drop(self.specs.insert(id, spec)),
-                    Some(Command::Remove(id)) => drop(self.specs.remove(&id)),
-                    Some(Command::Close(closed)) => return Err(Some(closed)),
-                    None => return Err(None),
+                    Some(Command::Add(id, spec)) => {
+                        self.specs.insert(id, spec);
+                    }
+                    Some(Command::Remove(id)) => {
+                        self.specs.remove(&id);
+                    }
+                    Some(Command::Close(closer)) => return Err(Stop { closer: Some(closer) }),
+                    None => return Err(Stop { closer: None }),
                 },
             }
         }
     }
 
     /// Counts the refusal of an identity if that has ended the session of `client`, and reports if
-    /// the identity is given up.
-    fn note_refused_identity(&mut self, client: &Client) {
+    /// the identity is dropped.
+    fn record_refused_identity(&mut self, client: &Client) {
         let Some(identity) = client.shared().handover.refused() else { return };
-        if self.next.identities.refuse(&identity) {
+
+        let is_dropped = self.next.identities.record_refusal(&identity);
+        if is_dropped {
             let (scheme, _) = identity;
             tracing::warn!(
                 scheme,
                 "servers refuse an identity; later sessions do not have this identity, and may \
                  lack permissions; renew identities with Supervisor::replace_auth"
             );
-            self.report(|_| SupervisorEvent::IdentityDropped { scheme });
+            report(&self.shared, |_| SupervisorEvent::IdentityDropped { scheme });
         }
     }
 
-    /// Makes the session of `client` the present one, after that of `last`, and reports it.
-    fn publish(&mut self, last: &Client, client: Client) -> Result<Client, Option<Closer>> {
-        self.next.opened();
+    /// Makes the session of `client` the current one, after that of `previous`, and reports it.
+    fn publish_session(&mut self, previous: &Client, client: Client) -> Result<Client, Stop> {
+        self.next.record_success();
         self.is_authenticated = true;
-        let shared = self.shared.upgrade().ok_or(None)?;
-        let mut present = shared.present();
+        let Some(shared) = self.shared.upgrade() else { return Err(Stop { closer: None }) };
+
         // Under the lock, so that `Supervisor::replace_auth` reaches one of the two clients.
-        for (scheme, new) in last.shared().handover.take_replacements() {
-            drop(client.replace_auth(&scheme, new.auth));
+        let mut current = shared.current();
+        for (scheme, replacement) in previous.shared().handover.take_replacements() {
+            // The call queues the request. A refusal ends the session, so nobody awaits the reply.
+            drop(client.replace_auth(&scheme, replacement.auth));
         }
-        present.client = client.clone();
-        present.generation += 1;
-        let generation = present.generation;
-        drop(present);
+        current.client = client.clone();
+        current.generation += 1;
+        let generation = current.generation;
+        drop(current);
+
         let session_id = client.session_id();
         tracing::info!(%session_id, generation, "the supervisor continues in a new session");
         self.opened.notify_waiters();
-        shared.report(&SupervisorEvent::SessionOpened { generation, session_id });
+        shared.broadcast(&SupervisorEvent::SessionOpened { generation, session_id });
         Ok(client)
     }
 
-    fn report_unreachable(&self, error: Error, pause: Option<Duration>) {
-        let retry_after = pause.map(tracing::field::debug);
+    fn report_unreachable(&self, error: Error, delay: Option<Duration>) {
+        let retry_after = delay.map(tracing::field::debug);
         tracing::warn!(%error, retry_after, "cannot open a session; retrying");
-        self.report(|_| SupervisorEvent::Unreachable { error });
-    }
-
-    fn report(&self, event: impl FnOnce(u64) -> SupervisorEvent) {
-        report(&self.shared, event);
+        report(&self.shared, |_| SupervisorEvent::Unreachable { error });
     }
 }
 
@@ -405,33 +481,36 @@ impl Drop for Task {
     fn drop(&mut self) {
         // First, so that no further listener is added.
         self.commands.close();
+
         self.mark_closed();
         self.opened.notify_waiters();
-        self.keepers.values().for_each(JoinHandle::abort);
+        self.abort_keepers();
+
         if let Some(shared) = self.shared.upgrade() {
-            let listeners = mem::take(&mut shared.present().listeners);
+            // Two statements, so that the listeners are dropped outside the lock.
+            let listeners = mem::take(&mut shared.current().listeners);
             drop(listeners);
         }
     }
 }
 
-/// Returns the pauses before new sessions while servers end each one at once.
-fn pauses_after_short_sessions() -> Retries {
+/// Returns the backoff before new sessions while servers end each one at once.
+fn short_session_backoff() -> Retries {
     RetryPolicy::exponential(Duration::from_millis(10), SESSION_AGE_MIN).at_once(3).retries()
 }
 
 /// Returns an error if the servers may still keep the session of `client`, which has ended. A
 /// session that was detached belongs to the holder of its ticket.
-pub(super) fn confirm_end(client: &Client) -> Result<(), Error> {
+pub(super) fn check_end_confirmed(client: &Client) -> Result<(), Error> {
     let is_confirmed = client.shared().handover.is_end_confirmed() || client.is_detached();
     if is_confirmed || !client.has_had_session() { Ok(()) } else { Err(Error::close_unconfirmed()) }
 }
 
-/// Reports an event to the user, unless the supervisor has ended. `event` creates it from the
-/// present generation.
-pub(super) fn report(shared: &Weak<Shared>, event: impl FnOnce(u64) -> SupervisorEvent) {
+/// Reports an event to the user, unless the supervisor has ended. `make_event` gets the current
+/// generation.
+pub(super) fn report(shared: &Weak<Shared>, make_event: impl FnOnce(u64) -> SupervisorEvent) {
     if let Some(shared) = shared.upgrade() {
-        let generation = shared.present().generation;
-        Arc::as_ref(&shared).report(&event(generation));
+        let generation = shared.current().generation;
+        shared.broadcast(&make_event(generation));
     }
 }

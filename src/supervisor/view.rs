@@ -1,5 +1,5 @@
 //! The settings of a supervisor's handle that apply to the client of every session: chroot, default
-//! access control list, deadline and compression.
+//! ACL, deadline and compression.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +11,8 @@ use crate::error::Error;
 use crate::types::acl::Acl;
 use crate::types::chroot::Chroot;
 
-/// The chroot, the default access control list, the deadline and the compression of a supervisor's
-/// handle. They apply to the client of every session.
+/// The chroot, the default ACL, the deadline and the compression of a supervisor's handle. They
+/// apply to the client of every session.
 #[derive(Debug, Clone)]
 pub(super) struct View {
     chroot: Chroot,
@@ -33,7 +33,7 @@ impl View {
         Client { handle: Arc::clone(&client.handle), chroot, default_acl, deadline, compression }
     }
 
-    /// Returns the access control list for nodes that are created without a list of their own.
+    /// Returns the ACL for nodes that are created without their own ACL.
     pub(super) fn default_acl(&self) -> &[Acl] {
         &self.default_acl
     }
@@ -49,9 +49,9 @@ impl Client {
 }
 
 impl Supervisor {
-    /// Returns a new handle to this supervisor, with `acl` as the default access control list. The
-    /// list applies to all nodes that are registered through the new handle, and to all nodes that
-    /// the [`client`](Self::client) of the new handle creates. This is the same in every session.
+    /// Returns a new handle to this supervisor, with `acl` as the default ACL. It applies to all
+    /// nodes that are registered through the new handle, and to all nodes that the new handle's
+    /// [`client`](Self::client) creates. This is the same in every session.
     ///
     /// ```no_run
     /// # async fn example(supervisor: znode::Supervisor) -> Result<(), znode::Error> {
@@ -63,12 +63,13 @@ impl Supervisor {
     /// # }
     /// ```
     #[must_use]
+    #[doc(alias = "aclProvider")]
     pub fn with_default_acl(&self, acl: Vec<Acl>) -> Self {
-        self.viewed(&self.client().with_default_acl(acl))
+        self.with_settings_of(&self.client().with_default_acl(acl))
     }
 
     /// Returns a new handle to this supervisor, with the chroot `below`. This path is relative to
-    /// the chroot of the present handle. The new chroot applies in every session. The node at this
+    /// the chroot of the current handle. The new chroot applies in every session. The node at this
     /// path need not exist; it is not created.
     ///
     /// ```no_run
@@ -81,13 +82,15 @@ impl Supervisor {
     ///
     /// # Errors
     /// `InvalidPath`.
+    #[doc(alias("usingNamespace", "namespace"))]
     pub fn with_chroot(&self, below: &str) -> Result<Self, Error> {
-        Ok(self.viewed(&self.client().with_chroot(below)?))
+        let client = self.client().with_chroot(below)?;
+        Ok(self.with_settings_of(&client))
     }
 
     /// Returns a new handle to this supervisor. The new handle compresses data when it writes, and
-    /// decompresses data when it reads, like [`Client::with_compression`] (feature `gzip`). This
-    /// applies in every session.
+    /// decompresses data when it reads, like [`Client::with_compression`]. This applies in every
+    /// session. Needs the `gzip` feature.
     ///
     /// ```no_run
     /// # async fn example(supervisor: znode::Supervisor) {
@@ -98,7 +101,7 @@ impl Supervisor {
     #[cfg(feature = "gzip")]
     #[must_use]
     pub fn with_compression(&self) -> Self {
-        self.viewed(&self.client().with_compression())
+        self.with_settings_of(&self.client().with_compression())
     }
 
     /// Returns a new handle to this supervisor. The new handle neither compresses nor decompresses
@@ -113,18 +116,20 @@ impl Supervisor {
     /// ```
     #[must_use]
     pub fn without_compression(&self) -> Self {
-        self.viewed(&self.client().without_compression())
+        self.with_settings_of(&self.client().without_compression())
     }
 
     /// Returns a handle to this supervisor for a recipe that was made with `client`. It has the
     /// settings of that client. Only those that the client has not set come from this handle: the
-    /// access control list if the client's is the open one, the compression, and a chroot below
-    /// that of the client.
+    /// ACL if the client's is the open one, the compression, and a chroot below the client's.
     #[doc(hidden)]
     #[must_use]
     pub fn with_view_of(&self, client: &Client) -> Self {
         let mut view = View::of(client);
-        if view.chroot.strip(self.view.chroot.path().as_str()).is_some() {
+
+        let own_chroot = self.view.chroot.path().as_str();
+        let is_below_clients_chroot = view.chroot.strip(own_chroot).is_some();
+        if is_below_clients_chroot {
             view.chroot = self.view.chroot.clone();
         }
         if *view.default_acl == [Acl::open()] {
@@ -133,10 +138,11 @@ impl Supervisor {
         if view.compression == Compression::Unset {
             view.compression = self.view.compression;
         }
+
         Self { view, ..self.clone() }
     }
 
-    fn viewed(&self, client: &Client) -> Self {
+    fn with_settings_of(&self, client: &Client) -> Self {
         Self { view: View::of(client), ..self.clone() }
     }
 }

@@ -57,7 +57,7 @@ pub(super) struct WatchSpec {
     mode: AddWatchMode,
     view: View,
     updates: Arc<EventSender<WatchUpdate>>,
-    first: Arc<Mutex<Option<FirstRequest>>>,
+    first_request: Arc<Mutex<Option<FirstRequest>>>,
 }
 
 /// The request that sets a watch for the first time. The caller queues it, and not the supervisor's
@@ -69,23 +69,33 @@ struct FirstRequest {
     reply: Reply<PersistentWatcher>,
 }
 
-/// The task of keeping a registered watch in one session.
-pub(super) struct Watching {
+/// Keeps a registered watch set in one session.
+pub(super) struct WatchKeeper {
     spec: WatchSpec,
     /// Whether changes may have been missed before the watch was set in this session.
-    is_late: bool,
+    has_gap: bool,
 }
 
 impl SupervisedWatcher {
     pub(super) fn register(supervisor: &Supervisor, path: Path, mode: AddWatchMode) -> Self {
-        let (shared, view) = (&supervisor.shared, supervisor.view.clone());
+        let shared = &supervisor.shared;
+        let view = supervisor.view.clone();
         let id = shared.next_id.fetch_add(1, Ordering::Relaxed);
         let (sender, updates) = event_queue(Keep::Oldest, WatchUpdate::Lagged);
-        let client = view.apply(&shared.present().client).without_deadline();
-        let reply = client.add_watch(path.as_str(), mode);
-        let session = Arc::downgrade(&client.handle.shared);
-        let first = Arc::new(Mutex::new(Some(FirstRequest { session, reply })));
-        let spec = WatchSpec { path, mode, view, updates: Arc::new(sender), first };
+
+        let client = view.apply(&shared.current().client).without_deadline();
+        let first_request = FirstRequest {
+            reply: client.add_watch(path.as_str(), mode),
+            session: Arc::downgrade(&client.handle.shared),
+        };
+
+        let spec = WatchSpec {
+            path,
+            mode,
+            view,
+            updates: Arc::new(sender),
+            first_request: Arc::new(Mutex::new(Some(first_request))),
+        };
         // If the supervisor was closed, this drops the sender, which ends the stream.
         let _ = shared.commands.send(Command::Add(id, Spec::Watch(spec)));
         Self { supervisor: supervisor.clone(), id, updates }
@@ -120,42 +130,54 @@ impl WatchSpec {
     pub(super) fn client(&self, client: &Client) -> Client {
         self.view.apply(client).without_deadline()
     }
+}
 
-    /// Returns the task of keeping the watch in one session. `is_late` says whether the watch also
-    /// existed in an earlier session, so that changes may have been missed.
-    pub(super) fn watching(self, is_late: bool) -> Watching {
-        Watching { spec: self, is_late }
+impl WatchKeeper {
+    /// Creates the keeper for one session. `has_gap` says whether the watch also existed in an
+    /// earlier session, so that changes may have been missed.
+    pub(super) fn new(spec: WatchSpec, has_gap: bool) -> Self {
+        Self { spec, has_gap }
     }
 }
 
-impl Registration for Watching {
+impl Registration for WatchKeeper {
     type Registered = PersistentWatcher;
 
+    /// Sets the watch, or waits for the request that the caller has queued.
     async fn request(&mut self, client: &Client) -> Result<PersistentWatcher, Error> {
-        let first = self.spec.first.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let armed = match first {
-            Some(first) if first.session.as_ptr() == Arc::as_ptr(&client.handle.shared) => {
-                first.reply.await
+        let first_request =
+            self.spec.first_request.lock().unwrap_or_else(PoisonError::into_inner).take();
+
+        let result = match first_request {
+            Some(request) if request.session.as_ptr() == Arc::as_ptr(&client.handle.shared) => {
+                request.reply.await
             }
-            first => {
-                self.is_late |= first.is_some();
+            stale_request => {
+                // The caller has queued its request in a session that has ended since.
+                if stale_request.is_some() {
+                    self.has_gap = true;
+                }
                 client.add_watch(self.spec.path.as_str(), self.spec.mode).await
             }
         };
+
         // Changes until the next attempt are missed.
-        self.is_late |= armed.is_err();
-        armed
+        if result.is_err() {
+            self.has_gap = true;
+        }
+        result
     }
 
     /// Passes the updates of the watch in this session to the user's stream.
     async fn hold(&mut self, _: &Client, mut watcher: PersistentWatcher) -> ControlFlow<()> {
-        if self.is_late {
+        if self.has_gap {
             self.spec.updates.send(WatchUpdate::Gap);
         }
+
         while let Some(update) = watcher.recv().await {
             if update == WatchUpdate::Unsupported {
                 // The session may last for months, and its next server may support the watch.
-                self.is_late = true;
+                self.has_gap = true;
                 return ControlFlow::Continue(());
             }
             self.spec.updates.send(update);
@@ -167,11 +189,11 @@ impl Registration for Watching {
         self.spec.path.as_str()
     }
 
-    fn failure(&self) -> &'static str {
+    fn refusal_message(&self) -> &'static str {
         "cannot set a persistent watch; retrying"
     }
 
-    fn refused(&self, error: Error) -> SupervisorEvent {
+    fn refusal_event(&self, error: Error) -> SupervisorEvent {
         SupervisorEvent::WatchRefused { path: self.spec.path.as_str().to_owned(), error }
     }
 }

@@ -11,7 +11,7 @@ use crate::framework::Watched;
 use crate::proto::{Stat, Zxid};
 
 impl Supervisor {
-    /// Returns a stream of the data of a node: the present data, and then the new data after each
+    /// Returns a stream of the data of a node: the current data, and then the new data after each
     /// change. It is like [`Client::watch_data`], but continues in all later sessions. In a new
     /// session, the stream yields the data only if the data has changed. As long as the stream
     /// exists, the supervisor keeps running.
@@ -33,17 +33,17 @@ impl Supervisor {
     /// ```
     ///
     /// # Errors
-    /// If a server refuses a read, for example with `NoAuth`, the stream yields the error and tries
-    /// again after growing pauses. If further attempts fail with the same kind of error, the stream
-    /// does not yield this error again until a read has succeeded. Then the stream yields the data
-    /// again, even if it has not changed. The stream ends when the supervisor is closed, or after
-    /// `InvalidPath`.
+    /// If a server refuses a read, for example with `NoAuth`, the stream yields the error and
+    /// retries with exponential backoff. If further attempts fail with the same kind of error, the
+    /// stream does not yield this error again until a read has succeeded. Then the stream yields
+    /// the data again, even if it has not changed. The stream ends when the supervisor is closed,
+    /// or after `InvalidPath`.
     pub fn watch_data(&self, path: &str) -> Watched<(Bytes, Stat)> {
         let path = path.to_owned();
-        self.watched(move |client| client.watch_data(&path), |stat| stat.mzxid)
+        self.watch_across_sessions(move |client| client.watch_data(&path), |stat| stat.mzxid)
     }
 
-    /// Returns a stream of the sorted names of a node's children: the present names, and then all
+    /// Returns a stream of the sorted names of a node's children: the current names, and then all
     /// names after each change. It is like [`Client::watch_children`], but continues in all later
     /// sessions; see [`watch_data`](Self::watch_data).
     ///
@@ -64,60 +64,68 @@ impl Supervisor {
     /// As [`watch_data`](Self::watch_data).
     pub fn watch_children(&self, path: &str) -> Watched<(Vec<String>, Stat)> {
         let path = path.to_owned();
-        self.watched(move |client| client.watch_children(&path), |stat| stat.pzxid)
+        self.watch_across_sessions(move |client| client.watch_children(&path), |stat| stat.pzxid)
     }
 
-    /// Returns a stream that continues in all sessions. `begin` returns the stream for one session,
-    /// and `changed` the transaction that has changed a value last.
-    fn watched<T: Clone + PartialEq + Send + 'static>(
+    /// Returns a stream that continues in all sessions. `watch_in` returns the stream for one
+    /// session, and `change_zxid` the zxid of a value's last change.
+    fn watch_across_sessions<T: Clone + PartialEq + Send + 'static>(
         &self,
-        begin: impl Fn(&Client) -> Watched<(T, Stat)> + Send + 'static,
-        changed: fn(&Stat) -> Zxid,
+        watch_in: impl Fn(&Client) -> Watched<(T, Stat)> + Send + 'static,
+        change_zxid: fn(&Stat) -> Zxid,
     ) -> Watched<(T, Stat)> {
-        // The values are compared, too: servers that were restored or wiped use the ids of lost
-        // transactions for other changes.
-        let identity = move |(value, stat): &(T, Stat)| (changed(stat), value.clone());
         let supervisor = self.clone();
         Watched::new(stream! {
             let mut session = supervisor.session();
             let mut refusals = Refusals::default();
-            let mut last = None;
+            // The version of the last value that the reader has got. `None` after an error, so that
+            // the next value shows the reader that the error is over.
+            let mut last_yielded = None;
+
             loop {
-                let mut values = begin(&session.client);
-                let mut ended = None;
-                while let Some(value) = values.recv().await {
-                    match value {
-                        Ok(value) => {
+                let mut values = watch_in(&session.client);
+                let mut final_error = None;
+                while let Some(result) = values.recv().await {
+                    match result {
+                        Ok(node) => {
                             refusals = Refusals::default();
-                            let now = Some(value.as_ref().map(identity));
-                            if last != now {
-                                last = now;
-                                yield Ok(value);
+
+                            // The values are compared, too: servers that were restored or wiped
+                            // reuse the zxids of lost transactions for other changes.
+                            let version = node
+                                .as_ref()
+                                .map(|(value, stat)| (change_zxid(stat), value.clone()));
+                            if last_yielded.as_ref() != Some(&version) {
+                                last_yielded = Some(version);
+                                yield Ok(node);
                             }
                         }
-                        // Replaces data that this handle cannot read.
+                        // This takes the place of data that this handle cannot read. The stream
+                        // continues.
                         Err(error) if error.kind() == ErrorKind::InvalidData => {
-                            last = None;
+                            last_yielded = None;
                             yield Err(error);
                         }
-                        Err(error) => ended = Some(error),
+                        Err(error) => final_error = Some(error),
                     }
                 }
-                let Some(error) = ended else { return };
+                let Some(error) = final_error else { return };
+
                 if error.is_session_over() {
                     let next = supervisor.next_session(session.generation).await;
                     let Some(next) = next else { return };
                     session = next;
                     continue;
                 }
-                let is_hopeless = error.kind() == ErrorKind::InvalidPath;
+
+                // A server has refused the read, or the path is invalid, which no retry can fix.
+                let is_invalid_path = error.kind() == ErrorKind::InvalidPath;
                 let consequence = refusals.refused(&error, false, session.client.random());
                 if consequence.is_reported {
-                    // The next value shows the reader that the error is over.
-                    last = None;
+                    last_yielded = None;
                     yield Err(error);
                 }
-                if is_hopeless {
+                if is_invalid_path {
                     return;
                 }
                 session.client.runtime().sleep(consequence.pause).await;
