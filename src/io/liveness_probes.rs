@@ -7,13 +7,13 @@ use std::task::{Context, Poll};
 
 use futures::future::BoxFuture;
 
-use super::probe::question;
+use super::probe::liveness_probe;
 use super::shared::Shared;
 use crate::hosts::connect_string::HostPort;
 
 /// The liveness probes in flight.
 #[derive(Default)]
-pub(super) struct Questions {
+pub(super) struct LivenessProbes {
     /// The probes, the oldest first. Each returns whether its server leads, or `None` if the server
     /// shows no sign of life.
     in_flight: Vec<(HostPort, BoxFuture<'static, Option<bool>>)>,
@@ -22,7 +22,7 @@ pub(super) struct Questions {
     own_server: Option<(HostPort, Vec<SocketAddr>)>,
 }
 
-impl Questions {
+impl LivenessProbes {
     /// Drops all probes, because the session begins another connection.
     pub(super) fn connecting(&mut self, host: &HostPort, addresses: &[SocketAddr]) {
         self.in_flight.clear();
@@ -41,7 +41,7 @@ impl Questions {
             Some((own_host, addresses)) if *own_host == host => Some(addresses.clone()),
             _ => None,
         };
-        let probe = question(Arc::clone(shared), host.clone(), known_addresses);
+        let probe = liveness_probe(Arc::clone(shared), host.clone(), known_addresses);
         self.in_flight.push((host, Box::pin(probe)));
     }
 

@@ -7,7 +7,7 @@ use super::shared::Shared;
 use super::submissions::Responder;
 use crate::hosts::connect_string::HostPort;
 use crate::proto::ErrorCode;
-use crate::session::{Answer, Cause, Failure, Figures, Notice};
+use crate::session::{Answer, Cause, Failure, Notice, SessionStats};
 use crate::types::moment::Moment;
 use crate::types::purpose::Purpose;
 use crate::types::state::State;
@@ -188,7 +188,7 @@ impl Observer {
     }
 
     /// Publishes the statistics that the session itself collects.
-    pub(super) fn publish(&mut self, session_stats: Figures) {
+    pub(super) fn publish(&mut self, session_stats: SessionStats) {
         let stats = &self.shared.stats;
         stats.in_flight.set(as_u64(session_stats.in_flight));
         stats.waiting.set(as_u64(session_stats.waiting));

@@ -52,7 +52,7 @@ pub(crate) async fn probe(shared: Arc<Shared>, host: HostPort) -> ProbeResult {
 
 /// Runs a liveness probe. Returns whether the server is the leader, or `None` if it shows no sign
 /// of life. Looks up its addresses unless they are known.
-pub(super) async fn question(
+pub(super) async fn liveness_probe(
     shared: Arc<Shared>,
     host: HostPort,
     known_addresses: Option<Vec<SocketAddr>>,

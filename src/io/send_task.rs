@@ -16,7 +16,7 @@ use super::batching::yield_to_callers;
 use super::clock::Clock;
 use super::last_step::LastStep;
 use super::link::{Link, LinkEvent};
-use super::liveness_probes::Questions;
+use super::liveness_probes::LivenessProbes;
 use super::logins::Logins;
 use super::lookups::Lookups;
 use super::observer::{Observer, PendingRequest};
@@ -78,7 +78,7 @@ pub(crate) struct SendTask {
     buffer_usage: PeakUsage,
     /// The running probe of another server.
     probe: Option<Probe>,
-    liveness_probes: Questions,
+    liveness_probes: LivenessProbes,
     shared: Arc<Shared>,
     clock: Clock,
     timer: Pin<Box<Sleep>>,
@@ -115,7 +115,7 @@ impl SendTask {
             batch: Batch::default(),
             buffer_usage: PeakUsage::default(),
             probe: None,
-            liveness_probes: Questions::default(),
+            liveness_probes: LivenessProbes::default(),
             last_step: shared.new_last_step(),
             shared,
             clock,
@@ -185,7 +185,7 @@ impl SendTask {
                     self.session.step(now, Input::Probed(host, found), &mut self.out);
                 }
                 Event::LivenessReply(host, is_leader) => {
-                    self.session.question_answered(self.clock.now(), &host, is_leader);
+                    self.session.handle_liveness_reply(self.clock.now(), &host, is_leader);
                 }
                 Event::SaslReturned(result) => {
                     let input = Input::SaslReturned(result);
@@ -325,7 +325,7 @@ impl Drop for SendTask {
         }
 
         self.watchers.end(ending);
-        self.observer.publish(self.session.figures());
+        self.observer.publish(self.session.stats());
     }
 }
 

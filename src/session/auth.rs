@@ -14,7 +14,7 @@ pub(super) struct Auth<R> {
     credentials: Vec<Credential<R>>,
     /// The records of the `auth` requests in flight on this connection. Their replies all have the
     /// same xid, but arrive in order.
-    unanswered: VecDeque<Secret>,
+    awaiting_reply: VecDeque<Secret>,
     /// The record that a server has refused.
     refused: Option<Secret>,
 }
@@ -32,7 +32,7 @@ struct Credential<R> {
 
 impl<R> Auth<R> {
     pub(super) fn new() -> Self {
-        Self { credentials: Vec::new(), unanswered: VecDeque::new(), refused: None }
+        Self { credentials: Vec::new(), awaiting_reply: VecDeque::new(), refused: None }
     }
 
     /// Adds an identity. An identity that was added before becomes the newest one, and is not
@@ -63,20 +63,20 @@ impl<R> Auth<R> {
 
     /// Marks an identity as in flight on this connection.
     pub(super) fn mark_sent(&mut self, body: &[u8]) {
-        self.unanswered.push_back(Secret::new(body));
+        self.awaiting_reply.push_back(Secret::new(body));
     }
 
     /// Returns all identities, and marks them as in flight on a new connection.
     pub(super) fn resend_all(&mut self) -> impl Iterator<Item = &[u8]> {
-        self.unanswered =
+        self.awaiting_reply =
             self.credentials.iter().map(|credential| credential.body.clone()).collect();
-        self.unanswered.iter().map(Secret::expose)
+        self.awaiting_reply.iter().map(Secret::expose)
     }
 
     /// Records that the server has accepted the oldest identity in flight, and returns the callers
     /// that wait for that. Returns `None` if no identity is in flight.
     pub(super) fn record_accepted(&mut self) -> Option<Vec<R>> {
-        let body = self.unanswered.pop_front()?;
+        let body = self.awaiting_reply.pop_front()?;
         let Some(credential) = self.credentials.iter_mut().find(|known| known.body == body) else {
             // The identity was replaced in the meantime.
             return Some(Vec::new());
@@ -88,7 +88,7 @@ impl<R> Auth<R> {
 
     /// Records that the server has refused the oldest identity in flight.
     pub(super) fn record_refused(&mut self) {
-        self.refused = self.unanswered.front().cloned();
+        self.refused = self.awaiting_reply.front().cloned();
     }
 
     /// Returns the scheme and the payload of each identity that a server has accepted.
@@ -105,7 +105,7 @@ impl<R> Auth<R> {
     /// Forgets the requests of a connection that has ended. [`Self::resend_all`] sends all
     /// identities again on the next connection.
     pub(super) fn forget_in_flight(&mut self) {
-        self.unanswered.clear();
+        self.awaiting_reply.clear();
     }
 
     /// Removes and returns all callers that still wait for a reply. The `bool` says whether the
@@ -113,7 +113,7 @@ impl<R> Auth<R> {
     pub(super) fn take_waiters(&mut self) -> Vec<(R, bool)> {
         let mut waiters = Vec::new();
         for credential in &mut self.credentials {
-            let is_sent = self.unanswered.contains(&credential.body);
+            let is_sent = self.awaiting_reply.contains(&credential.body);
             waiters.extend(credential.waiters.drain(..).map(|waiter| (waiter, is_sent)));
         }
         waiters

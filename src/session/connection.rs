@@ -94,7 +94,7 @@ impl<R> Session<R> {
             && let Some(oldest) = self.pending.front()
             && connected.arriving == Some(oldest.xid)
         {
-            let is_too_large = self.cut_answers.record_cut(oldest);
+            let is_too_large = self.cut_replies.record_cut(oldest);
             if is_too_large {
                 return Cause::AnswerTooLarge;
             }
@@ -275,7 +275,7 @@ impl<R> Session<R> {
         // The server gets half of the time that the session has left. The other half remains for
         // connecting to another server.
         let time_left = (connected.last_received + self.timers.timeout()).since(now);
-        connected.answer_by = now + time_left / 2;
+        connected.reply_by = now + time_left / 2;
         self.send_ping(now, out);
     }
 

@@ -20,7 +20,7 @@ const READS_MAX: usize = 16;
 /// complete reply. Nearly all sessions have none, so other requests cost no more than a look at the
 /// length of this list.
 #[derive(Debug, Default)]
-pub(super) struct CutAnswers {
+pub(super) struct CutReplies {
     reads: Vec<Read>,
 }
 
@@ -35,7 +35,7 @@ struct Read {
     cuts: u32,
 }
 
-impl CutAnswers {
+impl CutReplies {
     /// Returns whether the session must keep the record of a request, in order to recognise the
     /// request if its reply is cut off.
     #[inline]

@@ -181,7 +181,7 @@ impl<R> Session<R> {
             });
         }
         self.validity.record_reply(now, sent.sent_at);
-        self.cut_answers.record_reply(&sent);
+        self.cut_replies.record_reply(&sent);
 
         let latency = now.as_nanos().saturating_sub(sent.sent_at.as_nanos());
         self.last_latency = latency;

@@ -137,7 +137,7 @@ impl<R> Session<R> {
         self.phase = Phase::Connected(Connected {
             last_sent: now,
             last_received: now,
-            answer_by: Moment::START,
+            reply_by: Moment::START,
             arriving: None,
             pings: VecDeque::new(),
             read_only,

@@ -82,9 +82,9 @@ impl<R> Session<R> {
         self.update_liveness_hosts(hosts);
     }
 
-    /// Handles a server's reply to a [liveness probe](Outbox::questions). Closing the probe's
+    /// Handles a server's reply to a [liveness probe](Outbox::liveness_probes). Closing the probe's
     /// connection counts as a reply, too.
-    pub(crate) fn question_answered(&mut self, now: Moment, host: &HostPort, is_leader: bool) {
+    pub(crate) fn handle_liveness_reply(&mut self, now: Moment, host: &HostPort, is_leader: bool) {
         let Some(liveness) = &mut self.liveness else { return };
         let Some(check) = &mut liveness.check else { return };
 
@@ -130,13 +130,13 @@ impl<R> Session<R> {
     }
 
     /// Begins the next [`Stage`]: probes the session's own server, probes all servers, or leaves
-    /// the silent one. The replies go to [`question_answered`](Self::question_answered).
+    /// the silent one. The replies go to [`handle_liveness_reply`](Self::handle_liveness_reply).
     pub(super) fn handle_liveness_deadline(&mut self, now: Moment, out: &mut Outbox<R>) {
         let Some(silent_since) = self.silent_since() else { return };
         let Some(liveness) = &mut self.liveness else { return };
 
         let Some(check) = liveness.check_for(silent_since) else {
-            out.questions.push(self.host.clone());
+            out.liveness_probes.push(self.host.clone());
             let next_at = now + HEAD_START;
             liveness.check = Some(Check { silent_since, stage: Stage::ProbedOwn, next_at });
             return;
@@ -151,7 +151,7 @@ impl<R> Session<R> {
             Stage::LeaderFound => return self.give_up_attempt(now, out),
         };
 
-        out.questions.extend_from_slice(&liveness.hosts);
+        out.liveness_probes.extend_from_slice(&liveness.hosts);
         liveness.check = Some(Check {
             silent_since,
             stage: Stage::ProbedAll { earlier_rounds },

@@ -4,13 +4,13 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use super::auth::Auth;
-use super::cut_replies::CutAnswers;
+use super::cut_replies::CutReplies;
 use super::fallback::{Create2, PersistentSupport};
 use super::handshake::Identity;
 use super::input::{Config, Input, Limits, Request, WatchEffect};
 use super::liveness::Liveness;
 use super::outgoing::{Outgoing, Queued};
-use super::output::{Answer, Cause, Ending, Failure, Figures, Outbox, Output};
+use super::output::{Answer, Cause, Ending, Failure, Outbox, Output, SessionStats};
 use super::pacing::{History, Pacer};
 use super::pending::Pending;
 use super::phase::{Destination, Phase, Waiting};
@@ -67,7 +67,7 @@ pub struct Session<R> {
     pub(super) reported_zxid: Zxid,
     pub(super) outgoing: Outgoing<R>,
     pub(super) pending: Pending<R>,
-    pub(super) cut_answers: CutAnswers,
+    pub(super) cut_replies: CutReplies,
     pub(super) limits: Limits,
     pub(super) auth: Auth<R>,
     pub(super) sasl: Option<Sasl>,
@@ -138,7 +138,7 @@ impl<R> Session<R> {
             reported_zxid: Zxid::ZERO,
             outgoing: Outgoing::new(),
             pending: Pending::new(),
-            cut_answers: CutAnswers::default(),
+            cut_replies: CutReplies::default(),
             limits: config.limits,
             auth: Auth::new(),
             sasl: config.sasl,
@@ -277,8 +277,8 @@ impl<R> Session<R> {
 
     /// Returns the session's current stats.
     #[doc(alias("stats", "metrics"))]
-    pub fn figures(&self) -> Figures {
-        Figures {
+    pub fn stats(&self) -> SessionStats {
+        SessionStats {
             in_flight: self.pending.len(),
             waiting: self.outgoing.len(),
             watches: self.watches.len(),
@@ -457,7 +457,7 @@ impl<R> Session<R> {
         };
         let op = self.create2.supported_op(op);
 
-        let keeps_body = fallback_needs_body || self.cut_answers.may_include(op, body.len());
+        let keeps_body = fallback_needs_body || self.cut_replies.may_include(op, body.len());
         let kept_body = if keeps_body { Some(Box::from(&*body)) } else { None };
         let xid = self.pending.push(now, op, body.len(), watch, reply, kept_body);
 

@@ -112,7 +112,7 @@ pub mod watches;
 pub use input::{Config, Input, Limits, Probed, Registration, Request, Want, WatchEffect};
 pub use machine::Session;
 pub use output::{
-    Answer, Cause, Ending, Established, Failure, Figures, Notice, Outbox, Output, Unconfirmed,
+    Answer, Cause, Ending, Established, Failure, Notice, Outbox, Output, SessionStats, Unconfirmed,
 };
 pub(crate) use pacing::{History, Pacer};
 pub use sasl::{Sasl, SaslResult, SaslWork};

@@ -116,7 +116,7 @@ impl Established {
 /// The stats of a session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[doc(alias("Stats", "Metrics"))]
-pub struct Figures {
+pub struct SessionStats {
     /// The number of requests that were sent and have no reply yet.
     pub in_flight: usize,
     /// The number of queued requests that were not sent yet.
@@ -253,13 +253,13 @@ pub struct Outbox<R> {
     list: Vec<Output<R>>,
     bytes: Vec<u8>,
     /// The servers that get a liveness probe: `srvr` on a new connection. Their order among the
-    /// actions does not matter. The replies go to `Session::question_answered`.
-    pub(crate) questions: Vec<HostPort>,
+    /// actions does not matter. The replies go to `Session::handle_liveness_reply`.
+    pub(crate) liveness_probes: Vec<HostPort>,
 }
 
 impl<R> Default for Outbox<R> {
     fn default() -> Self {
-        Self { list: Vec::new(), bytes: Vec::new(), questions: Vec::new() }
+        Self { list: Vec::new(), bytes: Vec::new(), liveness_probes: Vec::new() }
     }
 }
 
@@ -274,7 +274,7 @@ impl<R: fmt::Debug> fmt::Debug for Outbox<R> {
 impl<R> Outbox<R> {
     /// Returns whether there are no actions.
     pub fn is_empty(&self) -> bool {
-        self.list.is_empty() && self.questions.is_empty()
+        self.list.is_empty() && self.liveness_probes.is_empty()
     }
 
     /// Removes and returns all actions, and returns the bytes to send. Each `Send` among the

@@ -92,7 +92,7 @@ pub(super) struct Connected {
     /// The deadline for the reply to the ping that follows a pause of the process. The connection
     /// does not count as dead before. An urgent session also sets this deadline before it leaves a
     /// silent server. `START` if neither has happened.
-    pub(super) answer_by: Moment,
+    pub(super) reply_by: Moment,
     /// The request whose reply had begun to arrive, but was not complete, when bytes last arrived.
     pub(super) arriving: Option<Xid>,
     /// The send times of the pings in flight. There may be several, while the replies to other
@@ -113,7 +113,7 @@ impl Connected {
     /// Returns when the connection counts as dead if nothing arrives until then.
     #[inline]
     pub(super) fn dead_at(&self, read_timeout: Duration) -> Moment {
-        (self.last_received + read_timeout).max(self.answer_by)
+        (self.last_received + read_timeout).max(self.reply_by)
     }
 
     /// Records that something has arrived. It does not count if the process was paused for longer

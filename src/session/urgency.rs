@@ -32,7 +32,7 @@ impl<R> Session<R> {
             return Moment::NEVER;
         }
 
-        let due_at = self.overdue_at(connected).max(connected.answer_by);
+        let due_at = self.overdue_at(connected).max(connected.reply_by);
         due_at.max(self.pacer.probes_allowed_at())
     }
 
@@ -57,11 +57,11 @@ impl<R> Session<R> {
     pub(super) fn handle_urgency_deadline(&mut self, now: Moment, out: &mut Outbox<R>) {
         let Phase::Connected(connected) = &self.phase else { return };
 
-        let has_had_last_read = connected.answer_by > self.overdue_at(connected);
+        let has_had_last_read = connected.reply_by > self.overdue_at(connected);
         if has_had_last_read {
             self.give_up_connection(now, Unconfirmed::Silent, out);
         } else if let Phase::Connected(connected) = &mut self.phase {
-            connected.answer_by = now + LAST_READ;
+            connected.reply_by = now + LAST_READ;
         }
     }
 }

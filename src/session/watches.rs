@@ -41,7 +41,7 @@ pub(super) struct Watches {
     /// The watches whose removal an overloaded server has throttled.
     throttled: Vec<(Arc<str>, Slot)>,
     /// The number of watchers whose requests have no reply yet.
-    unanswered: usize,
+    awaiting_reply: usize,
     /// Whether there has ever been a recursive watch. If not, an event can only trigger watches at
     /// its own path.
     has_recursive: bool,
@@ -68,7 +68,7 @@ impl Want {
 impl Watches {
     /// Returns the number of watchers that have a watch, without the default watcher.
     pub(super) fn len(&self) -> usize {
-        self.watchers.len() - self.unanswered
+        self.watchers.len() - self.awaiting_reply
     }
 
     /// Stops removing watches at the server, because the server does not support that.
@@ -83,7 +83,7 @@ impl Watches {
 
         if registration.watcher != WatcherId::DEFAULT {
             self.watchers.insert(registration.watcher, (Arc::clone(&registration.path), None));
-            self.unanswered += 1;
+            self.awaiting_reply += 1;
         }
     }
 
@@ -132,7 +132,7 @@ impl Watches {
         }
         let Entry::Occupied(mut entry) = self.watchers.entry(watcher) else { return false };
 
-        self.unanswered -= 1;
+        self.awaiting_reply -= 1;
         if kind.is_some() {
             let (_, stored_kind) = entry.get_mut();
             *stored_kind = kind;
@@ -147,7 +147,7 @@ impl Watches {
         let (path, kind) = self.watchers.remove(&watcher)?;
         let Some(kind) = kind else {
             // When the reply arrives, `finish_registration` notices that the watcher is missing.
-            self.unanswered -= 1;
+            self.awaiting_reply -= 1;
             return None;
         };
 
@@ -387,7 +387,7 @@ impl Watches {
     pub(super) fn take_all(&mut self) -> Vec<WatcherId> {
         self.paths.clear();
         self.postponed.clear();
-        self.unanswered = 0;
+        self.awaiting_reply = 0;
         std::mem::take(&mut self.watchers).into_keys().collect()
     }
 }

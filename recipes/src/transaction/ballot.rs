@@ -150,7 +150,7 @@ impl Voted {
     /// If the future is dropped, a decision that was already submitted is still written. The method
     /// can be called again.
     pub async fn decision(&self) -> Result<Decided, RecipeError> {
-        self.decision_within(self.io.header().patience).await
+        self.decision_within(self.io.header().timeout).await
     }
 
     /// Waits for the decision as [`decision`](Self::decision) does, but with this timeout instead

@@ -54,7 +54,7 @@ impl Coordinator {
         let participants = participants.into_iter().map(Into::into).collect();
         let header = Header {
             guid: self.client.guid(),
-            patience: self.timeout,
+            timeout: self.timeout,
             participants,
             payload: payload.as_ref().to_vec(),
         };

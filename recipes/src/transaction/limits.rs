@@ -93,7 +93,7 @@ fn decision_len_max(path_len: usize, header: &Header) -> usize {
     // The payload is stored as it is, so its length can be added without copying it.
     let without_payload = Header {
         guid: header.guid.clone(),
-        patience: header.patience,
+        timeout: header.timeout,
         participants: participants.clone(),
         payload: Vec::new(),
     };
@@ -118,7 +118,7 @@ mod tests {
     fn header(name_len: usize, count: usize, payload: usize) -> Header {
         let participants = (0..count).map(|number| format!("{number:0name_len$}")).collect();
         let guid = "0123456789abcdef0123456789abcdef".to_owned();
-        Header { guid, patience: Duration::MAX, participants, payload: vec![7; payload] }
+        Header { guid, timeout: Duration::MAX, participants, payload: vec![7; payload] }
     }
 
     /// The decision about this transaction could be too long for one request.

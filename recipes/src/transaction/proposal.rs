@@ -70,7 +70,7 @@ impl Proposal {
     /// can be called again.
     #[doc(alias = "decision")]
     pub async fn outcome(&self) -> Result<Decision, RecipeError> {
-        self.outcome_within(self.io.header().patience).await
+        self.outcome_within(self.io.header().timeout).await
     }
 
     /// Waits for the decision as [`outcome`](Self::outcome) does, but with this timeout instead of

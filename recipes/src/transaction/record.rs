@@ -20,7 +20,7 @@ pub(super) struct Header {
     pub(super) guid: String,
     /// The timeout: how long a client waits for the decision before it aborts the transaction, in
     /// whole milliseconds.
-    pub(super) patience: Duration,
+    pub(super) timeout: Duration,
     /// The names of the participants: at least one, without duplicates.
     pub(super) participants: Vec<String>,
     pub(super) payload: Vec<u8>,
@@ -47,11 +47,11 @@ impl Header {
 
 impl Record {
     pub(super) fn encode(&self) -> Vec<u8> {
-        let Header { guid, patience, participants, payload } = &self.header;
+        let Header { guid, timeout, participants, payload } = &self.header;
         let mut lines = vec![
             FORMAT_LINE.to_owned(),
             format!("guid {guid}"),
-            format!("patience-ms {}", patience.as_millis()),
+            format!("patience-ms {}", timeout.as_millis()),
         ];
         for name in participants {
             lines.push(format!("participant {name}"));
@@ -88,7 +88,7 @@ impl Record {
             return None;
         }
         let guid = lines.value("guid").filter(|guid| is_valid_name(guid))?.to_owned();
-        let patience = Duration::from_millis(lines.value("patience-ms")?.parse().ok()?);
+        let timeout = Duration::from_millis(lines.value("patience-ms")?.parse().ok()?);
 
         let participants = lines.values("participant");
         let distinct: BTreeSet<_> = participants.iter().collect();
@@ -107,7 +107,7 @@ impl Record {
             return None;
         }
 
-        let header = Header { guid, patience, participants, payload: payload.to_vec() };
+        let header = Header { guid, timeout, participants, payload: payload.to_vec() };
         Some(Self { header, decision })
     }
 }
@@ -228,8 +228,8 @@ mod tests {
             3 => aborted(AbortReason::Withdrawn),
             _ => aborted(AbortReason::Late { missing: names[..names.len() / 2].to_vec() }),
         };
-        let (guid, patience) = ("0-1".to_owned(), Duration::from_millis(ms));
-        Record { header: Header { guid, patience, participants: names, payload }, decision }
+        let (guid, timeout) = ("0-1".to_owned(), Duration::from_millis(ms));
+        Record { header: Header { guid, timeout, participants: names, payload }, decision }
     }
 
     #[test]

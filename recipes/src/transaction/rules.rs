@@ -185,8 +185,8 @@ mod tests {
             let participants: Vec<_> = (0..count).map(|index| format!("p{index}")).collect();
             let cast = StoredVote { vote: None, version: 0 };
             let votes = participants.iter().map(|name| (name.clone(), cast)).collect();
-            let (guid, patience) = (String::new(), Duration::ZERO);
-            let header = Header { guid, patience, participants, payload: Vec::new() };
+            let (guid, timeout) = (String::new(), Duration::ZERO);
+            let header = Header { guid, timeout, participants, payload: Vec::new() };
             let current = View { record: Record { header, decision: None }, votes };
             Self { current, version: 0, before: Vec::new() }
         }

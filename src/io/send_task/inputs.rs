@@ -7,7 +7,7 @@ use crate::io::attempt::{explain_connection_error, is_permanent};
 use crate::io::link::{Link, LinkEvent};
 use crate::io::observer::PendingRequest;
 use crate::io::submissions::Submission;
-use crate::session::{Figures, Input, Request};
+use crate::session::{Input, Request, SessionStats};
 use crate::types::moment::Moment;
 
 impl SendTask {
@@ -114,7 +114,7 @@ impl SendTask {
 
         // Queued requests were made before their callers could know of the lost connection. If an
         // earlier request fails, they fail, too; otherwise they wait for the next connection.
-        let Figures { in_flight, waiting, .. } = self.session.figures();
+        let SessionStats { in_flight, waiting, .. } = self.session.stats();
         if in_flight + waiting > 0 {
             self.session.step(now, Input::Breaking, &mut self.out);
             self.feed_submissions(now);

@@ -106,14 +106,14 @@ impl SendTask {
             }
         }
 
-        for host in self.out.questions.drain(..) {
+        for host in self.out.liveness_probes.drain(..) {
             if ending.is_none() {
                 self.liveness_probes.start(&self.shared, host);
             }
         }
 
         self.release_memory();
-        self.observer.publish(self.session.figures());
+        self.observer.publish(self.session.stats());
         replies
     }
 

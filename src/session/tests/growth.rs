@@ -41,9 +41,9 @@ fn comparisons(watchers: u64, end: fn(&mut Pair, u64)) -> u64 {
         pair.watch(watcher, "/a", Want::Data, "r");
         pair.reply(i32::try_from(watcher).unwrap(), 5, ErrorCode::Ok);
     }
-    assert_eq!(pair.session.figures().watches, usize::try_from(watchers).unwrap());
+    assert_eq!(pair.session.stats().watches, usize::try_from(watchers).unwrap());
     end(&mut pair, watchers);
-    assert_eq!(pair.session.figures().watches, 0);
+    assert_eq!(pair.session.stats().watches, 0);
     COMPARISONS.get() - before
 }
 

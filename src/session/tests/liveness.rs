@@ -20,7 +20,7 @@ fn probing(servers: u16) -> (Pair, HostPort, Vec<HostPort>) {
 
 impl Pair {
     fn reply_to_probe(&mut self, host: &HostPort, is_leader: bool) {
-        self.session.question_answered(self.now, host, is_leader);
+        self.session.handle_liveness_reply(self.now, host, is_leader);
     }
 
     /// Waits until the session probes or disconnects, and returns the milliseconds until then.

@@ -136,7 +136,9 @@ impl Pair {
                 }
             }
         }
-        self.log.extend(self.out.questions.drain(..).map(|host| format!("liveness probe {host}")));
+        self.log.extend(
+            self.out.liveness_probes.drain(..).map(|host| format!("liveness probe {host}")),
+        );
         self.out.clear(0);
         for host in found {
             self.step(Input::Resolved { host, addresses: 1 });
