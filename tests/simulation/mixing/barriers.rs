@@ -1,4 +1,4 @@
-//! How programs use barriers and countdown latches. Checks that no client passes too early, and
+//! How processes use barriers and countdown latches. Checks that no client passes too early, and
 //! that each one passes in the end.
 
 use std::collections::BTreeSet;
@@ -9,192 +9,287 @@ use znode_recipes::{Barrier, CountdownLatch, DoubleBarrier};
 use znode_testing::NodeView;
 
 use super::calls::Effect;
-use super::exemptions::Excuse;
-use super::existing_nodes::nested;
-use super::handles::make;
-use super::history::{History, counts};
-use super::process::Program;
+use super::exemptions::Exemption;
+use super::existing_nodes::with_nested_lock;
+use super::handles::new_handle;
+use super::history::{END_OF_TIME, History, counts_between};
+use super::process::Process;
 use super::views::data;
-use super::{POLL, Run, locked, rooted};
+use super::{POLL, Run, locked, server_path};
 
+/// The barrier. It is closed while its node exists.
 const GATE: &str = "/gate";
+/// The prefix of the countdown latches.
 const COUNTDOWN: &str = "/countdown";
+/// The double barrier.
 const STEPS: &str = "/steps";
 
 #[derive(Debug, Default)]
-pub(super) struct Notes {
-    /// How many calls may have closed the gate.
-    closings: usize,
-    /// The latch of each call of `count_down`, and its result.
-    count_downs: Vec<(String, Result<u32, Effect>)>,
+pub(super) struct Observations {
+    /// How many calls may have closed the barrier.
+    close_calls: usize,
+    count_downs: Vec<CountDown>,
     /// The nodes of the members that have entered the double barrier.
     entered: BTreeSet<String>,
 }
 
-pub(super) async fn barrier(program: &Program) -> Option<()> {
-    let gate =
-        || (program.kept(GATE, || make!(program, Barrier(GATE))), program.client().last_zxid());
-    // Whether the gate was in a state at some time during a call.
-    let check = |since: Zxid, is_closed: bool, call: &str| {
-        let Some(history) = program.history() else { return };
-        let has_been = history.since(&rooted(GATE), since).any(|it| it.is_some() == is_closed);
-        assert!(has_been, "{call} has returned a state that the barrier never had during the call");
-    };
-    let keep = async {
-        let (barrier, since) = gate();
-        locked(&program.run.notes.barriers).closings += 1;
-        if program.recipe_call(barrier.close()).await.is_ok() {
-            check(since, true, "close");
-        }
-        program.work_a_step().await;
-        loop {
-            let (barrier, since) = gate();
-            if program.recipe_call(barrier.open()).await.is_ok() {
-                return check(since, false, "open");
-            }
-            sleep(POLL).await; // virtual: the clock is paused
-        }
-    };
-    let wait = async {
-        program.idle().await;
-        let (barrier, since) = gate();
-        let is_open = match program.patience() {
-            None => program.recipe_call(barrier.wait()).await.map(|()| true),
-            Some(limit) => program.recipe_call(barrier.wait_timeout(limit)).await,
-        };
-        program.count_use();
-        if is_open.ok()? {
-            check(since, false, "wait");
-        }
-        Some(())
-    };
-    tokio::join!(biased; keep, wait).1
+/// A call of `count_down`.
+#[derive(Debug)]
+struct CountDown {
+    /// The path of the latch on the servers.
+    latch: String,
+    /// The remaining count that the call has returned.
+    result: Result<u32, Effect>,
 }
 
-pub(super) async fn countdown(program: &Program) -> Option<()> {
-    let below = format!("{COUNTDOWN}-{}", program.now().as_secs() / 3);
-    let new = || make!(program, CountdownLatch(&below, count(&program.run))).unwrap();
-    let kept = || program.kept(&below, new);
-    let count_down = async {
-        loop {
-            let calls = &program.run.notes.barriers;
-            let index = locked(calls).count_downs.len();
-            locked(calls).count_downs.push((rooted(&below), Err(Effect::Unknown)));
-            let left = nested(program, &below, program.recipe_call(kept().count_down())).await;
-            locked(calls).count_downs[index].1 = left;
-            program.idle().await;
+/// Closes and opens the barrier, and concurrently waits at it.
+pub(super) async fn barrier(process: &Process) -> Option<()> {
+    let ((), waited) = tokio::join!(biased; close_and_open(process), wait_at_barrier(process));
+    waited
+}
+
+async fn close_and_open(process: &Process) {
+    let barrier = cached_barrier(process);
+    let since = process.client().last_zxid();
+    locked(&process.run.observed.barriers).close_calls += 1;
+    if process.recipe_call(barrier.close()).await.is_ok() {
+        check_barrier_state(process, "close", since, true);
+    }
+
+    process.work().await;
+
+    // Retry until the barrier is open, or its waiters would wait for ever.
+    loop {
+        let barrier = cached_barrier(process);
+        let since = process.client().last_zxid();
+        if process.recipe_call(barrier.open()).await.is_ok() {
+            check_barrier_state(process, "open", since, false);
+            return;
+        }
+        sleep(POLL).await; // virtual: the clock is paused
+    }
+}
+
+async fn wait_at_barrier(process: &Process) -> Option<()> {
+    process.idle().await;
+
+    let barrier = cached_barrier(process);
+    let since = process.client().last_zxid();
+    let is_open = match process.draw_timeout() {
+        None => process.recipe_call(barrier.wait()).await.map(|()| true),
+        Some(timeout) => process.recipe_call(barrier.wait_timeout(timeout)).await,
+    };
+    process.count_use();
+
+    if is_open.ok()? {
+        check_barrier_state(process, "wait", since, false);
+    }
+    Some(())
+}
+
+fn cached_barrier(process: &Process) -> Barrier {
+    process.cached_handle(GATE, || new_handle!(process, Barrier(GATE)))
+}
+
+/// Promise (recipe): the barrier had the state that a call reports at some time during that call.
+fn check_barrier_state(process: &Process, call: &str, since: Zxid, is_closed: bool) {
+    let Some(history) = process.history() else { return };
+    let had_state =
+        history.states_since(&server_path(GATE), since).any(|node| node.is_some() == is_closed);
+    assert!(had_state, "{call} has returned a state that the barrier never had during the call");
+}
+
+/// Waits at a latch, and counts it down meanwhile.
+///
+/// Promise (recipe): a client passes a latch only if the count was zero during its call.
+pub(super) async fn countdown_latch(process: &Process) -> Option<()> {
+    // A latch opens only once, so the processes move on to a new one every three seconds.
+    let subpath = format!("{COUNTDOWN}-{}", process.now().as_secs() / 3);
+    let latch = cached_latch(process, &subpath);
+    let since = process.client().last_zxid();
+
+    let wait = async {
+        match process.draw_timeout() {
+            None => latch.wait().await.map(|()| true),
+            Some(timeout) => latch.wait_timeout(timeout).await,
         }
     };
-    let (latch, since) = (kept(), program.client().last_zxid());
-    let wait = async {
-        match program.patience() {
-            None => latch.wait().await.map(|()| true),
-            Some(limit) => latch.wait_timeout(limit).await,
+    let keep_counting = async {
+        loop {
+            count_down(process, &subpath).await;
+            process.idle().await;
         }
     };
     let is_open = tokio::select! {
         biased;
-        is_open = program.recipe_call(wait) => is_open.ok()?,
-        never = count_down => never,
+        is_open = process.recipe_call(wait) => is_open.ok()?,
+        never = keep_counting => never,
     };
-    program.count_use();
-    let was_zero = program.history()?.since(&rooted(&below), since).any(|it| left(it) == Some(0));
+    process.count_use();
+
+    let history = process.history()?;
+    let was_zero = history
+        .states_since(&server_path(&subpath), since)
+        .any(|node| remaining_count(node) == Some(0));
     assert!(was_zero || !is_open, "a client has passed a latch whose count was not zero");
     Some(())
 }
 
-pub(super) async fn double(program: &Program) -> Option<()> {
-    let count = program.run.swarm.permits.clamp(2, 3);
-    let barrier = program.kept(STEPS, || make!(program, DoubleBarrier(STEPS, count)).unwrap());
-    let (path, since, count) = (rooted(STEPS), program.client().last_zxid(), count as usize);
+async fn count_down(process: &Process, subpath: &str) {
+    let observed = &process.run.observed.barriers;
+    let index = locked(observed).count_downs.len();
+    let record = CountDown { latch: server_path(subpath), result: Err(Effect::Unknown) };
+    locked(observed).count_downs.push(record);
+
+    let latch = cached_latch(process, subpath);
+    let result = with_nested_lock(process, subpath, process.recipe_call(latch.count_down())).await;
+    locked(observed).count_downs[index].result = result;
+}
+
+fn cached_latch(process: &Process, subpath: &str) -> CountdownLatch {
+    let count = initial_count(&process.run);
+    process.cached_handle(subpath, || new_handle!(process, CountdownLatch(subpath, count)).unwrap())
+}
+
+/// Enters the double barrier, works, and leaves it.
+///
+/// Promise (recipe): a member enters only after enough members were present at the same time, and
+/// leaves only after all that have entered with it are done.
+pub(super) async fn double_barrier(process: &Process) -> Option<()> {
+    let size = process.run.swarm.permits.clamp(2, 3);
+    let barrier =
+        process.cached_handle(STEPS, || new_handle!(process, DoubleBarrier(STEPS, size)).unwrap());
+    let path = server_path(STEPS);
+    let since = process.client().last_zxid();
+
     let enter = async {
-        match program.patience() {
+        match process.draw_timeout() {
             None => barrier.enter().await.map(Some),
-            Some(limit) => barrier.enter_timeout(limit).await,
+            Some(timeout) => barrier.enter_timeout(timeout).await,
         }
     };
-    // In the end, a member gives up if too few others are left.
-    let too_few = async {
-        program.until_ending().await;
-        let present = || Some(program.committed()?.children(&path));
-        while present().is_none_or(|all| all.iter().filter(|it| is_member(&it.0)).count() >= count)
-        {
-            sleep(POLL).await; // virtual: the clock is paused
-        }
-    };
+    // In the final phase no new members come, so a member gives up if too few others are left.
     let inside = tokio::select! {
         biased;
-        inside = program.recipe_call(enter) => inside.ok()??,
-        () = too_few => return None,
+        inside = process.recipe_call(enter) => inside.ok()??,
+        () = until_too_few_members(process, size as usize) => return None,
     };
-    program.count_use();
-    if let Some(history) = program.history() {
+    process.count_use();
+
+    if let Some(history) = process.history() {
         let mut members = history.children(&path);
-        members.retain(|life| is_member(&life.node.path));
-        let has_met = counts(&members, since, Zxid(i64::MAX)).any(|present| present >= count);
-        assert!(has_met, "a member has entered before enough members were present");
+        members.retain(|member| is_member(member.path()));
+        let was_full =
+            counts_between(&members, since, END_OF_TIME).any(|count| count >= size as usize);
+        assert!(was_full, "a member has entered before enough members were present");
     }
-    locked(&program.run.notes.barriers).entered.insert(program.absolute(inside.path()));
-    program.work_a_step().await;
-    if program.sometimes(program.habits.drops) {
+    locked(&process.run.observed.barriers).entered.insert(process.to_server_path(inside.path()));
+
+    process.work().await;
+    if process.sometimes(process.profile.drops) {
         return None;
     }
-    let (entered, seen) =
-        (locked(&program.run.notes.barriers).entered.clone(), program.client().last_zxid());
-    let has_left = match program.patience() {
-        None => program.recipe_call(inside.leave()).await.map(|()| true),
-        Some(limit) => program.recipe_call(inside.leave_timeout(limit)).await,
+
+    let entered = locked(&process.run.observed.barriers).entered.clone();
+    let seen_before_leaving = process.client().last_zxid();
+    let has_left = match process.draw_timeout() {
+        None => process.recipe_call(inside.leave()).await.map(|()| true),
+        Some(timeout) => process.recipe_call(inside.leave_timeout(timeout)).await,
     };
+
     // The last write of `ready` that the client had seen has let the older members enter.
-    let history = program.history()?;
-    let opened = history
-        .writes(&format!("{path}/ready"))
+    let history = process.history()?;
+    let ready_writes = history.writes(&format!("{path}/ready"));
+    let opening = ready_writes
         .iter()
-        .rfind(|it| it.zxid <= seen && it.node.is_some())?;
-    let is_left_behind = history.children(&path).iter().any(|life| {
-        life.deleted.is_none() && life.created() < opened.zxid && entered.contains(&life.node.path)
+        .rfind(|write| write.zxid <= seen_before_leaving && write.node.is_some())?;
+    let has_member_inside = history.children(&path).iter().any(|member| {
+        member.deleted.is_none()
+            && member.created() < opening.zxid
+            && entered.contains(member.path())
     });
-    let is_excused = || program.run.excuses(Excuse::State, &format!("{path}/*"), since..);
-    assert!(has_left != Ok(true) || !is_left_behind || is_excused(), "a member has left too early");
+    if has_left == Ok(true) && has_member_inside {
+        let is_exempt = process.run.is_exempt(Exemption::State, &format!("{path}/*"), since..);
+        assert!(is_exempt, "a member has left too early");
+    }
     Some(())
 }
 
+/// Waits for the final phase, and then until the double barrier has fewer than `size` members.
+async fn until_too_few_members(process: &Process, size: usize) {
+    process.until_ending().await;
+    while member_count(process).is_none_or(|count| count >= size) {
+        sleep(POLL).await; // virtual: the clock is paused
+    }
+}
+
+fn member_count(process: &Process) -> Option<usize> {
+    let children = process.committed()?.children(&server_path(STEPS));
+    Some(children.iter().filter(|(path, _)| is_member(path)).count())
+}
+
+/// Promise (outcome): no call has closed the barrier twice, or counted a latch down twice.
 pub(super) fn audit(run: &Run, history: &History) {
-    let notes = locked(&run.notes.barriers);
-    let closings = history.since(&rooted(GATE), history.restored).skip(1).flatten().count();
-    assert!(closings <= notes.closings, "a barrier was closed more often than programs asked for");
-    let latches: BTreeSet<_> = notes.count_downs.iter().map(|(path, _)| path).collect();
+    let observed = locked(&run.observed.barriers);
+
+    // The first state is that of the backup. Each later one with a node is a closing.
+    let closings =
+        history.states_since(&server_path(GATE), history.restored).skip(1).flatten().count();
+    assert!(
+        closings <= observed.close_calls,
+        "a barrier was closed more often than processes asked for"
+    );
+
+    let latches: BTreeSet<_> = observed.count_downs.iter().map(|call| &call.latch).collect();
     for path in latches {
-        let results = notes.count_downs.iter().filter(|call| call.0 == *path).map(|call| call.1);
-        let results: Vec<_> = results.filter(|result| *result != Err(Effect::Refused)).collect();
-        let states: Vec<_> = history.since(path, history.restored).map(left).collect();
-        let mut counted = Vec::new();
-        for pair in states.windows(2) {
-            let before = pair[0].unwrap_or(count(run));
-            let Some(after) = pair[1].filter(|after| *after != before) else { continue };
+        let calls = observed.count_downs.iter().filter(|call| call.latch == *path);
+        let mut results: Vec<_> = calls.map(|call| call.result).collect();
+        results.retain(|result| *result != Err(Effect::NotApplied));
+        audit_latch(run, history, path, &results);
+    }
+}
+
+/// Compares the writes of a latch with the results of the calls that may have counted it down.
+///
+/// Promise (outcome): each write lowers the count by one and belongs to one call, and each count
+/// above zero that a call has returned was written for that call.
+fn audit_latch(run: &Run, history: &History, path: &str, results: &[Result<u32, Effect>]) {
+    let states: Vec<_> =
+        history.states_since(path, history.restored).map(remaining_count).collect();
+    let mut written_counts = Vec::new();
+    for pair in states.windows(2) {
+        let before = pair[0].unwrap_or(initial_count(run));
+        let Some(after) = pair[1] else { continue };
+        if after != before {
             assert!(after + 1 == before, "a latch has not counted down by one");
-            counted.push(after);
+            written_counts.push(after);
         }
-        let is_excused =
-            || run.excuses(Excuse::Witness, &format!("{path}/*-witness"), history.restored..);
-        assert!(counted.len() <= results.len() || is_excused(), "a latch has counted a call twice");
-        for left in results.into_iter().flatten().filter(|it| *it > 0) {
-            let step = counted.iter().position(|it| *it == left);
-            counted.swap_remove(step.expect("a latch has not counted a call"));
-        }
+    }
+
+    assert!(
+        written_counts.len() <= results.len()
+            || run.is_exempt(Exemption::Witness, &format!("{path}/*-witness"), history.restored..),
+        "a latch has counted a call twice"
+    );
+
+    // A call at an open latch returns zero without changing the count.
+    for returned in results.iter().flatten().filter(|count| **count > 0) {
+        let index = written_counts.iter().position(|written| written == returned);
+        written_counts.swap_remove(index.expect("a latch has not counted a call"));
     }
 }
 
 /// Returns the initial count of all latches.
-fn count(run: &Run) -> u32 {
+fn initial_count(run: &Run) -> u32 {
     2 * run.swarm.permits
 }
 
 /// Returns the count in the node of a latch, which has the format of Curator's `SharedCount`.
-fn left(node: Option<&NodeView>) -> Option<u32> {
+fn remaining_count(node: Option<&NodeView>) -> Option<u32> {
     data(node?).try_into().ok().map(u32::from_be_bytes)
 }
 
+/// Returns whether a child of the double barrier is the node of a member.
 fn is_member(path: &str) -> bool {
     !path.ends_with("/ready")
 }

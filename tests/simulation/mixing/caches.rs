@@ -1,5 +1,5 @@
-//! How programs use caches. Checks that a cache shows only states that have existed, that its
-//! changes lead to its nodes, and that it converges.
+//! How processes use caches. Checks that a cache shows only states that have existed, that its
+//! stream of changes leads to its nodes, and that it converges.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use znode::Zxid;
 use znode_recipes::{Cache, CacheBuilder, CacheChange, CachedNode};
 use znode_testing::NodeView;
 
-use super::calls::{Stay, at_once};
+use super::calls::{HandleScope, poll_once};
 use super::ground_truth::Committed;
-use super::process::Program;
-use super::watches::{NODES, depth};
-use super::{POLL, rooted};
+use super::process::Process;
+use super::watches::{NODES, depth_below};
+use super::{POLL, server_path};
 use crate::SECOND;
 
 /// Which nodes a cache contains.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Scope {
+enum Selection {
     Node,
     Children,
     Tree,
@@ -28,132 +28,183 @@ enum Scope {
 }
 
 /// A cache with its options.
-struct Subject<'a> {
-    program: &'a Program,
+struct CacheChecker<'a> {
+    process: &'a Process,
     cache: Cache,
     /// The path of the cache on the servers.
     root: String,
-    scope: Scope,
+    selection: Selection,
     has_data: bool,
 }
 
-/// The `czxid`, `mzxid` and data of each node. The number of its children changes without a report.
-type Nodes = BTreeMap<Arc<str>, (Zxid, Zxid, Box<[u8]>)>;
+/// The `czxid`, `mzxid` and data of a node. The number of its children changes without a report.
+type Content = (Zxid, Zxid, Box<[u8]>);
 
-pub(super) async fn cache(program: &Program, below: &str) -> Option<()> {
-    use Scope::{Children, Node, NotBelowNodesNamedA, Tree, TwoLevels, WithoutNodesNamedB};
-    let mut stay = Stay::new(program, "a cache does not converge");
-    let scopes = [Node, Children, Tree, Tree, TwoLevels, WithoutNodesNamedB, NotBelowNodesNamedA];
-    let (scope, has_data) = (program.pick(&scopes), program.below(4) > 0);
-    let builder = builder(program, &stay, &program.path(below), scope);
+/// The content of each node, by its path.
+type Snapshot = BTreeMap<Arc<str>, Content>;
+
+/// Starts a random kind of cache, and reads its changes and its nodes.
+///
+/// Promise (watches and caches): the initial nodes and the changes add up to the cache's nodes, and
+/// these equal the servers' data in the end.
+pub(super) async fn cache(process: &Process, subpath: &str) -> Option<()> {
+    use Selection::{Children, Node, NotBelowNodesNamedA, Tree, TwoLevels, WithoutNodesNamedB};
+    let mut scope = HandleScope::new(process, "a cache does not converge");
+    let selections =
+        [Node, Children, Tree, Tree, TwoLevels, WithoutNodesNamedB, NotBelowNodesNamedA];
+    let selection = process.pick(&selections);
+    let has_data = !process.once_in(4);
+
+    let builder = builder(process, &scope, &process.path(subpath), selection);
     let builder = if has_data { builder } else { builder.without_data() };
-    let cache = program.recipe_call(builder.start()).await.ok()?;
+    let cache = process.recipe_call(builder.start()).await.ok()?;
     let (nodes, mut changes) = cache.nodes_and_changes();
-    let subject = Subject { program, cache, root: rooted(below), scope, has_data };
-    let (mut copy, mut zxids) = (by_path(nodes), BTreeMap::new());
-    program.count_use();
-    while stay.goes_on(|committed| subject.equals(committed)).await {
-        if program.sometimes(!program.habits.asks) {
-            program.work_a_step().await;
+    let checker = CacheChecker { process, cache, root: server_path(subpath), selection, has_data };
+    let mut replica = snapshot(nodes);
+    let mut last_zxids = BTreeMap::new();
+    process.count_use();
+
+    while scope.continues(|committed| checker.has_converged(committed)).await {
+        if process.sometimes(!process.profile.observes) {
+            process.work().await;
         }
-        let mut first = timeout(POLL, changes.recv()).await.ok();
-        while let Some(change) = first.take().or_else(|| at_once(changes.recv())) {
-            let Some(Ok(change)) = change else { return stay.check_end() };
-            subject.apply(&mut copy, change);
+
+        // Wait briefly for a change, and then apply all that are ready.
+        let mut received = timeout(POLL, changes.recv()).await.ok();
+        if received.is_none() {
+            received = poll_once(changes.recv());
         }
-        if subject.cache.failure().is_some() {
-            return stay.check_end();
-        }
-        assert!(copy == by_path(subject.cache.nodes()), "the changes of a cache miss a change");
-        for below in NODES.into_iter().filter(|below| subject.contains(&rooted(below))) {
-            subject.check_current(below, zxids.entry(below).or_default());
-        }
-        let below = program.pick(&NODES);
-        if program.habits.asks && subject.contains(&rooted(below)) {
-            match program.below(4) {
-                0 => subject.check_at_least(below).await,
-                1 => subject.check_after_read(&stay, below).await,
-                _ => None,
+        while let Some(change) = received {
+            let Some(Ok(change)) = change else {
+                scope.check_may_end();
+                return None;
             };
+            checker.check_and_apply(&mut replica, change);
+            received = poll_once(changes.recv());
+        }
+        if checker.cache.failure().is_some() {
+            scope.check_may_end();
+            return None;
+        }
+        assert!(replica == snapshot(checker.cache.nodes()), "the changes of a cache miss a change");
+
+        for node in NODES {
+            if checker.selects(&server_path(node)) {
+                checker.check_current(node, last_zxids.entry(node).or_default());
+            }
+        }
+
+        let node = process.pick(&NODES);
+        if process.profile.observes && checker.selects(&server_path(node)) {
+            match process.random_below(4) {
+                0 => checker.check_get_at_least(node).await,
+                1 => checker.check_current_after_read(&scope, node).await,
+                _ => {}
+            }
         }
     }
     Some(())
 }
 
-fn builder(program: &Program, stay: &Stay<'_>, path: &str, scope: Scope) -> CacheBuilder {
-    let (supervisor, client) = (&program.supervisor, &stay.client);
-    let builder = match (scope, stay.is_supervised) {
-        (Scope::Node, true) => Cache::supervised_node(supervisor, path),
-        (Scope::Node, false) => Cache::node(client, path),
-        (Scope::Children, true) => Cache::supervised_children(supervisor, path),
-        (Scope::Children, false) => Cache::children(client, path),
-        (_, true) => Cache::supervised_tree(supervisor, path),
-        (_, false) => Cache::tree(client, path),
+fn builder(
+    process: &Process,
+    scope: &HandleScope<'_>,
+    path: &str,
+    selection: Selection,
+) -> CacheBuilder {
+    let builder = if scope.is_supervised {
+        match selection {
+            Selection::Node => Cache::supervised_node(&process.supervisor, path),
+            Selection::Children => Cache::supervised_children(&process.supervisor, path),
+            _ => Cache::supervised_tree(&process.supervisor, path),
+        }
+    } else {
+        match selection {
+            Selection::Node => Cache::node(&scope.client, path),
+            Selection::Children => Cache::children(&scope.client, path),
+            _ => Cache::tree(&scope.client, path),
+        }
     };
-    let builder = builder.jitter(SECOND * program.pick(&[0, 1]) / 2);
-    match scope {
-        Scope::TwoLevels => builder.depth_max(1),
-        Scope::WithoutNodesNamedB => builder.accept_child(|path| !path.ends_with("/b")),
-        Scope::NotBelowNodesNamedA => builder.traverse_children(|path| !path.ends_with("/a")),
+    let builder = builder.jitter(SECOND * process.pick(&[0, 1]) / 2);
+
+    match selection {
+        Selection::TwoLevels => builder.depth_max(1),
+        Selection::WithoutNodesNamedB => builder.accept_child(|path| !path.ends_with("/b")),
+        Selection::NotBelowNodesNamedA => builder.traverse_children(|path| !path.ends_with("/a")),
         _ => builder,
     }
 }
 
-fn by_path(nodes: Vec<Arc<CachedNode>>) -> Nodes {
+fn snapshot(nodes: Vec<Arc<CachedNode>>) -> Snapshot {
     nodes.into_iter().map(|node| (Arc::clone(&node.path), content(&node))).collect()
 }
 
-fn content(node: &CachedNode) -> (Zxid, Zxid, Box<[u8]>) {
+fn content(node: &CachedNode) -> Content {
     (node.stat.czxid, node.stat.mzxid, node.data.clone())
 }
 
-impl Subject<'_> {
-    fn contains(&self, path: &str) -> bool {
-        let Some(depth) = depth(&self.root, path) else { return false };
+impl CacheChecker<'_> {
+    /// Returns whether the node with this path on the servers belongs in the cache.
+    fn selects(&self, path: &str) -> bool {
+        let Some(depth) = depth_below(&self.root, path) else { return false };
+        // The name of the node, and then those of its ancestors.
         let names = path.rsplit('/');
-        match self.scope {
-            Scope::Node => depth == 0,
-            Scope::Children => depth == 1,
-            Scope::Tree => true,
-            Scope::TwoLevels => depth <= 1,
-            Scope::WithoutNodesNamedB => names.take(depth).all(|name| name != "b"),
-            Scope::NotBelowNodesNamedA => names.skip(1).take(depth).all(|name| name != "a"),
+        match self.selection {
+            Selection::Node => depth == 0,
+            Selection::Children => depth == 1,
+            Selection::Tree => true,
+            Selection::TwoLevels => depth <= 1,
+            Selection::WithoutNodesNamedB => names.take(depth).all(|name| name != "b"),
+            Selection::NotBelowNodesNamedA => names.skip(1).take(depth).all(|name| name != "a"),
         }
     }
 
-    /// Returns the data that the cache has of a node; `None` if the node is unreadable.
-    fn read(&self, node: &NodeView) -> Option<Vec<u8>> {
-        if self.has_data { self.program.run.swarm.views.main.read(node) } else { Some(Vec::new()) }
+    /// Returns the data that the cache should have of a node; `None` if the node is unreadable.
+    fn expected_data(&self, node: &NodeView) -> Option<Vec<u8>> {
+        if self.has_data { self.process.run.swarm.views.main.read(node) } else { Some(Vec::new()) }
     }
 
-    fn shows(&self, copy: Option<&CachedNode>, node: Option<&NodeView>) -> bool {
-        let (Some(copy), Some(node)) = (copy, node) else {
+    /// Returns whether an entry of the cache, or its absence, is right for a state of the node.
+    fn matches(&self, cached: Option<&CachedNode>, node: Option<&NodeView>) -> bool {
+        match (cached, node) {
+            (Some(cached), Some(node)) => {
+                cached.stat.czxid == node.stat.czxid
+                    && cached.stat.mzxid == node.stat.mzxid
+                    && self.expected_data(node).is_some_and(|data| *data == *cached.data)
+            }
+            (Some(_), None) => false,
             // A cache leaves out a node that it cannot read.
-            return copy.is_none() && node.is_none_or(|node| self.read(node).is_none());
-        };
-        (copy.stat.czxid, copy.stat.mzxid) == (node.stat.czxid, node.stat.mzxid)
-            && self.read(node).is_some_and(|data| *data == *copy.data)
+            (None, Some(node)) => self.expected_data(node).is_none(),
+            (None, None) => true,
+        }
     }
 
     /// Returns whether a node was in this state after a transaction, or later.
-    fn has_existed(&self, path: &str, copy: Option<&CachedNode>, since: Zxid) -> bool {
-        let Some(history) = self.program.history() else { return true };
-        history.since(path, since).any(|state| self.shows(copy, state))
+    fn has_existed(&self, path: &str, cached: Option<&CachedNode>, since: Zxid) -> bool {
+        let Some(history) = self.process.history() else { return true };
+        history.states_since(path, since).any(|node| self.matches(cached, node))
     }
 
-    fn equals(&self, committed: &Committed<'_>) -> bool {
-        let mut nodes = committed.tree(&self.root);
-        nodes.retain(|node| self.contains(&node.path) && self.read(node).is_some());
-        let copies = self.cache.nodes();
-        let is_shown = |copy: &Arc<CachedNode>| {
-            let path = self.program.absolute(&copy.path);
-            self.shows(Some(copy), nodes.iter().find(|node| node.path == path))
-        };
-        self.cache.is_current() && copies.len() == nodes.len() && copies.iter().all(is_shown)
+    /// Returns whether the cache says that it is current, and equals the committed state.
+    fn has_converged(&self, committed: &Committed<'_>) -> bool {
+        let mut expected = committed.tree(&self.root);
+        expected.retain(|node| self.selects(&node.path) && self.expected_data(node).is_some());
+        let cached_nodes = self.cache.nodes();
+        if !self.cache.is_current() || cached_nodes.len() != expected.len() {
+            return false;
+        }
+
+        cached_nodes.iter().all(|cached| {
+            let path = self.process.to_server_path(&cached.path);
+            self.matches(Some(cached), expected.iter().find(|node| node.path == path))
+        })
     }
 
-    /// Applies a change to the nodes that a reader of the stream has.
-    fn apply(&self, nodes: &mut Nodes, change: CacheChange) {
+    /// Checks a change, and applies it to the nodes that a reader of the stream has.
+    ///
+    /// Promise (watches and caches): each change begins with the state in which the previous one
+    /// has ended, and leads to a later state that the node has really had.
+    fn check_and_apply(&self, replica: &mut Snapshot, change: CacheChange) {
         let (before, after) = match change {
             CacheChange::Created(node) => (None, Some(node)),
             CacheChange::Changed { before, after } => (Some(before), Some(after)),
@@ -161,51 +212,72 @@ impl Subject<'_> {
             _ => return,
         };
         let path = Arc::clone(&before.as_ref().or(after.as_ref()).unwrap().path);
-        let follows = nodes.remove(&path) == before.as_deref().map(content);
+        let node_path = self.process.to_server_path(&path);
+
+        let replaced = replica.remove(&path);
+        let follows = replaced == before.as_deref().map(content);
         assert!(follows, "a change of a cache does not follow the last one");
-        let (absolute, since) = (self.program.absolute(&path), before.as_ref().map(|it| it.stat));
-        assert!(self.contains(&absolute), "a cache contains a node that it should leave out");
-        if let (Some(before), Some(after)) = (since, &after) {
-            let is_next = before.czxid == after.stat.czxid && before.mzxid < after.stat.mzxid;
+        assert!(self.selects(&node_path), "a cache contains a node that it should leave out");
+
+        if let (Some(before), Some(after)) = (&before, &after) {
+            // A recreated node must be reported as deleted and created, not as changed.
+            let is_newer =
+                before.stat.czxid == after.stat.czxid && before.stat.mzxid < after.stat.mzxid;
             assert!(
-                is_next || self.program.history().is_none(),
+                is_newer || self.process.history().is_none(),
                 "a cache reports a false change of data"
             );
         }
-        let since = since.map_or(Zxid::ZERO, |stat| stat.mzxid);
-        let is_real = self.has_existed(&absolute, after.as_deref(), since);
+
+        let since = before.map_or(Zxid::ZERO, |node| node.stat.mzxid);
+        let is_real = self.has_existed(&node_path, after.as_deref(), since);
         assert!(is_real, "a cache reports a state that has not existed");
-        nodes.extend(after.map(|node| (path, content(&node))));
+
+        if let Some(node) = after {
+            replica.insert(path, content(&node));
+        }
     }
 
-    /// Checks what [`Cache::current`] returns. `newest` is the zxid of its previous result.
-    fn check_current(&self, below: &str, newest: &mut Zxid) {
-        let Ok(Some(current)) = self.cache.current(&self.program.path(below)) else { return };
-        let is_real = self.has_existed(&rooted(below), current.node.as_deref(), current.zxid);
+    /// Checks what [`Cache::current`] returns. `last_zxid` is the zxid of its previous result.
+    ///
+    /// Promise (watches and caches): a current state is at least as new as its zxid, and that zxid
+    /// never decreases.
+    fn check_current(&self, subpath: &str, last_zxid: &mut Zxid) {
+        let Ok(Some(current)) = self.cache.current(&self.process.path(subpath)) else { return };
+        let is_real =
+            self.has_existed(&server_path(subpath), current.node.as_deref(), current.zxid);
         assert!(is_real, "a cache says that an outdated state is current");
-        let is_newer = current.zxid >= std::mem::replace(newest, current.zxid);
+
         assert!(
-            is_newer || self.program.history().is_none(),
+            current.zxid >= *last_zxid || self.process.history().is_none(),
             "the zxid of a current state decreases"
         );
+        *last_zxid = current.zxid;
     }
 
-    async fn check_after_read(&self, stay: &Stay<'_>, below: &str) -> Option<()> {
-        let (client, path) = (stay.session(), self.program.path(below));
-        let before = client.last_zxid();
-        let seen = client.exists(&path).await.ok()?.map_or(before, |stat| stat.mzxid);
-        let current = self.cache.current(&path).ok()??;
-        let is_new = self.has_existed(&rooted(below), current.node.as_deref(), seen);
-        assert!(is_new, "a current state is older than what the session has read");
-        Some(())
+    /// Promise (watches and caches): a current state is no older than what the session has read.
+    async fn check_current_after_read(&self, scope: &HandleScope<'_>, subpath: &str) {
+        let client = scope.current_client();
+        let path = self.process.path(subpath);
+        let seen_before = client.last_zxid();
+        let Ok(stat) = client.exists(&path).await else { return };
+        let seen = stat.map_or(seen_before, |stat| stat.mzxid);
+
+        let Ok(Some(current)) = self.cache.current(&path) else { return };
+        let is_fresh = self.has_existed(&server_path(subpath), current.node.as_deref(), seen);
+        assert!(is_fresh, "a current state is older than what the session has read");
     }
 
-    async fn check_at_least(&self, below: &str) -> Option<()> {
-        let (program, path) = (self.program, self.program.path(below));
-        let zxid = program.history()?.last;
-        let node = program.recipe_call(self.cache.get_at_least(&path, zxid)).await.ok()?;
-        let is_new = self.has_existed(&rooted(below), node.as_deref(), zxid);
-        assert!(is_new, "get_at_least returns an older state");
-        Some(())
+    /// Promise (watches and caches): `get_at_least` returns no state from before its zxid.
+    async fn check_get_at_least(&self, subpath: &str) {
+        let process = self.process;
+        let path = process.path(subpath);
+        let Some(zxid) = process.history().map(|history| history.last) else { return };
+        let Ok(node) = process.recipe_call(self.cache.get_at_least(&path, zxid)).await else {
+            return;
+        };
+
+        let is_fresh = self.has_existed(&server_path(subpath), node.as_deref(), zxid);
+        assert!(is_fresh, "get_at_least returns an older state");
     }
 }

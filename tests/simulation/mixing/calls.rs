@@ -1,5 +1,6 @@
-//! How a program waits: it may park or cancel a call at any await, and keeps long-lived handles
-//! for some time, or until they agree with the servers in the end.
+//! How a process waits. It may park or cancel a call at any await, which puts the promises of
+//! polling and cancel safety to the test. It keeps long-lived handles for a random time, or until
+//! they have converged in the end.
 
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
@@ -9,69 +10,77 @@ use std::time::Duration;
 use futures::{FutureExt, Stream, StreamExt};
 use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
-use znode::{Client, Outcome};
+use znode::{Client, Outcome, Zxid};
 use znode_testing::Fault;
 
 use super::ground_truth::Committed;
-use super::process::Program;
+use super::process::Process;
 use super::{CALLS_END, POLL, WORK_ENDS};
 use crate::SECOND;
 
 /// The longest time for which a call is not polled.
 const PARKED_MAX: Duration = Duration::from_secs(1);
 
-/// What a program knows about a change that it has asked for.
+/// What a process knows about a change that it has requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Effect {
-    /// The call is under way, was cancelled, or has reported an unknown outcome.
+    /// The call is in flight, was cancelled, or has reported an unknown outcome.
     #[default]
     Unknown,
-    Done,
-    Refused,
+    Applied,
+    /// The request was rejected, or not sent.
+    NotApplied,
 }
 
-/// The time for which a program keeps a handle.
+/// Decides for how long a process keeps a long-lived handle, such as a cache or a stream.
 #[derive(Debug)]
-pub(super) struct Stay<'a> {
-    program: &'a Program,
-    /// The client of the session in which the handle was made.
+pub(super) struct HandleScope<'a> {
+    process: &'a Process,
+    /// The client of the session in which the handle was created.
     pub(super) client: Client,
     pub(super) is_supervised: bool,
-    until: Duration,
-    /// The failure if the handle never agrees with the servers.
-    failure: &'static str,
-    /// Whether the program has had a new session since the ensemble was rebuilt.
-    is_renewed: bool,
+    /// When the process drops the handle, unless the final phase has begun by then.
+    ends_at: Duration,
+    /// The message of the failure if the handle never converges.
+    failure_message: &'static str,
+    /// Whether the process has had a new session since the ensemble was rebuilt.
+    has_new_session: bool,
 }
 
-impl Program {
+impl Process {
     /// Awaits a call. May park it at one of its first awaits, or drop it and return `None`.
     pub(super) async fn call<T>(&self, call: impl Future<Output = T>) -> Option<T> {
         let mut call = pin!(call);
-        if self.sometimes(self.habits.parks && !self.is_ending()) {
-            if let Some(output) = self.begin_polling(call.as_mut()).await {
+
+        if self.sometimes(self.profile.parks && !self.is_ending()) {
+            if let Some(output) = self.poll_a_few_times(call.as_mut()).await {
                 return Some(output);
             }
             self.run.world.random_pause(PARKED_MAX).await;
         }
-        match self.sometimes(self.habits.cancels) {
-            true => self.begin_polling(call).await,
-            false => Some(call.await),
+
+        if self.sometimes(self.profile.cancels) {
+            return self.poll_a_few_times(call).await;
         }
+        Some(call.await)
     }
 
-    /// Polls a call a few times, and returns its result if that was enough.
-    async fn begin_polling<T>(&self, mut call: Pin<&mut impl Future<Output = T>>) -> Option<T> {
-        let mut polls = self.below(7);
-        // The polls may end after the call was woken, so its reply may have arrived.
-        poll_fn(|cx| match polls.checked_sub(1) {
-            None => Poll::Ready(None),
-            Some(left) => {
-                polls = left;
-                let polled = call.as_mut().poll(cx).map(Some);
-                let ends_now = polled.is_pending() && left == 0 && self.below(2) == 0;
-                if ends_now { Poll::Ready(None) } else { polled }
+    /// Polls a call up to six times, and returns its result if that was enough.
+    async fn poll_a_few_times<T>(&self, mut call: Pin<&mut impl Future<Output = T>>) -> Option<T> {
+        let mut polls_left = self.random_below(7);
+        poll_fn(|cx| {
+            if polls_left == 0 {
+                return Poll::Ready(None);
             }
+            polls_left -= 1;
+
+            let polled = call.as_mut().poll(cx);
+            // Stop either right after the last poll, or only at the next wake-up. In the second
+            // case, the reply may have arrived without the call having seen it.
+            if polled.is_pending() && polls_left == 0 && self.once_in(2) {
+                return Poll::Ready(None);
+            }
+            polled.map(Some)
         })
         .await
     }
@@ -79,82 +88,103 @@ impl Program {
 
 impl Effect {
     pub(super) fn of<T>(result: &Result<T, Self>) -> Self {
-        result.as_ref().err().copied().unwrap_or(Self::Done)
+        match result {
+            Ok(_) => Self::Applied,
+            Err(effect) => *effect,
+        }
     }
 
     pub(super) fn of_failure(outcome: Outcome) -> Self {
-        if outcome == Outcome::Unknown { Self::Unknown } else { Self::Refused }
+        if outcome == Outcome::Unknown { Self::Unknown } else { Self::NotApplied }
     }
 
-    /// Checks how often the servers have made the change.
+    /// Checks the number of `times` that the servers have applied the change.
+    ///
+    /// Promise (outcome): a change is applied at most once. It is applied if the call has
+    /// succeeded, and not applied if the call has said so.
     #[track_caller]
     pub(super) fn check(self, times: usize, what: &str) {
         assert!(times <= 1, "{what} has taken effect more than once");
-        assert!(times == 1 || self != Self::Done, "{what} has succeeded without an effect");
-        assert!(times == 0 || self != Self::Refused, "{what} was refused, but has taken effect");
+        assert!(times == 1 || self != Self::Applied, "{what} has succeeded without an effect");
+        assert!(times == 0 || self != Self::NotApplied, "{what} was refused, but has taken effect");
     }
 }
 
-impl<'a> Stay<'a> {
-    pub(super) fn new(program: &'a Program, failure: &'static str) -> Self {
-        let until = match program.below(6) {
-            short @ 0..3 => WORK_ENDS.min(program.now() + SECOND * (1 << short)),
+impl<'a> HandleScope<'a> {
+    /// Begins a scope. Half of them last for 1, 2 or 4 seconds, the others until the end.
+    pub(super) fn new(process: &'a Process, failure_message: &'static str) -> Self {
+        let ends_at = match process.random_below(6) {
+            exponent @ 0..3 => WORK_ENDS.min(process.now() + SECOND * (1 << exponent)),
             _ => WORK_ENDS,
         };
-        let (client, is_supervised) = (program.client(), program.habits.is_supervised);
-        Self { program, client, is_supervised, until, failure, is_renewed: false }
+        Self {
+            process,
+            client: process.client(),
+            is_supervised: process.profile.is_supervised,
+            ends_at,
+            failure_message,
+            has_new_session: false,
+        }
     }
 
-    /// Returns whether the program keeps the handle. In the end it does so until `is_settled`.
-    pub(super) async fn goes_on(
+    /// Returns whether the process keeps the handle. In the final phase, it does so until the
+    /// handle `has_converged`.
+    ///
+    /// Promise (watches and caches; progress): each handle converges after the faults.
+    pub(super) async fn continues(
         &mut self,
-        is_settled: impl FnOnce(&Committed<'_>) -> bool,
+        has_converged: impl FnOnce(&Committed<'_>) -> bool,
     ) -> bool {
-        let program = self.program;
-        if !program.is_ending() {
-            return program.now() < self.until;
+        let process = self.process;
+        if !process.is_ending() {
+            return process.now() < self.ends_at;
         }
-        assert!(program.now() < CALLS_END - 2 * SECOND, "{}", self.failure);
-        if program.is_current() {
-            return !program.committed().is_some_and(|committed| is_settled(&committed));
+        // This fails shortly before the deadline of all calls, whose message says less.
+        assert!(process.now() < CALLS_END - 2 * SECOND, "{}", self.failure_message);
+
+        if process.is_current_era() {
+            return !process.committed().is_some_and(|committed| has_converged(&committed));
         }
-        if !program.run.swarm.ignores_restores {
+        if !process.run.swarm.ignores_restores {
+            // The process is about to be restarted.
             return false;
         }
-        if !std::mem::replace(&mut self.is_renewed, true) {
-            // Only a new session has to show the data of a rebuilt ensemble.
-            let generation = program.supervisor.generation();
-            while program.supervisor.generation() == generation {
-                program.run.world.apply(Fault::Expire(program.number)).await;
-                _ = timeout(SECOND, program.supervisor.next_session(generation)).await;
-            }
+
+        // Only a new session has to show the data of a rebuilt ensemble.
+        if !self.has_new_session {
+            self.has_new_session = true;
+            force_new_session(process).await;
         }
-        let committed = program.run.facts.committed(znode::Zxid::ZERO);
-        !committed.is_some_and(|committed| is_settled(&committed))
+        let committed = process.run.truth.committed(Zxid::ZERO);
+        !committed.is_some_and(|committed| has_converged(&committed))
     }
 
-    /// Waits until the program drops the handle.
-    pub(super) async fn end(&mut self, is_settled: impl Fn(&Committed<'_>) -> bool) {
-        sleep(self.until.saturating_sub(self.program.now())).await; // virtual: the clock is paused
-        while self.goes_on(&is_settled).await {
+    /// Waits until it is time to drop the handle.
+    pub(super) async fn until_over(&mut self, has_converged: impl Fn(&Committed<'_>) -> bool) {
+        let remaining = self.ends_at.saturating_sub(self.process.now());
+        sleep(remaining).await; // virtual: the clock is paused
+        while self.continues(&has_converged).await {
             sleep(POLL).await; // virtual: the clock is paused
         }
     }
 
-    /// Returns the next item of a stream, or `None` if the stream has ended or the program drops
-    /// it. Some programs read their streams seldom.
+    /// Returns the next item of a stream, or `None` if the stream has ended or the process drops
+    /// it. Some processes are slow readers.
     pub(super) async fn next<S: Stream + Unpin>(
         &mut self,
         stream: &mut S,
-        is_settled: impl Fn(&Committed<'_>) -> bool,
+        has_converged: impl Fn(&Committed<'_>) -> bool,
     ) -> Option<S::Item> {
-        while self.goes_on(&is_settled).await {
-            if self.program.sometimes(!self.program.habits.asks) {
-                self.program.work_a_step().await;
+        while self.continues(&has_converged).await {
+            if self.process.sometimes(!self.process.profile.observes) {
+                self.process.work().await;
             }
             match timeout(POLL, stream.next()).await {
                 Ok(Some(item)) => return Some(item),
-                Ok(None) => return self.check_end(),
+                Ok(None) => {
+                    self.check_may_end();
+                    return None;
+                }
                 Err(_) => {}
             }
         }
@@ -162,23 +192,34 @@ impl<'a> Stay<'a> {
     }
 
     /// Checks a handle that has ended by itself.
-    pub(super) fn check_end<T>(&self) -> Option<T> {
-        assert!(self.has_ended(), "{}: the handle has ended before its session", self.failure);
-        None
+    ///
+    /// Promise (sessions): a plain handle lasts as long as its session, a supervised one for ever.
+    pub(super) fn check_may_end(&self) {
+        let message = self.failure_message;
+        assert!(self.has_lost_session(), "{message}: the handle has ended before its session");
     }
 
     /// Returns whether the handle has lost its only session.
-    pub(super) fn has_ended(&self) -> bool {
+    pub(super) fn has_lost_session(&self) -> bool {
         !self.is_supervised && self.client.state().is_terminal()
     }
 
     /// Returns the client of the session that the handle uses now.
-    pub(super) fn session(&self) -> Client {
-        if self.is_supervised { self.program.client() } else { self.client.clone() }
+    pub(super) fn current_client(&self) -> Client {
+        if self.is_supervised { self.process.client() } else { self.client.clone() }
     }
 }
 
-/// Returns the result of a future that does not have to wait.
-pub(super) fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
+/// Expires the session of a process, and waits until its supervisor has opened the next one.
+async fn force_new_session(process: &Process) {
+    let generation = process.supervisor.generation();
+    while process.supervisor.generation() == generation {
+        process.run.world.apply(Fault::Expire(process.number)).await;
+        _ = timeout(SECOND, process.supervisor.next_session(generation)).await;
+    }
+}
+
+/// Polls a future once, regardless of tokio's budget, and returns its result if it is ready.
+pub(super) fn poll_once<T>(future: impl Future<Output = T>) -> Option<T> {
     unconstrained(future).now_or_never()
 }

@@ -1,5 +1,6 @@
-//! How programs use two-phase commits, as coordinators and as participants. Checks that all get the
-//! same decision, that it follows from the votes, and that each participant applies it in the end.
+//! How processes use two-phase commits, as coordinators and as participants. Checks that all get
+//! the same decision, that it follows from the votes, and that each participant applies it in the
+//! end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,230 +10,330 @@ use tokio::time::sleep;
 use znode::Zxid;
 use znode_recipes::{AbortReason, Ballot, Decision, RecipeErrorKind, TwoPhaseCommit, Vote};
 
-use super::calls::{Effect, Stay};
-use super::exemptions::Excuse;
+use super::calls::{Effect, HandleScope};
+use super::exemptions::Exemption;
 use super::ground_truth::Committed;
-use super::handles::make;
-use super::history::Life;
-use super::process::Program;
+use super::handles::new_handle;
+use super::process::Process;
 use super::views::text;
-use super::{POLL, locked, rooted};
+use super::{POLL, locked, server_path};
 use crate::SECOND;
 
 const COMMITS: &str = "/commits";
 
-/// The transactions of a run. The index of each one is its payload.
 #[derive(Debug, Default)]
-pub(super) struct Notes(Vec<Transaction>);
+pub(super) struct Observations {
+    /// The transactions of a run. The index of each one is its payload.
+    transactions: Vec<Transaction>,
+}
 
 #[derive(Debug, Default)]
 struct Transaction {
     id: String,
-    /// The newest transaction of the servers that the coordinator had seen before.
+    /// The newest zxid that the coordinator had seen before its proposal.
     since: Zxid,
     /// Whether the coordinator has the decision, and no other proposal has taken over the id.
     is_id_free: bool,
+    /// The effect of the proposal.
     effect: Effect,
-    /// The programs that take part.
+    /// The processes that take part.
     participants: Vec<usize>,
     /// The vote that each participant has tried to cast.
     votes: BTreeMap<usize, Vote>,
+    /// Whether the coordinator has tried to abort it.
     is_withdrawn: bool,
+    /// The first decision that any client has got.
     decision: Option<Decision>,
-    /// The participants that have got the decision, and those that have confirmed it.
+    /// The participants that have got the decision.
     informed: BTreeSet<usize>,
+    /// The participants that have confirmed it.
     applied: BTreeSet<usize>,
 }
 
-impl Notes {
-    /// Participants keep their votes on their own disks.
+/// What a stream of ballots has yielded in its current session.
+#[derive(Default)]
+struct Yielded {
+    transactions: BTreeSet<usize>,
+    /// The `czxid` of the last ballot's proposal.
+    last_proposal: Option<Zxid>,
+}
+
+impl Observations {
+    /// Keeps the votes, because participants have them on their own disks.
     pub(super) fn after_restore(&self) -> Self {
-        let unknown = |it: &Transaction| Transaction {
-            id: it.id.clone(),
-            participants: it.participants.clone(),
-            votes: it.votes.clone(),
-            is_withdrawn: it.is_withdrawn,
+        let transactions = self.transactions.iter().map(|transaction| Transaction {
+            id: transaction.id.clone(),
+            participants: transaction.participants.clone(),
+            votes: transaction.votes.clone(),
+            is_withdrawn: transaction.is_withdrawn,
             ..Transaction::default()
-        };
-        Self(self.0.iter().map(unknown).collect())
+        });
+        Self { transactions: transactions.collect() }
     }
 
     fn take_free_id(&mut self) -> Option<String> {
-        let free = self.0.iter_mut().find(|it| it.is_id_free)?;
-        free.is_id_free = false;
-        Some(free.id.clone())
+        let finished = self.transactions.iter_mut().find(|transaction| transaction.is_id_free)?;
+        finished.is_id_free = false;
+        Some(finished.id.clone())
     }
 }
 
 impl Transaction {
-    fn node(&self) -> String {
-        rooted(&format!("{COMMITS}/{}", self.id))
+    fn path(&self) -> String {
+        server_path(&format!("{COMMITS}/{}", self.id))
     }
 
     /// Returns whether the operator has deleted one of its nodes.
-    fn is_damaged(&self, program: &Program) -> bool {
-        let nodes = [self.node(), format!("{}/*", self.node())];
-        nodes.iter().any(|node| program.run.excuses(Excuse::State, node, self.since..))
+    fn is_exempt(&self, process: &Process) -> bool {
+        let path = self.path();
+        process.run.is_exempt(Exemption::State, &path, self.since..)
+            || process.run.is_exempt(Exemption::State, &format!("{path}/*"), self.since..)
+    }
+
+    /// Returns whether a participant still has to get the decision.
+    fn owes_decision_to(&self, participant: usize) -> bool {
+        self.effect == Effect::Applied
+            && self.participants.contains(&participant)
+            && !self.informed.contains(&participant)
     }
 }
 
-pub(super) async fn two_phase_commit(program: &Program) -> Option<()> {
-    let participate = async {
-        while participate(program).await.is_none() && program.is_ending() {
+/// Takes part in transactions, and concurrently coordinates new ones.
+pub(super) async fn two_phase_commit(process: &Process) -> Option<()> {
+    // In the final phase, a participant starts over until it has all its decisions.
+    let participation = async {
+        while participate(process).await.is_none() && process.is_ending() {
             sleep(POLL).await; // virtual: the clock is paused
         }
     };
-    program.beside(participate, || coordinate(program)).await;
+    process.with_background_steps(participation, || coordinate(process)).await;
     Some(())
 }
 
-fn handle(program: &Program) -> TwoPhaseCommit {
-    program.kept(COMMITS, || make!(program, TwoPhaseCommit(COMMITS)).with_patience(2 * SECOND))
+fn cached_commits(process: &Process) -> TwoPhaseCommit {
+    process.cached_handle(COMMITS, || {
+        new_handle!(process, TwoPhaseCommit(COMMITS)).with_patience(2 * SECOND)
+    })
 }
 
-async fn coordinate(program: &Program) -> Option<()> {
-    let (notes, programs) = (&program.run.notes.commits, program.run.swarm.programs.len());
-    let participants = BTreeSet::from([program.below(programs), program.below(programs)]);
+/// Proposes a transaction to one or two random participants, and gets its decision.
+///
+/// Promise (recipe): a coordinator that has lost its proposal can recover the decision.
+async fn coordinate(process: &Process) -> Option<()> {
+    let observed = &process.run.observed.commits;
+    let process_count = process.run.swarm.profiles.len();
+    let participants =
+        BTreeSet::from([process.random_below(process_count), process.random_below(process_count)]);
     let names: Vec<_> = participants.iter().map(ToString::to_string).collect();
-    let index = locked(notes).0.len();
-    let participants = participants.into_iter().collect();
-    let free = locked(notes).take_free_id();
-    let id = free.unwrap_or_else(|| format!("{index:03}"));
-    let begun = program.begin();
-    let transaction =
-        Transaction { id: id.clone(), since: begun.seen, participants, ..Transaction::default() };
-    let node = transaction.node();
-    locked(notes).0.push(transaction);
-    let proposed = program.call(handle(program).propose(&id, names, index.to_string())).await?;
-    let is_in_use = program.run.facts.history().at(&node, begun.seen).is_some();
+
+    let index = locked(observed).transactions.len();
+    let free_id = locked(observed).take_free_id();
+    let id = free_id.unwrap_or_else(|| format!("{index:03}"));
+    let context = process.begin_call();
+    let transaction = Transaction {
+        id: id.clone(),
+        since: context.since,
+        participants: participants.into_iter().collect(),
+        ..Transaction::default()
+    };
+    let path = transaction.path();
+    locked(observed).transactions.push(transaction);
+
+    let proposed =
+        process.call(cached_commits(process).propose(&id, names, index.to_string())).await?;
+    // The previous transaction with this id may still have its node.
+    let was_id_in_use = process.run.truth.history().at(&path, context.since).is_some();
     let proposed = proposed.map_err(|error| match error.kind() {
-        RecipeErrorKind::Conflict if is_in_use => Effect::of_failure(error.outcome()),
-        _ => begun.explain(&error),
+        RecipeErrorKind::Conflict if was_id_in_use => Effect::of_failure(error.outcome()),
+        _ => context.check_error(&error),
     });
-    locked(notes).0[index].effect = Effect::of(&proposed);
+    locked(observed).transactions[index].effect = Effect::of(&proposed);
     let proposal = proposed.ok()?;
-    let mut decision = if program.sometimes(program.habits.drops) {
+
+    let mut decision = if process.sometimes(process.profile.drops) {
         Err(Effect::Unknown)
-    } else if program.sometimes(program.habits.gives_up) {
-        program.work_a_step().await;
-        locked(notes).0[index].is_withdrawn = true;
-        begun.call(proposal.abort()).await
+    } else if process.sometimes(process.profile.gives_up) {
+        process.work().await;
+        locked(observed).transactions[index].is_withdrawn = true;
+        context.call(proposal.abort()).await
     } else {
-        program.work_a_step().await;
-        begun.call(proposal.outcome()).await
+        process.work().await;
+        context.call(proposal.outcome()).await
     };
     drop(proposal);
+
     if decision.is_err() {
-        program.idle().await;
-        let recovered = program.recipe_call(handle(program).recover(&id)).await.ok()?;
+        process.idle().await;
+        let recovered = process.recipe_call(cached_commits(process).recover(&id)).await.ok()?;
         assert!(
-            recovered.is_some() || locked(notes).0[index].is_damaged(program),
+            recovered.is_some() || locked(observed).transactions[index].is_exempt(process),
             "no coordinator can get a decision"
         );
-        decision = begun.call(recovered?.outcome()).await;
+        decision = context.call(recovered?.outcome()).await;
     }
+
     let decision = decision.ok()?;
-    check_decision(program, index, &decision);
-    locked(notes).0[index].is_id_free = program.run.swarm.reuses_ids;
+    check_decision(process, index, &decision);
+    locked(observed).transactions[index].is_id_free = process.run.swarm.reuses_ids;
     Some(())
 }
 
-/// Returns `None` if a call has failed, so that only a new stream yields its transaction again.
-async fn participate(program: &Program) -> Option<()> {
-    let mut stay = Stay::new(program, "a participant does not get a decision");
-    let begun = program.begin();
-    let (notes, own) = (&program.run.notes.commits, program.number);
-    let is_finished = |it: &Transaction| it.applied.contains(&own);
-    let finished: Vec<_> = locked(notes).0.iter().map(is_finished).collect();
-    let is_settled = |_: &Committed<'_>| {
-        let is_due = |it: &Transaction| it.effect == Effect::Done && it.participants.contains(&own);
-        let is_open = |it: &&Transaction| is_due(it) && !it.informed.contains(&own);
-        locked(notes).0.iter().filter(is_open).all(|it| it.is_damaged(program))
+/// Reads a stream of ballots, and votes on them concurrently. Returns `None` if a call has failed,
+/// so that only a new stream yields its transaction again.
+///
+/// Promise (progress): in the end, a participant has the decision of each of its transactions.
+async fn participate(process: &Process) -> Option<()> {
+    let mut scope = HandleScope::new(process, "a participant does not get a decision");
+    let context = process.begin_call();
+    let observed = &process.run.observed.commits;
+    let finished_before = finished_transactions(process);
+    let has_all_decisions = |_: &Committed<'_>| {
+        locked(observed).transactions.iter().all(|transaction| {
+            !transaction.owes_decision_to(process.number) || transaction.is_exempt(process)
+        })
     };
-    let mut ballots = handle(program).ballots(own.to_string());
-    let (mut yielded, mut last, mut voting) = (BTreeSet::new(), None, FuturesUnordered::new());
-    let mut session = stay.client.session_id();
+
+    let mut ballots = cached_commits(process).ballots(process.number.to_string());
+    let mut yielded = Yielded::default();
+    let mut voting = FuturesUnordered::new();
+    let mut session = scope.client.session_id();
     loop {
-        let ballot = tokio::select! {
+        let next = tokio::select! {
             biased;
             Some(voted) = voting.next() => {
                 let voted: Option<()> = voted;
                 voted?;
                 continue;
             }
-            ballot = stay.next(&mut ballots, is_settled) => ballot,
+            next = scope.next(&mut ballots, has_all_decisions) => next,
         };
-        let ballot = match ballot {
-            Some(ballot) => ballot.map_err(|error| begun.explain(&error)).ok()?,
-            None => return (!stay.has_ended()).then_some(()),
+        let ballot = match next {
+            Some(Ok(ballot)) => ballot,
+            Some(Err(error)) => {
+                context.check_error(&error);
+                return None;
+            }
+            None if scope.has_lost_session() => return None,
+            None => return Some(()),
         };
-        let index: usize = String::from_utf8_lossy(ballot.payload()).parse().unwrap();
-        let transaction = &locked(notes).0[index];
-        assert_eq!(ballot.id(), transaction.id);
+
         // In a new session, the stream yields the unfinished transactions again.
-        if std::mem::replace(&mut session, stay.session().session_id()) != session {
-            yielded.clear();
-            last = None;
+        let current_session = scope.current_client().session_id();
+        if current_session != session {
+            session = current_session;
+            yielded = Yielded::default();
         }
-        let is_new = yielded.insert(index) && finished.get(index) != Some(&true);
-        assert!(
-            is_new || transaction.is_damaged(program),
-            "a participant gets a transaction again"
-        );
-        if let Some(history) = program.history() {
-            let is_own = |life: &Life<'_>| text(life.node).ends_with(&format!("\n\n{index}"));
-            let proposed = history.lives(&transaction.node()).into_iter().find(is_own).unwrap();
-            assert!(
-                last.replace(proposed.created()) < last || transaction.is_damaged(program),
-                "ballots are not in the order of their proposals"
-            );
-        }
-        voting.push(vote(program, index, ballot));
+
+        let index = check_ballot(process, &ballot, &finished_before, &mut yielded);
+        voting.push(vote(process, index, ballot));
     }
 }
 
-async fn vote(program: &Program, index: usize, ballot: Ballot) -> Option<()> {
-    let (notes, own) = (&program.run.notes.commits, program.number);
-    let mut begun = program.begin();
-    begun.seen = locked(notes).0[index].since;
-    program.work_a_step().await;
-    let vote = {
-        let transaction = &mut locked(notes).0[index];
-        assert!(transaction.effect != Effect::Refused, "a refused proposal has taken effect");
-        assert!(transaction.participants.contains(&own), "a stranger gets a ballot");
-        let before = transaction.votes.get(&own).copied();
-        assert!(ballot.cast().is_none_or(|cast| Some(cast) == before), "a ballot has a false vote");
-        let wish = if program.fails() { Vote::No } else { Vote::Yes };
-        *transaction.votes.entry(own).or_insert(wish)
-    };
-    let decided = program.call(async { ballot.vote(vote).await?.decision().await }).await?;
+/// Returns the transactions whose decision this process has confirmed.
+fn finished_transactions(process: &Process) -> BTreeSet<usize> {
+    let observed = locked(&process.run.observed.commits);
+    (0..observed.transactions.len())
+        .filter(|index| observed.transactions[*index].applied.contains(&process.number))
+        .collect()
+}
+
+/// Checks a ballot from a stream, and returns the index of its transaction.
+///
+/// Promise (recipe): in one session, a stream yields each unfinished transaction once, in the order
+/// of the proposals.
+fn check_ballot(
+    process: &Process,
+    ballot: &Ballot,
+    finished_before: &BTreeSet<usize>,
+    yielded: &mut Yielded,
+) -> usize {
+    let index: usize = String::from_utf8_lossy(ballot.payload()).parse().unwrap();
+    let transaction = &locked(&process.run.observed.commits).transactions[index];
+    assert_eq!(ballot.id(), transaction.id);
+
+    let is_new = yielded.transactions.insert(index) && !finished_before.contains(&index);
+    assert!(is_new || transaction.is_exempt(process), "a participant gets a transaction again");
+
+    if let Some(history) = process.history() {
+        // Ids are reused, so only the payload at the end of the data identifies the proposal.
+        let payload = format!("\n\n{index}");
+        let proposals = history.incarnations(&transaction.path());
+        let proposal = proposals.iter().find(|stored| text(stored.node).ends_with(&payload));
+        let proposed_at = Some(proposal.unwrap().created());
+        assert!(
+            yielded.last_proposal < proposed_at || transaction.is_exempt(process),
+            "ballots are not in the order of their proposals"
+        );
+        yielded.last_proposal = proposed_at;
+    }
+    index
+}
+
+/// Votes on a transaction, waits for the decision, and confirms it.
+async fn vote(process: &Process, index: usize, ballot: Ballot) -> Option<()> {
+    let observed = &process.run.observed.commits;
+    let mut context = process.begin_call();
+    // Any deletion since the proposal can explain an error.
+    context.since = locked(observed).transactions[index].since;
+
+    process.work().await;
+    let vote = choose_vote(process, index, &ballot);
+    let decided = process.call(async { ballot.vote(vote).await?.decision().await }).await?;
+
     // Another task of this participant may have applied the decision.
-    let is_applied = locked(notes).0[index].informed.contains(&own);
+    let is_informed = locked(observed).transactions[index].informed.contains(&process.number);
     let decided = match decided {
-        Err(error) if error.kind() == RecipeErrorKind::Lost && is_applied => return Some(()),
-        decided => decided.map_err(|error| begun.explain(&error)).ok()?,
+        Ok(decided) => decided,
+        Err(error) if error.kind() == RecipeErrorKind::Lost && is_informed => return Some(()),
+        Err(error) => {
+            context.check_error(&error);
+            return None;
+        }
     };
-    check_decision(program, index, decided.decision());
-    locked(notes).0[index].informed.insert(own);
-    begun.call(decided.applied()).await.ok()?;
-    locked(notes).0[index].applied.insert(own);
+    check_decision(process, index, decided.decision());
+    locked(observed).transactions[index].informed.insert(process.number);
+
+    context.call(decided.applied()).await.ok()?;
+    locked(observed).transactions[index].applied.insert(process.number);
     Some(())
 }
 
-fn check_decision(program: &Program, index: usize, decision: &Decision) {
-    program.count_use();
-    if program.history().is_none() {
+/// Returns the vote of this process. It never changes a vote that it has tried to cast.
+///
+/// Promise (outcome): a refused proposal has no ballots. Promise (recipe): only participants get a
+/// ballot, and it shows no vote but their own.
+fn choose_vote(process: &Process, index: usize, ballot: &Ballot) -> Vote {
+    let transaction = &mut locked(&process.run.observed.commits).transactions[index];
+    assert!(transaction.effect != Effect::NotApplied, "a refused proposal has taken effect");
+    assert!(transaction.participants.contains(&process.number), "a non-participant gets a ballot");
+    let earlier_vote = transaction.votes.get(&process.number).copied();
+    assert!(
+        ballot.cast().is_none_or(|cast| Some(cast) == earlier_vote),
+        "a ballot has a false vote"
+    );
+
+    let new_vote = if process.draw_failure() { Vote::No } else { Vote::Yes };
+    *transaction.votes.entry(process.number).or_insert(new_vote)
+}
+
+/// Promise (recipe): all clients get the same decision, and it follows from the votes.
+fn check_decision(process: &Process, index: usize, decision: &Decision) {
+    process.count_use();
+    if process.history().is_none() {
         return;
     }
-    let transaction = &mut locked(&program.run.notes.commits).0[index];
+
+    let transaction = &mut locked(&process.run.observed.commits).transactions[index];
     let first = transaction.decision.get_or_insert_with(|| decision.clone());
     assert!(first == decision, "two clients have got different decisions");
-    let has_voted = |vote| transaction.votes.values().filter(|it| **it == vote).count();
-    let is_founded = match decision {
-        Decision::Committed { .. } => has_voted(Vote::Yes) == transaction.participants.len(),
-        Decision::Aborted { reason: AbortReason::Refused, .. } => has_voted(Vote::No) > 0,
+
+    let yes_votes = transaction.votes.values().filter(|vote| **vote == Vote::Yes).count();
+    let has_veto = transaction.votes.values().any(|vote| *vote == Vote::No);
+    let is_valid = match decision {
+        Decision::Committed { .. } => yes_votes == transaction.participants.len(),
+        Decision::Aborted { reason: AbortReason::Refused, .. } => has_veto,
         Decision::Aborted { reason: AbortReason::Withdrawn, .. } => transaction.is_withdrawn,
         _ => true,
     };
-    assert!(is_founded, "the votes do not lead to this decision: {decision:?}");
+    assert!(is_valid, "the votes do not lead to this decision: {decision:?}");
 }

@@ -1,4 +1,4 @@
-//! How programs use counters, atomic values and unique numbers. Checks that each change is made
+//! How processes use counters, atomic values and unique numbers. Checks that each change is applied
 //! once, on the value that the call returns, also if additions share a write, and that no number is
 //! given out twice.
 
@@ -12,104 +12,146 @@ use znode::Zxid;
 use znode_recipes::{AtomicValue, CachedCounter, Counter, Layout, RecipeError, UniqueIds};
 use znode_testing::NodeView;
 
-use super::calls::{Effect, Stay};
-use super::exemptions::Excuse;
-use super::existing_nodes::nested;
+use super::calls::{Effect, HandleScope};
+use super::exemptions::Exemption;
+use super::existing_nodes::with_nested_lock;
 use super::ground_truth::Committed;
-use super::handles::make;
+use super::handles::new_handle;
 use super::history::History;
-use super::process::Program;
+use super::process::Process;
 use super::views::{data, is_compressed, text};
-use super::{Run, locked, rooted};
+use super::{Run, locked, server_path};
 
 const COUNTER: &str = "/counter";
 /// An atomic value with a number as text.
 const VALUE: &str = "/value";
+/// The counter behind a `CachedCounter`.
 const BLOCKS: &str = "/blocks";
 const IDS: &str = "/ids";
 /// The limit for the random numbers that calls add or set. It is so high that no two calls, or sums
-/// of a few calls, have the same one.
+/// of a few calls, have the same one. So the numbers before and after a write identify its calls.
 const NUMBER_MAX: usize = 1 << 48;
 
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(super) struct Observations {
     changes: Vec<Change>,
-    /// The additions that are under way: the number of the program, and the index of the change.
-    adding: Vec<(usize, usize)>,
-    /// The unique numbers, each with a transaction before its handle was made.
+    /// The additions that are in flight: the number of the process, and the index of the change.
+    additions_in_flight: Vec<(usize, usize)>,
+    /// The unique numbers by subpath, each with a transaction before its handle was created.
     given_out: BTreeMap<(&'static str, i64), Zxid>,
 }
 
 /// A call that changes a number.
 #[derive(Debug, Clone)]
 struct Change {
-    node: &'static str,
-    step: Step,
-    /// The newest transaction that the program had seen before the call.
+    subpath: &'static str,
+    operation: Operation,
+    /// The newest transaction that the process had seen before the call.
     since: Zxid,
     effect: Effect,
     /// The previous number, according to the result.
-    before: Option<i64>,
-    /// The indices of the program's additions that were under way when this one began.
-    beside: Vec<usize>,
+    previous: Option<i64>,
+    /// The indices of the process's additions that were in flight when this one began.
+    concurrent: Vec<usize>,
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Step {
+enum Operation {
     Add(i64),
     Set(i64),
 }
 
-impl Notes {
+/// A committed write that has changed a number.
+struct Transition {
+    before: i64,
+    after: i64,
+    zxid: Zxid,
+}
+
+impl Observations {
     pub(super) fn after_restore(&self) -> Self {
-        let unknown =
-            |change: &Change| Change { effect: Effect::Unknown, before: None, ..change.clone() };
-        Self { changes: self.changes.iter().map(unknown).collect(), ..Self::default() }
+        let changes = self.changes.iter().map(|change| Change {
+            effect: Effect::Unknown,
+            previous: None,
+            ..change.clone()
+        });
+        Self { changes: changes.collect(), ..Self::default() }
     }
 
-    /// Notes a call, and returns its index.
-    fn begin(&mut self, program: &Program, node: &'static str, step: Step) -> usize {
-        let (index, mut beside) = (self.changes.len(), Vec::new());
-        if node == COUNTER && matches!(step, Step::Add(_)) {
-            let own = self.adding.iter().filter(|(number, _)| *number == program.number);
-            beside.extend(own.map(|(_, other)| other));
-            self.adding.push((program.number, index));
+    /// Records the beginning of a call, and returns its index.
+    fn begin(&mut self, process: &Process, subpath: &'static str, operation: Operation) -> usize {
+        let index = self.changes.len();
+
+        // Only the additions of one process to a counter can share a write.
+        let mut concurrent = Vec::new();
+        if subpath == COUNTER && matches!(operation, Operation::Add(_)) {
+            for &(number, other) in &self.additions_in_flight {
+                if number == process.number {
+                    concurrent.push(other);
+                }
+            }
+            self.additions_in_flight.push((process.number, index));
         }
-        let (since, effect) = (program.seen(), Effect::Unknown);
-        self.changes.push(Change { node, step, since, effect, before: None, beside });
+
+        self.changes.push(Change {
+            subpath,
+            operation,
+            since: process.last_seen_zxid(),
+            effect: Effect::Unknown,
+            previous: None,
+            concurrent,
+        });
         index
     }
 
-    /// Returns the groups of additions that can have shared a write, by their sums.
-    fn sums(&self, node: &str) -> BTreeMap<i64, Vec<usize>> {
-        let mut sums = BTreeMap::new();
-        for (index, last) in self.changes.iter().enumerate().filter(|(_, it)| it.node == node) {
-            let Step::Add(delta) = last.step else { continue };
-            let mut groups = vec![(delta, vec![index])];
-            for &other in &last.beside {
-                for (sum, group) in groups.clone() {
-                    groups
-                        .push((self.changes[other].step.after(sum), [group, vec![other]].concat()));
-                }
-            }
-            sums.extend(groups);
-        }
-        sums
+    /// Records the result of a call: the previous number, or the effect of its failure.
+    fn finish(&mut self, index: usize, result: Result<i64, Effect>) {
+        self.additions_in_flight.retain(|(_, other)| *other != index);
+        self.changes[index].effect = Effect::of(&result);
+        self.changes[index].previous = result.ok();
     }
 
-    /// Returns whether these calls have the results that they would have in some order.
-    fn are_in_sequence(&self, before: i64, calls: &[usize]) -> bool {
-        let can_be_first = |at: usize| {
-            let (first, rest) = (&self.changes[calls[at]], [&calls[..at], &calls[at + 1..]]);
-            first.before.is_none_or(|it| it == before)
-                && self.are_in_sequence(first.step.after(before), &rest.concat())
-        };
-        calls.is_empty() || (0..calls.len()).any(can_be_first)
+    /// Returns the calls that change the number at `subpath`, with their indices.
+    fn changes_of(&self, subpath: &str) -> impl Iterator<Item = (usize, &Change)> {
+        self.changes.iter().enumerate().filter(move |(_, change)| change.subpath == subpath)
+    }
+
+    /// Returns the groups of additions that can have shared a write, by their sums.
+    fn groups_by_sum(&self, subpath: &str) -> BTreeMap<i64, Vec<usize>> {
+        let mut all_groups = BTreeMap::new();
+        for (index, change) in self.changes_of(subpath) {
+            let Operation::Add(delta) = change.operation else { continue };
+
+            // Combine this addition with each subset of the concurrent ones.
+            let mut groups = vec![(delta, vec![index])];
+            for &other in &change.concurrent {
+                for (sum, mut group) in groups.clone() {
+                    group.push(other);
+                    groups.push((self.changes[other].operation.apply(sum), group));
+                }
+            }
+            all_groups.extend(groups);
+        }
+        all_groups
+    }
+
+    /// Returns whether these calls have the results that they would have in some serial order,
+    /// beginning with the number `before`.
+    fn is_serializable(&self, before: i64, calls: &[usize]) -> bool {
+        if calls.is_empty() {
+            return true;
+        }
+        (0..calls.len()).any(|position| {
+            let mut rest = calls.to_vec();
+            let first = &self.changes[rest.remove(position)];
+            first.previous.is_none_or(|previous| previous == before)
+                && self.is_serializable(first.operation.apply(before), &rest)
+        })
     }
 }
 
-impl Step {
-    fn after(self, before: i64) -> i64 {
+impl Operation {
+    fn apply(self, before: i64) -> i64 {
         match self {
             Self::Add(delta) => before + delta,
             Self::Set(number) => number,
@@ -117,199 +159,307 @@ impl Step {
     }
 }
 
-pub(super) async fn counter(program: &Program) -> Option<()> {
-    let stay = Stay::new(program, "the values of a counter lack the newest one");
-    let kept =
-        || program.kept(COUNTER, || make!(program, Counter(COUNTER)).with_layout(program.layout()));
-    let values = kept().values();
-    let call = |counter: Counter<i64>| {
-        change(program, COUNTER, move |step, way| async move {
-            Ok(match (step, way) {
-                (Step::Add(delta), 0) => Some(counter.add(delta).await? - delta),
-                (Step::Add(delta), 1) => Some(counter.subtract(-delta).await? - delta),
-                (Step::Add(delta), _) => {
-                    counter.update(|it| Some(it + delta)).await?.map(|it| it - delta)
-                }
-                (Step::Set(number), 0) => Some(counter.set(number).await?),
-                (Step::Set(number), 1) => {
-                    let since = program.seen();
-                    let is_first = counter.initialize(number).await?;
-                    assert!(is_first || had_number(program, since), "initialize is ignored");
-                    is_first.then_some(0)
-                }
-                (Step::Set(number), _) => {
-                    let seen = counter.get().await?;
-                    counter.compare_and_set(seen, number).await?.then_some(seen)
-                }
-            })
+/// Follows the values of a counter, and concurrently changes it.
+pub(super) async fn counter(process: &Process) -> Option<()> {
+    let scope = HandleScope::new(process, "the values of a counter lack the newest one");
+    let values = cached_counter(process).values();
+    let follow = check_values(process, scope, COUNTER, values);
+    process.with_background_steps(follow, || change_counter_in_tasks(process)).await
+}
+
+fn cached_counter(process: &Process) -> Counter<i64> {
+    process.cached_handle(COUNTER, || {
+        new_handle!(process, Counter(COUNTER)).with_layout(process.layout())
+    })
+}
+
+/// Changes the counter from one to four tasks. Several tasks share writes.
+async fn change_counter_in_tasks(process: &Process) {
+    let counter = cached_counter(process);
+    let task_count = process.pick(&[1, 1, 2, 4]);
+    let mut tasks = Vec::new();
+    for counter in vec![counter; task_count] {
+        tasks.push(change_counter_repeatedly(process, counter));
+    }
+    join_all(tasks).await;
+}
+
+/// Changes the counter once or eight times. Processes that call without a delay take turns.
+async fn change_counter_repeatedly(process: &Process, counter: Counter<i64>) {
+    for _ in 0..process.pick(&[1, 1, 8]) {
+        let counter = counter.clone();
+        change(process, COUNTER, move |operation, method| {
+            call_counter(process, counter, operation, method)
         })
-    };
-    // Several tasks share writes, and programs that call without a pause take turns.
-    let task = |counter: Counter<i64>| async move {
-        for _ in 0..program.pick(&[1, 1, 8]) {
-            call(counter.clone()).await;
+        .await;
+    }
+}
+
+/// Applies an operation with one of three methods. Returns the previous number if it has changed
+/// it.
+async fn call_counter(
+    process: &Process,
+    counter: Counter<i64>,
+    operation: Operation,
+    method: usize,
+) -> Result<Option<i64>, RecipeError> {
+    let previous = match (operation, method) {
+        (Operation::Add(delta), 0) => Some(counter.add(delta).await? - delta),
+        (Operation::Add(delta), 1) => Some(counter.subtract(-delta).await? - delta),
+        (Operation::Add(delta), _) => {
+            let sum = counter.update(|number| Some(number + delta)).await?;
+            sum.map(|sum| sum - delta)
+        }
+        (Operation::Set(number), 0) => Some(counter.set(number).await?),
+        (Operation::Set(number), 1) => {
+            let since = process.last_seen_zxid();
+            let is_first = counter.initialize(number).await?;
+            // Promise (recipe): `initialize` does nothing only if the counter has a number.
+            assert!(is_first || had_number(process, since), "initialize is ignored");
+            is_first.then_some(0)
+        }
+        (Operation::Set(number), _) => {
+            let expected = counter.get().await?;
+            counter.compare_and_set(expected, number).await?.then_some(expected)
         }
     };
-    let step = || join_all(vec![kept(); program.pick(&[1, 1, 2, 4])].into_iter().map(task));
-    program.beside(check_values(program, stay, COUNTER, values), step).await
+    Ok(previous)
 }
 
-pub(super) async fn atomic_value(program: &Program) -> Option<()> {
-    let stay = Stay::new(program, "the values of an atomic value lack the newest one");
-    let kept = || program.kept(VALUE, || make!(program, AtomicValue(VALUE)));
-    let parse = |data: &[u8]| -> i64 { String::from_utf8_lossy(data).parse().unwrap_or(0) };
-    let values = kept().values();
-    let values = values.map(|read| Ok(parse(&read?.unwrap_or_default())));
-    let step = || {
-        let value = kept();
-        change(program, VALUE, move |step, way| async move {
-            Ok(match (step, way) {
-                (Step::Add(delta), _) => {
-                    let add = |data: &[u8]| Some((parse(data) + delta).to_string().into_bytes());
-                    value.update(add).await?.map(|sum| parse(&sum) - delta)
-                }
-                (Step::Set(number), 0) => {
-                    Some(parse(&value.set(number.to_string()).await?.unwrap_or_default()))
-                }
-                (Step::Set(number), 1) => value.initialize(number.to_string()).await?.then_some(0),
-                (Step::Set(number), _) => {
-                    let seen = value.get().await?.unwrap_or_default();
-                    value.compare_and_set(&seen, number.to_string()).await?.then(|| parse(&seen))
-                }
-            })
-        })
+/// Follows the values of an atomic value, and concurrently changes it.
+pub(super) async fn atomic_value(process: &Process) -> Option<()> {
+    let scope = HandleScope::new(process, "the values of an atomic value lack the newest one");
+    let values = cached_value(process).values();
+    let numbers = values.map(|read| Ok(parse(&read?.unwrap_or_default())));
+    let follow = check_values(process, scope, VALUE, numbers);
+    process.with_background_steps(follow, || change_value(process)).await
+}
+
+fn cached_value(process: &Process) -> AtomicValue {
+    process.cached_handle(VALUE, || new_handle!(process, AtomicValue(VALUE)))
+}
+
+async fn change_value(process: &Process) {
+    let value = cached_value(process);
+    change(process, VALUE, move |operation, method| call_value(value, operation, method)).await;
+}
+
+/// Does what [`call_counter`] does, for an atomic value.
+async fn call_value(
+    value: AtomicValue,
+    operation: Operation,
+    method: usize,
+) -> Result<Option<i64>, RecipeError> {
+    let previous = match (operation, method) {
+        (Operation::Add(delta), _) => {
+            let add = |data: &[u8]| Some((parse(data) + delta).to_string().into_bytes());
+            let sum = value.update(add).await?;
+            sum.map(|sum| parse(&sum) - delta)
+        }
+        (Operation::Set(number), 0) => {
+            let replaced = value.set(number.to_string()).await?;
+            Some(parse(&replaced.unwrap_or_default()))
+        }
+        (Operation::Set(number), 1) => value.initialize(number.to_string()).await?.then_some(0),
+        (Operation::Set(number), _) => {
+            let expected = value.get().await?.unwrap_or_default();
+            let is_set = value.compare_and_set(&expected, number.to_string()).await?;
+            is_set.then_some(parse(&expected))
+        }
     };
-    program.beside(check_values(program, stay, VALUE, values), step).await
+    Ok(previous)
 }
 
-/// Makes one change, in one of three ways. `call` returns the previous number if it has changed it.
+fn parse(data: &[u8]) -> i64 {
+    String::from_utf8_lossy(data).parse().unwrap_or(0)
+}
+
+/// Draws an operation and one of three methods, passes them to `call`, and records the result.
+/// `call` returns the previous number if it has changed it.
 async fn change<F: Future<Output = Result<Option<i64>, RecipeError>>>(
-    program: &Program,
-    node: &'static str,
-    call: impl FnOnce(Step, usize) -> F,
+    process: &Process,
+    subpath: &'static str,
+    call: impl FnOnce(Operation, usize) -> F,
 ) {
-    let notes = &program.run.notes.counters;
-    let number = i64::try_from(program.below(NUMBER_MAX)).unwrap() + 1;
-    let step = program.pick(&[Step::Add(number), Step::Add(number), Step::Set(number)]);
-    let index = locked(notes).begin(program, node, step);
-    let result = nested(program, node, program.recipe_call(call(step, program.below(3)))).await;
-    let result = result.and_then(|before| before.ok_or(Effect::Refused));
-    program.count_use();
-    let mut notes = locked(notes);
-    notes.adding.retain(|(_, other)| *other != index);
-    (notes.changes[index].effect, notes.changes[index].before) = (Effect::of(&result), result.ok());
+    let observed = &process.run.observed.counters;
+    let number = i64::try_from(process.random_below(NUMBER_MAX)).unwrap() + 1;
+    let operation =
+        process.pick(&[Operation::Add(number), Operation::Add(number), Operation::Set(number)]);
+    let index = locked(observed).begin(process, subpath, operation);
+
+    let method = process.random_below(3);
+    let result =
+        with_nested_lock(process, subpath, process.recipe_call(call(operation, method))).await;
+    process.count_use();
+
+    let result = result.and_then(|previous| previous.ok_or(Effect::NotApplied));
+    locked(observed).finish(index, result);
 }
 
+/// Promise (watches and caches): a stream yields only numbers that have existed, in their order,
+/// and the newest one in the end.
 async fn check_values(
-    program: &Program,
-    mut stay: Stay<'_>,
-    below: &str,
+    process: &Process,
+    mut scope: HandleScope<'_>,
+    subpath: &str,
     mut values: impl Stream<Item = Result<i64, RecipeError>> + Unpin,
 ) -> Option<()> {
-    let (path, mut last, mut position) = (rooted(below), None, 0);
-    let number = |node: Option<&NodeView>| number(&program.run, below, node);
+    let run = &process.run;
+    let path = server_path(subpath);
+    let mut last_value = None;
+    // The index of the last value among all states of the node.
+    let mut position = 0;
+
     loop {
-        let is_settled = |now: &Committed<'_>| last == Some(number(now.node(&path).as_ref()));
-        let Ok(value) = stay.next(&mut values, is_settled).await? else {
-            return stay.check_end();
+        let has_converged = |committed: &Committed<'_>| {
+            last_value == Some(stored_number(run, subpath, committed.node(&path).as_ref()))
         };
-        last = Some(value);
-        if let Some(history) = program.history() {
-            let mut later = history.since(&path, Zxid::ZERO).skip(position);
-            let found = later.position(|state| number(state) == value);
-            position += found.expect("a stream yields an older number, or one that never existed");
+        let Ok(value) = scope.next(&mut values, has_converged).await? else {
+            scope.check_may_end();
+            return None;
+        };
+        last_value = Some(value);
+
+        if let Some(history) = process.history() {
+            let mut later_states = history.states_since(&path, Zxid::ZERO).skip(position);
+            let offset = later_states.position(|node| stored_number(run, subpath, node) == value);
+            position += offset.expect("a stream yields an older number, or one that never existed");
         }
     }
 }
 
 /// Returns whether the counter has had a number after a transaction, or later.
-fn had_number(program: &Program, since: Zxid) -> bool {
-    let Some(history) = program.history() else { return true };
-    history.since(&rooted(COUNTER), since).flatten().any(|node| !data(node).is_empty())
+fn had_number(process: &Process, since: Zxid) -> bool {
+    let Some(history) = process.history() else { return true };
+    history.states_since(&server_path(COUNTER), since).flatten().any(|node| !data(node).is_empty())
 }
 
 /// Returns the number in a node, which is in the format of Curator or of kazoo.
-fn number(run: &Run, below: &str, node: Option<&NodeView>) -> i64 {
+fn stored_number(run: &Run, subpath: &str, node: Option<&NodeView>) -> i64 {
     let Some(node) = node else { return 0 };
-    match below == VALUE || run.swarm.layout() == Layout::Kazoo {
-        true => text(node).parse().unwrap_or(0),
-        false => data(node).try_into().map_or(0, i64::from_be_bytes),
+    if subpath == VALUE || run.swarm.layout() == Layout::Kazoo {
+        text(node).parse().unwrap_or(0)
+    } else {
+        data(node).try_into().map_or(0, i64::from_be_bytes)
     }
 }
 
-pub(super) async fn unique_numbers(program: &Program) -> Option<()> {
-    let mut stay = Stay::new(program, "unique numbers do not end");
-    let (below, block) = (program.pick(&[BLOCKS, IDS]), program.pick(&[1, 3]));
-    let counter = program.kept(BLOCKS, || make!(program, Counter(BLOCKS)));
+/// Draws numbers from a `CachedCounter` or from `UniqueIds`, also concurrently.
+///
+/// Promise (recipe): no number is given out twice, and the numbers of one handle increase.
+pub(super) async fn unique_numbers(process: &Process) -> Option<()> {
+    let run = &process.run;
+    let mut scope = HandleScope::new(process, "unique numbers do not end");
+    let subpath = process.pick(&[BLOCKS, IDS]);
+    let block = process.pick(&[1, 3]);
+    let counter = process.cached_handle(BLOCKS, || new_handle!(process, Counter(BLOCKS)));
     let cached = CachedCounter::new(counter, i64::from(block)).unwrap();
-    let ids = make!(program, UniqueIds(IDS)).with_block(block).unwrap();
-    let since = program.seen();
-    let is_reset = |since| is_reset(&program.run, below, since);
-    let last = AtomicI64::new(i64::MIN);
-    let next = || async {
-        let number = if below == IDS { ids.next().await } else { cached.next().await }?;
-        program.count_use();
-        let earlier = locked(&program.run.notes.counters).given_out.insert((below, number), since);
-        let is_new = earlier.is_none_or(|earlier| is_reset(earlier.min(since)));
-        assert!(is_new, "{below} has given out a number twice");
-        assert!(last.swap(number, Relaxed) < number || is_reset(since), "{below} has gone back");
+    let ids = new_handle!(process, UniqueIds(IDS)).with_block(block).unwrap();
+
+    let since = process.last_seen_zxid();
+    let last_number = AtomicI64::new(i64::MIN);
+    let check_next_number = || async {
+        let number = if subpath == IDS { ids.next().await } else { cached.next().await }?;
+        process.count_use();
+
+        let earlier_since =
+            locked(&run.observed.counters).given_out.insert((subpath, number), since);
+        if let Some(earlier_since) = earlier_since {
+            let is_exempt = was_reset(run, subpath, earlier_since.min(since));
+            assert!(is_exempt, "{subpath} has given out a number twice");
+        }
+
+        let previous = last_number.swap(number, Relaxed);
+        assert!(previous < number || was_reset(run, subpath, since), "{subpath} has gone back");
         Ok(())
     };
-    while !stay.has_ended() && stay.goes_on(|_| true).await {
-        let calls = (0..program.pick(&[1, 1, 4])).map(|_| program.recipe_call(next()));
-        nested(program, below, join_all(calls)).await;
-        program.idle().await;
+
+    while !scope.has_lost_session() && scope.continues(|_| true).await {
+        let call_count = process.pick(&[1, 1, 4]);
+        let calls = (0..call_count).map(|_| process.recipe_call(check_next_number()));
+        with_nested_lock(process, subpath, join_all(calls)).await;
+        process.idle().await;
     }
     Some(())
 }
 
 /// Returns whether the node of a number was deleted after a transaction.
 /// [`existing_nodes::audit`](super::existing_nodes::audit) checks that the operator has caused that.
-fn is_reset(run: &Run, below: &str, since: Zxid) -> bool {
+fn was_reset(run: &Run, subpath: &str, since: Zxid) -> bool {
     let Some(history) = run.history() else { return true };
-    let is_deleted = history.since(&rooted(below), since).skip(1).any(|node| node.is_none());
-    run.excuses_if(Excuse::State, is_deleted)
+    let was_deleted =
+        history.states_since(&server_path(subpath), since).skip(1).any(|node| node.is_none());
+    run.is_exempt_if(Exemption::State, was_deleted)
 }
 
 pub(super) fn audit(run: &Run, history: &History) {
-    let notes = locked(&run.notes.counters);
-    for below in [COUNTER, VALUE] {
-        let (mut before, mut steps) = (0, Vec::new());
-        for write in history.writes(&rooted(below)) {
-            let after = number(run, below, write.node.as_ref());
-            if let Some(node) =
-                write.node.as_ref().filter(|_| after != before && write.zxid > history.restored)
-            {
-                let is_plain = run.swarm.views.main.is_compressed && !is_compressed(node);
-                assert!(below != VALUE || !is_plain, "an atomic value is not compressed");
-                steps.push((before, after, write.zxid));
-            }
-            before = after;
+    let observed = locked(&run.observed.counters);
+    for subpath in [COUNTER, VALUE] {
+        audit_number(run, history, &observed, subpath);
+    }
+}
+
+/// Promise (outcome): each write belongs to some calls, and each call is applied at most once, as
+/// its result says. Promise (recipe): each call returns the number that it has changed.
+fn audit_number(run: &Run, history: &History, observed: &Observations, subpath: &str) {
+    // Find the calls of each write: a group of additions by the difference, or else a `Set`.
+    let groups_by_sum = observed.groups_by_sum(subpath);
+    let mut writes = Vec::new();
+    let mut commits_by_call = BTreeMap::<usize, Vec<Zxid>>::new();
+    for Transition { before, after, zxid } in transitions(run, history, subpath) {
+        let set = observed.changes_of(subpath).find(
+            |(_, change)| matches!(change.operation, Operation::Set(number) if number == after),
+        );
+        let calls = match (groups_by_sum.get(&(after - before)), set) {
+            (Some(additions), _) => additions.clone(),
+            (None, Some((index, _))) => vec![index],
+            (None, None) => panic!("{subpath} has a number that no call explains"),
+        };
+        for call in &calls {
+            commits_by_call.entry(*call).or_default().push(zxid);
         }
-        let changes = || notes.changes.iter().enumerate().filter(|(_, it)| it.node == below);
-        let (sums, mut effects) = (notes.sums(below), BTreeMap::<usize, Vec<Zxid>>::new());
-        let mut writes = Vec::new();
-        for (before, after, zxid) in steps {
-            let set = changes().find(|(_, it)| matches!(it.step, Step::Set(it) if it == after));
-            let calls = sums.get(&(after - before)).cloned().or(set.map(|(index, _)| vec![index]));
-            let calls =
-                calls.unwrap_or_else(|| panic!("{below} has a number that no call explains"));
-            for call in &calls {
-                effects.entry(*call).or_default().push(zxid);
-            }
-            writes.push((before, calls));
-        }
-        let witness = rooted(&format!("{below}/*-witness"));
-        for (index, change) in changes() {
-            let own = effects.get(&index).map_or(&[][..], Vec::as_slice);
-            if own.len() < 2 || !run.excuses(Excuse::Witness, &witness, change.since..own[1]) {
-                change.effect.check(own.len(), "a change of a number");
-            }
-        }
-        for (before, calls) in writes {
-            let is_repeated = calls.iter().any(|call| effects[call].len() > 1);
-            let is_right = is_repeated || notes.are_in_sequence(before, &calls);
-            assert!(is_right, "a change of {below} has returned a wrong number");
+        writes.push((before, calls));
+    }
+
+    let witnesses = server_path(&format!("{subpath}/*-witness"));
+    for (index, change) in observed.changes_of(subpath) {
+        let commits = commits_by_call.get(&index).map_or(&[][..], Vec::as_slice);
+        // Without its witness, a write whose reply was lost seems not to have happened.
+        let is_exempt_repeat = commits.len() >= 2
+            && run.is_exempt(Exemption::Witness, &witnesses, change.since..commits[1]);
+        if !is_exempt_repeat {
+            change.effect.check(commits.len(), "a change of a number");
         }
     }
+
+    for (before, calls) in writes {
+        // The result of a repeated call can fit only one of its writes.
+        let is_repeated = calls.iter().any(|call| commits_by_call[call].len() > 1);
+        let is_right = is_repeated || observed.is_serializable(before, &calls);
+        assert!(is_right, "a change of {subpath} has returned a wrong number");
+    }
+}
+
+/// Returns the writes of this run that have changed a number, without deletions.
+///
+/// Promise (views): an atomic value is compressed if its view is.
+fn transitions(run: &Run, history: &History, subpath: &str) -> Vec<Transition> {
+    let must_be_compressed = subpath == VALUE && run.swarm.views.main.is_compressed;
+    let mut transitions = Vec::new();
+    let mut before = 0;
+    for write in history.writes(&server_path(subpath)) {
+        let after = stored_number(run, subpath, write.node.as_ref());
+        if let Some(node) = &write.node
+            && after != before
+            && write.zxid > history.restored
+        {
+            assert!(
+                !must_be_compressed || is_compressed(node),
+                "an atomic value is not compressed"
+            );
+            transitions.push(Transition { before, after, zxid: write.zxid });
+        }
+        before = after;
+    }
+    transitions
 }

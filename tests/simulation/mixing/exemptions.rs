@@ -1,15 +1,20 @@
-//! The exceptions that the manual makes from its promises. A check that fails asks for one, and
-//! names the node and the span of time in which a fault would explain the failure.
+//! The exceptions that the manual makes from its promises.
+//!
+//! A check that would fail asks for an exemption, and names the node and the span of transactions
+//! in which a fault would explain the failure. An exemption must be no wider than the sentence of
+//! the manual that it quotes. The test prints how many seeds have needed each one.
 
 use std::ops::RangeBounds;
 
 use znode::Zxid;
 use znode_testing::__private::late_transactions;
 
+use super::history::History;
 use super::{Run, locked};
 
+/// A documented limit of a promise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Excuse {
+pub(super) enum Exemption {
     /// `docs/locks.md`: no other client can get the lock, "unless another client deletes the lock's
     /// node".
     LockNode,
@@ -40,8 +45,8 @@ pub(super) enum Excuse {
     /// `docs/queues.md`: if the leader's clock is set, "running delays become shorter or longer by
     /// the difference".
     Clock,
-    /// `docs/znode-server.md`: after a restore, "restart the programs that use it". Programs that
-    /// go on instead only have to show the restored data in their next session.
+    /// `docs/znode-server.md`: after a restore, "restart the programs that use it". Processes that
+    /// keep running instead only have to show the restored data in their next session.
     NoRestart,
     /// `docs/sessions.md`: "a late write to a name that is used again hits the successor", and a
     /// late creation brings a node back.
@@ -49,31 +54,60 @@ pub(super) enum Excuse {
 }
 
 impl Run {
-    /// Returns whether the operator has deleted `node` in one of the transactions of `span`, or a
-    /// late request that meant an earlier node of this name. A `*` in the path stands for any text.
-    pub(super) fn excuses(&self, excuse: Excuse, node: &str, span: impl RangeBounds<Zxid>) -> bool {
+    /// Returns whether a node that matches `pattern` was deleted in one of the transactions of
+    /// `span`: by the operator, or by a late request that was meant for an earlier node of the same
+    /// name. One `*` in the pattern stands for any text.
+    ///
+    /// Without a [history](Self::history), everything is exempt.
+    pub(super) fn is_exempt(
+        &self,
+        exemption: Exemption,
+        pattern: &str,
+        span: impl RangeBounds<Zxid>,
+    ) -> bool {
         let Some(history) = self.history() else { return true };
-        let matches = |path: &str| match node.split_once('*') {
-            Some((prefix, suffix)) => path.starts_with(prefix) && path.ends_with(suffix),
-            None => path == node,
-        };
-        let mut deletions = history.forced.iter();
-        if self.excuses_if(excuse, deletions.any(|(zxid, it)| span.contains(zxid) && matches(it))) {
+
+        let is_force_deleted = history
+            .forced_deletions
+            .iter()
+            .any(|(zxid, path)| span.contains(zxid) && path_matches(pattern, path));
+        if self.is_exempt_if(exemption, is_force_deleted) {
             return true;
         }
-        let late = late_transactions(&self.world);
-        let mut paths =
-            history.paths(node.split('*').next().unwrap()).filter(|(it, _)| matches(it));
-        let hits_successor = paths.any(|(_, writes)| {
-            let mut of_successors = writes.iter().filter(|write| write.node.is_none()).skip(1);
-            of_successors.any(|write| span.contains(&write.zxid) && late.contains(&write.zxid))
-        });
-        self.excuses_if(Excuse::LateWrite, hits_successor)
+
+        let is_deleted_late = self.has_late_deletion(&history, pattern, &span);
+        self.is_exempt_if(Exemption::LateWrite, is_deleted_late)
     }
 
-    /// Returns `applies`, and notes that the run has needed the excuse.
-    pub(super) fn excuses_if(&self, excuse: Excuse, applies: bool) -> bool {
-        locked(&self.excused).extend(applies.then_some(excuse));
+    /// Returns `applies`. If it is true, records that the run has needed the exemption.
+    pub(super) fn is_exempt_if(&self, exemption: Exemption, applies: bool) -> bool {
+        if applies {
+            locked(&self.used_exemptions).insert(exemption);
+        }
         applies
+    }
+
+    /// Returns whether a late request in `span` has deleted a node whose path was used before.
+    fn has_late_deletion(
+        &self,
+        history: &History,
+        pattern: &str,
+        span: &impl RangeBounds<Zxid>,
+    ) -> bool {
+        let late = late_transactions(&self.world);
+        let prefix = pattern.split('*').next().unwrap();
+        let mut paths = history.paths(prefix).filter(|(path, _)| path_matches(pattern, path));
+        paths.any(|(_, writes)| {
+            let deletions = writes.iter().filter(|write| write.node.is_none());
+            // The first node at a path is no successor, so its deletion is not exempt.
+            deletions.skip(1).any(|write| span.contains(&write.zxid) && late.contains(&write.zxid))
+        })
+    }
+}
+
+fn path_matches(pattern: &str, path: &str) -> bool {
+    match pattern.split_once('*') {
+        Some((prefix, suffix)) => path.starts_with(prefix) && path.ends_with(suffix),
+        None => path == pattern,
     }
 }

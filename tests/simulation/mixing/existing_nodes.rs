@@ -1,63 +1,81 @@
-//! Gives the nodes of recipes a past: they were made in advance, or as the parent of a lock. Checks
-//! that the servers reap no container in which a recipe has stored something.
+//! Lets recipes find their nodes already there: created in advance, or as the parent of a lock.
+//! Checks that the servers reap no container in which a recipe has stored something.
 
 use znode::Parents;
 use znode_recipes::Mutex;
 use znode_testing::NodeView;
 
-use super::exemptions::Excuse;
-use super::handles::make;
-use super::history::{History, Life};
-use super::locks::{Kind, nodes, release, use_guards};
-use super::process::Program;
+use super::exemptions::Exemption;
+use super::handles::new_handle;
+use super::history::{History, Incarnation};
+use super::locks::{GuardKind, node_paths, release, use_guards};
+use super::process::Process;
 use super::queues::SIMPLE;
 use super::swarm::Recipe;
-use super::{Run, rooted};
+use super::{Run, server_path};
 
-/// Creates the empty nodes of the program's recipes, as `docs/security.md` advises.
-pub(super) async fn make_in_advance(program: &Program) {
-    let swarm = &program.run.swarm;
-    let recipes = swarm.recipes.iter().filter(|_| swarm.has_nodes_in_advance);
-    for below in recipes.flat_map(|recipe| paths(*recipe)).collect::<Vec<_>>() {
-        _ = program.client().ensure_path(&program.path(below), Parents::Persistent).await;
+/// In some runs, creates the empty nodes of the recipes, as `docs/security.md` advises.
+pub(super) async fn create_in_advance(process: &Process) {
+    let swarm = &process.run.swarm;
+    if !swarm.has_nodes_in_advance {
+        return;
+    }
+    for &recipe in &swarm.recipes {
+        for subpath in subpaths(recipe) {
+            _ = process.client().ensure_path(&process.path(subpath), Parents::Persistent).await;
+        }
     }
 }
 
-/// Awaits a call of the recipe at `below`. In some runs, holds a lock below that node meanwhile.
-pub(super) async fn nested<T>(program: &Program, below: &str, call: impl Future<Output = T>) -> T {
-    if !program.sometimes(program.run.swarm.has_nested_locks) {
+/// Awaits a call of the recipe at `subpath`. In some runs, holds a lock below that node meanwhile.
+pub(super) async fn with_nested_lock<T>(
+    process: &Process,
+    subpath: &str,
+    call: impl Future<Output = T>,
+) -> T {
+    if !process.sometimes(process.run.swarm.has_nested_locks) {
         return call.await;
     }
-    let mutex =
-        make!(program, Mutex(&format!("{below}/lock"))).with_options(program.lock_options());
-    let guard = program.lock_call(mutex.try_lock()).await.flatten();
+
+    let mutex = new_handle!(process, Mutex(&format!("{subpath}/lock")));
+    let mutex = mutex.with_options(process.lock_options());
+    let guard = process.lock_call(mutex.try_lock()).await.flatten();
     if let Some(guard) = &guard {
-        use_guards(program, &[guard], Kind::Lock).await;
+        use_guards(process, &[guard], GuardKind::Lock).await;
     }
+
     let result = call.await;
+
     if let Some(guard) = guard {
-        release(program, nodes(program, [&guard]), guard.release()).await;
+        let nodes = node_paths(process, [&guard]);
+        release(process, nodes, guard.release()).await;
     }
     result
 }
 
+/// Promise (recipe): the servers never reap a node that stores a value, even if a nested lock has
+/// created it as a container. Nor do they reap the node of a simple queue.
 pub(super) fn audit(run: &Run, history: &History) {
     use Recipe::{AtomicValue, CountdownLatch, Counter, UniqueNumbers};
-    for below in [Counter, AtomicValue, UniqueNumbers, CountdownLatch].into_iter().flat_map(paths) {
-        for pair in history.writes(&rooted(below)).windows(2) {
+    for subpath in
+        [Counter, AtomicValue, UniqueNumbers, CountdownLatch].into_iter().flat_map(subpaths)
+    {
+        for pair in history.writes(&server_path(subpath)).windows(2) {
             let (Some(node), None) = (&pair[0].node, &pair[1].node) else { continue };
-            let life = node.stat.czxid..pair[1].zxid;
+            let deletion = &pair[1];
+            let span = node.stat.czxid..deletion.zxid;
             assert!(
                 node.stat.data_length == 0
-                    || pair[1].is_forced
-                    || run.excuses(Excuse::State, &format!("{}/*", node.path), life)
-                    || run.excuses_if(Excuse::NewContainer, was_childless(history, node)),
-                "{below} was reaped with its value"
+                    || deletion.is_forced
+                    || run.is_exempt(Exemption::State, &format!("{}/*", node.path), span)
+                    || run.is_exempt_if(Exemption::NewContainer, was_childless(history, node)),
+                "{subpath} was reaped with its value"
             );
         }
     }
-    let is_kept =
-        history.writes(&rooted(SIMPLE)).iter().all(|it| it.node.is_some() || it.is_forced);
+
+    let queue_writes = history.writes(&server_path(SIMPLE));
+    let is_kept = queue_writes.iter().all(|write| write.node.is_some() || write.is_forced);
     assert!(is_kept, "the simple queue was reaped, so the names of its items begin again");
 }
 
@@ -65,11 +83,12 @@ pub(super) fn audit(run: &Run, history: &History) {
 fn was_childless(history: &History, node: &NodeView) -> bool {
     let mut children = history.children(&node.path);
     children.retain(|child| child.created() >= node.stat.czxid);
-    children.into_iter().min_by_key(Life::created).is_some_and(|it| it.name().ends_with("-witness"))
+    let first_child = children.into_iter().min_by_key(Incarnation::created);
+    first_child.is_some_and(|child| child.name().ends_with("-witness"))
 }
 
 /// Returns the nodes of a recipe that may exist before its first use.
-fn paths(recipe: Recipe) -> &'static [&'static str] {
+fn subpaths(recipe: Recipe) -> &'static [&'static str] {
     use Recipe::*;
     match recipe {
         Mutex | ReadWriteLock | MultiLock => &["/mutex", "/read-write"],
@@ -92,8 +111,8 @@ fn paths(recipe: Recipe) -> &'static [&'static str] {
         CountdownLatch => &["/countdown-0", "/countdown-1", "/countdown-2", "/countdown-3"],
         DoubleBarrier => &["/steps"],
         TwoPhaseCommit => &["/commits"],
-        // The node of a barrier closes it. Programs create the nodes of the others themselves.
-        Barrier | Rush | ColdStandby | Transact | Cache | WatchedValue | OneShotWatch
+        // The node of a barrier closes it. Processes create the nodes of the others themselves.
+        Barrier | LockOverload | ColdStandby | Transact | Cache | WatchedValue | OneShotWatch
         | PersistentWatch => &[],
     }
 }

@@ -1,5 +1,5 @@
 //! What has really happened: the data that the servers have committed, and the injected faults.
-//! Reading the facts takes no time and sends nothing, so it does not change a run.
+//! Reading it takes no time and sends nothing, so it does not change a run.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,17 +12,17 @@ use super::history::History;
 use super::locked;
 
 #[derive(Debug)]
-pub(super) struct Facts {
+pub(super) struct GroundTruth {
     world: World,
-    /// How often the ensemble was wiped or restored before the run.
+    /// How often the ensemble was wiped or restored before the run. Zxids repeat in each era.
     pub(super) era: usize,
-    /// The newest transaction that is known to be committed, with its era.
-    committed: Mutex<(usize, Zxid)>,
+    /// The era and the zxid of the newest transaction that is known to be committed.
+    newest_committed: Mutex<(usize, Zxid)>,
     history: Mutex<Arc<History>>,
     /// The nodes that the [operator](super::operator) has tried to delete.
-    deleted: Mutex<Vec<String>>,
+    operator_deletions: Mutex<Vec<String>>,
     /// The node below which the operator has forbidden deletions, and until when.
-    prohibition: Mutex<Option<(String, Duration)>>,
+    deletion_ban: Mutex<Option<(String, Duration)>>,
 }
 
 /// The newest committed state of the ensemble.
@@ -32,45 +32,55 @@ pub(super) struct Committed<'a> {
     pub(super) zxid: Zxid,
 }
 
-impl Facts {
+impl GroundTruth {
     pub(super) fn new(world: World) -> Self {
         let (era, restored) = world.era();
-        let history = Mutex::new(Arc::new(History::new(restored)));
-        let (committed, deleted, prohibition) = Default::default();
-        let facts = Self { world, era, committed, history, deleted, prohibition };
-        // Starts the recording.
-        facts.history();
-        facts
+        let truth = Self {
+            world,
+            era,
+            newest_committed: Mutex::default(),
+            history: Mutex::new(Arc::new(History::new(restored))),
+            operator_deletions: Mutex::default(),
+            deletion_ban: Mutex::default(),
+        };
+        // The first call starts the recording of writes.
+        truth.history();
+        truth
     }
 
     /// Takes over the operator's deletions whose effects are in the restored data.
-    pub(super) fn inherit_deletions(&self, before: &Self) {
+    pub(super) fn inherit_deletions(&self, previous: &Self) {
         let mut history = locked(&self.history);
-        let mut forced = before.history().forced.clone();
-        forced.retain(|(zxid, _)| *zxid <= history.restored);
-        Arc::make_mut(&mut history).forced.extend(forced);
+        let mut deletions = previous.history().forced_deletions.clone();
+        deletions.retain(|(zxid, _)| *zxid <= history.restored);
+        Arc::make_mut(&mut history).forced_deletions.extend(deletions);
     }
 
-    /// Notes that the operator is about to delete these nodes.
-    pub(super) fn note_deletions(&self, paths: &[String]) {
-        locked(&self.deleted).extend_from_slice(paths);
+    /// Records that the operator is about to delete these nodes.
+    pub(super) fn record_deletions(&self, paths: &[String]) {
+        locked(&self.operator_deletions).extend_from_slice(paths);
     }
 
-    /// Notes that the children of `parent` may not be deleted, until the time `end`.
-    pub(super) fn note_prohibition(&self, parent: &str, end: Duration) {
-        *locked(&self.prohibition) = Some((parent.to_owned(), end));
+    /// Records that the children of `parent` may not be deleted, until the time `end`.
+    pub(super) fn record_deletion_ban(&self, parent: &str, end: Duration) {
+        *locked(&self.deletion_ban) = Some((parent.to_owned(), end));
     }
 
     /// Returns whether the children of `parent` could not be deleted at `time` or later.
-    pub(super) fn forbids_deletions(&self, parent: &str, time: Duration) -> bool {
-        locked(&self.prohibition).as_ref().is_some_and(|(path, end)| path == parent && *end >= time)
+    pub(super) fn had_deletion_ban(&self, parent: &str, time: Duration) -> bool {
+        let ban = locked(&self.deletion_ban);
+        ban.as_ref().is_some_and(|(path, end)| path == parent && *end >= time)
     }
 
     /// Returns all writes that were committed during the run.
     pub(super) fn history(&self) -> Arc<History> {
         let mut history = locked(&self.history);
         for mut write in self.world.take_writes_of(self.era) {
-            write.is_forced |= write.node.is_none() && locked(&self.deleted).contains(&write.path);
+            // The simulation marks its own deletions, but takes our operator for an ordinary
+            // client.
+            if write.node.is_none() && locked(&self.operator_deletions).contains(&write.path) {
+                write.is_forced = true;
+            }
             Arc::make_mut(&mut history).push(write);
         }
         Arc::clone(&history)
@@ -80,74 +90,83 @@ impl Facts {
     /// Returns `None` in the short time in which only a wiped server had applied it.
     pub(super) fn committed(&self, seen: Zxid) -> Option<Committed<'_>> {
         let cluster = self.world.cluster();
-        let states = cluster.ids().into_iter().map(|id| cluster.server(id));
-        let states = states.map(|server| Committed { server, zxid: at_once(server.zxid()) });
+        let servers = cluster.ids().into_iter().map(|id| cluster.server(id));
+        let states = servers.map(|server| Committed { server, zxid: inspect(server.zxid()) });
         let newest = states.max_by_key(|state| state.zxid).unwrap();
-        let mut known = self.committed.lock().unwrap();
-        *known = (*known).max((self.world.era().0, seen.max(newest.zxid)));
-        (newest.zxid == known.1).then_some(newest)
+
+        let (era, _) = self.world.era();
+        let mut known = locked(&self.newest_committed);
+        *known = (*known).max((era, seen.max(newest.zxid)));
+        let (_, known_zxid) = *known;
+        (newest.zxid == known_zxid).then_some(newest)
     }
 
     /// Returns whether the ensemble was neither wiped nor restored since the run began.
-    pub(super) fn is_current(&self) -> bool {
-        self.world.era().0 == self.era
+    pub(super) fn is_current_era(&self) -> bool {
+        let (era, _) = self.world.era();
+        era == self.era
     }
 
-    /// Returns whether no fault was injected so far, so that each request is answered at once.
-    pub(super) fn is_calm(&self) -> bool {
-        !self.any(|_, fault| *fault != Fault::MendAll)
-            && locked(&self.deleted).is_empty()
-            && locked(&self.prohibition).is_none()
+    /// Returns whether no fault was injected so far, so that each request gets its reply at once.
+    pub(super) fn is_fault_free(&self) -> bool {
+        self.world.injected().iter().all(|(_, fault)| *fault == Fault::MendAll)
+            && locked(&self.operator_deletions).is_empty()
+            && locked(&self.deletion_ban).is_none()
     }
 
     /// Returns by how much the wall clocks of the servers may differ, or may have been changed.
     pub(super) fn clock_error(&self) -> Duration {
-        let changes = self.world.injected().into_iter().map(|(_, fault)| match fault {
-            Fault::SetClock(_, by) => 2 * by.unsigned_abs(),
-            _ => 0,
-        });
-        Duration::from_millis(changes.sum())
+        let mut error_ms = 0;
+        for (_, fault) in self.world.injected() {
+            if let Fault::SetClock(_, offset_ms) = fault {
+                error_ms += 2 * offset_ms.unsigned_abs();
+            }
+        }
+        Duration::from_millis(error_ms)
     }
 
-    /// Returns whether a session of the client was ended before its timeout, since `time`.
-    pub(super) fn is_expired_early(&self, client: usize, time: Duration) -> bool {
-        self.any(|at, fault| at >= time && *fault == Fault::Expire(client))
+    /// Returns whether a fault has ended a session of the client before its timeout, since `time`.
+    pub(super) fn was_expired_early(&self, client: usize, time: Duration) -> bool {
+        let injected = self.world.injected();
+        injected.iter().any(|(at, fault)| *at >= time && *fault == Fault::Expire(client))
     }
 
     /// Returns the length of the longest pause of a client that has ended at `time` or later.
     pub(super) fn longest_pause_since(&self, client: usize, time: Duration) -> Duration {
-        let (mut longest, mut began) = (Duration::ZERO, None);
+        let mut longest = Duration::ZERO;
+        let mut paused_at = None;
         for (at, fault) in self.world.injected() {
             if fault == Fault::PauseClient(client) {
-                began.get_or_insert(at);
-            } else if (fault == Fault::ResumeClient(client) || fault == Fault::MendAll)
-                && let Some(began) = began.take().filter(|_| at >= time)
-            {
-                longest = longest.max(at - began);
+                paused_at = paused_at.or(Some(at));
+            } else if fault == Fault::ResumeClient(client) || fault == Fault::MendAll {
+                let Some(began) = paused_at.take() else { continue };
+                if at >= time {
+                    longest = longest.max(at - began);
+                }
             }
         }
         longest
-    }
-
-    fn any(&self, matches: impl Fn(Duration, &Fault) -> bool) -> bool {
-        self.world.injected().iter().any(|(at, fault)| matches(*at, fault))
     }
 }
 
 impl Committed<'_> {
     pub(super) fn node(&self, path: &str) -> Option<NodeView> {
-        at_once(self.server.node(path))
+        inspect(self.server.node(path))
     }
 
-    /// Returns a node and all nodes below it.
+    /// Returns a node and all nodes below it, children before their parents.
     pub(super) fn tree(&self, path: &str) -> Vec<NodeView> {
         let Some(node) = self.node(path) else { return Vec::new() };
-        let below = node.children.iter().flat_map(|name| self.tree(&format!("{path}/{name}")));
-        below.chain([node.clone()]).collect()
+        let mut nodes = Vec::new();
+        for name in &node.children {
+            nodes.extend(self.tree(&format!("{path}/{name}")));
+        }
+        nodes.push(node);
+        nodes
     }
 
     pub(super) fn has_session(&self, id: SessionId) -> bool {
-        at_once(self.server.sessions()).iter().any(|session| session.id == id && !session.closing)
+        inspect(self.server.sessions()).iter().any(|session| session.id == id && !session.closing)
     }
 
     /// Returns the path and the `czxid` of each child.
@@ -158,6 +177,7 @@ impl Committed<'_> {
     }
 }
 
-fn at_once<T>(inspection: impl Future<Output = T>) -> T {
+/// Returns the result of a method that reads a server's memory.
+fn inspect<T>(inspection: impl Future<Output = T>) -> T {
     inspection.now_or_never().expect("the inspection of a server does not wait")
 }

@@ -1,5 +1,8 @@
-//! Checks the holders of locks, permits, leaderships and parts: who is granted what, tokens,
-//! deadlines, guarded writes, and what a holder reports.
+//! Checks the promise of one holder for locks, permits, leaderships and parts: mutual exclusion,
+//! fencing tokens, deadlines, guarded writes, and what a guard reports.
+//!
+//! A client cannot know at once that its node was deleted. So a holder counts for mutual exclusion
+//! only while its node exists in the committed state.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard};
@@ -10,16 +13,19 @@ use znode::{Version, Zxid};
 use znode_recipes::GuardedClient;
 use znode_testing::Holding;
 
-use super::exemptions::Excuse;
+use super::exemptions::Exemption;
 use super::ground_truth::Committed;
-use super::history::{History, Life};
-use super::process::Program;
+use super::history::{History, Incarnation};
+use super::process::Process;
 use super::{Run, locked};
 use crate::now;
 
 /// The text before the sequence number in the name of a contender.
 const EXCLUSIVE_MARKERS: [&str; 4] = ["lock-", "__lock__", "latch-", "__WRIT__"];
 const SHARED_MARKERS: [&str; 2] = ["__READ__", "__rlock__"];
+
+/// The number of digits that the servers append to the name of a sequential node.
+const SEQUENCE_DIGITS: usize = 10;
 
 /// With whom a holder may share what it holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,13 +36,15 @@ pub(super) enum Access {
     Permit(u32),
 }
 
-/// What a recipe has given to a program. Paths are those of the servers.
+/// What a recipe has granted to a process. Paths are those of the servers.
 #[derive(Debug, Clone)]
 pub(super) struct Grant {
     /// The parent of the nodes of all contenders.
     pub(super) lock: String,
-    /// The holder's node; `None` if the recipe does not tell it.
+    /// The holder's node; `None` if the recipe does not expose it. Then it is the child of `lock`
+    /// whose `czxid` is the token.
     pub(super) node: Option<String>,
+    /// The fencing token.
     pub(super) token: Zxid,
     pub(super) access: Access,
     /// Whether the token is that of an earlier guard, as after a downgrade.
@@ -46,61 +54,71 @@ pub(super) struct Grant {
 /// All grants of a run, and what the recipes have stored for later holders.
 #[derive(Debug, Default)]
 pub(super) struct Holders {
-    records: Mutex<Vec<Record>>,
+    records: Mutex<Vec<GrantRecord>>,
     /// The newest acknowledged checkpoint of each job, with a transaction before it.
     pub(super) checkpoints: Mutex<BTreeMap<String, (u128, Zxid)>>,
     /// How the holders of the mutex with a lock-delay have ended.
-    pub(super) endings: Mutex<super::locks::Endings>,
+    pub(super) releases: Mutex<super::locks::Releases>,
 }
 
 #[derive(Debug)]
-struct Record {
+struct GrantRecord {
     grant: Grant,
-    program: usize,
+    process: usize,
     /// A time shortly before the holder's session was opened.
-    opened: Duration,
+    session_opened_at: Duration,
     is_held: bool,
     /// The latest deadline that the guard has reported.
     deadline: Option<Instant>,
-    /// The last state in which the holder's node was seen, with the `czxid`s of all contenders.
-    last_seen: Option<(Zxid, Vec<Zxid>)>,
+    /// The last committed state in which the holder's node was seen.
+    last_seen: Option<WaitQueue>,
     /// The zxids of its guarded writes.
     writes: Vec<Zxid>,
 }
 
-/// Tells the judge that a program uses a grant. It must be dropped before the guard.
+/// The contenders of a lock after a transaction.
+#[derive(Debug, Clone)]
+struct WaitQueue {
+    zxid: Zxid,
+    /// The `czxid` of each contender's node.
+    contenders: Vec<Zxid>,
+}
+
+/// Tells the checker that a process uses a grant. It must be dropped before the guard.
 #[derive(Debug)]
-pub(super) struct Hold<'a> {
-    program: &'a Program,
+pub(super) struct Holder<'a> {
+    process: &'a Process,
+    /// The index of its [`GrantRecord`].
     index: usize,
-    granted: Duration,
-    _shown: Option<Holding>,
+    granted_at: Duration,
+    /// Shows an exclusive holder in the timeline of the simulation.
+    _timeline_mark: Option<Holding>,
 }
 
 impl Holders {
-    fn records(&self) -> MutexGuard<'_, Vec<Record>> {
+    fn records(&self) -> MutexGuard<'_, Vec<GrantRecord>> {
         locked(&self.records)
     }
 }
 
 impl Grant {
-    fn excludes(&self, other: &Self) -> bool {
+    fn conflicts_with(&self, other: &Self) -> bool {
         self.lock == other.lock && [self.access, other.access].contains(&Access::Exclusive)
     }
 
-    fn life<'a>(&self, history: &'a History) -> Life<'a> {
-        let is_own = |life: &Life<'_>| match &self.node {
-            Some(node) => life.node.path == *node,
-            None => life.created() == self.token,
-        };
+    /// Finds the holder's node in the history.
+    fn incarnation<'a>(&self, history: &'a History) -> Incarnation<'a> {
+        let mut candidates = history.children(&self.lock);
+        candidates.retain(|child| match &self.node {
+            Some(path) => child.node.path == *path,
+            None => child.created() == self.token,
+        });
         // A create that is repeated in a recreated parent can get the same name again.
-        let lives = history.children(&self.lock).into_iter().filter(is_own);
-        lives
-            .min_by_key(|life| life.created() != self.token)
-            .expect("the node of a grant has existed")
+        let with_token = candidates.iter().find(|child| child.created() == self.token);
+        *with_token.or(candidates.first()).expect("the node of a grant has existed")
     }
 
-    fn exists(&self, committed: &Committed<'_>) -> bool {
+    fn node_exists(&self, committed: &Committed<'_>) -> bool {
         match &self.node {
             Some(node) => committed.node(node).is_some(),
             None => committed.children(&self.lock).iter().any(|(_, czxid)| *czxid == self.token),
@@ -108,184 +126,248 @@ impl Grant {
     }
 }
 
-impl Record {
+impl GrantRecord {
     /// Returns whether a fault explains that the node was deleted before the holder's deadline.
-    fn is_excused(&self, judge: &Program) -> bool {
-        let (run, history) = (&judge.run, judge.run.facts.history());
-        let own = self.grant.life(&history);
-        run.excuses(Excuse::LockNode, &own.node.path, own.span())
-            || run.excuses_if(Excuse::Expiry, run.facts.is_expired_early(self.program, self.opened))
+    fn is_loss_exempt(&self, run: &Run) -> bool {
+        let history = run.truth.history();
+        let node = self.grant.incarnation(&history);
+        if run.is_exempt(Exemption::LockNode, node.path(), node.span()) {
+            return true;
+        }
+        let was_expired = run.truth.was_expired_early(self.process, self.session_opened_at);
+        run.is_exempt_if(Exemption::Expiry, was_expired)
     }
 }
 
-impl<'a> Hold<'a> {
-    pub(super) fn new(program: &'a Program, grant: Grant) -> Self {
-        program.count_use();
-        let (world, is_exclusive) = (&program.run.world, grant.access == Access::Exclusive);
-        let shown = is_exclusive.then(|| world.holding(&program.client(), &grant.lock));
-        let mut records = program.run.holders.records();
-        if let Some(committed) = program.committed() {
-            let earlier = records.iter().filter(|earlier| earlier.grant.excludes(&grant));
-            let exists = grant.exists(&committed);
-            earlier.for_each(|earlier| check_succession(earlier, &grant, exists));
+impl WaitQueue {
+    fn read(committed: &Committed<'_>, lock: &str) -> Self {
+        let contenders = committed.children(lock).into_iter().map(|(_, czxid)| czxid).collect();
+        Self { zxid: committed.zxid, contenders }
+    }
+}
+
+impl<'a> Holder<'a> {
+    /// Records a grant, and checks it against the earlier grants and the current holders.
+    pub(super) fn new(process: &'a Process, grant: Grant) -> Self {
+        process.count_use();
+        let timeline_mark = if grant.access == Access::Exclusive {
+            Some(process.run.world.holding(&process.client(), &grant.lock))
+        } else {
+            None
+        };
+
+        let mut records = process.run.holders.records();
+        if let Some(committed) = process.committed() {
+            let node_exists = grant.node_exists(&committed);
+            for earlier in records.iter().filter(|earlier| earlier.grant.conflicts_with(&grant)) {
+                check_succession(earlier, &grant, node_exists);
+            }
         }
-        records.push(Record {
+
+        let index = records.len();
+        records.push(GrantRecord {
             grant,
-            program: program.number,
-            opened: *locked(&program.opened),
+            process: process.number,
+            session_opened_at: *locked(&process.session_opened_at),
             is_held: true,
             deadline: None,
             last_seen: None,
             writes: Vec::new(),
         });
-        let hold =
-            Self { program, index: records.len() - 1, granted: world.elapsed(), _shown: shown };
         drop(records);
-        hold.check_all();
-        hold
+
+        let holder =
+            Self { process, index, granted_at: process.now(), _timeline_mark: timeline_mark };
+        holder.check_mutual_exclusion();
+        holder
     }
 
     /// Returns whether the holder's node exists, if that is known.
-    pub(super) fn exists(&self) -> Option<bool> {
-        let committed = self.program.committed()?;
-        Some(self.program.run.holders.records()[self.index].grant.exists(&committed))
+    pub(super) fn node_exists(&self) -> Option<bool> {
+        let committed = self.process.committed()?;
+        Some(self.process.run.holders.records()[self.index].grant.node_exists(&committed))
     }
 
     /// Checks a moment at which `method` says that the grant is not lost.
-    pub(super) fn claims(&self, method: &str) {
-        let Program { run, number, habits, .. } = self.program;
-        let pause = run.facts.longest_pause_since(*number, self.granted);
+    ///
+    /// Promise (one holder; sessions): no guard says so after its process was paused for longer
+    /// than the session timeout. A strict guard does not say so after its node is gone.
+    pub(super) fn check_still_held(&self, method: &str) {
+        let Process { run, number, profile, .. } = self.process;
+        let pause = run.truth.longest_pause_since(*number, self.granted_at);
         assert!(
-            pause <= habits.session_timeout,
+            pause <= profile.session_timeout,
             "{method} reports a holder after a pause that was longer than the session timeout"
         );
-        if habits.is_strict && self.exists() == Some(false) {
-            let is_excused = run.holders.records()[self.index].is_excused(self.program);
-            assert!(is_excused, "{method} reports a strict holder whose session has ended");
+
+        if profile.is_strict && self.node_exists() == Some(false) {
+            let is_exempt = run.holders.records()[self.index].is_loss_exempt(run);
+            assert!(is_exempt, "{method} reports a strict holder whose session has ended");
         }
-        self.check_all();
+
+        self.check_mutual_exclusion();
     }
 
-    /// Notes the deadline that the guard reports.
-    pub(super) fn promises(&self, deadline: Instant) {
-        self.program.run.holders.records()[self.index].deadline = Some(deadline);
-        self.claims("deadline");
+    /// Records the deadline that the guard reports. From now on, its node must exist until then.
+    pub(super) fn record_deadline(&self, deadline: Instant) {
+        self.process.run.holders.records()[self.index].deadline = Some(deadline);
+        self.check_still_held("deadline");
     }
 
     /// Makes a guarded write, and checks its result.
-    pub(super) async fn write(&self, client: &GuardedClient) {
-        let (program, existed) = (self.program, self.exists());
-        let write = client.set_data(&program.path(""), "", Version::ANY);
-        let Some(stat) = program.guarded_call(write).await.filter(|_| program.is_current()) else {
+    ///
+    /// Promise (one holder): a former holder cannot write, so the writes of conflicting holders are
+    /// committed in the order of their fencing tokens.
+    pub(super) async fn guarded_write(&self, client: &GuardedClient) {
+        let process = self.process;
+        let node_existed = self.node_exists();
+        let write = client.set_data(&process.path(""), "", Version::ANY);
+        let Some(stat) = process.guarded_call(write).await else { return };
+        if !process.is_current_era() {
             return;
-        };
-        assert!(existed != Some(false), "a guarded write of a former holder has succeeded");
-        let mut records = program.run.holders.records();
+        }
+        assert!(node_existed != Some(false), "a guarded write of a former holder has succeeded");
+
+        let mut records = process.run.holders.records();
         records[self.index].writes.push(stat.mzxid);
+
         let own = &records[self.index].grant;
-        for other in records.iter().filter(|other| other.grant.excludes(own)) {
-            let is_in_order =
-                |write: &Zxid| (*write < stat.mzxid) == (other.grant.token < own.token);
+        for other in records.iter() {
+            if !other.grant.conflicts_with(own) || other.grant.token == own.token {
+                continue;
+            }
+            let has_lower_token = other.grant.token < own.token;
             assert!(
-                other.grant.token == own.token || other.writes.iter().all(is_in_order),
+                other.writes.iter().all(|zxid| (*zxid < stat.mzxid) == has_lower_token),
                 "the guarded writes under {} are not in the order of their tokens",
                 own.lock
             );
         }
     }
 
-    fn note_contenders(&self) {
-        let Some(committed) = self.program.committed() else { return };
-        let record = &mut self.program.run.holders.records()[self.index];
-        if record.grant.exists(&committed) {
-            let contenders = committed.children(&record.grant.lock).into_iter();
-            record.last_seen = Some((committed.zxid, contenders.map(|(_, czxid)| czxid).collect()));
+    /// Records the contenders that exist together with this holder, for [`check_succession`].
+    fn record_wait_queue(&self) {
+        let Some(committed) = self.process.committed() else { return };
+        let record = &mut self.process.run.holders.records()[self.index];
+        if record.grant.node_exists(&committed) {
+            record.last_seen = Some(WaitQueue::read(&committed, &record.grant.lock));
         }
     }
 
-    /// Compares all present holders of this lock with the nodes on the servers.
-    fn check_all(&self) {
-        let Some(committed) = self.program.committed() else { return };
-        let mut records = self.program.run.holders.records();
+    /// Compares all current holders of this lock with the nodes on the servers.
+    ///
+    /// Promise (one holder): the holders whose nodes exist do not conflict, and no holder loses its
+    /// node before the deadline that its guard has reported.
+    fn check_mutual_exclusion(&self) {
+        let Some(committed) = self.process.committed() else { return };
+        let run = &self.process.run;
+        let mut records = run.holders.records();
         let lock = records[self.index].grant.lock.clone();
-        let contenders = committed.children(&lock).into_iter().map(|(_, czxid)| czxid);
-        let (contenders, mut holders) = (contenders.collect::<Vec<_>>(), Vec::new());
-        for record in records.iter_mut().filter(|record| record.is_held) {
-            if record.grant.lock != lock {
+        let wait_queue = WaitQueue::read(&committed, &lock);
+
+        let mut holders = Vec::new();
+        for record in records.iter_mut() {
+            if !record.is_held || record.grant.lock != lock {
                 continue;
             }
-            if record.grant.exists(&committed) {
-                record.last_seen = Some((committed.zxid, contenders.clone()));
+            if record.grant.node_exists(&committed) {
+                record.last_seen = Some(wait_queue.clone());
                 holders.push(record.grant.access);
             } else if record.deadline.is_some_and(|deadline| deadline > now()) {
-                let is_excused = record.is_excused(self.program);
-                assert!(is_excused, "a holder of {lock} has lost its node before its deadline");
+                let is_exempt = record.is_loss_exempt(run);
+                assert!(is_exempt, "a holder of {lock} has lost its node before its deadline");
             }
         }
-        let is_allowed = |access: &Access| match access {
-            Access::Exclusive => holders.len() == 1,
-            Access::Shared => true,
-            Access::Permit(limit) => holders.len() <= *limit as usize,
-        };
-        assert!(holders.iter().all(is_allowed), "{lock} has too many holders: {holders:?}");
+
+        for access in &holders {
+            let is_allowed = match access {
+                Access::Exclusive => holders.len() == 1,
+                Access::Shared => true,
+                Access::Permit(limit) => holders.len() <= *limit as usize,
+            };
+            assert!(is_allowed, "{lock} has too many holders: {holders:?}");
+        }
     }
 }
 
-impl Drop for Hold<'_> {
+impl Drop for Holder<'_> {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             // The last chance to see that this holder's node has outlived that of a waiter.
-            self.note_contenders();
+            self.record_wait_queue();
         }
-        self.program.run.holders.records()[self.index].is_held = false;
+        self.process.run.holders.records()[self.index].is_held = false;
     }
 }
 
-/// Checks that each lock was granted for a node whose turn it was after some transaction. Curator
-/// grants a lock only for a list that shows such a state.
+/// Promise (one holder): each lock was granted for a node that was the first in the wait queue
+/// after some transaction. Curator grants a lock only for a list of children that shows such a
+/// state.
 pub(super) fn audit(run: &Run, history: &History) {
-    for Record { grant, .. } in run.holders.records().iter() {
+    for GrantRecord { grant, .. } in run.holders.records().iter() {
         if matches!(grant.access, Access::Permit(_)) {
             continue;
         }
-        let contenders = history.children(&grant.lock);
-        let own = grant.life(history);
-        let is_ahead = |other: &&Life<'_>| {
-            let is_shared = SHARED_MARKERS.iter().any(|marker| other.name().contains(marker));
-            sequence(other.name()).is_some_and(|number| Some(number) < sequence(own.name()))
-                && !(is_shared && grant.access == Access::Shared)
-        };
-        let ahead: Vec<_> = contenders.iter().filter(is_ahead).collect();
-        let mut moments = ahead.iter().filter_map(|other| other.deleted).chain([own.created()]);
+        let own = grant.incarnation(history);
+        let mut blockers = history.children(&grant.lock);
+        blockers.retain(|other| blocks(other, &own, grant.access));
+
+        // A node can become the first only when it is created, or when a blocker is deleted.
+        let mut moments = blockers.iter().filter_map(|other| other.deleted).chain([own.created()]);
+        let was_first = moments
+            .any(|zxid| own.exists_at(zxid) && !blockers.iter().any(|other| other.exists_at(zxid)));
         assert!(
-            moments.any(|at| own.exists_at(at) && !ahead.iter().any(|other| other.exists_at(at))),
+            was_first,
             "{} was granted for a node that was never the first in the queue",
             grant.lock
         );
     }
 }
 
-/// Returns the sequence number in the name of a contender, or `None` for any other name.
-pub(super) fn sequence(name: &str) -> Option<u32> {
-    let (stem, digits) = name.split_at_checked(name.len().checked_sub(10)?)?;
-    let mut markers = EXCLUSIVE_MARKERS.iter().chain(&SHARED_MARKERS);
-    digits.parse().ok().filter(|_| markers.any(|marker| stem.ends_with(marker)))
+/// Returns whether the contender `own`, which wants `access`, has to wait for the node `other`.
+fn blocks(other: &Incarnation<'_>, own: &Incarnation<'_>, access: Access) -> bool {
+    let is_ahead = match (sequence_number(other.name()), sequence_number(own.name())) {
+        (Some(other_number), Some(own_number)) => other_number < own_number,
+        _ => false,
+    };
+    let is_reader = SHARED_MARKERS.iter().any(|marker| other.name().contains(marker));
+    let can_share = is_reader && access == Access::Shared;
+    is_ahead && !can_share
 }
 
-/// Compares a grant with an earlier one that excludes it. A grant may be on its way while its node
-/// is deleted, so it can arrive late, but it must have been the client's turn at some time.
-fn check_succession(earlier: &Record, grant: &Grant, exists: bool) {
-    let (lock, token) = (&grant.lock, grant.token);
+/// Returns the sequence number in the name of a contender, or `None` for any other name.
+pub(super) fn sequence_number(name: &str) -> Option<u32> {
+    let (stem, digits) = name.split_at_checked(name.len().checked_sub(SEQUENCE_DIGITS)?)?;
+    let mut markers = EXCLUSIVE_MARKERS.iter().chain(&SHARED_MARKERS);
+    if !markers.any(|marker| stem.ends_with(marker)) {
+        return None;
+    }
+    digits.parse().ok()
+}
+
+/// Compares a grant with an earlier one that conflicts with it.
+///
+/// Promise (one holder): fencing tokens increase, and a contender whose node was deleted while it
+/// was waiting does not get the lock.
+fn check_succession(earlier: &GrantRecord, grant: &Grant, node_exists: bool) {
+    let lock = &grant.lock;
+    let token = grant.token;
+
+    // A grant may be in flight while its node is deleted, so it can arrive after that of a
+    // successor.
     let is_higher =
-        token > earlier.grant.token || grant.keeps_token && token == earlier.grant.token;
-    assert!(is_higher || !exists, "a later holder of {lock} has no higher token");
-    if let Some((zxid, contenders)) = &earlier.last_seen
+        token > earlier.grant.token || (grant.keeps_token && token == earlier.grant.token);
+    assert!(is_higher || !node_exists, "a later holder of {lock} has no higher token");
+
+    // Even then it must have been the contender's turn. If its node was created while the earlier
+    // holder had the lock, it must still have existed when that holder was last seen.
+    if let Some(wait_queue) = &earlier.last_seen
         && !grant.keeps_token
         && earlier.grant.token < token
-        && token <= *zxid
+        && token <= wait_queue.zxid
     {
         assert!(
-            contenders.contains(&token),
+            wait_queue.contenders.contains(&token),
             "{lock} was granted for a node that was deleted while another client held the lock"
         );
     }

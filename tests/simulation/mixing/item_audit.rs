@@ -1,5 +1,5 @@
-//! Compares the notes on items with the history: each item is put once, leaves its queue only for a
-//! reason, and is taken in its turn.
+//! Compares the records of items with the history: each item is put once, leaves its queue only for
+//! a reason, and is delivered in order.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,306 +8,453 @@ use znode::Zxid;
 use znode_recipes::Layout;
 
 use super::calls::Effect;
-use super::exemptions::Excuse;
-use super::history::{History, Life, counts};
-use super::items::{Delivered, Noted, Notes, State, claim_path, id, number, receipt};
+use super::exemptions::Exemption;
+use super::history::{END_OF_TIME, History, Incarnation, counts_between};
+use super::items::{
+    DeliveryRecord, DeliveryState, ItemRecord, Observations, claim_path, item_id, item_index,
+    receipt_subpath,
+};
 use super::queues::{DEAD, NEXT, QUEUE, SHARDED, SHARDS_MAX, SIMPLE};
 use super::swarm::{Order, Recipe};
 use super::views::{is_compressed, text};
-use super::{POLL, Run, locked, rooted};
+use super::{POLL, Run, locked, server_path};
 use crate::SECOND;
 
 /// For how long a worker may use a list of the items.
 const LIST_AGE_MAX: Duration = Duration::from_secs(2);
-/// After how many items a worker has noticed that its rivals have left.
+/// After how many items a worker has noticed that the other workers have left.
 const ITEMS_UNTIL_ALONE: usize = 12;
+
+/// The nodes in the history, by queue and by the index of their item.
+type ItemNodes<'a> = BTreeMap<(&'static str, usize), Vec<Incarnation<'a>>>;
 
 struct Audit<'a> {
     run: &'a Run,
     history: &'a History,
-    notes: &'a Notes,
-    /// The nodes of each item in each queue.
-    nodes: BTreeMap<(&'static str, usize), Vec<Life<'a>>>,
+    observed: &'a Observations,
+    nodes: ItemNodes<'a>,
 }
 
 pub(super) fn audit(run: &Run, history: &History) {
-    let (notes, mut nodes) = (&*locked(&run.notes.items), BTreeMap::<_, Vec<_>>::new());
-    for queue in [QUEUE, SHARDED, SIMPLE, NEXT, DEAD] {
-        for life in history.lives(&rooted(&format!("{queue}/"))) {
-            let Some(item) = number(&text(life.node)) else { continue };
-            let is_due = run.swarm.views.at(&life.node.path).is_compressed;
-            assert!(is_compressed(life.node) == is_due, "an item of {queue} lacks its compression");
-            nodes.entry((queue, item)).or_default().push(life);
-        }
-    }
-    let audit = Audit { run, history, notes, nodes };
-    for (item, noted) in notes.items.iter().enumerate() {
-        if [Some(item), noted.source].into_iter().flatten().any(|it| audit.is_put_twice(it)) {
-            continue;
-        }
-        let times = audit.all(noted.queue, item).len();
-        if times > 0 || !noted.source.is_some_and(|source| audit.is_unproven(source, noted.effect))
-        {
-            noted.effect.check(times, "a call that puts an item");
-        }
-        if item >= notes.inherited {
-            audit.check_put(item, noted);
-        }
-        if let Some(life) = audit.node(item).filter(|_| matches!(noted.queue, QUEUE | SHARDED)) {
-            audit.check_removal(item, noted, life);
-            if item >= notes.inherited {
-                audit.check_attempts(item, noted, life);
-            }
-            noted.deliveries.iter().for_each(|delivered| audit.check_turn(item, life, delivered));
-        }
+    let observed = locked(&run.observed.items);
+    let audit = Audit { run, history, observed: &observed, nodes: find_item_nodes(run, history) };
+
+    for (item, record) in observed.items.iter().enumerate() {
+        audit.check_item(item, record);
     }
     audit.check_simple_queue();
-    let shards = history.children(&rooted(SHARDED));
-    let most = counts(&shards, Zxid::ZERO, Zxid(i64::MAX)).max().unwrap();
-    // A producer recreates a shard that it knows.
-    let is_deleted = |shard: &Life<'_>| run.excuses(Excuse::Item, &shard.node.path, shard.span());
-    let leaders = rooted(&format!("{SHARDED}-leaders/*"));
-    let last = shards.iter().map(Life::created).max().unwrap_or_default();
-    assert!(
-        most <= SHARDS_MAX
-            || shards.iter().any(is_deleted)
-            || run.excuses(Excuse::LockNode, &leaders, ..last),
-        "a queue has too many shards"
-    );
+    audit.check_shard_count();
 }
 
+/// Finds the nodes of all items.
+///
+/// Promise (views): an item is compressed exactly if the view of its queue is.
+fn find_item_nodes<'a>(run: &Run, history: &'a History) -> ItemNodes<'a> {
+    let mut nodes = ItemNodes::new();
+    for queue in [QUEUE, SHARDED, SIMPLE, NEXT, DEAD] {
+        for stored in history.incarnations(&server_path(&format!("{queue}/"))) {
+            let Some(item) = item_index(&text(stored.node)) else { continue };
+            let view = run.swarm.views.at(stored.path());
+            assert!(
+                is_compressed(stored.node) == view.is_compressed,
+                "an item of {queue} lacks its compression"
+            );
+            nodes.entry((queue, item)).or_default().push(stored);
+        }
+    }
+    nodes
+}
+
+/// The checks. A parameter `stored` is the node of the item in question.
+impl Audit<'_> {
+    /// Makes all checks of one item.
+    ///
+    /// Promise (outcome): an item is put at most once, and as the result of its call says.
+    fn check_item(&self, item: usize, record: &ItemRecord) {
+        if self.is_exempt_duplicate(item)
+            || record.source.is_some_and(|source| self.is_exempt_duplicate(source))
+        {
+            return;
+        }
+
+        let times_put = self.nodes_in(record.queue, item).len();
+        let may_be_missing = times_put == 0
+            && record.source.is_some_and(|source| self.is_ack_unproven(source, record.effect));
+        if !may_be_missing {
+            record.effect.check(times_put, "a call that puts an item");
+        }
+
+        // The history lacks a part of the life of an item that comes from a backup.
+        let is_inherited = item < self.observed.inherited;
+        if !is_inherited {
+            self.check_put(item, record);
+        }
+
+        // Only these two queues have deliveries.
+        if !matches!(record.queue, QUEUE | SHARDED) {
+            return;
+        }
+        let Some(stored) = self.node(item) else { return };
+        self.check_receipts(item, record, stored);
+        self.check_removal(item, record, stored);
+        if !is_inherited {
+            self.check_attempts(item, record, stored);
+        }
+        for delivery in &record.deliveries {
+            self.check_order(item, stored, delivery);
+        }
+    }
+
+    /// Promise (recipe): `put_all` and `ack_and_put` are atomic, and `put` waits while a queue with
+    /// a capacity is full.
+    fn check_put(&self, item: usize, record: &ItemRecord) {
+        let stored = self.node(item);
+        let first_stored = self.node(record.first_of_batch);
+        let is_atomic =
+            stored.map(|node| node.created()) == first_stored.map(|node| node.created());
+        assert!(is_atomic, "the items of one call were not put in one transaction");
+
+        let Some(stored) = stored else { return };
+        if let Some(source) = record.source {
+            let source = self.node(source).unwrap();
+            assert!(
+                source.deleted == Some(stored.created()) || self.is_path_force_deleted(source),
+                "ack_and_put has put an item, and not removed its own"
+            );
+        } else if record.queue == QUEUE
+            && let Some(capacity) = self.run.swarm.queues.capacity
+        {
+            let all: Vec<_> = self.items(QUEUE).map(|(_, node)| node).collect();
+            let mut counts = counts_between(&all, record.put_start.zxid, stored.created());
+            let had_room = counts.any(|count| count < capacity);
+            assert!(had_room, "an item was put into a queue that was full during the whole call");
+        }
+    }
+
+    /// Promise (outcome): `ack_with` writes at most once, as its result says, and in the
+    /// transaction that removes the item.
+    fn check_receipts(&self, item: usize, record: &ItemRecord, stored: Incarnation<'_>) {
+        for (index, delivery) in record.deliveries.iter().enumerate() {
+            let DeliveryState::Acknowledged { effect, has_receipt: true } = delivery.state else {
+                continue;
+            };
+            let writes = self.history.writes(&server_path(&receipt_subpath(self.run, item, index)));
+
+            let may_be_missing = writes.is_empty() && self.is_ack_unproven(item, effect);
+            if !may_be_missing {
+                let creations = writes.iter().filter(|write| write.node.is_some()).count();
+                effect.check(creations, "ack_with");
+            }
+
+            let is_atomic =
+                writes.first().is_none_or(|write| self.is_removed_at(stored, write.zxid));
+            assert!(is_atomic, "ack_with has written, and not removed its item");
+        }
+    }
+
+    /// Promise (outcome; cancel safety): a successful acknowledgement removes its item. No item
+    /// disappears unless it is acknowledged, moved to the dead letters, or removed on purpose.
+    fn check_removal(&self, item: usize, record: &ItemRecord, stored: Incarnation<'_>) {
+        let dead_letters = self.nodes_in(DEAD, item);
+        let is_moved =
+            dead_letters.iter().all(|letter| self.is_removed_at(stored, letter.created()));
+        assert!(is_moved, "a dead letter was not moved in one transaction");
+
+        let mut acks = Vec::new();
+        for delivery in &record.deliveries {
+            if let DeliveryState::Acknowledged { effect, .. } = delivery.state {
+                acks.push(effect);
+            }
+        }
+        let successful_acks = acks.iter().filter(|effect| **effect == Effect::Applied).count();
+        let removals = usize::from(stored.deleted.is_some());
+        assert!(
+            successful_acks + dead_letters.len() <= removals
+                || self.has_lost_claim(record.queue, stored),
+            "a removal has succeeded without an effect"
+        );
+
+        let has_reason = acks.iter().any(|effect| *effect != Effect::NotApplied)
+            || !dead_letters.is_empty()
+            || self.observed.removed_ids.contains(&(record.queue, item_id(item)))
+            || stored.is_force_deleted;
+        // An item that has the name of one that the operator has deleted can be removed instead.
+        assert!(
+            has_reason || stored.deleted.is_none() || self.is_path_force_deleted(stored),
+            "an item of {} is lost",
+            record.queue
+        );
+    }
+
+    /// Promise (cancel safety): only deliveries count as attempts, and workers that have died with
+    /// a claim. Promise (recipe): an item becomes a dead letter after its last attempt, and no
+    /// sooner.
+    fn check_attempts(&self, item: usize, record: &ItemRecord, stored: Incarnation<'_>) {
+        // Lazy, because an exemption is counted when it is found.
+        let is_exempt =
+            || self.has_lost_claim(record.queue, stored) || self.is_path_force_deleted(stored);
+
+        let mut claims_of_dead_workers = self.claims(record.queue, stored);
+        claims_of_dead_workers.retain(|claim| {
+            !self.observed.surviving_sessions.contains(&claim.node.stat.ephemeral_owner)
+        });
+        let possible_attempts = record.deliveries.len() + claims_of_dead_workers.len();
+        let counted = record.deliveries.iter().map(|delivery| delivery.attempts as usize).max();
+        assert!(
+            counted <= Some(possible_attempts) || is_exempt(),
+            "an item has more attempts than deliveries"
+        );
+
+        let Some(attempts_max) = self.run.swarm.queues.attempts_max else { return };
+        let is_dead_letter = !self.nodes_in(DEAD, item).is_empty();
+        if is_dead_letter {
+            let is_exhausted = possible_attempts >= attempts_max as usize;
+            assert!(is_exhausted || is_exempt(), "a dead letter had attempts left");
+        } else {
+            let has_failed_last_attempt = record.deliveries.iter().any(|delivery| {
+                delivery.attempts == attempts_max
+                    && matches!(delivery.state, DeliveryState::Returned { latest: Some(_), .. })
+            });
+            assert!(!has_failed_last_attempt || is_exempt(), "a dead letter was not moved");
+        }
+    }
+
+    /// Promise (recipe): a delivery overtakes no item that the worker must have known to be free.
+    /// Priorities and delays always count, the order of arrival only with a single consumer.
+    fn check_order(&self, item: usize, stored: Incarnation<'_>, delivery: &DeliveryRecord) {
+        let order = self.run.swarm.queues.order;
+        let record = &self.observed.items[item];
+        let is_ordered = self.has_one_consumer(record.queue)
+            || matches!(order, Order::ByPriority | Order::Delayed);
+        if !is_ordered {
+            return;
+        }
+
+        for (other, other_stored) in self.items(record.queue) {
+            let other_record = &self.observed.items[other];
+            let is_ahead = if order == Order::Delayed {
+                // A delay begins at some time during its call, so compare the safe ends.
+                let earliest_due = record.put_start.time + record.delay;
+                let other_latest_due =
+                    other_record.put_succeeded_at.map(|at| at + other_record.delay);
+                other_latest_due.is_some_and(|due| due < earliest_due)
+            } else {
+                (other_record.priority, other_stored.created(), other)
+                    < (record.priority, stored.created(), item)
+            };
+            // Each list that shows this item also shows the older ones.
+            let is_known = other_stored.created() <= stored.created().max(delivery.take_start.zxid);
+
+            // Different shards have different parents, and no order between them.
+            if is_ahead
+                && is_known
+                && other >= self.observed.inherited
+                && !self.is_exempt_duplicate(other)
+                && other_stored.parent() == stored.parent()
+                && other_stored.exists_at(delivery.zxid)
+            {
+                self.check_overtaken(other_record, other_stored, stored, delivery);
+            }
+        }
+    }
+
+    /// Checks that the item of `record` was claimed or delayed when a later one got its `delivery`.
+    fn check_overtaken(
+        &self,
+        record: &ItemRecord,
+        overtaken: Incarnation<'_>,
+        overtaker: Incarnation<'_>,
+        delivery: &DeliveryRecord,
+    ) {
+        // Lazy, because an exemption is counted when it is found.
+        let is_exempt =
+            || self.had_other_consumer(overtaken) || self.is_path_force_deleted(overtaker);
+
+        let mut claims = self.claims(record.queue, overtaken);
+        claims.retain(|claim| claim.created() <= delivery.zxid);
+        assert!(
+            !claims.is_empty() || is_exempt(),
+            "an item has overtaken one that no worker had taken"
+        );
+
+        // The time that a worker may need to notice the end of a delay.
+        let slack = if self.has_one_consumer(record.queue) && self.run.truth.is_fault_free() {
+            POLL
+        } else {
+            LIST_AGE_MAX + SECOND + self.run.truth.clock_error()
+        };
+        let earlier_deliveries: Vec<_> =
+            record.deliveries.iter().filter(|earlier| earlier.zxid <= delivery.zxid).collect();
+        let are_delays_over = earlier_deliveries.iter().all(|earlier| match earlier.state {
+            DeliveryState::Returned { latest: Some(end), .. } => {
+                end + slack < delivery.take_start.time
+            }
+            _ => false,
+        });
+        // A claim without a delivery belongs to a call that was dropped, or has ended.
+        let was_free = claims.len() == earlier_deliveries.len() && are_delays_over;
+        assert!(!was_free || is_exempt(), "an item has overtaken one whose delay was over");
+    }
+
+    /// Promise (outcome): a simple queue returns each item at most once, and loses one only in a
+    /// call that was cancelled or has an unknown outcome. Promise (recipe): it keeps the order with
+    /// a single consumer, and in kazoo's layout.
+    fn check_simple_queue(&self) {
+        let mut nodes = Vec::new();
+        let mut lost = 0;
+        for (item, stored) in self.items(SIMPLE) {
+            if self.is_exempt_duplicate(item) {
+                continue;
+            }
+            let takes = self.observed.items[item].takes;
+            let is_removed = stored.deleted.is_some();
+            assert!(takes <= usize::from(is_removed), "an item was taken twice");
+
+            if stored.is_force_deleted {
+                continue;
+            }
+            if is_removed && takes == 0 {
+                lost += 1;
+            }
+            nodes.push(stored);
+        }
+        assert!(lost <= self.observed.possible_losses, "an item of the simple queue is lost");
+
+        let is_ordered = self.has_one_consumer(SIMPLE) || self.run.swarm.layout() == Layout::Kazoo;
+        if !is_ordered {
+            return;
+        }
+        nodes.sort_by_key(Incarnation::created);
+        for pair in nodes.windows(2) {
+            let older = pair[0];
+            let newer = pair[1];
+            assert!(
+                older.span().end() <= newer.span().end()
+                    || self.had_other_consumer(older)
+                    || self.is_path_force_deleted(newer),
+                "the items of the simple queue were not taken in the order in which they were put"
+            );
+        }
+    }
+
+    /// Promise (recipe): a sharded queue never has more shards than its maximum.
+    fn check_shard_count(&self) {
+        let shards = self.history.children(&server_path(SHARDED));
+        let most_shards = counts_between(&shards, Zxid::ZERO, END_OF_TIME).max().unwrap();
+        if most_shards <= SHARDS_MAX {
+            return;
+        }
+
+        // A producer recreates a shard that it knows.
+        if shards
+            .iter()
+            .any(|shard| self.run.is_exempt(Exemption::Item, shard.path(), shard.span()))
+        {
+            return;
+        }
+        // The leader adds the shards, and there can be two leaders if the node of one is deleted.
+        let leaders = server_path(&format!("{SHARDED}-leaders/*"));
+        let last_added = shards.iter().map(Incarnation::created).max().unwrap_or_default();
+        let is_exempt = self.run.is_exempt(Exemption::LockNode, &leaders, ..last_added);
+        assert!(is_exempt, "a queue has too many shards");
+    }
+}
+
+/// Queries.
 impl<'a> Audit<'a> {
-    fn all(&self, queue: &'static str, item: usize) -> &[Life<'a>] {
+    /// Returns the nodes that an item has had in a queue.
+    fn nodes_in(&self, queue: &'static str, item: usize) -> &[Incarnation<'a>] {
         self.nodes.get(&(queue, item)).map_or(&[], Vec::as_slice)
     }
 
     /// Returns the node of an item in the queue into which it was put.
-    fn node(&self, item: usize) -> Option<Life<'a>> {
-        self.all(self.notes.items[item].queue, item).first().copied()
+    fn node(&self, item: usize) -> Option<Incarnation<'a>> {
+        self.nodes_in(self.observed.items[item].queue, item).first().copied()
     }
 
-    fn items(&self, queue: &'static str) -> impl Iterator<Item = (usize, Life<'a>)> {
-        self.nodes.range((queue, 0)..(queue, usize::MAX)).map(|(key, lives)| (key.1, lives[0]))
+    /// Returns each item that has been in a queue, with its node.
+    fn items(&self, queue: &'static str) -> impl Iterator<Item = (usize, Incarnation<'a>)> {
+        let entries = self.nodes.range((queue, 0)..(queue, usize::MAX));
+        entries.map(|((_, item), nodes)| (*item, nodes[0]))
     }
 
-    /// Returns the claims to an item.
-    fn claims(&self, queue: &str, item: Life<'_>) -> Vec<Life<'a>> {
-        let path = claim_path(queue, &item.node.path);
-        let mut claims = self.history.lives(&path);
+    /// Returns the claims to an item, without those to earlier items of the same name.
+    fn claims(&self, queue: &str, stored: Incarnation<'_>) -> Vec<Incarnation<'a>> {
+        let path = claim_path(queue, stored.path());
+        let mut claims = self.history.incarnations(&path);
         claims.retain(|claim| {
-            claim.node.path == path && claim.deleted.is_none_or(|at| at > item.created())
+            claim.path() == path && claim.deleted.is_none_or(|deleted| deleted > stored.created())
         });
         claims
     }
 
-    /// Returns whether an item was put again, after the operator had deleted a witness.
-    fn is_put_twice(&self, item: usize) -> bool {
-        let noted = &self.notes.items[item];
-        let lives = self.all(noted.queue, item);
-        let Some(last) = lives.iter().map(Life::created).max() else { return false };
-        let witness = rooted(&format!("{}*-witness", noted.queue));
-        lives.len() > 1 && self.run.excuses(Excuse::Witness, &witness, noted.asked.seen..last)
+    /// Returns whether the transaction `zxid` has removed an item.
+    fn is_removed_at(&self, stored: Incarnation<'_>, zxid: Zxid) -> bool {
+        if stored.deleted == Some(zxid) {
+            return true;
+        }
+        // If the operator has deleted the queue, another item can have the same name.
+        let writes = self.history.writes(stored.path());
+        let deletes_same_name =
+            writes.iter().any(|write| write.zxid == zxid && write.node.is_none());
+        deletes_same_name && self.is_path_force_deleted(stored)
     }
 
-    /// Returns whether the operator has deleted a claim or a delay of an item during its life.
-    fn has_lost_claim(&self, queue: &str, life: Life<'_>) -> bool {
-        let nodes = format!("{}*", claim_path(queue, &life.node.path));
-        self.run.excuses(Excuse::Claim, &nodes, life.created()..)
-    }
-
-    /// Returns whether the operator has deleted an item, or an earlier one with its name.
-    fn is_replaced(&self, life: Life<'_>) -> bool {
-        self.run.excuses(Excuse::Item, &life.node.path, ..=*life.span().end())
-    }
-
-    /// Returns whether a successful acknowledgement proves nothing. After a lost reply, a worker
-    /// takes the absence of its claim and of the item for its own work.
-    fn is_unproven(&self, item: usize, effect: Effect) -> bool {
-        let queue = self.notes.items[item].queue;
-        effect == Effect::Done
-            && self.node(item).is_some_and(|life| self.has_lost_claim(queue, life))
-    }
-
-    /// Returns whether the operator has removed items while an overtaken one was waiting, or one of
-    /// the items shortly before it.
-    fn has_other_consumer(&self, overtaken: Life<'_>) -> bool {
-        let mut before = self.history.children(overtaken.parent());
-        before.retain(|life| !life.is_forced && life.created() < overtaken.created());
-        before.sort_by_key(Life::created);
-        let since = before.iter().nth_back(ITEMS_UNTIL_ALONE).map_or(Zxid::ZERO, Life::created);
-        let items = format!("{}/*", overtaken.parent());
-        self.run.excuses(Excuse::Consumer, &items, since..=*overtaken.span().end())
-    }
-
-    fn has_one_worker(&self, queue: &str) -> bool {
+    fn has_one_consumer(&self, queue: &str) -> bool {
         let recipe = match queue {
             QUEUE => Recipe::Queue,
             SHARDED => Recipe::ShardedQueue,
             _ => Recipe::SimpleQueue,
         };
-        let tasks = self.run.swarm.recipes.iter().filter(|other| **other == recipe).count();
+        // A recipe that was drawn twice runs in two tasks.
+        let tasks = self.run.swarm.recipes.iter().filter(|drawn| **drawn == recipe).count();
         // A client that removes items counts as a consumer.
-        let has_removals = self.notes.removed.iter().any(|(from, _)| *from == queue);
+        let has_removals = self.observed.removed_ids.iter().any(|(subpath, _)| *subpath == queue);
         self.run.swarm.queues.has_one_worker && tasks == 1 && !has_removals
     }
+}
 
-    fn check_put(&self, item: usize, noted: &Noted) {
-        let (life, first) = (self.node(item), self.node(noted.batch));
-        let is_together = life.map(|it| it.created()) == first.map(|it| it.created());
-        assert!(is_together, "the items of one call were not put in one transaction");
-        let Some(life) = life else { return };
-        if let Some(source) = noted.source {
-            let source = self.node(source).unwrap();
-            assert!(
-                source.deleted == Some(life.created()) || self.is_replaced(source),
-                "ack_and_put has put an item, and not removed its own"
-            );
-        } else if let (QUEUE, Some(capacity)) = (noted.queue, self.run.swarm.queues.capacity) {
-            let all: Vec<_> = self.items(QUEUE).map(|(_, life)| life).collect();
-            let had_room = counts(&all, noted.asked.seen, life.created()).any(|it| it < capacity);
-            assert!(had_room, "an item was put into a queue that was full during the whole call");
-        }
+/// Exemptions.
+impl Audit<'_> {
+    /// Returns whether an item was put again, after the operator had deleted a witness.
+    fn is_exempt_duplicate(&self, item: usize) -> bool {
+        let record = &self.observed.items[item];
+        let nodes = self.nodes_in(record.queue, item);
+        let Some(last_put) = nodes.iter().map(Incarnation::created).max() else { return false };
+        let witnesses = server_path(&format!("{}*-witness", record.queue));
+        nodes.len() > 1
+            && self.run.is_exempt(Exemption::Witness, &witnesses, record.put_start.zxid..last_put)
     }
 
-    fn check_removal(&self, item: usize, noted: &Noted, life: Life<'_>) {
-        // If the operator has deleted the queue, another item can have the same name.
-        let removes = |zxid| {
-            let mut of_name = self.history.writes(&life.node.path).iter();
-            Some(zxid) == life.deleted
-                || of_name.any(|it| it.zxid == zxid && it.node.is_none()) && self.is_replaced(life)
-        };
-        let (mut may_be_acknowledged, mut acknowledged) = (false, 0);
-        for (index, delivered) in noted.deliveries.iter().enumerate() {
-            let State::Acknowledged { effect, has_receipt } = delivered.state else { continue };
-            may_be_acknowledged |= effect != Effect::Refused;
-            acknowledged += usize::from(effect == Effect::Done);
-            if has_receipt {
-                let writes = self.history.writes(&rooted(&receipt(self.run, item, index)));
-                if !(writes.is_empty() && self.is_unproven(item, effect)) {
-                    effect.check(writes.iter().filter(|it| it.node.is_some()).count(), "ack_with");
-                }
-                let is_together = writes.first().is_none_or(|it| removes(it.zxid));
-                assert!(is_together, "ack_with has written, and not removed its item");
-            }
-        }
-        let letters = self.all(DEAD, item);
-        let is_moved = letters.iter().all(|letter| removes(letter.created()));
-        assert!(is_moved, "a dead letter was not moved in one transaction");
-        let removals = usize::from(life.deleted.is_some());
-        assert!(
-            acknowledged + letters.len() <= removals || self.has_lost_claim(noted.queue, life),
-            "a removal has succeeded without an effect"
-        );
-        // An item that has the name of one that the operator has deleted can be removed instead.
-        let has_reason = may_be_acknowledged
-            || !letters.is_empty()
-            || self.notes.removed.contains(&(noted.queue, id(item)))
-            || life.is_forced;
-        assert!(
-            has_reason || life.deleted.is_none() || self.is_replaced(life),
-            "an item of {} is lost",
-            noted.queue
-        );
+    /// Returns whether the operator has deleted a claim or a delay of an item since it was put.
+    fn has_lost_claim(&self, queue: &str, stored: Incarnation<'_>) -> bool {
+        let claim_nodes = format!("{}*", claim_path(queue, stored.path()));
+        self.run.is_exempt(Exemption::Claim, &claim_nodes, stored.created()..)
     }
 
-    /// Only deliveries count as attempts, and workers that have died with a claim.
-    fn check_attempts(&self, item: usize, noted: &Noted, life: Life<'_>) {
-        let is_excused = || self.has_lost_claim(noted.queue, life) || self.is_replaced(life);
-        let has_died =
-            |claim: &&Life<'_>| !self.notes.survivors.contains(&claim.node.stat.ephemeral_owner);
-        let most =
-            noted.deliveries.len() + self.claims(noted.queue, life).iter().filter(has_died).count();
-        let counted = noted.deliveries.iter().map(|it| it.attempts as usize).max();
-        assert!(counted <= Some(most) || is_excused(), "an item has more attempts than deliveries");
-        let Some(attempts_max) = self.run.swarm.queues.attempts_max else { return };
-        let is_dead = !self.all(DEAD, item).is_empty();
-        assert!(
-            !is_dead || most >= attempts_max as usize || is_excused(),
-            "a dead letter had attempts left"
-        );
-        let is_last = |it: &Delivered| {
-            it.attempts == attempts_max
-                && matches!(it.state, State::Returned { latest: Some(_), .. })
-        };
-        assert!(
-            is_dead || !noted.deliveries.iter().any(is_last) || is_excused(),
-            "a dead letter was not moved"
-        );
+    /// Returns whether the operator has deleted an item, or an earlier one with its name.
+    fn is_path_force_deleted(&self, stored: Incarnation<'_>) -> bool {
+        self.run.is_exempt(Exemption::Item, stored.path(), ..=*stored.span().end())
     }
 
-    /// Checks that a delivery has overtaken no item that the worker must have known to be free.
-    fn check_turn(&self, item: usize, own: Life<'_>, delivered: &Delivered) {
-        let (order, items) = (self.run.swarm.queues.order, &self.notes.items);
-        let (noted, is_alone) = (&items[item], self.has_one_worker(items[item].queue));
-        let is_exact = is_alone || matches!(order, Order::ByPriority | Order::Delayed);
-        if !is_exact {
-            return;
-        }
-        for (other, life) in self.items(noted.queue) {
-            let rival = &items[other];
-            let is_before = match order {
-                Order::Delayed => {
-                    rival.answered.is_some_and(|at| at + rival.delay < noted.asked.at + noted.delay)
-                }
-                _ => {
-                    (rival.priority, life.created(), other) < (noted.priority, own.created(), item)
-                }
-            };
-            let is_known = life.created() <= own.created().max(delivered.asked.seen);
-            if is_before
-                && is_known
-                && other >= self.notes.inherited
-                && !self.is_put_twice(other)
-                && life.parent() == own.parent()
-                && life.exists_at(delivered.zxid)
-            {
-                self.check_overtaken(rival, life, own, delivered);
-            }
-        }
+    /// Returns whether a successful acknowledgement proves nothing. After a lost reply, a worker
+    /// takes the absence of its claim and of the item for its own work.
+    fn is_ack_unproven(&self, item: usize, effect: Effect) -> bool {
+        let queue = self.observed.items[item].queue;
+        effect == Effect::Applied
+            && self.node(item).is_some_and(|stored| self.has_lost_claim(queue, stored))
     }
 
-    /// Checks that an item was claimed or delayed when a later one was delivered.
-    fn check_overtaken(&self, noted: &Noted, life: Life<'_>, own: Life<'_>, later: &Delivered) {
-        let is_excused = || self.has_other_consumer(life) || self.is_replaced(own);
-        let claims = self.claims(noted.queue, life);
-        let claims = claims.iter().filter(|claim| claim.created() <= later.zxid).count();
-        assert!(claims > 0 || is_excused(), "an item has overtaken one that no worker had taken");
-        let is_prompt = self.has_one_worker(noted.queue) && self.run.facts.is_calm();
-        let slack =
-            if is_prompt { POLL } else { LIST_AGE_MAX + SECOND + self.run.facts.clock_error() };
-        let is_over = |it: &&Delivered| match it.state {
-            State::Returned { latest: Some(end), .. } => end + slack < later.asked.at,
-            _ => false,
-        };
-        let earlier: Vec<_> = noted.deliveries.iter().filter(|it| it.zxid <= later.zxid).collect();
-        // A claim without a delivery belongs to a call that was dropped, or has ended.
-        let is_free = claims == earlier.len() && earlier.iter().all(is_over);
-        assert!(!is_free || is_excused(), "an item has overtaken one whose delay was over");
-    }
+    /// Returns whether the operator has removed items while an overtaken one was waiting, or one of
+    /// the items shortly before it.
+    fn had_other_consumer(&self, overtaken: Incarnation<'_>) -> bool {
+        let mut older = self.history.children(overtaken.parent());
+        older.retain(|item| !item.is_force_deleted && item.created() < overtaken.created());
+        older.sort_by_key(Incarnation::created);
+        let since =
+            older.iter().nth_back(ITEMS_UNTIL_ALONE).map_or(Zxid::ZERO, Incarnation::created);
 
-    fn check_simple_queue(&self) {
-        let (mut taken, mut lost) = (Vec::new(), 0);
-        for (item, life) in self.items(SIMPLE) {
-            if self.is_put_twice(item) {
-                continue;
-            }
-            let takes = self.notes.items[item].takes;
-            assert!(takes <= usize::from(life.deleted.is_some()), "an item was taken twice");
-            if !life.is_forced {
-                lost += i32::from(takes == 0 && life.deleted.is_some());
-                taken.push(life);
-            }
-        }
-        assert!(lost <= self.notes.losses_max, "an item of the simple queue is lost");
-        taken.sort_by_key(Life::created);
-        let is_exact = self.has_one_worker(SIMPLE) || self.run.swarm.layout() == Layout::Kazoo;
-        for pair in taken.windows(2).filter(|_| is_exact) {
-            assert!(
-                pair[0].span().end() <= pair[1].span().end()
-                    || self.has_other_consumer(pair[0])
-                    || self.is_replaced(pair[1]),
-                "the items of the simple queue were not taken in the order in which they were put"
-            );
-        }
+        let items = format!("{}/*", overtaken.parent());
+        self.run.is_exempt(Exemption::Consumer, &items, since..=*overtaken.span().end())
     }
 }

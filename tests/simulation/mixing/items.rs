@@ -1,5 +1,5 @@
-//! Takes notes on each item of a queue, and checks each delivery: one worker at a time, delays and
-//! attempts. [`audit`](super::item_audit::audit) checks the rest in the end.
+//! Records each item of a queue, and checks each delivery: one worker at a time, delays and
+//! attempts. [`item_audit`](super::item_audit) checks the rest in the end.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -9,77 +9,78 @@ use znode::{Client, SessionId, Zxid};
 use znode_recipes::{Delivery, Item, RecipeError, RecipeErrorKind};
 
 use super::calls::Effect;
-use super::exemptions::Excuse;
-use super::history::Life;
-use super::process::Program;
+use super::exemptions::Exemption;
+use super::history::Incarnation;
+use super::process::Process;
 use super::queues::{QUEUE, SHARDED, SIMPLE};
 use super::swarm::Order;
 use super::views::text;
 use super::{Run, locked};
 
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(super) struct Observations {
     /// All items. The data of each one contains its index.
-    pub(super) items: Vec<Noted>,
+    pub(super) items: Vec<ItemRecord>,
     /// The number of items of earlier runs. A backup may have brought them back.
     pub(super) inherited: usize,
     /// The queues that have had their burst.
-    pub(super) bursts: BTreeSet<&'static str>,
-    /// The number of calls that are putting items.
-    pub(super) putting: usize,
-    /// The queues and ids for which a program has called `remove`.
-    pub(super) removed: BTreeSet<(&'static str, String)>,
+    pub(super) queues_with_burst: BTreeSet<&'static str>,
+    pub(super) puts_in_flight: usize,
+    /// The queues and ids for which a process has called `remove`.
+    pub(super) removed_ids: BTreeSet<(&'static str, String)>,
     /// How many items of the simple queue may have been removed without being returned.
-    pub(super) losses_max: i32,
-    /// The sessions that have lasted until their programs ended.
-    pub(super) survivors: BTreeSet<SessionId>,
+    pub(super) possible_losses: i32,
+    /// The sessions that have lasted until their processes ended.
+    pub(super) surviving_sessions: BTreeSet<SessionId>,
 }
 
+/// An item that a process has tried to put.
 #[derive(Debug)]
-pub(super) struct Noted {
+pub(super) struct ItemRecord {
     pub(super) queue: &'static str,
     /// The first item of the same call.
-    pub(super) batch: usize,
-    /// The item that was acknowledged in the same call.
+    pub(super) first_of_batch: usize,
+    /// The item that was acknowledged in the same call, by `ack_and_put`.
     pub(super) source: Option<usize>,
-    pub(super) asked: Asked,
+    pub(super) put_start: CallStart,
     /// When the call has succeeded.
-    pub(super) answered: Option<Duration>,
+    pub(super) put_succeeded_at: Option<Duration>,
     pub(super) effect: Effect,
     pub(super) priority: i32,
     pub(super) delay: Duration,
-    pub(super) deliveries: Vec<Delivered>,
+    pub(super) deliveries: Vec<DeliveryRecord>,
     /// How often the simple queue has returned the item.
     pub(super) takes: usize,
 }
 
-/// The beginning of a call.
+/// The beginning of a call that puts or takes an item.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Asked {
-    pub(super) at: Duration,
+pub(super) struct CallStart {
+    pub(super) time: Duration,
     /// The newest transaction that the client had seen.
-    pub(super) seen: Zxid,
+    pub(super) zxid: Zxid,
 }
 
 #[derive(Debug)]
-pub(super) struct Delivered {
-    pub(super) asked: Asked,
+pub(super) struct DeliveryRecord {
+    pub(super) take_start: CallStart,
     /// The newest committed write when the worker got the item.
     pub(super) zxid: Zxid,
     session: SessionId,
-    /// The paths of the item and of its claim, and the `czxid` of the item.
-    node: String,
-    claim: String,
-    created: Zxid,
+    item_path: String,
+    claim_path: String,
+    /// The `czxid` of the item.
+    item_created: Zxid,
     pub(super) attempts: u32,
-    pub(super) state: State,
+    pub(super) state: DeliveryState,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum DeliveryState {
     Held,
     Acknowledged {
         effect: Effect,
+        /// Whether the call was `ack_with`, and creates a node as its receipt.
         has_receipt: bool,
     },
     /// The delay ends at `earliest` or later. Only a call that has succeeded has a `latest` end.
@@ -89,93 +90,103 @@ pub(super) enum State {
     },
 }
 
-/// A call that puts items, until it is dropped.
+/// A call that puts items. It counts as in flight until this is dropped.
 #[derive(Debug)]
-pub(super) struct Batch<'a> {
-    program: &'a Program,
+pub(super) struct PendingPut<'a> {
+    process: &'a Process,
     items: Range<usize>,
 }
 
-/// A delivery that a worker has got.
+/// Records what a worker does with a delivery.
 #[derive(Debug)]
-pub(super) struct Handout {
-    program: Program,
+pub(super) struct TrackedDelivery {
+    process: Process,
     pub(super) item: usize,
+    /// The index among the deliveries of the item.
     index: usize,
     attempts: u32,
 }
 
-impl Notes {
+impl Observations {
     pub(super) fn after_restore(&self) -> Self {
-        let unknown = |it: &Noted| Noted {
+        let items = self.items.iter().map(|record| ItemRecord {
             source: None,
             effect: Effect::Unknown,
             deliveries: Vec::new(),
             takes: 0,
-            ..*it
-        };
-        let items = self.items.iter().map(unknown).collect();
-        Self { items, inherited: self.items.len(), ..Self::default() }
+            ..*record
+        });
+        Self { items: items.collect(), inherited: self.items.len(), ..Self::default() }
     }
 }
 
-impl Asked {
-    pub(super) fn new(program: &Program, client: &Client) -> Self {
-        Self { at: program.now(), seen: client.last_zxid() }
+impl CallStart {
+    pub(super) fn new(process: &Process, client: &Client) -> Self {
+        Self { time: process.now(), zxid: client.last_zxid() }
     }
 }
 
-impl Delivered {
+impl DeliveryRecord {
     /// Returns whether the operator has deleted the item since the call, or any claim or delay of it.
     /// A worker that has lost its claim can remove that of the next one.
-    fn is_damaged(&self, run: &Run) -> bool {
-        let since = self.asked.seen;
-        run.excuses(Excuse::Claim, &format!("{}*", self.claim), self.created.min(since)..)
-            || run.excuses(Excuse::Item, &self.node, since..)
+    fn is_exempt(&self, run: &Run) -> bool {
+        let since = self.take_start.zxid;
+        let claim_nodes = format!("{}*", self.claim_path);
+        run.is_exempt(Exemption::Claim, &claim_nodes, self.item_created.min(since)..)
+            || run.is_exempt(Exemption::Item, &self.item_path, since..)
     }
 
     /// Returns whether a worker has acknowledged an earlier item of this name, which the operator
     /// had deleted under that worker. The acknowledgement can remove this item instead.
-    fn has_stale_namesake(&self, run: &Run, items: &[Noted]) -> bool {
+    fn has_stale_ack(&self, run: &Run, items: &[ItemRecord]) -> bool {
         items.iter().flat_map(|item| &item.deliveries).any(|earlier| {
-            earlier.node == self.node
-                && matches!(earlier.state, State::Acknowledged { .. })
-                && run.excuses(Excuse::Item, &self.node, earlier.asked.seen..self.created)
+            let span = earlier.take_start.zxid..self.item_created;
+            earlier.item_path == self.item_path
+                && matches!(earlier.state, DeliveryState::Acknowledged { .. })
+                && run.is_exempt(Exemption::Item, &self.item_path, span)
         })
     }
 }
 
-impl<'a> Batch<'a> {
+impl<'a> PendingPut<'a> {
+    /// Creates and records `count` items for one call.
     pub(super) fn new(
-        program: &'a Program,
+        process: &'a Process,
         client: &Client,
         queue: &'static str,
         count: usize,
         source: Option<usize>,
     ) -> (Self, Vec<Item>) {
-        let order = matches!(queue, QUEUE | SHARDED).then_some(program.run.swarm.queues.order);
-        let notes = &mut *locked(&program.run.notes.items);
-        let (batch, mut items) = (notes.items.len(), Vec::new());
-        for number in batch..batch + count {
-            let (item, mut priority, mut delay) = (Item::new(data(number)), 0, Duration::ZERO);
-            items.push(match order {
-                Some(Order::ById) => item.with_id(id(number)),
-                Some(Order::ByPriority) => {
-                    priority = program.pick(&[-1, 0, 7]);
-                    item.with_priority(priority)
+        let has_options = matches!(queue, QUEUE | SHARDED);
+        let order = if has_options { process.run.swarm.queues.order } else { Order::Fifo };
+        let mut observed = locked(&process.run.observed.items);
+        let first = observed.items.len();
+
+        let mut items = Vec::new();
+        for index in first..first + count {
+            let mut item = Item::new(item_data(index));
+            let mut priority = 0;
+            let mut delay = Duration::ZERO;
+            match order {
+                Order::Fifo => {}
+                Order::ById => item = item.with_id(item_id(index)),
+                Order::ByPriority => {
+                    priority = process.pick(&[-1, 0, 7]);
+                    item = item.with_priority(priority);
                 }
-                Some(Order::Delayed) => {
-                    delay = Duration::from_millis(program.pick(&[0, 300, 2_000]));
-                    item.with_delay(delay)
+                Order::Delayed => {
+                    delay = Duration::from_millis(process.pick(&[0, 300, 2_000]));
+                    item = item.with_delay(delay);
                 }
-                Some(Order::AsPut) | None => item,
-            });
-            notes.items.push(Noted {
+            }
+            items.push(item);
+
+            observed.items.push(ItemRecord {
                 queue,
-                batch,
+                first_of_batch: first,
                 source,
-                asked: Asked::new(program, client),
-                answered: None,
+                put_start: CallStart::new(process, client),
+                put_succeeded_at: None,
                 effect: Effect::Unknown,
                 priority,
                 delay,
@@ -183,210 +194,265 @@ impl<'a> Batch<'a> {
                 takes: 0,
             });
         }
-        notes.putting += 1;
-        (Self { program, items: batch..batch + count }, items)
+
+        observed.puts_in_flight += 1;
+        (Self { process, items: first..first + count }, items)
     }
 
+    /// Returns the data of the items, for a simple queue.
     pub(super) fn data(&self) -> Vec<String> {
-        self.items.clone().map(data).collect()
+        self.items.clone().map(item_data).collect()
     }
 
-    pub(super) fn end(self, effect: Effect) {
-        for item in &mut locked(&self.program.run.notes.items).items[self.items.clone()] {
-            item.effect = effect;
-            item.answered = (effect == Effect::Done).then(|| self.program.now());
+    /// Records the result of the call.
+    pub(super) fn finish(self, effect: Effect) {
+        let succeeded_at = (effect == Effect::Applied).then_some(self.process.now());
+        for record in &mut locked(&self.process.run.observed.items).items[self.items.clone()] {
+            record.effect = effect;
+            record.put_succeeded_at = succeeded_at;
         }
     }
 }
 
-impl Drop for Batch<'_> {
+impl Drop for PendingPut<'_> {
     fn drop(&mut self) {
-        locked(&self.program.run.notes.items).putting -= 1;
+        locked(&self.process.run.observed.items).puts_in_flight -= 1;
     }
 }
 
-impl Handout {
-    /// Checks a delivery. `client` has the present session of the worker.
+impl TrackedDelivery {
+    /// Checks and records a delivery. `client` has the current session of the worker.
     pub(super) fn new(
-        program: &Program,
+        process: &Process,
         queue: &str,
         delivery: &Delivery,
-        asked: Asked,
+        take_start: CallStart,
         client: &Client,
     ) -> Self {
-        program.count_use();
-        let (options, attempts) = (program.run.swarm.queues, delivery.attempts());
-        let item = checked_number(delivery.data());
-        let own_id = (options.order == Order::ById).then(|| id(item));
-        assert_eq!(delivery.id(), own_id.as_deref());
-        let is_allowed = options.attempts_max.is_none_or(|most| attempts <= most);
-        assert!(is_allowed, "an item is delivered after its last attempt");
+        process.count_use();
+        let run = &process.run;
+        let options = run.swarm.queues;
+        let attempts = delivery.attempts();
+
+        // Promise (recipe): an item has the data and the id with which it was put, and is delivered
+        // at most `attempts_max` times.
+        let item = check_item_data(delivery.data());
+        let expected_id = (options.order == Order::ById).then(|| item_id(item));
+        assert_eq!(delivery.id(), expected_id.as_deref());
+        let has_attempts_left = options.attempts_max.is_none_or(|max| attempts <= max);
+        assert!(has_attempts_left, "an item is delivered after its last attempt");
+
+        // Promise (sessions): the claim belongs to the worker's current session.
         let session = client.session_id();
-        let node = program.absolute(delivery.path());
-        let claim = claim_path(queue, &node);
-        let history = program.run.facts.history();
-        let is_own = |it: &Life<'_>| it.node.stat.ephemeral_owner == session;
-        let is_claimed = history.lives(&claim).iter().any(is_own) || program.history().is_none();
+        let item_path = process.to_server_path(delivery.path());
+        let claim_path = claim_path(queue, &item_path);
+        let history = run.truth.history();
+        let claims = history.incarnations(&claim_path);
+        let is_claimed = claims.iter().any(|claim| claim.node.stat.ephemeral_owner == session)
+            || process.history().is_none();
         assert!(
             is_claimed && !client.state().is_terminal(),
             "an item of an ended session is delivered"
         );
-        let life =
-            history.lives(&node).into_iter().rfind(|it| number(&text(it.node)) == Some(item));
-        let created = life.map_or(Zxid::ZERO, |life| life.created());
-        let noted = &mut locked(&program.run.notes.items).items[item];
-        assert_eq!(noted.queue, queue, "an item is delivered from another queue");
+
+        // Promise (recipe): an item comes from its own queue, and not before its delay has passed.
+        let record = &mut locked(&run.observed.items).items[item];
+        assert_eq!(record.queue, queue, "an item is delivered from another queue");
         assert!(
-            program.now() >= noted.asked.at + noted.delay,
+            process.now() >= record.put_start.time + record.delay,
             "an item is delivered before it is due"
         );
-        let state = State::Held;
-        let new =
-            Delivered { asked, zxid: history.last, session, node, claim, created, attempts, state };
-        for earlier in noted.deliveries.iter().filter(|earlier| earlier.created == created) {
-            if let Some(fault) = wrong_succession(program, earlier, &new) {
-                assert!(
-                    earlier.is_damaged(&program.run) || new.is_damaged(&program.run),
-                    "{fault}"
-                );
+
+        let nodes = history.incarnations(&item_path);
+        let own_node = nodes.iter().rfind(|stored| item_index(&text(stored.node)) == Some(item));
+        let item_created = own_node.map_or(Zxid::ZERO, Incarnation::created);
+        let new = DeliveryRecord {
+            take_start,
+            zxid: history.last,
+            session,
+            item_path,
+            claim_path,
+            item_created,
+            attempts,
+            state: DeliveryState::Held,
+        };
+        for earlier in &record.deliveries {
+            if earlier.item_created == item_created
+                && let Some(violation) = redelivery_violation(process, earlier, &new)
+            {
+                assert!(earlier.is_exempt(run) || new.is_exempt(run), "{violation}");
             }
         }
-        noted.deliveries.push(new);
-        Self { program: program.clone(), item, index: noted.deliveries.len() - 1, attempts }
+
+        let index = record.deliveries.len();
+        record.deliveries.push(new);
+        Self { process: process.clone(), item, index, attempts }
     }
 
-    /// Returns the path of the node that `ack_with` creates.
-    pub(super) fn receipt(&self) -> String {
-        receipt(&self.program.run, self.item, self.index)
+    /// Returns the node that `ack_with` creates for this delivery.
+    pub(super) fn receipt_subpath(&self) -> String {
+        receipt_subpath(&self.process.run, self.item, self.index)
     }
 
+    /// Awaits a call that acknowledges the item.
     pub(super) async fn ack(
         &self,
         has_receipt: bool,
         call: impl Future<Output = Result<(), RecipeError>>,
     ) -> Effect {
-        self.set(State::Acknowledged { effect: Effect::Unknown, has_receipt });
+        self.set_state(DeliveryState::Acknowledged { effect: Effect::Unknown, has_receipt });
         let effect = Effect::of(&self.call(call).await);
-        self.set(State::Acknowledged { effect, has_receipt });
+        self.set_state(DeliveryState::Acknowledged { effect, has_receipt });
         effect
     }
 
-    /// Awaits a call that returns the item with this delay, or with the default one.
+    /// Awaits a call that returns the item with this delay, or with the default backoff.
     pub(super) async fn nack(
         &self,
         delay: Option<Duration>,
         call: impl Future<Output = Result<(), RecipeError>>,
     ) {
-        let (least, most) = delay.map_or((self.backoff(), 2 * self.backoff()), |it| (it, it));
-        let earliest = self.program.now() + least;
-        self.set(State::Returned { earliest, latest: None });
-        self.set(match self.call(call).await {
-            Ok(()) => State::Returned { earliest, latest: Some(self.program.now() + most) },
-            Err(_) => State::Returned { earliest: Duration::ZERO, latest: None },
-        });
+        let delay_min = delay.unwrap_or(self.backoff_min());
+        let delay_max = delay.unwrap_or(2 * self.backoff_min());
+        let earliest = self.process.now() + delay_min;
+        self.set_state(DeliveryState::Returned { earliest, latest: None });
+
+        let state = if self.call(call).await.is_ok() {
+            DeliveryState::Returned { earliest, latest: Some(self.process.now() + delay_max) }
+        } else {
+            // A call that has failed or was cancelled promises no delay.
+            DeliveryState::Returned { earliest: Duration::ZERO, latest: None }
+        };
+        self.set_state(state);
     }
 
-    pub(super) fn drop(&self, delivery: Delivery) {
-        let delay = if self.attempts > 1 { self.backoff() } else { Duration::ZERO };
-        self.set(State::Returned { earliest: self.program.now() + delay, latest: None });
+    /// Drops the delivery. That returns the item, after its first attempt without a delay.
+    pub(super) fn abandon(&self, delivery: Delivery) {
+        let delay = if self.attempts > 1 { self.backoff_min() } else { Duration::ZERO };
+        self.set_state(DeliveryState::Returned {
+            earliest: self.process.now() + delay,
+            latest: None,
+        });
         drop(delivery);
     }
 
-    /// Awaits a call of the delivery. It may fail if the item or its claim was deleted.
+    /// Awaits a call of the delivery, and checks its error.
+    ///
+    /// Promise (outcome): `Lost` needs a cause, such as the deletion of the item or of its claim.
     async fn call(
         &self,
         call: impl Future<Output = Result<(), RecipeError>>,
     ) -> Result<(), Effect> {
-        let (run, begun) = (&self.program.run, self.program.begin());
-        self.program.call(call).await.ok_or(Effect::Unknown)?.map_err(|error| {
-            let items = &locked(&run.notes.items).items;
-            let delivered = &items[self.item].deliveries[self.index];
-            let is_damaged =
-                || delivered.is_damaged(run) || delivered.has_stale_namesake(run, items);
-            match error.kind() == RecipeErrorKind::Lost && is_damaged() {
-                true => Effect::of_failure(error.outcome()),
-                false => begun.explain(&error),
-            }
-        })
+        let run = &self.process.run;
+        let context = self.process.begin_call();
+        let Some(result) = self.process.call(call).await else { return Err(Effect::Unknown) };
+        let Err(error) = result else { return Ok(()) };
+
+        let items = &locked(&run.observed.items).items;
+        let delivery = &items[self.item].deliveries[self.index];
+        if error.kind() == RecipeErrorKind::Lost
+            && (delivery.is_exempt(run) || delivery.has_stale_ack(run, items))
+        {
+            return Err(Effect::of_failure(error.outcome()));
+        }
+        Err(context.check_error(&error))
     }
 
-    /// Returns the shortest delay of `nack`.
-    fn backoff(&self) -> Duration {
-        Duration::from_millis(30_000.min(50 << (self.attempts - 1).min(20)))
+    /// Returns the shortest delay of `nack`: 50 ms, doubled with each attempt, up to 30 s.
+    fn backoff_min(&self) -> Duration {
+        let doublings = (self.attempts - 1).min(20);
+        Duration::from_millis(30_000.min(50 << doublings))
     }
 
-    fn set(&self, state: State) {
-        locked(&self.program.run.notes.items).items[self.item].deliveries[self.index].state = state;
+    fn set_state(&self, state: DeliveryState) {
+        let mut observed = locked(&self.process.run.observed.items);
+        observed.items[self.item].deliveries[self.index].state = state;
     }
 }
 
-/// Returns what is wrong with a delivery after one that a worker has got before. A delivery can
-/// arrive late, after the servers have ended its session.
-fn wrong_succession(
-    program: &Program,
-    earlier: &Delivered,
-    new: &Delivered,
+/// Returns what is wrong with a delivery, given an earlier delivery of the same item.
+///
+/// Promise (one holder): an item has one worker at a time. Promise (recipe): its attempts increase,
+/// and it is not delivered after its acknowledgement, or during its delay.
+fn redelivery_violation(
+    process: &Process,
+    earlier: &DeliveryRecord,
+    new: &DeliveryRecord,
 ) -> Option<&'static str> {
-    let (run, committed) = (&program.run, program.committed()?);
-    let is_alive = |it: &Delivered| committed.has_session(it.session);
+    let run = &process.run;
+    let committed = process.committed()?;
+
+    if earlier.attempts == new.attempts {
+        return Some("two deliveries have the same number of attempts");
+    }
+    if earlier.attempts > new.attempts {
+        // A delivery can arrive late, after the servers have ended its session.
+        return committed
+            .has_session(new.session)
+            .then_some("the attempts of an item have decreased");
+    }
+
     match earlier.state {
-        _ if earlier.attempts == new.attempts => {
-            Some("two deliveries have the same number of attempts")
+        DeliveryState::Held => {
+            committed.has_session(earlier.session).then_some("two workers have one item")
         }
-        _ if earlier.attempts > new.attempts => {
-            is_alive(new).then_some("the attempts of an item have decreased")
+        DeliveryState::Acknowledged { effect, .. } => {
+            (effect == Effect::Applied).then_some("an item is delivered after its acknowledgement")
         }
-        State::Held => is_alive(earlier).then_some("two workers have one item"),
-        State::Acknowledged { effect, .. } => {
-            (effect == Effect::Done).then_some("an item is delivered after its acknowledgement")
-        }
-        State::Returned { earliest, latest } => {
-            let is_due = program.now() >= earliest
-                || latest.is_none() && !is_alive(earlier)
-                || run
-                    .excuses_if(Excuse::Clock, program.now() + run.facts.clock_error() >= earliest);
+        DeliveryState::Returned { earliest, latest } => {
+            let now = process.now();
+            // Without a `latest` end, the session may have ended before the delay was stored.
+            let is_due = now >= earliest
+                || (latest.is_none() && !committed.has_session(earlier.session))
+                || run.is_exempt_if(Exemption::Clock, now + run.truth.clock_error() >= earliest);
             (!is_due).then_some("an item is delivered during its delay")
         }
     }
 }
 
-/// Notes that the simple queue has returned an item.
-pub(super) fn taken(program: &Program, data: &[u8]) {
-    program.count_use();
-    locked(&program.run.notes.items).items[checked_number(data)].takes += 1;
+/// Records that the simple queue has returned an item.
+pub(super) fn record_take(process: &Process, data: &[u8]) {
+    process.count_use();
+    let item = check_item_data(data);
+    locked(&process.run.observed.items).items[item].takes += 1;
 }
 
-/// Changes the number of calls that may lose an item of the simple queue.
-pub(super) fn may_lose(program: &Program, queue: &str, by: i32) {
+/// Changes the number of calls that may lose an item, if `queue` is the simple queue.
+pub(super) fn add_possible_losses(process: &Process, queue: &str, count: i32) {
     if queue == SIMPLE {
-        locked(&program.run.notes.items).losses_max += by;
+        locked(&process.run.observed.items).possible_losses += count;
     }
 }
 
 /// Returns the index of the item whose data is a part of this text.
-pub(super) fn number(text: &str) -> Option<usize> {
-    text.split_once("item ")?.1.split_once(';')?.0.parse().ok()
+pub(super) fn item_index(text: &str) -> Option<usize> {
+    let (_, rest) = text.split_once("item ")?;
+    let (digits, _) = rest.split_once(';')?;
+    digits.parse().ok()
 }
 
 /// Returns the path of the claims to an item, which is Curator's lock path.
-pub(super) fn claim_path(queue: &str, item: &str) -> String {
-    item.replacen(queue, &format!("{queue}-locks"), 1)
+pub(super) fn claim_path(queue: &str, item_path: &str) -> String {
+    item_path.replacen(queue, &format!("{queue}-locks"), 1)
 }
 
-pub(super) fn id(item: usize) -> String {
+/// Returns the id of an item in a queue with ids. Several items have the same one.
+pub(super) fn item_id(item: usize) -> String {
     format!("id{}", item % 7)
 }
 
-pub(super) fn receipt(run: &Run, item: usize, delivery: usize) -> String {
-    format!("/receipt-{}-{item}-{delivery}", run.facts.era)
+/// Returns the node that `ack_with` creates for a delivery of an item.
+pub(super) fn receipt_subpath(run: &Run, item: usize, delivery: usize) -> String {
+    format!("/receipt-{}-{item}-{delivery}", run.truth.era)
 }
 
-fn data(item: usize) -> String {
+fn item_data(item: usize) -> String {
     format!("item {item};")
 }
 
-fn checked_number(delivered: &[u8]) -> usize {
-    let item = number(&String::from_utf8_lossy(delivered));
-    item.filter(|item| delivered == data(*item).as_bytes())
+/// Checks that delivered data is exactly that of an item, and returns the index of this item.
+fn check_item_data(delivered: &[u8]) -> usize {
+    item_index(&String::from_utf8_lossy(delivered))
+        .filter(|item| delivered == item_data(*item).as_bytes())
         .expect("an item has the data that was put")
 }

@@ -1,199 +1,233 @@
-//! How programs use elections, standbys and partitioners. Each function for a recipe uses it once,
-//! and returns `None` if a call has failed or was cancelled.
+//! How processes use elections, standbys and partitioners. Each function for a recipe uses it once,
+//! and returns `None` if a call has failed or was cancelled. [`holders`](super::holders) has most
+//! of the checks.
 
 use std::ops::ControlFlow;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::{sleep, timeout};
-use znode::Parents;
+use znode::{Parents, Zxid};
 use znode_recipes::{
     CloseMode, ColdStandby, HotStandby, LeaderLatch, LeaderSelector, Part, Partitioner, Shift, Term,
 };
 
-use super::ROOT;
-use super::exemptions::Excuse;
-use super::handles::make;
-use super::holders::{Access, Grant, Hold};
-use super::locks::{Kind, MUTEX, nodes, release, use_guards};
-use super::process::Program;
-use super::progress::outlast;
+use super::exemptions::Exemption;
+use super::handles::new_handle;
+use super::holders::{Access, Grant, Holder};
+use super::locks::{GuardKind, MUTEX, node_paths, release, use_guards};
+use super::process::Process;
+use super::progress::reacquire_with_lost_guard;
+use super::{locked, server_path};
 use crate::SECOND;
 
 const LATCH: &str = "/latch";
 const JOBS: [&str; 2] = ["/jobs/a", "/jobs/b"];
+const PARTS: [&str; 3] = ["p", "q", "r"];
 
-pub(super) async fn latch(program: &Program) -> Option<()> {
-    let guard = program.lock_call(kept_latch(program).lead()).await?;
-    use_guards(program, &[&guard], Kind::Lock).await;
-    outlast(program, &guard, kept_latch(program).lead()).await;
-    release(program, nodes(program, [&guard]), guard.release()).await
+pub(super) async fn latch(process: &Process) -> Option<()> {
+    let guard = process.lock_call(cached_latch(process).lead()).await?;
+
+    use_guards(process, &[&guard], GuardKind::Lock).await;
+    reacquire_with_lost_guard(process, &guard, cached_latch(process).lead()).await;
+
+    let nodes = node_paths(process, [&guard]);
+    release(process, nodes, guard.release()).await
 }
 
-pub(super) async fn candidacy(program: &Program) -> Option<()> {
-    let candidacy = kept_latch(program).join();
-    for _ in 0..=program.below(2) {
-        let token = program.lock_call(candidacy.until_leader()).await?;
-        let grant = exclusive(format!("{ROOT}{LATCH}"), None, token);
-        let leads = || candidacy.is_leader() && candidacy.epoch() == Some(token);
-        let hold = Hold::new(program, grant);
-        for _ in 0..=program.below(3) {
-            program.work_a_step().await;
-            if !leads() {
+/// Joins an election, leads for a while, and leaves.
+pub(super) async fn candidacy(process: &Process) -> Option<()> {
+    let candidacy = cached_latch(process).join();
+    for _ in 0..=process.random_below(2) {
+        let token = process.lock_call(candidacy.until_leader()).await?;
+        let holder = Holder::new(process, exclusive_grant(server_path(LATCH), None, token));
+
+        for _ in 0..=process.random_below(3) {
+            process.work().await;
+            let still_leads = candidacy.is_leader() && candidacy.epoch() == Some(token);
+            if !still_leads {
                 break;
             }
-            hold.claims("is_leader");
-            if let Some(client) = candidacy.client().filter(|_| program.habits.writes) {
-                hold.write(&client).await;
+            holder.check_still_held("is_leader");
+            if let Some(client) = candidacy.client()
+                && process.profile.writes
+            {
+                holder.guarded_write(&client).await;
             }
         }
+
+        // Only a candidate that has lost its leadership can be elected again.
         if candidacy.epoch() == Some(token) {
             break;
         }
     }
-    if program.sometimes(program.habits.drops) {
+
+    if process.sometimes(process.profile.drops) {
         return None;
     }
-    program.lock_call(candidacy.leave(CloseMode::Silent)).await
+    process.lock_call(candidacy.leave(CloseMode::Silent)).await
 }
 
-pub(super) async fn selector(program: &Program) -> Option<()> {
-    let below = if program.run.swarm.shares_paths { MUTEX } else { "/selector" };
-    let selector = make!(program, LeaderSelector(below));
-    let selector = selector.with_options(program.lock_options());
+pub(super) async fn selector(process: &Process) -> Option<()> {
+    let subpath = if process.run.swarm.shares_paths { MUTEX } else { "/selector" };
+    let selector = new_handle!(process, LeaderSelector(subpath));
+    let selector = selector.with_options(process.lock_options());
+
     let work = |term: Term| async move {
-        let hold = hold(program, format!("{ROOT}{below}"), &term);
-        lead(program, &hold, &term).await
+        let holder = register_leader(process, server_path(subpath), &term);
+        lead(process, &holder, &term).await
     };
-    program.lock_call(selector.run(work)).await
+    process.lock_call(selector.run(work)).await
 }
 
-pub(super) async fn hot_standby(program: &Program) -> Option<()> {
-    let path = program.path(if program.run.swarm.shares_paths { JOBS[0] } else { "/hot" });
-    let standby = match program.habits.is_supervised {
-        true => HotStandby::supervised(&program.supervisor, path),
-        false => HotStandby::new(&program.client(), path),
-    };
-    let standby = standby.with_options(program.lock_options());
-    program.lock_call(standby.run(|shift| run_job(program, shift))).await
+pub(super) async fn hot_standby(process: &Process) -> Option<()> {
+    let subpath = if process.run.swarm.shares_paths { JOBS[0] } else { "/hot" };
+    let standby = new_handle!(process, HotStandby(subpath));
+    let standby = standby.with_options(process.lock_options());
+    process.lock_call(standby.run(|shift| run_job(process, shift))).await
 }
 
-pub(super) async fn cold_standby(program: &Program) -> Option<()> {
-    let create_jobs = async || {
-        for job in JOBS {
-            _ = program.client().ensure_path(&program.path(job), Parents::Persistent).await;
-        }
-    };
-    let standby = make!(program, ColdStandby("/jobs"));
-    let standby = standby.with_options(program.lock_options());
+pub(super) async fn cold_standby(process: &Process) -> Option<()> {
+    let standby = new_handle!(process, ColdStandby("/jobs"));
+    let standby = standby.with_options(process.lock_options());
+
     // The operator may delete the jobs, and then no instance would ever get one.
-    let keep_jobs = async {
+    let recreate_jobs = async {
         loop {
-            create_jobs().await;
+            for job in JOBS {
+                _ = process.client().ensure_path(&process.path(job), Parents::Persistent).await;
+            }
             sleep(4 * SECOND).await; // virtual: the clock is paused
         }
     };
     tokio::select! {
         biased;
-        ended = program.lock_call(standby.run(|shift| run_job(program, shift))) => ended,
-        never = keep_jobs => never,
+        ended = process.lock_call(standby.run(|shift| run_job(process, shift))) => ended,
+        never = recreate_jobs => never,
     }
 }
 
-pub(super) async fn partitioner(program: &Program) -> Option<()> {
-    let (path, parts) = (program.path("/parts"), ["p", "q", "r"]);
-    let partitioner = match program.habits.is_supervised {
-        true => Partitioner::supervised(&program.supervisor, path, parts),
-        false => Partitioner::new(&program.client(), path, parts),
-    };
-    let partitioner = partitioner.unwrap().with_options(program.lock_options());
-    let id = format!("{}-{}", program.number, program.below(1_000_000));
-    let mut share = program.call(partitioner.with_settling(SECOND / 5).join(&id)).await?.ok()?;
-    let leaves_at = program.run.world.elapsed() + SECOND * (1 << program.below(4));
-    let mut parts = FuturesUnordered::new();
+/// Joins a partitioner, uses the parts that it gets, and leaves after 1 to 8 seconds.
+///
+/// Promise (progress): in the end, each member has exactly the parts that are assigned to it.
+pub(super) async fn partitioner(process: &Process) -> Option<()> {
+    let partitioner = new_handle!(process, Partitioner("/parts", PARTS));
+    let partitioner = partitioner.unwrap().with_options(process.lock_options());
+    let id = format!("{}-{}", process.number, process.random_below(1_000_000));
+    let mut share = process.call(partitioner.with_settling(SECOND / 5).join(&id)).await?.ok()?;
+
+    let leaves_at = process.now() + SECOND * (1 << process.random_below(4));
+    let mut parts_in_use = FuturesUnordered::new();
     loop {
-        // In the end, each member stays until it has exactly the parts that are assigned to it.
         let state = share.state();
-        match program.is_ending() {
-            true if state.is_settled() && state.members.contains(&id) => break,
-            false if program.run.world.elapsed() >= leaves_at => break,
-            _ => {}
+        let leaves = if process.is_ending() {
+            state.is_settled() && state.members.contains(&id)
+        } else {
+            process.now() >= leaves_at
+        };
+        if leaves {
+            break;
         }
+
         tokio::select! {
             biased;
-            Some(_) = parts.next() => {}
-            part = timeout(SECOND / 2, share.recv()) => {
-                if let Ok(part) = part {
-                    parts.extend(part?.ok().map(|part| use_part(program, part)));
-                }
-            }
+            Some(_) = parts_in_use.next() => {}
+            received = timeout(SECOND / 2, share.recv()) => match received {
+                Ok(Some(Ok(part))) => parts_in_use.push(use_part(process, part)),
+                Ok(None) => return None,
+                Ok(Some(Err(_))) | Err(_) => {}
+            },
         }
     }
-    drop(parts);
-    if program.sometimes(program.habits.drops) {
+    drop(parts_in_use);
+
+    if process.sometimes(process.profile.drops) {
         return None;
     }
-    program.call(share.leave()).await?.ok()
+    process.call(share.leave()).await?.ok()
 }
 
-async fn use_part(program: &Program, part: Part) -> Option<()> {
-    use_guards(program, &[part.guard()], Kind::Lock).await;
-    if program.is_ending() || program.below(4) > 0 {
+/// Works on a part. Mostly keeps it until it is recalled or lost, and sometimes releases it early.
+async fn use_part(process: &Process, part: Part) -> Option<()> {
+    use_guards(process, &[part.guard()], GuardKind::Lock).await;
+    if process.is_ending() || !process.once_in(4) {
         _ = part.run(std::future::pending::<()>()).await;
     }
-    release(program, nodes(program, [part.guard()]), part.release()).await
+
+    let nodes = node_paths(process, [part.guard()]);
+    release(process, nodes, part.release()).await
 }
 
-fn kept_latch(program: &Program) -> LeaderLatch {
-    program.kept(LATCH, || make!(program, LeaderLatch(LATCH)).with_options(program.lock_options()))
+fn cached_latch(process: &Process) -> LeaderLatch {
+    process.cached_handle(LATCH, || {
+        new_handle!(process, LeaderLatch(LATCH)).with_options(process.lock_options())
+    })
 }
 
-fn exclusive(lock: String, node: Option<String>, token: znode::Zxid) -> Grant {
+fn exclusive_grant(lock: String, node: Option<String>, token: Zxid) -> Grant {
     Grant { lock, node, token, access: Access::Exclusive, keeps_token: false }
 }
 
-fn hold<'a>(program: &'a Program, lock: String, term: &Term) -> Hold<'a> {
+fn register_leader<'a>(process: &'a Process, lock: String, term: &Term) -> Holder<'a> {
     let name = term.sequencer().path().rsplit('/').next().unwrap();
     let node = format!("{lock}/{name}");
-    Hold::new(program, exclusive(lock, Some(node), term.epoch()))
+    Holder::new(process, exclusive_grant(lock, Some(node), term.epoch()))
 }
 
-/// The work of a leader. It must not be polled after the leadership is lost.
-async fn lead(program: &Program, hold: &Hold<'_>, term: &Term) -> ControlFlow<()> {
-    for _ in 0..=program.below(3) {
-        hold.claims("the work of a leader");
-        program.work_a_step().await;
-        hold.claims("the work of a leader");
-        if program.sometimes(program.habits.writes) {
-            hold.write(term.client()).await;
+/// Does the work of a leader.
+///
+/// Promise (one holder): the work is not polled after the leadership is lost.
+async fn lead(process: &Process, holder: &Holder<'_>, term: &Term) -> ControlFlow<()> {
+    for _ in 0..=process.random_below(3) {
+        holder.check_still_held("the work of a leader");
+        process.work().await;
+        holder.check_still_held("the work of a leader");
+        if process.sometimes(process.profile.writes) {
+            holder.guarded_write(term.client()).await;
         }
     }
-    let continues = !program.is_ending() && program.below(2) == 0;
+
+    let continues = !process.is_ending() && process.once_in(2);
     if continues { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
 }
 
-/// Checks that a job continues from the newest checkpoint, and saves the time as the next one.
-async fn run_job(program: &Program, shift: Shift) -> ControlFlow<()> {
-    let (job, run) = (program.absolute(shift.path()), &program.run);
-    let hold = hold(program, format!("{job}/instances"), shift.term());
-    let saved = run.holders.checkpoints.lock().unwrap().get(&job).copied();
-    if let Some((saved, since)) = saved.filter(|_| hold.exists() == Some(true)) {
-        let found = shift.checkpoint().and_then(|data| data.try_into().ok());
-        assert!(
-            found.map(u128::from_be_bytes) >= Some(saved)
-                || run.excuses(Excuse::State, &format!("{job}/checkpoint"), since..),
-            "{job} has lost a checkpoint"
-        );
-    }
-    let flow = lead(program, &hold, shift.term()).await;
-    let seen = program.seen();
-    let (time, existed) = (run.world.elapsed().as_millis(), hold.exists());
-    if program.guarded_call(shift.save(time.to_be_bytes())).await.is_some() && program.is_current()
-    {
-        assert!(existed != Some(false), "a former instance of {job} has saved a checkpoint");
-        let mut checkpoints = run.holders.checkpoints.lock().unwrap();
+/// Does the work of a standby that has become active, and saves the time as the next checkpoint.
+///
+/// Promise (one holder): a former instance cannot save a checkpoint.
+async fn run_job(process: &Process, shift: Shift) -> ControlFlow<()> {
+    let job = process.to_server_path(shift.path());
+    let holder = register_leader(process, format!("{job}/instances"), shift.term());
+    check_checkpoint(process, &job, &shift, &holder);
+
+    let flow = lead(process, &holder, shift.term()).await;
+
+    let since = process.last_seen_zxid();
+    let checkpoint = process.now().as_millis();
+    let node_existed = holder.node_exists();
+    let is_saved = process.guarded_call(shift.save(checkpoint.to_be_bytes())).await.is_some();
+    if is_saved && process.is_current_era() {
+        assert!(node_existed != Some(false), "a former instance of {job} has saved a checkpoint");
+        let mut checkpoints = locked(&process.run.holders.checkpoints);
         let newest = checkpoints.entry(job).or_default();
-        *newest = (time, seen).max(*newest);
+        *newest = (checkpoint, since).max(*newest);
     }
     flow
+}
+
+/// Promise (recipe): a job continues from its newest acknowledged checkpoint, or from a later one.
+fn check_checkpoint(process: &Process, job: &str, shift: &Shift, holder: &Holder<'_>) {
+    let run = &process.run;
+    let newest = locked(&run.holders.checkpoints).get(job).copied();
+    let Some((saved, since)) = newest else { return };
+    // If this instance has lost its node already, its successor may have saved that checkpoint.
+    if holder.node_exists() != Some(true) {
+        return;
+    }
+
+    let found = shift.checkpoint().and_then(|data| data.try_into().ok()).map(u128::from_be_bytes);
+    assert!(
+        found >= Some(saved)
+            || run.is_exempt(Exemption::State, &format!("{job}/checkpoint"), since..),
+        "{job} has lost a checkpoint"
+    );
 }

@@ -1,5 +1,5 @@
-//! How programs use locks and guards. Each function for a recipe uses it once, and returns `None`
-//! if a call has failed or was cancelled.
+//! How processes use locks and guards. Each function for a recipe uses it once, and returns `None`
+//! if a call has failed or was cancelled. [`holders`](super::holders) has most of the checks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,289 +12,381 @@ use znode_recipes::{
 };
 use znode_tests::support::in_time;
 
-use super::ROOT;
-use super::calls::at_once;
-use super::exemptions::Excuse;
-use super::handles::make;
-use super::holders::{Access, Grant, Hold};
-use super::process::Program;
-use super::progress::outlast;
+use super::calls::poll_once;
+use super::exemptions::Exemption;
+use super::handles::new_handle;
+use super::holders::{Access, Grant, Holder};
+use super::process::Process;
+use super::progress::reacquire_with_lost_guard;
+use super::{ROOT, locked};
 use crate::SECOND;
 
 pub(super) const MUTEX: &str = "/mutex";
 
 /// How the holders of the mutex with a lock-delay have ended.
 #[derive(Debug, Default)]
-pub(super) struct Endings {
-    /// The token of the last holder, until it begins to release a lock that it still has.
+pub(super) struct Releases {
+    /// The fencing token of the last holder, until it begins to release a lock that it still has.
     unreleased: Option<Zxid>,
     /// The nodes of the holders whose release has succeeded, each with a transaction before it.
     released: BTreeMap<String, Zxid>,
 }
 
-pub(super) async fn mutex(program: &Program) -> Option<()> {
-    let callers = if program.habits.has_local_queue { program.pick(&[1, 2, 6]) } else { 1 };
-    join_all((0..callers).map(|_| use_mutex(program))).await.into_iter().collect()
-}
-
-async fn use_mutex(program: &Program) -> Option<()> {
-    let mutex = kept_mutex(program);
-    let guard = match program.patience() {
-        None => program.acquire(behind_parked_request(program, &mutex)).await?,
-        Some(Duration::ZERO) => program.lock_call(mutex.try_lock()).await??,
-        Some(limit) => program.acquire(in_time(mutex.lock_within(limit))).await??,
-    };
-    use_guards(program, &[&guard], Kind::Lock).await;
-    outlast(program, &guard, mutex.lock()).await;
-    release(program, nodes(program, [&guard]), guard.release()).await
-}
-
-/// Waits for the mutex. In a local queue, an older request that is never polled again must not
-/// block this one. A request that needs round trips to make its guard could keep the lock.
-async fn behind_parked_request(program: &Program, mutex: &Mutex) -> Result<Guard, LockError> {
-    let (habits, mut parked) = (&program.habits, Box::pin(mutex.lock()));
-    let may_keep_lock = habits.is_strict || program.run.swarm.has_lock_delay;
-    if program.sometimes(habits.parks && habits.has_local_queue && !may_keep_lock)
-        && let Some(ended) = at_once(&mut parked)
-    {
-        return ended;
-    }
-    mutex.lock().await
-}
-
-pub(super) async fn read_write(program: &Program) -> Option<()> {
-    enum AnyGuard {
-        Read(ReadGuard),
-        Write(WriteGuard),
-    }
-    let lock = kept_read_write(program);
-    let mut held = match (program.below(2) == 0, program.patience()) {
-        (true, None) => AnyGuard::Read(program.acquire(lock.read()).await?),
-        (true, Some(Duration::ZERO)) => {
-            AnyGuard::Read(program.lock_call(in_time(lock.read_within(Duration::ZERO))).await??)
-        }
-        (true, Some(limit)) => {
-            AnyGuard::Read(program.acquire(in_time(lock.read_within(limit))).await??)
-        }
-        (false, None) => AnyGuard::Write(program.acquire(lock.write()).await?),
-        (false, Some(Duration::ZERO)) => {
-            AnyGuard::Write(program.lock_call(in_time(lock.write_within(Duration::ZERO))).await??)
-        }
-        (false, Some(limit)) => {
-            AnyGuard::Write(program.acquire(in_time(lock.write_within(limit))).await??)
-        }
-    };
-    let mut kind = Kind::Lock;
-    loop {
-        let guard: &Guard = match &held {
-            AnyGuard::Read(guard) => guard,
-            AnyGuard::Write(guard) => guard,
-        };
-        use_guards(program, &[guard], kind).await;
-        let (nodes, is_done) = (nodes(program, [guard]), program.below(2) == 0);
-        (held, kind) = match held {
-            AnyGuard::Read(guard) if is_done => {
-                return release(program, nodes, guard.release()).await;
-            }
-            AnyGuard::Write(guard) if is_done => {
-                return release(program, nodes, guard.release()).await;
-            }
-            AnyGuard::Read(guard) => match program.lock_call(guard.try_upgrade()).await? {
-                Upgrade::Done(guard) => (AnyGuard::Write(guard), Kind::Lock),
-                Upgrade::Refused(guard) => (AnyGuard::Read(guard), Kind::SameToken),
-            },
-            AnyGuard::Write(guard) => {
-                (AnyGuard::Read(program.lock_call(guard.downgrade()).await?), Kind::SameToken)
-            }
-        };
-    }
-}
-
-pub(super) async fn semaphore(program: &Program) -> Option<()> {
-    let limit = program.run.swarm.permits;
-    let semaphore = program.kept("/semaphore", || {
-        let semaphore = match program.sometimes(true) {
-            true => shared_semaphore(program, "/semaphore", "/limit", limit),
-            false => make!(program, Semaphore("/semaphore", limit)),
-        };
-        semaphore.with_options(program.lock_options())
-    });
-    let count = 1 + u32::try_from(program.below(limit as usize)).unwrap();
-    let permits = match program.patience() {
-        None => program.acquire(semaphore.acquire_many(count)).await?,
-        Some(Duration::ZERO) => program.lock_call(semaphore.try_acquire_many(count)).await??,
-        Some(limit) => program.acquire(in_time(semaphore.acquire_within(count, limit))).await??,
-    };
-    assert_eq!(permits.len(), count as usize);
-    use_guards(program, &permits.iter().collect::<Vec<_>>(), Kind::Permit(limit)).await;
-    release(program, nodes(program, permits.iter()), permits.release()).await
-}
-
-pub(super) async fn multi(program: &Program) -> Option<()> {
-    let last = make!(program, Mutex("/second-mutex"));
-    let last = last.with_options(program.lock_options());
-    // Programs name the locks in different orders.
-    let is_reversed = program.sometimes(true);
-    let locks = if is_reversed { MultiLock::new().mutex(&last) } else { MultiLock::new() };
-    let locks = match program.below(3) {
-        0 => locks.read(&kept_read_write(program)),
-        1 => locks.write(&kept_read_write(program)),
-        _ => locks.mutex(&kept_mutex(program)),
-    };
-    let locks = if is_reversed { locks } else { locks.mutex(&last) };
-    let guards = match program.patience() {
-        None => program.acquire(locks.lock()).await?,
-        Some(Duration::ZERO) => program.lock_call(locks.try_lock()).await??,
-        Some(limit) => program.acquire(in_time(locks.lock_within(limit))).await??,
-    };
-    assert_eq!(guards.iter().count(), 2, "a multi-lock lacks a lock");
-    use_guards(program, &guards.iter().collect::<Vec<_>>(), Kind::Lock).await;
-    release(program, nodes(program, guards.iter()), guards.release()).await
-}
-
-pub(super) fn shared_semaphore(
-    program: &Program,
-    below: &str,
-    limit: &str,
-    seed: u32,
-) -> Semaphore {
-    let limit = program.path(limit);
-    make!(program, Semaphore::with_shared_limit | supervised_with_shared_limit(below, limit, seed))
-}
-
-/// Gives a mutex the options of a program.
-pub(super) fn with_habits(program: &Program, mutex: Mutex) -> Mutex {
-    let mutex = mutex.with_options(program.lock_options());
-    if program.habits.has_local_queue { mutex.with_local_queue() } else { mutex }
-}
-
-fn kept_mutex(program: &Program) -> Mutex {
-    program.kept(MUTEX, || {
-        let mutex = with_habits(program, make!(program, Mutex(MUTEX)));
-        if program.run.swarm.has_lock_delay { mutex.with_lock_delay(SECOND / 2) } else { mutex }
-    })
-}
-
-fn kept_read_write(program: &Program) -> ReadWriteLock {
-    let below = if program.run.swarm.has_readers_at_the_mutex() { MUTEX } else { "/read-write" };
-    program
-        .kept(below, || make!(program, ReadWriteLock(below)).with_options(program.lock_options()))
-}
-
-/// How a program has got its guards.
+/// How a process has got its guards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum GuardKind {
     Lock,
-    /// In exchange for a guard with the same token.
+    /// In exchange for a guard with the same fencing token.
     SameToken,
     /// As one of at most this many permits.
     Permit(u32),
 }
 
-/// Works under guards for some steps.
-pub(super) async fn use_guards(program: &Program, guards: &[&Guard], kind: Kind) {
-    let holds: Vec<_> = guards.iter().map(|guard| hold(program, guard, kind)).collect();
-    let habits = &program.habits;
-    let has_delay = |guard: &Guard| {
-        program.run.swarm.has_lock_delay && guard.lock_path() == program.path(MUTEX)
+enum ReadOrWrite {
+    Read(ReadGuard),
+    Write(WriteGuard),
+}
+
+pub(super) async fn mutex(process: &Process) -> Option<()> {
+    let callers = if process.profile.has_local_queue { process.pick(&[1, 2, 6]) } else { 1 };
+    let results = join_all((0..callers).map(|_| use_mutex(process))).await;
+    results.into_iter().collect()
+}
+
+async fn use_mutex(process: &Process) -> Option<()> {
+    let mutex = cached_mutex(process);
+    let guard = match process.draw_timeout() {
+        None => process.acquire(lock_behind_parked_request(process, &mutex)).await?,
+        Some(Duration::ZERO) => process.lock_call(mutex.try_lock()).await??,
+        Some(timeout) => process.acquire(in_time(mutex.lock_within(timeout))).await??,
     };
-    let delayed = guards.iter().zip(&holds).find(|(guard, _)| has_delay(guard));
-    if let Some((guard, hold)) = delayed {
-        check_death(program, guard, hold);
+
+    use_guards(process, &[&guard], GuardKind::Lock).await;
+    reacquire_with_lost_guard(process, &guard, mutex.lock()).await;
+
+    let nodes = node_paths(process, [&guard]);
+    release(process, nodes, guard.release()).await
+}
+
+/// Waits for the mutex, sometimes behind another request that is polled only once.
+///
+/// Promise (polling): in a local queue, an older request that is never polled again does not block
+/// this one.
+async fn lock_behind_parked_request(process: &Process, mutex: &Mutex) -> Result<Guard, LockError> {
+    let profile = &process.profile;
+    let mut parked = Box::pin(mutex.lock());
+    // A request that needs round trips to make its guard may keep the lock that it has asked for.
+    let may_keep_lock = profile.is_strict || process.run.swarm.has_lock_delay;
+    if process.sometimes(profile.parks && profile.has_local_queue && !may_keep_lock)
+        && let Some(result) = poll_once(&mut parked)
+    {
+        return result;
     }
-    for _ in 0..=program.below(3) {
-        let at = program.below(guards.len());
-        let (guard, hold) = (guards[at], &holds[at]);
-        guard.deadline().inspect(|deadline| hold.promises(*deadline));
-        if program.sometimes(habits.asks) {
-            let work = async {
-                hold.claims("run");
-                program.work_a_step().await;
-                hold.claims("run");
+    mutex.lock().await
+}
+
+/// Gets a read or a write lock, and upgrades and downgrades it a random number of times.
+pub(super) async fn read_write(process: &Process) -> Option<()> {
+    let lock = cached_read_write_lock(process);
+    let mut held = if process.once_in(2) {
+        ReadOrWrite::Read(acquire_read(process, &lock).await?)
+    } else {
+        ReadOrWrite::Write(acquire_write(process, &lock).await?)
+    };
+    let mut kind = GuardKind::Lock;
+
+    loop {
+        let guard: &Guard = match &held {
+            ReadOrWrite::Read(guard) => guard,
+            ReadOrWrite::Write(guard) => guard,
+        };
+        use_guards(process, &[guard], kind).await;
+
+        let nodes = node_paths(process, [guard]);
+        if process.once_in(2) {
+            return match held {
+                ReadOrWrite::Read(guard) => release(process, nodes, guard.release()).await,
+                ReadOrWrite::Write(guard) => release(process, nodes, guard.release()).await,
             };
-            _ = guard.run(work).await;
-        } else {
-            program.work_a_step().await;
         }
-        if habits.asks && !guard.state().is_lost() {
-            hold.claims("state");
-        }
-        if program.sometimes(habits.writes) {
-            hold.write(&guard.client()).await;
-        }
-        if program.sometimes(habits.renews) {
-            program.lock_call(guard.renew()).await;
-        }
-        guard.deadline().inspect(|deadline| hold.promises(*deadline));
-    }
-    if let Some((guard, _)) = delayed.filter(|(_, hold)| hold.exists() != Some(false)) {
-        let unreleased = &mut program.run.holders.endings.lock().unwrap().unreleased;
-        unreleased.take_if(|token| *token == guard.token());
+
+        held = match held {
+            ReadOrWrite::Read(guard) => match process.lock_call(guard.try_upgrade()).await? {
+                Upgrade::Done(guard) => ReadOrWrite::Write(guard),
+                Upgrade::Refused(guard) => ReadOrWrite::Read(guard),
+            },
+            ReadOrWrite::Write(guard) => {
+                ReadOrWrite::Read(process.lock_call(guard.downgrade()).await?)
+            }
+        };
+        // An upgrade needs a new fencing token. A downgrade or a refused upgrade keeps the old one.
+        kind = match held {
+            ReadOrWrite::Write(_) => GuardKind::Lock,
+            ReadOrWrite::Read(_) => GuardKind::SameToken,
+        };
     }
 }
 
-fn hold<'a>(program: &'a Program, guard: &Guard, kind: Kind) -> Hold<'a> {
-    let node = program.absolute(guard.path());
+async fn acquire_read(process: &Process, lock: &ReadWriteLock) -> Option<ReadGuard> {
+    match process.draw_timeout() {
+        None => process.acquire(lock.read()).await,
+        // A request with a timeout of zero does not continue in the next session.
+        Some(Duration::ZERO) => {
+            process.lock_call(in_time(lock.read_within(Duration::ZERO))).await?
+        }
+        Some(timeout) => process.acquire(in_time(lock.read_within(timeout))).await?,
+    }
+}
+
+async fn acquire_write(process: &Process, lock: &ReadWriteLock) -> Option<WriteGuard> {
+    match process.draw_timeout() {
+        None => process.acquire(lock.write()).await,
+        Some(Duration::ZERO) => {
+            process.lock_call(in_time(lock.write_within(Duration::ZERO))).await?
+        }
+        Some(timeout) => process.acquire(in_time(lock.write_within(timeout))).await?,
+    }
+}
+
+/// Promise (recipe): a request gets all the permits that it has asked for, or none.
+pub(super) async fn semaphore(process: &Process) -> Option<()> {
+    let limit = process.run.swarm.permits;
+    let semaphore = process.cached_handle("/semaphore", || {
+        let semaphore = if process.once_in(2) {
+            shared_semaphore(process, "/semaphore", "/limit", limit)
+        } else {
+            new_handle!(process, Semaphore("/semaphore", limit))
+        };
+        semaphore.with_options(process.lock_options())
+    });
+
+    let count = 1 + u32::try_from(process.random_below(limit as usize)).unwrap();
+    let permits = match process.draw_timeout() {
+        None => process.acquire(semaphore.acquire_many(count)).await?,
+        Some(Duration::ZERO) => process.lock_call(semaphore.try_acquire_many(count)).await??,
+        Some(timeout) => {
+            process.acquire(in_time(semaphore.acquire_within(count, timeout))).await??
+        }
+    };
+    assert_eq!(permits.len(), count as usize);
+
+    use_guards(process, &permits.iter().collect::<Vec<_>>(), GuardKind::Permit(limit)).await;
+
+    let nodes = node_paths(process, permits.iter());
+    release(process, nodes, permits.release()).await
+}
+
+/// Promise (recipe): a multi-lock gets all its locks or none, and does not deadlock although the
+/// processes name the locks in different orders.
+pub(super) async fn multi(process: &Process) -> Option<()> {
+    let second = new_handle!(process, Mutex("/second-mutex"));
+    let second = second.with_options(process.lock_options());
+
+    let is_reversed = process.once_in(2);
+    let mut locks = MultiLock::new();
+    if is_reversed {
+        locks = locks.mutex(&second);
+    }
+    locks = match process.random_below(3) {
+        0 => locks.read(&cached_read_write_lock(process)),
+        1 => locks.write(&cached_read_write_lock(process)),
+        _ => locks.mutex(&cached_mutex(process)),
+    };
+    if !is_reversed {
+        locks = locks.mutex(&second);
+    }
+
+    let guards = match process.draw_timeout() {
+        None => process.acquire(locks.lock()).await?,
+        Some(Duration::ZERO) => process.lock_call(locks.try_lock()).await??,
+        Some(timeout) => process.acquire(in_time(locks.lock_within(timeout))).await??,
+    };
+    assert_eq!(guards.iter().count(), 2, "a multi-lock lacks a lock");
+
+    use_guards(process, &guards.iter().collect::<Vec<_>>(), GuardKind::Lock).await;
+
+    let nodes = node_paths(process, guards.iter());
+    release(process, nodes, guards.release()).await
+}
+
+/// Creates a semaphore whose limit is stored in the node at `limit_subpath`.
+pub(super) fn shared_semaphore(
+    process: &Process,
+    subpath: &str,
+    limit_subpath: &str,
+    initial: u32,
+) -> Semaphore {
+    let limit = process.path(limit_subpath);
+    new_handle!(
+        process,
+        Semaphore::with_shared_limit | supervised_with_shared_limit(subpath, limit, initial)
+    )
+}
+
+/// Gives a mutex the options of a process.
+pub(super) fn configure_mutex(process: &Process, mutex: Mutex) -> Mutex {
+    let mutex = mutex.with_options(process.lock_options());
+    if process.profile.has_local_queue { mutex.with_local_queue() } else { mutex }
+}
+
+fn cached_mutex(process: &Process) -> Mutex {
+    process.cached_handle(MUTEX, || {
+        let mutex = configure_mutex(process, new_handle!(process, Mutex(MUTEX)));
+        if process.run.swarm.has_lock_delay { mutex.with_lock_delay(SECOND / 2) } else { mutex }
+    })
+}
+
+fn cached_read_write_lock(process: &Process) -> ReadWriteLock {
+    let subpath = if process.run.swarm.has_readers_at_mutex() { MUTEX } else { "/read-write" };
+    process.cached_handle(subpath, || {
+        new_handle!(process, ReadWriteLock(subpath)).with_options(process.lock_options())
+    })
+}
+
+/// Registers guards with the checker, and works under them for one to three steps.
+pub(super) async fn use_guards(process: &Process, guards: &[&Guard], kind: GuardKind) {
+    let holders: Vec<_> =
+        guards.iter().map(|guard| register_holder(process, guard, kind)).collect();
+    let delayed = guards.iter().position(|guard| has_lock_delay(process, guard));
+    if let Some(index) = delayed {
+        check_unclean_death(process, guards[index], &holders[index]);
+    }
+
+    for _ in 0..=process.random_below(3) {
+        let index = process.random_below(guards.len());
+        work_under_guard(process, guards[index], &holders[index]).await;
+    }
+
+    // From here on, the holder may release the lock, so the next one need not be told of a death.
+    if let Some(index) = delayed
+        && holders[index].node_exists() != Some(false)
+    {
+        let mut releases = locked(&process.run.holders.releases);
+        if releases.unreleased == Some(guards[index].token()) {
+            releases.unreleased = None;
+        }
+    }
+}
+
+/// Makes one step of work, and checks each method of the guard that says that the lock is held.
+async fn work_under_guard(process: &Process, guard: &Guard, holder: &Holder<'_>) {
+    let profile = &process.profile;
+    if let Some(deadline) = guard.deadline() {
+        holder.record_deadline(deadline);
+    }
+
+    if process.sometimes(profile.observes) {
+        let work = async {
+            holder.check_still_held("run");
+            process.work().await;
+            holder.check_still_held("run");
+        };
+        _ = guard.run(work).await;
+    } else {
+        process.work().await;
+    }
+
+    if profile.observes && !guard.state().is_lost() {
+        holder.check_still_held("state");
+    }
+    if process.sometimes(profile.writes) {
+        holder.guarded_write(&guard.client()).await;
+    }
+    if process.sometimes(profile.renews) {
+        process.lock_call(guard.renew()).await;
+    }
+
+    if let Some(deadline) = guard.deadline() {
+        holder.record_deadline(deadline);
+    }
+}
+
+fn register_holder<'a>(process: &'a Process, guard: &Guard, kind: GuardKind) -> Holder<'a> {
+    let node = process.to_server_path(guard.path());
     let access = match (kind, guard.mode()) {
-        (Kind::Permit(limit), _) => Access::Permit(limit),
+        (GuardKind::Permit(limit), _) => Access::Permit(limit),
         (_, Mode::Exclusive) => Access::Exclusive,
         _ => Access::Shared,
     };
-    let lock = node.rsplit_once('/').unwrap().0.to_owned();
-    let (token, keeps_token) = (guard.token(), kind == Kind::SameToken);
-    Hold::new(program, Grant { lock, node: Some(node), token, access, keeps_token })
+    let grant = Grant {
+        lock: node.rsplit_once('/').unwrap().0.to_owned(),
+        node: Some(node),
+        token: guard.token(),
+        access,
+        keeps_token: kind == GuardKind::SameToken,
+    };
+    Holder::new(process, grant)
 }
 
-/// Checks what a new holder is told about the one before.
-fn check_death(program: &Program, guard: &Guard, hold: &Hold<'_>) {
-    let (run, exists) = (&program.run, hold.exists());
-    let tombstone = format!("{ROOT}{MUTEX}-tombstone");
-    let mut endings = program.run.holders.endings.lock().unwrap();
-    if exists != Some(true) {
-        // This holder may have removed the record, or may do so.
-        endings.unreleased.take_if(|_| exists.is_none());
+fn has_lock_delay(process: &Process, guard: &Guard) -> bool {
+    process.run.swarm.has_lock_delay && guard.lock_path() == process.path(MUTEX)
+}
+
+/// Promise (recipe): with a lock-delay, a new holder is told if its predecessor has lost the lock
+/// without releasing it. It is not told so after a successful release.
+fn check_unclean_death(process: &Process, guard: &Guard, holder: &Holder<'_>) {
+    let run = &process.run;
+    let node_exists = holder.node_exists();
+    let mut releases = locked(&run.holders.releases);
+
+    // A holder that may have lost its node already is not checked.
+    let Some(node_exists) = node_exists else {
+        // This holder may have removed the record of a death, or may do so.
+        releases.unreleased = None;
+        return;
+    };
+    if !node_exists {
         return;
     }
-    let before = endings.unreleased.replace(guard.token());
-    match guard.unclean_death() {
-        Some(death) => {
-            let name = death.holder().path().rsplit('/').next().unwrap();
-            let node = format!("{ROOT}{MUTEX}/{name}");
-            let since = endings.released.get(&node);
+
+    let unreleased_predecessor = releases.unreleased.replace(guard.token());
+    if let Some(death) = guard.unclean_death() {
+        let name = death.holder().path().rsplit('/').next().unwrap();
+        let node = format!("{ROOT}{MUTEX}/{name}");
+        if let Some(&released_after) = releases.released.get(&node) {
             assert!(
-                since.is_none_or(|since| run.excuses(Excuse::Release, &node, *since..)),
+                run.is_exempt(Exemption::Release, &node, released_after..),
                 "an orderly release is reported as a death"
             );
         }
-        None => assert!(
-            before.is_none_or(|token| run.excuses(Excuse::State, &tombstone, token..)),
+    } else if let Some(token) = unreleased_predecessor {
+        let tombstone = format!("{ROOT}{MUTEX}-tombstone");
+        assert!(
+            run.is_exempt(Exemption::State, &tombstone, token..),
             "the death of a holder with a lock-delay is not reported to the next one"
-        ),
+        );
     }
 }
 
-pub(super) fn nodes<'a>(
-    program: &Program,
+/// Returns the paths by which the servers know the nodes of these guards.
+pub(super) fn node_paths<'a>(
+    process: &Process,
     guards: impl IntoIterator<Item = &'a Guard>,
 ) -> Vec<String> {
-    guards.into_iter().map(|guard| program.absolute(guard.path())).collect()
+    guards.into_iter().map(|guard| process.to_server_path(guard.path())).collect()
 }
 
 /// Awaits or drops the release of the guards that have these nodes.
+///
+/// Promise (outcome): after a successful release, the nodes are gone.
 pub(super) async fn release(
-    program: &Program,
+    process: &Process,
     nodes: Vec<String>,
     release: impl Future<Output = Result<(), LockError>>,
 ) -> Option<()> {
-    if program.sometimes(program.habits.drops) {
+    if process.sometimes(process.profile.drops) {
         return None;
     }
-    let seen = program.seen();
-    program.lock_call(release).await?;
-    let committed = program.committed()?;
-    let is_left = nodes.iter().any(|node| committed.node(node).is_some());
-    assert!(!is_left, "a release has succeeded, but the node exists");
-    let released = nodes.into_iter().map(|node| (node, seen));
-    program.run.holders.endings.lock().unwrap().released.extend(released);
+    let since = process.last_seen_zxid();
+    process.lock_call(release).await?;
+
+    let committed = process.committed()?;
+    let has_node_left = nodes.iter().any(|node| committed.node(node).is_some());
+    assert!(!has_node_left, "a release has succeeded, but the node exists");
+
+    let mut releases = locked(&process.run.holders.releases);
+    for node in nodes {
+        releases.released.insert(node, since);
+    }
     Some(())
 }

@@ -1,27 +1,77 @@
-//! One judge for recipes, options, programs and faults together.
+//! A randomized checker for the promises of the manual, with recipes, options and faults mixed.
 //!
-//! Each seed draws a small subset of each (swarm testing), because a run with everything rarely
-//! reaches a bug that needs two things for a long time. No scenario is written down, and the checks
-//! know only what the manual promises.
+//! Each seed draws a small subset of the recipes, options and faults (swarm testing), because a run
+//! with everything rarely reaches a bug that needs two things for a long time. No scenario is
+//! written down, and the checks know only what the manual promises, not how the code keeps a
+//! promise.
+//!
+//! # A run
+//!
+//! 1. [`Swarm::draw`] derives the configuration from the seed.
+//! 2. Two to five simulated [processes](process) use the recipes concurrently. Faults are injected
+//!    until [`FAULTS_END`]. Each result of a call is checked at once against the
+//!    [ground truth](ground_truth), which is read from the servers' memory.
+//! 3. From [`WORK_ENDS`] on, the processes finish their calls, and wait until their handles have
+//!    converged. Then they drop all handles, and check that nothing has leaked.
+//! 4. The `audit` functions compare the [`Observations`] of the processes with the [`History`] of
+//!    committed writes.
+//!
+//! A check that would fail first asks for an [`Exemption`]: a limit that the manual itself states.
+//!
+//! All random numbers come from the seed, so a seed replays its run. An added, removed or reordered
+//! draw changes the runs of all seeds.
+//!
+//! # The promises
+//!
+//! The comment of each check names one of these, as in "Promise (outcome)".
+//!
+//! | promise | meaning | checked in |
+//! |---|---|---|
+//! | outcome | A call takes effect at most once, and as its result says. Each error has a cause. | [`calls`], [`errors`], each recipe that writes |
+//! | cancel safety | A dropped future or handle leaks no node, watch or item, and costs an item no attempt. | [`process`], [`item_audit`] |
+//! | polling | A future that is not polled blocks nothing but what it has asked for. | [`calls`], [`locks`] |
+//! | one holder | Holders exclude each other, fencing tokens increase, deadlines are safe, and guarded writes are fenced. | [`holders`], [`leaders`], [`items`] |
+//! | progress | What is free and wanted is granted, and each call ends after the faults. | [`process`], [`progress`], [`calls`] |
+//! | watches and caches | Nothing is missed silently, and copies converge once writes stop. | [`watches`], [`caches`], [`counters`], [`settings`] |
+//! | views | Chroot, default ACL and compression hold for each node, in each session. | [`views`] |
+//! | sessions | What is supervised outlasts a session. What is held ends with it. | [`errors`], [`calls`], [`registrations`], [`holders`], [`items`] |
+//! | recipe | A guarantee of a single recipe, such as the order of a queue. | the recipe's file |
+//!
+//! # The files
 //!
 //! | file | content |
 //! |---|---|
-//! | [`swarm`] | what a seed draws |
-//! | [`program`] | a program with a supervisor, which uses its recipes concurrently |
-//! | [`operator`] | an operator who deletes several nodes of a lock together, or forbids deletions |
-//! | [`calls`], [`handles`] | how a program cancels calls, keeps handles, and waits for them to converge |
-//! | [`past`] | nodes that were made in advance, nested recipes, and reaped containers |
-//! | [`errors`], [`excuses`] | the causes that errors need, and the exceptions that the manual makes |
-//! | [`facts`], [`history`] | what the servers have committed, and which faults were injected |
-//! | [`views`] | access control lists and compression, for all recipes |
-//! | [`locks`], [`leaders`], [`holders`] | everything that has a guard, and its checks |
-//! | [`progress`] | overload, polling, limits that change, and lost guards that are kept |
-//! | [`queues`], [`items`], [`item_audit`] | all queues, and the checks of their items |
-//! | the other files | one family of recipes each, with its checks |
+//! | **workload and faults** | |
+//! | [`swarm`] | the configuration that a seed draws |
+//! | [`process`] | a process: its supervisor, its main loop, and the check for leaks |
+//! | [`calls`], [`handles`] | how a process parks and cancels calls, and for how long it keeps handles |
+//! | [`existing_nodes`] | nodes that exist before a recipe uses them, and reaped containers |
+//! | [`operator`] | an operator who deletes two nodes of a lock together, or forbids deletions |
+//! | **what results are compared with** | |
+//! | [`ground_truth`], [`history`] | the committed state, the injected faults, and all committed writes |
+//! | [`exemptions`] | the exceptions that the manual makes, each with its quotation |
+//! | **checks for all recipes** | |
+//! | [`errors`] | the cause that each error needs |
+//! | [`views`] | chroot, ACL and compression |
+//! | **recipes, with their checks** | |
+//! | [`locks`], [`leaders`] | locks, semaphores, elections, standbys and partitioners |
+//! | [`holders`] | the checks for all of these |
+//! | [`progress`] | locks under overload, with a changing limit, or with a lost guard that is kept |
+//! | [`queues`] | producers and workers of all queues |
+//! | [`items`], [`item_audit`] | the checks of each delivery, and of each item in the end |
+//! | [`registrations`] | groups, persistent nodes, TTL nodes and service discovery |
+//! | [`watches`], [`caches`] | watches, streams of values, and caches |
+//! | [`counters`] | counters, atomic values and unique numbers |
+//! | [`settings`] | published configuration |
+//! | [`barriers`] | barriers and countdown latches |
+//! | [`transactions`], [`commits`] | `transact`, and two-phase commits |
 //!
-//! A further recipe needs a variant of [`swarm::Recipe`], and a function that uses the recipe once
-//! and checks the results against the facts. If only the whole run shows whether a promise was
-//! kept, the function takes notes, and an `audit` compares them with the history in the end.
+//! # Adding a recipe
+//!
+//! Add a variant to [`swarm::Recipe`], and a function that uses the recipe once and checks the
+//! results against the ground truth. Such a function returns `None` if a call has failed or was
+//! cancelled; that is no failure of the test. If only the whole run shows whether a promise was
+//! kept, the function records observations, and an `audit` compares them with the history.
 
 mod barriers;
 mod caches;
@@ -59,60 +109,63 @@ use futures::future::try_join_all;
 use znode_testing::{Fault, World};
 
 use crate::{SECOND, assert_per_seed, seeds};
-use exemptions::Excuse;
-use ground_truth::Facts;
+use exemptions::Exemption;
+use ground_truth::GroundTruth;
 use history::History;
 use holders::Holders;
 use swarm::Swarm;
 
 /// The parent of all nodes. The operator deletes only nodes below it.
+///
+/// A *subpath* is the part of a path after this root. [`server_path`] converts it to the path that
+/// the servers know, and [`process::Process::path`] to that of a client, which may have a chroot.
 const ROOT: &str = "/mixed";
 
 /// When all faults are repaired.
 const FAULTS_END: Duration = Duration::from_secs(10);
-/// When the programs stop making new calls.
+/// When the processes stop making new calls.
 const WORK_ENDS: Duration = Duration::from_secs(11);
-/// By then each call must have ended. Supervised recipes pause for up to a minute after a refusal.
+/// The deadline of all calls. Supervised recipes back off for up to a minute after a refusal.
 const CALLS_END: Duration = Duration::from_secs(150);
-/// How often a program looks at something that it cannot await.
+/// How often a process polls something that it cannot await.
 const POLL: Duration = Duration::from_millis(250);
 
-/// The runs of a seed. If the ensemble is wiped or restored, the operator restarts the programs, and
-/// a new run begins.
+/// The runs of a seed. If the ensemble is wiped or restored, the operator restarts the processes,
+/// and a new run begins.
 #[derive(Debug, Clone)]
 struct Runs(Arc<Mutex<Vec<Arc<Run>>>>);
 
-/// What all programs of a run share.
+/// What all processes of a run share.
 #[derive(Debug)]
 struct Run {
     world: World,
     swarm: Swarm,
-    facts: Facts,
+    truth: GroundTruth,
     holders: Holders,
-    notes: Notes,
-    excused: Mutex<BTreeSet<Excuse>>,
+    observed: Observations,
+    used_exemptions: Mutex<BTreeSet<Exemption>>,
 }
 
-/// What the programs have asked of each family of recipes, and what they were told.
+/// The calls that the processes have made, and their results, for each family of recipes.
 #[derive(Debug, Default)]
-struct Notes {
-    barriers: Mutex<barriers::Notes>,
-    commits: Mutex<commits::Notes>,
-    counters: Mutex<counters::Notes>,
-    items: Mutex<items::Notes>,
-    progress: Mutex<progress::Notes>,
-    settings: Mutex<settings::Notes>,
-    transactions: Mutex<transactions::Notes>,
+struct Observations {
+    barriers: Mutex<barriers::Observations>,
+    commits: Mutex<commits::Observations>,
+    counters: Mutex<counters::Observations>,
+    items: Mutex<items::Observations>,
+    progress: Mutex<progress::Observations>,
+    settings: Mutex<settings::Observations>,
+    transactions: Mutex<transactions::Observations>,
 }
 
 impl Runs {
-    /// Returns the run for a program that starts now.
-    fn present(&self) -> Arc<Run> {
+    /// Returns the run for a process that starts now. Begins a new one after a wipe or a restore.
+    fn current(&self) -> Arc<Run> {
         let mut runs = locked(&self.0);
         let last = runs.last().unwrap();
-        if !last.facts.is_current() && !last.swarm.ignores_restores {
-            let next = Run::new(&last.world, &last.swarm, last.notes.after_restore());
-            next.facts.inherit_deletions(&last.facts);
+        if !last.truth.is_current_era() && !last.swarm.ignores_restores {
+            let next = Run::new(&last.world, &last.swarm, last.observed.after_restore());
+            next.truth.inherit_deletions(&last.truth);
             runs.push(next);
         }
         Arc::clone(runs.last().unwrap())
@@ -120,23 +173,28 @@ impl Runs {
 }
 
 impl Run {
-    fn new(world: &World, swarm: &Swarm, notes: Notes) -> Arc<Self> {
+    fn new(world: &World, swarm: &Swarm, observed: Observations) -> Arc<Self> {
         Arc::new(Self {
             world: world.clone(),
             swarm: swarm.clone(),
-            facts: Facts::new(world.clone()),
+            truth: GroundTruth::new(world.clone()),
             holders: Holders::default(),
-            notes,
-            excused: Mutex::default(),
+            observed,
+            used_exemptions: Mutex::default(),
         })
     }
 
-    /// Returns all committed writes, unless the programs have gone on after a restore.
+    /// Returns all committed writes. Returns `None` if the processes were not restarted after a
+    /// restore: then [`Exemption::NoRestart`] applies to each check that needs the history.
     fn history(&self) -> Option<Arc<History>> {
-        let is_outdated = self.swarm.ignores_restores && !self.facts.is_current();
-        (!self.excuses_if(Excuse::NoRestart, is_outdated)).then(|| self.facts.history())
+        let is_outdated = self.swarm.ignores_restores && !self.truth.is_current_era();
+        if self.is_exempt_if(Exemption::NoRestart, is_outdated) {
+            return None;
+        }
+        Some(self.truth.history())
     }
 
+    /// Makes the checks that need the whole history.
     fn audit(&self) {
         let Some(history) = self.history() else { return };
         views::audit(self, &history);
@@ -150,8 +208,9 @@ impl Run {
     }
 }
 
-impl Notes {
-    /// Returns the notes for the next run. The backup may or may not contain each earlier change.
+impl Observations {
+    /// Returns the observations with which the next run begins. The backup may or may not contain
+    /// each earlier change.
     fn after_restore(&self) -> Self {
         Self {
             commits: locked(&self.commits).after_restore().into(),
@@ -164,32 +223,41 @@ impl Notes {
     }
 }
 
-/// Returns how often the programs have used a recipe with success, and the excuses they needed.
-async fn judge(world: World, swarm: Swarm) -> (u64, BTreeSet<Excuse>) {
-    let runs = Runs(Arc::new(Mutex::new(vec![Run::new(&world, &swarm, Notes::default())])));
-    let programs = 0..swarm.programs.len();
+/// Runs and checks one seed. Returns how often the processes have used a recipe with success, and
+/// the exemptions that the checks have needed.
+async fn check_seed(world: World, swarm: Swarm) -> (u64, BTreeSet<Exemption>) {
+    let first_run = Run::new(&world, &swarm, Observations::default());
+    let runs = Runs(Arc::new(Mutex::new(vec![first_run])));
+
     if swarm.has_outages {
-        programs.clone().for_each(|client| drop(world.spawn(outages(world.clone(), client))));
+        for client in 0..swarm.profiles.len() {
+            world.spawn(inject_outages(world.clone(), client));
+        }
     }
-    let programs = programs.map(|number| world.spawn(process::run(runs.clone(), number)));
-    let programs: Vec<_> = programs.collect();
-    if swarm.has_operator {
-        drop(world.spawn(operator::delete_neighbours(runs.clone())));
+    let mut processes = Vec::new();
+    for number in 0..swarm.profiles.len() {
+        processes.push(world.spawn(process::run(runs.clone(), number)));
+    }
+    // The operator comes last, so that the clients of the processes have the first numbers.
+    if swarm.deletes_neighbours {
+        world.spawn(operator::delete_neighbours(runs.clone()));
     }
     if swarm.forbids_deletions {
-        drop(world.spawn(operator::forbid_deletions(runs.clone())));
+        world.spawn(operator::forbid_deletions(runs.clone()));
     }
-    let uses = try_join_all(programs).await.unwrap().into_iter().sum();
-    let mut excused = BTreeSet::new();
+
+    let uses = try_join_all(processes).await.unwrap().into_iter().sum();
+
+    let mut used_exemptions = BTreeSet::new();
     for run in locked(&runs.0).iter() {
         run.audit();
-        excused.append(&mut locked(&run.excused));
+        used_exemptions.append(&mut locked(&run.used_exemptions));
     }
-    (uses, excused)
+    (uses, used_exemptions)
 }
 
-/// Disconnects a client again and again.
-async fn outages(world: World, client: usize) {
+/// Disconnects a client again and again, each time for up to a second.
+async fn inject_outages(world: World, client: usize) {
     world.random_pause(3 * SECOND).await;
     while world.elapsed() + SECOND < FAULTS_END {
         world.apply(Fault::RefuseLink(client)).await;
@@ -200,8 +268,8 @@ async fn outages(world: World, client: usize) {
 }
 
 /// Returns the path by which the servers know a node, from the part after [`ROOT`].
-fn rooted(below: &str) -> String {
-    format!("{ROOT}{below}")
+fn server_path(subpath: &str) -> String {
+    format!("{ROOT}{subpath}")
 }
 
 /// Locks a mutex, also while a failed check unwinds.
@@ -211,25 +279,29 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[test]
 fn any_mix_of_recipes_and_faults_keeps_the_promises_of_the_manual() {
-    let uses = Cell::new(0);
-    let excused = RefCell::new(BTreeMap::<Excuse, u64>::new());
+    let total_uses = Cell::new(0);
+    let seeds_by_exemption = RefCell::new(BTreeMap::<Exemption, u64>::new());
+
     seeds(|simulation| {
         let swarm = Swarm::draw(simulation.seed());
-        let _shown = ShownOnFailure(&swarm);
+        let _printer = PrintOnFailure(&swarm);
         let simulation = simulation.cluster(swarm.cluster()).faults(swarm.faults.clone());
-        let (used, excuses) = simulation.run(|world| judge(world, swarm.clone()));
-        uses.set(uses.get() + used);
-        for excuse in excuses {
-            *excused.borrow_mut().entry(excuse).or_default() += 1;
+        let (uses, exemptions) = simulation.run(|world| check_seed(world, swarm.clone()));
+
+        total_uses.set(total_uses.get() + uses);
+        for exemption in exemptions {
+            *seeds_by_exemption.borrow_mut().entry(exemption).or_default() += 1;
         }
     });
-    println!("seeds that have needed each excuse: {:?}", excused.borrow());
-    assert_per_seed(uses.get(), 3.0, "uses of recipes");
+
+    println!("seeds that have needed each exemption: {:?}", seeds_by_exemption.borrow());
+    assert_per_seed(total_uses.get(), 3.0, "uses of recipes");
 }
 
-struct ShownOnFailure<'a>(&'a Swarm);
+/// Prints the configuration of a seed if its run panics.
+struct PrintOnFailure<'a>(&'a Swarm);
 
-impl Drop for ShownOnFailure<'_> {
+impl Drop for PrintOnFailure<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             println!("the seed has drawn {:?}", self.0);

@@ -1,5 +1,5 @@
-//! A program: opens a supervisor, uses its recipes concurrently and again and again, and checks in
-//! the end that nothing is left behind.
+//! A simulated process: opens a supervisor, uses its recipes concurrently and repeatedly, and
+//! checks in the end that nothing has leaked.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -11,131 +11,160 @@ use znode::{Client, ConnectOptions, Parents, Supervisor, Zxid};
 use znode_recipes::{Layout, LockOptions};
 use znode_testing::NodeView;
 
-use super::exemptions::Excuse;
+use super::exemptions::Exemption;
 use super::ground_truth::Committed;
-use super::handles::Handles;
+use super::handles::HandleCache;
 use super::history::History;
-use super::swarm::{Chroot, Habits, Recipe};
+use super::swarm::{Chroot, Profile, Recipe};
 use super::{
     CALLS_END, POLL, ROOT, Run, Runs, WORK_ENDS, barriers, commits, counters, existing_nodes,
-    leaders, locked, locks, progress, queues, registrations, rooted, settings, transactions, views,
-    watches,
+    leaders, locked, locks, progress, queues, registrations, server_path, settings, transactions,
+    views, watches,
 };
 use crate::SECOND;
 
-/// How long a program waits for the deletion of the nodes and watches of dropped handles.
-const CLEANUP_MAX: Duration = Duration::from_secs(15);
+/// How long a process waits for the deletion of the nodes and watches of dropped handles.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A program, from its start until it ends or the operator restarts it.
+/// A process, from its start until it ends or the operator restarts it.
 #[derive(Debug, Clone)]
-pub(super) struct Program {
+pub(super) struct Process {
     pub(super) run: Arc<Run>,
     /// The number of its client in faults.
     pub(super) number: usize,
-    pub(super) habits: Habits,
+    pub(super) profile: Profile,
     /// The supervisor with the main view of the run.
     pub(super) supervisor: Supervisor,
     /// The same supervisor with only the chroot.
-    pub(super) plain: Supervisor,
-    pub(super) handles: Arc<Mutex<Handles>>,
-    /// A time shortly before the present session was opened.
-    pub(super) opened: Arc<Mutex<Duration>>,
-    seen: Arc<Mutex<Zxid>>,
+    pub(super) plain_supervisor: Supervisor,
+    pub(super) handles: Arc<Mutex<HandleCache>>,
+    /// A time shortly before the current session was opened.
+    pub(super) session_opened_at: Arc<Mutex<Duration>>,
+    last_seen_zxid: Arc<Mutex<Zxid>>,
     uses: Arc<AtomicU64>,
 }
 
-/// Runs a program, and returns how often it has used a recipe with success. After the ensemble was
-/// wiped or restored, sessions may have nodes that they have deleted, so the program is restarted,
-/// or continues with only the recipes that follow data.
+/// Runs a process, and returns how often it has used a recipe with success.
+///
+/// After the ensemble was wiped or restored, sessions may have nodes that they have deleted. So the
+/// process is restarted, or continues with only the recipes that follow data.
 pub(super) async fn run(runs: Runs, number: usize) -> u64 {
-    let run = runs.present();
-    let (world, habits) = (&run.world, &run.swarm.programs[number]);
-    let options =
-        ConnectOptions::new().session_timeout(habits.session_timeout).tick_time(run.swarm.tick);
-    let options = options.leave_silent_server(habits.leaves_silent_server);
-    let options = world.linked(options.create_chroot(true).auth("digest", "mixed:secret"));
-    let chroot = if habits.chroot == Chroot::InConnectString { ROOT } else { "" };
+    let first_run = runs.current();
+    let world = &first_run.world;
+    let profile = &first_run.swarm.profiles[number];
+
+    let options = ConnectOptions::new()
+        .session_timeout(profile.session_timeout)
+        .tick_time(first_run.swarm.tick)
+        .leave_silent_server(profile.leaves_silent_server)
+        .create_chroot(true)
+        .auth("digest", "mixed:secret");
+    let options = world.linked(options);
+    let chroot = if profile.chroot == Chroot::InConnectString { ROOT } else { "" };
     let servers = format!("{}{chroot}", world.cluster().connect_string());
     let uses = Arc::new(AtomicU64::new(0));
+
     loop {
-        let started = world.elapsed();
-        assert!(started < CALLS_END, "program {number} cannot start");
-        let options = options.clone().seed(world.random_below(usize::MAX) as u64);
-        let run = runs.present();
-        let options = match run.swarm.ignores_restores {
-            true => options,
-            false => options.connector(world.connector_for_era(number)),
-        };
-        let Ok(whole) = Supervisor::connect(options, &servers).await else {
+        let started_at = world.elapsed();
+        assert!(started_at < CALLS_END, "process {number} cannot start");
+
+        let mut options = options.clone().seed(world.random_below(usize::MAX) as u64);
+        let run = runs.current();
+        if !run.swarm.ignores_restores {
+            // This connector reaches no server after a restore, as if the process had been stopped.
+            options = options.connector(world.connector_for_era(number));
+        }
+        let Ok(connected) = Supervisor::connect(options, &servers).await else {
             sleep(SECOND / 10).await; // virtual: the clock is paused
             continue;
         };
-        let root = if habits.chroot == Chroot::InConnectString { "/" } else { ROOT };
-        let has_root = whole.client().ensure_path(root, Parents::Persistent).await.is_ok();
-        let plain = if habits.chroot == Chroot::OfHandle {
-            whole.with_chroot(ROOT).unwrap()
+
+        let root = if profile.chroot == Chroot::InConnectString { "/" } else { ROOT };
+        let has_root = connected.client().ensure_path(root, Parents::Persistent).await.is_ok();
+        let plain_supervisor = if profile.chroot == Chroot::OfHandle {
+            connected.with_chroot(ROOT).unwrap()
         } else {
-            whole
+            connected
         };
-        let supervisor = run.swarm.views.main.of(&plain);
-        let program = Program {
+        let supervisor = run.swarm.views.main.apply(&plain_supervisor);
+        let process = Process {
             run,
             number,
-            habits: habits.clone(),
+            profile: profile.clone(),
             supervisor,
-            plain,
+            plain_supervisor,
             handles: Arc::default(),
-            opened: Arc::new(Mutex::new(started)),
-            seen: Arc::default(),
+            session_opened_at: Arc::new(Mutex::new(started_at)),
+            last_seen_zxid: Arc::default(),
             uses: Arc::clone(&uses),
         };
-        let is_done = has_root && program.work().await;
-        _ = timeout(POLL, program.supervisor.close()).await;
+
+        let is_done = has_root && process.use_recipes().await;
+        _ = timeout(POLL, process.supervisor.close()).await;
         if is_done {
-            return program.uses.load(Relaxed);
+            return process.uses.load(Relaxed);
         }
     }
 }
 
-impl Program {
-    /// Returns `false` if the program has to be restarted.
-    async fn work(&self) -> bool {
-        let (world, recipes) = (&self.run.world, &self.run.swarm.recipes);
-        existing_nodes::make_in_advance(self).await;
-        let tasks = recipes.iter().map(|recipe| world.spawn(self.clone().repeat(*recipe)));
-        let tasks: Vec<_> = tasks.collect();
-        let mut alive = (self.supervisor.generation(), *locked(&self.opened));
-        while world.elapsed() < WORK_ENDS && self.is_current() {
-            if self.supervisor.generation() != alive.0 {
-                *locked(&self.opened) = alive.1;
-            }
-            if !self.client().state().is_terminal() {
-                alive = (self.supervisor.generation(), self.now());
-            }
-            sleep(SECOND).await; // virtual: the clock is paused
+/// The main loop.
+impl Process {
+    /// Uses each recipe in its own task. Returns `false` if the process has to be restarted.
+    async fn use_recipes(&self) -> bool {
+        let recipes = &self.run.swarm.recipes;
+        existing_nodes::create_in_advance(self).await;
+        let mut tasks = Vec::new();
+        for &recipe in recipes {
+            tasks.push(self.run.world.spawn(self.clone().use_repeatedly(recipe)));
         }
-        let is_current = self.is_current();
-        let goes_on = is_current || self.run.swarm.ignores_restores;
+
+        self.track_sessions().await;
+
+        let is_current_era = self.is_current_era();
+        let ignores_restores = self.run.swarm.ignores_restores;
         for (recipe, task) in recipes.iter().zip(&tasks) {
-            if !(is_current || goes_on && recipe.is_follower()) {
+            let may_finish = is_current_era || (ignores_restores && recipe.is_follower());
+            if !may_finish {
                 task.abort();
             }
         }
         for task in tasks {
             _ = task.await;
         }
+
         locked(&self.handles).clear();
-        if is_current {
-            self.check_leftovers().await;
-            let session = self.supervisor.client();
-            if session.sync("/").await.is_ok() {
-                locked(&self.run.notes.items).survivors.insert(session.session_id());
+        if is_current_era {
+            self.check_leaks().await;
+            // The audit of items must know which workers cannot have died with a claim.
+            let client = self.supervisor.client();
+            if client.sync("/").await.is_ok() {
+                locked(&self.run.observed.items).surviving_sessions.insert(client.session_id());
             }
         }
-        goes_on
+        is_current_era || ignores_restores
     }
 
-    async fn repeat(self, recipe: Recipe) {
+    /// Updates `session_opened_at` until the work ends, or the ensemble is wiped or restored.
+    async fn track_sessions(&self) {
+        let mut generation = self.supervisor.generation();
+        let mut last_alive_at = *locked(&self.session_opened_at);
+        while self.now() < WORK_ENDS && self.is_current_era() {
+            if self.supervisor.generation() != generation {
+                // The new session was opened after the previous one was last seen alive.
+                *locked(&self.session_opened_at) = last_alive_at;
+            }
+            if !self.client().state().is_terminal() {
+                generation = self.supervisor.generation();
+                last_alive_at = self.now();
+            }
+            sleep(SECOND).await; // virtual: the clock is paused
+        }
+    }
+
+    /// Uses a recipe until the work ends.
+    ///
+    /// Promise (progress): each call ends after the faults are repaired.
+    async fn use_repeatedly(self, recipe: Recipe) {
         let rounds = async {
             loop {
                 self.idle().await;
@@ -145,8 +174,8 @@ impl Program {
                 }
             }
         };
-        let ended = timeout(CALLS_END.saturating_sub(self.run.world.elapsed()), rounds).await;
-        assert!(ended.is_ok(), "a call of {recipe:?} in program {} does not end", self.number);
+        let ended = timeout(CALLS_END.saturating_sub(self.now()), rounds).await;
+        assert!(ended.is_ok(), "a call of {recipe:?} in process {} does not end", self.number);
     }
 
     fn use_once(&self, recipe: Recipe) -> impl Future<Output = Option<()>> + Send {
@@ -155,7 +184,7 @@ impl Program {
             Recipe::ReadWriteLock => locks::read_write(self).boxed(),
             Recipe::Semaphore => locks::semaphore(self).boxed(),
             Recipe::MultiLock => locks::multi(self).boxed(),
-            Recipe::Rush => progress::rush(self).boxed(),
+            Recipe::LockOverload => progress::overload(self).boxed(),
             Recipe::ChangingLimit => progress::changing_limit(self).boxed(),
             Recipe::Latch => leaders::latch(self).boxed(),
             Recipe::Candidacy => leaders::candidacy(self).boxed(),
@@ -179,32 +208,46 @@ impl Program {
             Recipe::AtomicValue => counters::atomic_value(self).boxed(),
             Recipe::UniqueNumbers => counters::unique_numbers(self).boxed(),
             Recipe::Barrier => barriers::barrier(self).boxed(),
-            Recipe::CountdownLatch => barriers::countdown(self).boxed(),
-            Recipe::DoubleBarrier => barriers::double(self).boxed(),
+            Recipe::CountdownLatch => barriers::countdown_latch(self).boxed(),
+            Recipe::DoubleBarrier => barriers::double_barrier(self).boxed(),
             Recipe::Transact => transactions::transact(self).boxed(),
             Recipe::TwoPhaseCommit => commits::two_phase_commit(self).boxed(),
         }
     }
 
-    /// Checks that the session loses all its nodes and watches, now that it has no handles.
-    async fn check_leftovers(&self) {
-        let (world, since) = (&self.run.world, self.run.world.elapsed());
+    /// Promise (cancel safety): once all futures and handles are dropped, the session loses all its
+    /// ephemeral nodes and watches.
+    async fn check_leaks(&self) {
+        let started_at = self.now();
         loop {
-            let (session, mut left) = (self.client().session_id(), Vec::new());
-            for server in world.cluster().ids().into_iter().map(|id| world.cluster().server(id)) {
-                for path in server.ephemerals().await.remove(&session).unwrap_or_default() {
-                    let node = server.node(&path).await.unwrap();
-                    left.extend((!self.may_stay(&node)).then_some(path));
-                }
-                let watches = server.watches().await.into_iter();
-                let watches = watches.filter(|watch| watch.session == session);
-                left.extend(watches.map(|watch| format!("a watch on {}", watch.path)));
-            }
-            let Some(first) = left.first() else { return };
+            let leaks = self.find_leaks().await;
+            let Some(first) = leaks.first() else { return };
             let name = first.split("_c_").next().unwrap();
-            assert!(world.elapsed() - since < CLEANUP_MAX, "a program has left behind {name}");
+            assert!(self.now() - started_at < CLEANUP_TIMEOUT, "a process has left behind {name}");
             sleep(POLL).await; // virtual: the clock is paused
         }
+    }
+
+    /// Describes the ephemeral nodes and the watches that the current session has on any server.
+    async fn find_leaks(&self) -> Vec<String> {
+        let session = self.client().session_id();
+        let cluster = self.run.world.cluster();
+        let mut leaks = Vec::new();
+        for id in cluster.ids() {
+            let server = cluster.server(id);
+            for path in server.ephemerals().await.remove(&session).unwrap_or_default() {
+                let node = server.node(&path).await.unwrap();
+                if !self.may_stay(&node) {
+                    leaks.push(path);
+                }
+            }
+            for watch in server.watches().await {
+                if watch.session == session {
+                    leaks.push(format!("a watch on {}", watch.path));
+                }
+            }
+        }
+        leaks
     }
 
     /// Returns whether a node is a witness that blocks no client, and that the manual lets stay: a
@@ -214,40 +257,45 @@ impl Program {
         let parent = znode::path::parent(&node.path).unwrap();
         node.path.ends_with("witness")
             && (views::text(node).starts_with("fence")
-                || self.run.facts.forbids_deletions(parent, Duration::ZERO)
-                || self.run.excuses(Excuse::Witness, &node.path, ..node.stat.czxid))
+                || self.run.truth.had_deletion_ban(parent, Duration::ZERO)
+                || self.run.is_exempt(Exemption::Witness, &node.path, ..node.stat.czxid))
     }
+}
 
-    /// Returns the client of the present session.
+/// The client and its options.
+impl Process {
+    /// Returns the client of the current session.
     pub(super) fn client(&self) -> Client {
         let client = self.supervisor.client();
-        match self.habits.request_deadline {
-            Some(limit) => client.with_deadline(limit),
+        match self.profile.request_timeout {
+            Some(request_timeout) => client.with_deadline(request_timeout),
             None => client,
         }
     }
 
-    /// Returns the newest transaction that the program has seen, in any session.
-    pub(super) fn seen(&self) -> Zxid {
-        let mut seen = locked(&self.seen);
+    /// Returns the newest transaction that the process has seen, in any session.
+    pub(super) fn last_seen_zxid(&self) -> Zxid {
+        let mut seen = locked(&self.last_seen_zxid);
         *seen = self.supervisor.client().last_zxid().max(*seen);
         *seen
     }
 
-    /// Returns the path by which this program knows a node, from the part after [`ROOT`].
-    pub(super) fn path(&self, below: &str) -> String {
-        match (self.habits.chroot != Chroot::None, below) {
-            (true, "") => "/".to_owned(),
-            (true, _) => below.to_owned(),
-            (false, _) => format!("{ROOT}{below}"),
+    /// Returns the path by which this process knows a node, from the part after [`ROOT`].
+    pub(super) fn path(&self, subpath: &str) -> String {
+        if self.profile.chroot == Chroot::None {
+            server_path(subpath)
+        } else if subpath.is_empty() {
+            "/".to_owned()
+        } else {
+            subpath.to_owned()
         }
     }
 
-    /// Returns the path by which the servers know a node of this program.
-    pub(super) fn absolute(&self, path: &str) -> String {
-        match self.habits.chroot {
+    /// Converts a path of this process to the path by which the servers know the node.
+    pub(super) fn to_server_path(&self, path: &str) -> String {
+        match self.profile.chroot {
             Chroot::None => path.to_owned(),
-            _ => rooted(path.trim_end_matches('/')),
+            _ => server_path(path.trim_end_matches('/')),
         }
     }
 
@@ -256,92 +304,125 @@ impl Program {
     }
 
     pub(super) fn lock_options(&self) -> LockOptions {
-        let options = LockOptions::new().layout(self.layout());
-        let options = if self.habits.is_strict { options.strict() } else { options };
-        if self.habits.has_grace { options.grace(2 * SECOND) } else { options }
+        let mut options = LockOptions::new().layout(self.layout());
+        if self.profile.is_strict {
+            options = options.strict();
+        }
+        if self.profile.has_grace {
+            options = options.grace(2 * SECOND);
+        }
+        options
+    }
+}
+
+/// What the checks need.
+impl Process {
+    /// Returns whether the ensemble still has the history that this process has seen. Otherwise the
+    /// manual promises nothing to the process.
+    pub(super) fn is_current_era(&self) -> bool {
+        self.run.truth.is_current_era()
     }
 
-    /// Returns whether the ensemble still has the history that this program has seen. Otherwise the
-    /// manual promises nothing to the program.
-    pub(super) fn is_current(&self) -> bool {
-        self.run.facts.is_current()
-    }
-
-    /// Returns the committed state, if the program can be judged by it.
+    /// Returns the committed state, if the results of this process can be checked against it.
     pub(super) fn committed(&self) -> Option<Committed<'_>> {
-        self.is_current().then(|| self.run.facts.committed(self.supervisor.client().last_zxid()))?
+        if !self.is_current_era() {
+            return None;
+        }
+        self.run.truth.committed(self.supervisor.client().last_zxid())
     }
 
-    /// Returns all committed writes, unless the program has gone on after a restore.
+    /// Returns all committed writes, unless the process has kept running after a restore.
     pub(super) fn history(&self) -> Option<Arc<History>> {
         self.run.history()
     }
 
+    /// Counts a successful use of a recipe. Without enough of them, the test would prove little.
+    pub(super) fn count_use(&self) {
+        self.uses.fetch_add(1, Relaxed);
+    }
+}
+
+/// Random choices.
+impl Process {
+    pub(super) fn random_below(&self, end: usize) -> usize {
+        self.run.world.random_below(end)
+    }
+
+    /// Returns `true` with a probability of 1 in `times`.
+    pub(super) fn once_in(&self, times: usize) -> bool {
+        self.random_below(times) == 0
+    }
+
+    /// Returns `true` in half of the calls if `is_enabled`. Otherwise draws no random number.
+    pub(super) fn sometimes(&self, is_enabled: bool) -> bool {
+        is_enabled && self.once_in(2)
+    }
+
+    pub(super) fn pick<T: Copy>(&self, choices: &[T]) -> T {
+        choices[self.random_below(choices.len())]
+    }
+
+    /// Draws whether a piece of work fails.
+    pub(super) fn draw_failure(&self) -> bool {
+        self.random_below(10) < self.profile.failures_in_ten
+    }
+
+    /// Draws the timeout of the next call; `None` if it has none.
+    pub(super) fn draw_timeout(&self) -> Option<Duration> {
+        if !self.sometimes(self.profile.gives_up) {
+            return None;
+        }
+        Some(Duration::from_millis(self.pick(&[0, 0, 3, 300, 2_000])))
+    }
+}
+
+/// Virtual time.
+impl Process {
     pub(super) fn now(&self) -> Duration {
         self.run.world.elapsed()
     }
 
+    /// Returns whether the final phase has begun, in which the processes only finish their work.
     pub(super) fn is_ending(&self) -> bool {
-        self.run.world.elapsed() >= WORK_ENDS
+        self.now() >= WORK_ENDS
     }
 
     pub(super) async fn until_ending(&self) {
-        let left = WORK_ENDS.saturating_sub(self.run.world.elapsed());
-        sleep(left).await; // virtual: the clock is paused
+        sleep(WORK_ENDS.saturating_sub(self.now())).await; // virtual: the clock is paused
     }
 
-    /// Returns `true` in half of the calls if the program has a habit, and otherwise never.
-    pub(super) fn sometimes(&self, habit: bool) -> bool {
-        habit && self.below(2) == 0
-    }
-
-    pub(super) fn below(&self, end: usize) -> usize {
-        self.run.world.random_below(end)
-    }
-
-    pub(super) fn fails(&self) -> bool {
-        self.below(10) < self.habits.failures
-    }
-
-    pub(super) fn pick<T: Copy>(&self, from: &[T]) -> T {
-        from[self.below(from.len())]
-    }
-
-    /// Returns for how long the next call waits; `None` if it has no limit.
-    pub(super) fn patience(&self) -> Option<Duration> {
-        let limit = || Duration::from_millis(self.pick(&[0, 0, 3, 300, 2_000]));
-        self.sometimes(self.habits.gives_up).then(limit)
-    }
-
-    pub(super) fn count_use(&self) {
-        self.uses.fetch_add(1, Relaxed);
-    }
-
-    pub(super) async fn work_a_step(&self) {
+    /// Simulates a step of the application's own work. In the final phase, it takes no time.
+    pub(super) async fn work(&self) {
         if !self.is_ending() {
-            self.run.world.random_pause(self.habits.work_max).await;
+            self.run.world.random_pause(self.profile.work_max).await;
         }
     }
 
     pub(super) async fn idle(&self) {
-        self.run.world.random_pause(self.habits.idle_max).await;
+        self.run.world.random_pause(self.profile.idle_max).await;
     }
 
-    /// Awaits `main`. Until the work ends, makes a step now and then beside it.
-    pub(super) async fn beside<T, F: Future>(
+    /// Awaits `main`, and concurrently repeats `step` until `main` completes or the work ends.
+    pub(super) async fn with_background_steps<T, F: Future>(
         &self,
         main: impl Future<Output = T>,
         step: impl Fn() -> F,
     ) -> T {
-        // A step that is under way in the end is completed, so that a call that hangs is noticed.
         let is_done = AtomicBool::new(false);
-        let main = main.inspect(|_| is_done.store(true, Relaxed));
-        let steps = async {
+        let foreground = async {
+            let output = main.await;
+            is_done.store(true, Relaxed);
+            output
+        };
+        let background = async {
             while !self.is_ending() && !is_done.load(Relaxed) {
                 step().await;
                 self.idle().await;
             }
         };
-        tokio::join!(biased; main, steps).0
+
+        // A join, not a select: the last step is completed, so that a call that hangs is noticed.
+        let (output, ()) = tokio::join!(biased; foreground, background);
+        output
     }
 }

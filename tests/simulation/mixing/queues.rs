@@ -1,5 +1,5 @@
-//! How programs put items into queues of all kinds, take them, and acknowledge or return them.
-//! [`items`](super::items) has the checks.
+//! How processes put items into queues of all kinds, take them, and acknowledge or return them.
+//! [`items`](super::items) and [`item_audit`](super::item_audit) have most of the checks.
 
 use std::future::pending;
 use std::time::Duration;
@@ -9,24 +9,24 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use tokio::time::sleep;
 use znode::{Client, CreateMode, Op, Zxid};
-use znode_recipes::{Delivery, Item, Queue, RecipeError, ShardedQueue, SimpleQueue};
+use znode_recipes::{Delivery, Queue, RecipeError, ShardedQueue, SimpleQueue};
 use znode_testing::Fault;
 
-use super::calls::{Effect, Stay};
+use super::calls::{Effect, HandleScope};
 use super::ground_truth::Committed;
-use super::handles::make;
-use super::history::{Life, counts};
-use super::items::{self, Asked, Batch, Handout};
-use super::process::Program;
+use super::handles::new_handle;
+use super::history::{END_OF_TIME, History, Incarnation, counts_between};
+use super::items::{self, CallStart, PendingPut, TrackedDelivery};
+use super::process::Process;
 use super::swarm::Order;
 use super::views::{View, text};
-use super::{FAULTS_END, POLL, locked, rooted};
+use super::{FAULTS_END, POLL, locked, server_path};
 use crate::SECOND;
 
 pub(super) const QUEUE: &str = "/queue";
 pub(super) const SHARDED: &str = "/sharded";
 pub(super) const SIMPLE: &str = "/simple";
-/// The queues for the results of work, and for dead letters. No program takes their items.
+/// The queues for the results of work, and for dead letters. No process takes their items.
 pub(super) const NEXT: &str = "/next";
 pub(super) const DEAD: &str = "/dead";
 
@@ -41,302 +41,370 @@ enum Handle {
     Simple(SimpleQueue),
 }
 
+/// What a worker gets. A simple queue returns only data, and needs no acknowledgement.
 enum Taken {
     Delivery(Box<Delivery>),
     Data(Vec<u8>),
 }
 
-/// The handles of one use of a queue. Plain ones have the session of `client`.
+/// A producer or worker, with its handles. Those without a supervisor have the session of `client`.
 #[derive(Clone)]
-struct Queues {
-    program: Program,
-    below: &'static str,
+struct QueueUser {
+    process: Process,
+    subpath: &'static str,
     client: Client,
     handle: Handle,
+    /// The queue at [`NEXT`].
     next: Queue,
 }
 
-/// Puts and takes items for a while. In the end, goes on until the queue is empty.
-pub(super) async fn queue(program: &Program, below: &'static str) -> Option<()> {
-    let workers = match program.run.swarm.queues.has_one_worker {
-        true => usize::from(program.number == 0),
-        false => program.pick(&[1, 1, 2]),
+/// Puts and takes items for a while.
+///
+/// Promise (progress): in the final phase, the workers drain the queue.
+pub(super) async fn queue(process: &Process, subpath: &'static str) -> Option<()> {
+    let workers = if process.run.swarm.queues.has_one_worker {
+        usize::from(process.number == 0)
+    } else {
+        process.pick(&[1, 1, 2])
     };
-    let is_empty = |committed: &Committed<'_>| {
-        let mut nodes = committed.tree(&rooted(below)).into_iter();
-        locked(&program.run.notes.items).putting == 0
-            && nodes.all(|node| items::number(&text(&node)).is_none())
+    let is_drained = |committed: &Committed<'_>| {
+        let nodes = committed.tree(&server_path(subpath));
+        locked(&process.run.observed.items).puts_in_flight == 0
+            && nodes.iter().all(|node| items::item_index(&text(node)).is_none())
     };
+
     loop {
-        let queues = Queues::new(program, below);
-        let work = async {
+        let user = QueueUser::new(process, subpath);
+        let consume = async {
             if workers == 0 {
-                return Stay::new(program, "no worker takes an item").end(is_empty).await;
+                HandleScope::new(process, "no worker takes an item").until_over(is_drained).await;
+                return;
             }
-            join_all((0..workers).map(async |_| queues.for_worker().work(&is_empty).await)).await;
+            join_all((0..workers).map(async |_| user.for_worker().consume(&is_drained).await))
+                .await;
         };
         tokio::select! {
             biased;
-            () = work => {}
-            () = queues.produce() => {}
+            () = consume => {}
+            () = user.produce() => {}
         }
-        if !program.is_ending() || program.committed().is_some_and(|now| is_empty(&now)) {
+
+        if !process.is_ending()
+            || process.committed().is_some_and(|committed| is_drained(&committed))
+        {
             return Some(());
         }
+        // The workers have ended early, as they do with their session. Go on with new handles.
         sleep(POLL).await; // virtual: the clock is paused
     }
 }
 
-impl Queues {
-    fn new(program: &Program, below: &'static str) -> Self {
-        let handle = program.kept(below, || Self::handle(program, below));
-        let next = program.kept(NEXT, || Self::other(program, program.run.swarm.views.next, NEXT));
-        Self { program: program.clone(), below, client: program.client(), handle, next }
-    }
+impl Handle {
+    fn new(process: &Process, subpath: &str) -> Self {
+        let options = process.run.swarm.queues;
+        let dead_letters = target_queue(process, process.run.swarm.views.dead, DEAD);
 
-    /// Returns a queue that gets its items from this one, and has its own view.
-    fn other(program: &Program, view: View, below: &str) -> Queue {
-        let mut viewer = program.clone();
-        viewer.supervisor = view.of(&program.plain);
-        make!(viewer, Queue(below))
-    }
-
-    fn handle(program: &Program, below: &str) -> Handle {
-        let options = program.run.swarm.queues;
-        let dead = Self::other(program, program.run.swarm.views.dead, DEAD);
+        // `Queue` and `ShardedQueue` have the same constructors, but no trait in common.
         macro_rules! with_options {
             ($kind:ident) => {{
                 let queue = match options.order {
-                    Order::AsPut => make!(program, $kind(below)),
-                    Order::ById => make!(program, $kind::by_id | supervised_by_id(below)),
+                    Order::Fifo => new_handle!(process, $kind(subpath)),
+                    Order::ById => new_handle!(process, $kind::by_id | supervised_by_id(subpath)),
                     Order::ByPriority => {
-                        make!(program, $kind::by_priority | supervised_by_priority(below))
+                        new_handle!(process, $kind::by_priority | supervised_by_priority(subpath))
                     }
-                    Order::Delayed => make!(program, $kind::delayed | supervised_delayed(below)),
+                    Order::Delayed => {
+                        new_handle!(process, $kind::delayed | supervised_delayed(subpath))
+                    }
                 };
                 match options.attempts_max {
-                    Some(attempts) => queue.with_dead_letters(&dead, attempts),
+                    Some(attempts) => queue.with_dead_letters(&dead_letters, attempts),
                     None => queue,
                 }
             }};
         }
-        match (below, options.capacity) {
-            (QUEUE, None) => Handle::Plain(with_options!(Queue)),
-            (QUEUE, Some(items)) => Handle::Plain(with_options!(Queue).with_capacity(items)),
+
+        match (subpath, options.capacity) {
+            (QUEUE, None) => Self::Plain(with_options!(Queue)),
+            (QUEUE, Some(capacity)) => Self::Plain(with_options!(Queue).with_capacity(capacity)),
             (SHARDED, _) => {
                 let queue = with_options!(ShardedQueue).with_limit(3).with_shards_max(SHARDS_MAX);
-                Handle::Sharded(queue.with_check_interval(2 * SECOND))
+                Self::Sharded(queue.with_check_interval(2 * SECOND))
             }
-            _ => Handle::Simple(make!(program, SimpleQueue(below)).with_layout(program.layout())),
+            _ => {
+                let queue = new_handle!(process, SimpleQueue(subpath));
+                Self::Simple(queue.with_layout(process.layout()))
+            }
         }
     }
+}
 
-    /// In kazoo's layout, the order of a simple queue is exact only between different handles.
+/// Creates a queue that gets its items from another queue, and has its own view.
+fn target_queue(process: &Process, view: View, subpath: &str) -> Queue {
+    let mut with_view = process.clone();
+    with_view.supervisor = view.apply(&process.plain_supervisor);
+    new_handle!(with_view, Queue(subpath))
+}
+
+impl QueueUser {
+    fn new(process: &Process, subpath: &'static str) -> Self {
+        let handle = process.cached_handle(subpath, || Handle::new(process, subpath));
+        let next = process
+            .cached_handle(NEXT, || target_queue(process, process.run.swarm.views.next, NEXT));
+        Self { process: process.clone(), subpath, client: process.client(), handle, next }
+    }
+
     fn for_worker(&self) -> Self {
-        match self.below == SIMPLE && self.program.run.swarm.has_kazoo_layout {
-            true => Self { handle: Self::handle(&self.program, SIMPLE), ..self.clone() },
-            false => self.clone(),
+        // In kazoo's layout, the order of a simple queue is exact only between different handles.
+        if self.subpath == SIMPLE && self.process.run.swarm.has_kazoo_layout {
+            Self { handle: Handle::new(&self.process, SIMPLE), ..self.clone() }
+        } else {
+            self.clone()
         }
     }
+}
 
+/// The producer.
+impl QueueUser {
     /// Puts items until the work ends, and never returns.
     async fn produce(&self) {
-        while !self.program.is_ending() {
-            self.burst().await;
-            match self.client.state().is_terminal() {
-                true => Self::new(&self.program, self.below).put().await,
-                false => self.put().await,
+        while !self.process.is_ending() {
+            self.maybe_burst().await;
+            if self.client.state().is_terminal() {
+                Self::new(&self.process, self.subpath).produce_once().await;
+            } else {
+                self.produce_once().await;
             }
-            self.program.idle().await;
-            self.program.idle().await;
+            self.process.idle().await;
+            self.process.idle().await;
         }
         pending::<()>().await;
     }
 
-    /// Once in a run, puts items about as fast as a worker can take them.
-    async fn burst(&self) {
-        let Program { run, .. } = &self.program;
-        let is_due = run.swarm.queues.has_burst && self.program.now() > 2 * SECOND;
-        if is_due && locked(&run.notes.items).bursts.insert(self.below) {
-            for _ in 0..20 {
-                self.put_items(4).await;
-                run.world.random_pause(4 * QUICK_WORK_MAX).await;
+    /// Once in a run with a burst, puts items about as fast as a worker can take them.
+    async fn maybe_burst(&self) {
+        let run = &self.process.run;
+        let is_due = run.swarm.queues.has_burst && self.process.now() > 2 * SECOND;
+        if !is_due {
+            return;
+        }
+        let is_first = locked(&run.observed.items).queues_with_burst.insert(self.subpath);
+        if !is_first {
+            return;
+        }
+
+        for _ in 0..20 {
+            self.put(4).await;
+            run.world.random_pause(4 * QUICK_WORK_MAX).await;
+        }
+    }
+
+    /// Puts a batch of items, or sometimes removes items by their id instead.
+    async fn produce_once(&self) {
+        let process = &self.process;
+        let may_remove = process.run.swarm.queues.order == Order::ById && process.profile.drops;
+        if may_remove && process.once_in(4) {
+            self.remove_by_id().await;
+            return;
+        }
+
+        if process.profile.observes && process.once_in(4) {
+            match &self.handle {
+                Handle::Plain(queue) => self.check_item_count(queue).await,
+                Handle::Simple(queue) => self.check_peek(queue).await,
+                Handle::Sharded(_) => {}
             }
         }
+
+        let count = 1 + process.random_below(process.profile.batch_max);
+        self.put(count).await;
     }
 
-    async fn process(&self) {
-        match self.program.run.swarm.queues.has_burst {
-            true => self.program.run.world.random_pause(QUICK_WORK_MAX).await,
-            false => self.program.work_a_step().await,
-        }
-    }
-
-    async fn put(&self) {
-        let program = &self.program;
-        if program.run.swarm.queues.order == Order::ById
-            && program.habits.drops
-            && program.below(4) == 0
-        {
-            return self.remove().await;
-        }
-        if program.habits.asks && program.below(4) == 0 {
-            self.look().await;
-        }
-        self.put_items(1 + program.below(program.habits.batch_max)).await;
-    }
-
-    async fn put_items(&self, count: usize) {
-        let program = &self.program;
-        let (batch, mut items) = Batch::new(program, &self.client, self.below, count, None);
+    /// Puts `count` items in one call.
+    async fn put(&self, count: usize) {
+        let process = &self.process;
+        let (pending_put, mut items) =
+            PendingPut::new(process, &self.client, self.subpath, count, None);
         let put = async {
             match (&self.handle, count) {
                 (Handle::Plain(queue), 1) => queue.put(items.remove(0)).await,
                 (Handle::Plain(queue), _) => queue.put_all(items).await,
                 (Handle::Sharded(queue), 1) => queue.put(items.remove(0)).await,
                 (Handle::Sharded(queue), _) => queue.put_all(items).await,
-                (Handle::Simple(queue), 1) => queue.put(&batch.data()[0]).await,
-                (Handle::Simple(queue), _) => queue.put_all(batch.data()).await,
+                (Handle::Simple(queue), 1) => queue.put(&pending_put.data()[0]).await,
+                (Handle::Simple(queue), _) => queue.put_all(pending_put.data()).await,
             }
         };
-        let effect = Effect::of(&program.recipe_call(put).await);
-        batch.end(effect);
+        let effect = Effect::of(&process.recipe_call(put).await);
+        pending_put.finish(effect);
     }
 
-    /// Checks that a read returns something that was true during the call.
-    async fn look(&self) -> Option<()> {
-        let (program, since) = (&self.program, self.client.last_zxid());
-        let (count, first) = match &self.handle {
-            Handle::Plain(queue) => {
-                (Some(program.recipe_call(queue.item_count()).await.ok()?), None)
-            }
-            Handle::Simple(queue) => (None, program.recipe_call(queue.peek()).await.ok()?),
-            Handle::Sharded(_) => return None,
-        };
-        let history = program.history()?;
-        let mut lives = history.children(&rooted(self.below));
-        lives.retain(|life| life.deleted.is_none_or(|deleted| deleted > since));
-        let has_been = |count| counts(&lives, since, Zxid(i64::MAX)).any(|it| it == count);
-        assert!(count.is_none_or(has_been), "item_count returns a number that the queue never had");
-        let first = String::from_utf8(first?).unwrap();
-        lives.sort_by_key(Life::created);
-        let mut before = lives.iter().take_while(|life| text(life.node) != first);
-        assert!(before.all(|life| life.deleted.is_some()), "peek skips an item");
-        Some(())
+    /// Promise (recipe): `item_count` returns a number that the queue had during the call.
+    async fn check_item_count(&self, queue: &Queue) {
+        let since = self.client.last_zxid();
+        let Ok(returned) = self.process.recipe_call(queue.item_count()).await else { return };
+        let Some(history) = self.process.history() else { return };
+
+        let items = self.items_since(&history, since);
+        let had_count = counts_between(&items, since, END_OF_TIME).any(|count| count == returned);
+        assert!(had_count, "item_count returns a number that the queue never had");
     }
 
-    async fn remove(&self) {
-        let (program, id) = (&self.program, items::id(self.program.below(100)));
+    /// Promise (recipe): `peek` returns an item only after all older ones are gone.
+    async fn check_peek(&self, queue: &SimpleQueue) {
+        let since = self.client.last_zxid();
+        let Ok(peeked) = self.process.recipe_call(queue.peek()).await else { return };
+        let Some(history) = self.process.history() else { return };
+        let Some(peeked) = peeked else { return };
+        let peeked = String::from_utf8(peeked).unwrap();
+
+        let mut items = self.items_since(&history, since);
+        items.sort_by_key(Incarnation::created);
+        let mut older = items.iter().take_while(|item| text(item.node) != peeked);
+        assert!(older.all(|item| item.deleted.is_some()), "peek skips an item");
+    }
+
+    /// Returns the items that were in the queue at `since`, or later.
+    fn items_since<'a>(&self, history: &'a History, since: Zxid) -> Vec<Incarnation<'a>> {
+        let mut items = history.children(&server_path(self.subpath));
+        items.retain(|item| item.deleted.is_none_or(|deleted| deleted > since));
+        items
+    }
+
+    async fn remove_by_id(&self) {
+        let process = &self.process;
+        let id = items::item_id(process.random_below(100));
         let remove = match &self.handle {
             Handle::Plain(queue) => queue.remove(&id).left_future(),
             Handle::Sharded(queue) => queue.remove(&id).right_future(),
             Handle::Simple(_) => return,
         };
-        locked(&program.run.notes.items).removed.insert((self.below, id.clone()));
-        _ = program.recipe_call(remove).await;
+        locked(&process.run.observed.items).removed_ids.insert((self.subpath, id.clone()));
+        _ = process.recipe_call(remove).await;
     }
+}
 
-    /// Takes items and works on them, until the program leaves or the session of the handle ends.
-    async fn work(&self, is_empty: &(impl Fn(&Committed<'_>) -> bool + Sync)) {
-        let program = &self.program;
-        let mut stay = Stay::new(program, "no worker takes an item");
-        stay.client = self.client.clone();
-        let mut stream = program.habits.selects.then(|| self.stream());
-        // Dropping a handle ends its task.
+/// The worker.
+impl QueueUser {
+    /// Takes items and works on them, until the process leaves or the session of the handle ends.
+    async fn consume(&self, is_drained: &(impl Fn(&Committed<'_>) -> bool + Sync)) {
+        let process = &self.process;
+        let mut scope = HandleScope::new(process, "no worker takes an item");
+        scope.client = self.client.clone();
+        let mut stream = if process.profile.selects { Some(self.open_stream()) } else { None };
+        // Dropping one of these handles ends its task.
         let mut tasks = Vec::new();
         // A stream may begin to take an item before the call that returns this item.
-        let mut asked = Asked::new(program, &stay.session());
-        while !stay.has_ended() {
-            let may_lose = |by| items::may_lose(program, self.below, by);
+        let mut start = CallStart::new(process, &scope.current_client());
+
+        while !scope.has_lost_session() {
             let take = async {
-                may_lose(1);
+                // If the call is dropped, or its outcome is unknown, it stays counted.
+                items::add_possible_losses(process, self.subpath, 1);
                 let taken = match &mut stream {
                     Some(stream) => {
-                        program.recipe_call(self.select(stream).map(Option::transpose)).await
+                        process.recipe_call(self.select_next(stream).map(Option::transpose)).await
                     }
-                    None => program.recipe_call(self.take()).await,
+                    None => process.recipe_call(self.take()).await,
                 };
-                may_lose(-i32::from(Effect::of(&taken) != Effect::Unknown));
+                if Effect::of(&taken) != Effect::Unknown {
+                    items::add_possible_losses(process, self.subpath, -1);
+                }
                 taken
             };
             let taken = tokio::select! {
                 biased;
-                () = stay.end(is_empty) => break,
+                () = scope.until_over(is_drained) => break,
                 taken = take => taken,
             };
+
             match taken {
                 Ok(Some(Taken::Data(data))) => {
-                    items::taken(program, &data);
-                    self.process().await;
+                    items::record_take(process, &data);
+                    self.work_on_item().await;
                 }
                 Ok(Some(Taken::Delivery(delivery))) => {
-                    let handout =
-                        Handout::new(program, self.below, &delivery, asked, &stay.session());
-                    let finish = self.clone().finish(*delivery, handout);
-                    if program.habits.works_in_tasks || program.run.swarm.queues.has_burst {
-                        let (task, handle) = finish.remote_handle();
-                        drop(program.run.world.spawn(task));
+                    let tracked = TrackedDelivery::new(
+                        process,
+                        self.subpath,
+                        &delivery,
+                        start,
+                        &scope.current_client(),
+                    );
+                    let work = self.clone().handle_delivery(*delivery, tracked);
+                    if process.profile.works_in_tasks || process.run.swarm.queues.has_burst {
+                        let (task, handle) = work.remote_handle();
+                        process.run.world.spawn(task);
                         tasks.push(handle);
                     } else {
-                        finish.await;
+                        work.await;
                     }
                 }
                 Ok(None) | Err(_) => {
                     sleep(POLL).await; // virtual: the clock is paused
-                    // Without a supervisor, a stream ends after its first error.
-                    if matches!(taken, Err(Effect::Refused)) && !stay.is_supervised {
-                        stream = stream.map(|_| self.stream());
-                    } else if stream.is_some() {
-                        continue;
+                    if stream.is_some() {
+                        // Without a supervisor, a stream ends after its first error.
+                        let has_ended =
+                            matches!(taken, Err(Effect::NotApplied)) && !scope.is_supervised;
+                        if !has_ended {
+                            // The stream may be in the middle of a take, so `start` stays.
+                            continue;
+                        }
+                        stream = Some(self.open_stream());
                     }
                 }
             }
-            asked = Asked::new(program, &stay.session());
+            start = CallStart::new(process, &scope.current_client());
         }
+
         drop(stream);
         join_all(tasks).await;
     }
 
-    fn stream(&self) -> BoxStream<'static, Result<Taken, RecipeError>> {
-        let delivered = |it: Result<_, _>| it.map(Taken::delivery);
+    fn open_stream(&self) -> BoxStream<'static, Result<Taken, RecipeError>> {
         match &self.handle {
-            Handle::Plain(queue) => queue.deliveries().map(delivered).boxed(),
-            Handle::Sharded(queue) => queue.deliveries().map(delivered).boxed(),
+            Handle::Plain(queue) => {
+                queue.deliveries().map(|result| result.map(Taken::delivery)).boxed()
+            }
+            Handle::Sharded(queue) => {
+                queue.deliveries().map(|result| result.map(Taken::delivery)).boxed()
+            }
             Handle::Simple(queue) => {
                 // The stream may be dropped during a removal.
-                items::may_lose(&self.program, self.below, 1);
-                queue.items().map(|it| it.map(Taken::Data)).boxed()
+                items::add_possible_losses(&self.process, self.subpath, 1);
+                queue.items().map(|result| result.map(Taken::Data)).boxed()
             }
         }
     }
 
     /// Returns the next item of a stream. Other work wins the `select!` now and then, and meanwhile
     /// the stream is not polled. The session may end during that work.
-    async fn select<T>(&self, stream: &mut BoxStream<'_, T>) -> Option<T> {
-        let (program, world) = (&self.program, &self.program.run.world);
+    async fn select_next<T>(&self, stream: &mut BoxStream<'_, T>) -> Option<T> {
+        let process = &self.process;
+        let world = &process.run.world;
         loop {
             tokio::select! {
                 biased;
                 item = stream.next() => return item,
-                () = world.random_pause(2 * QUICK_WORK_MAX), if program.now() < FAULTS_END => {}
+                () = world.random_pause(2 * QUICK_WORK_MAX), if process.now() < FAULTS_END => {}
             }
-            if program.run.swarm.has_outages
-                && program.habits.work_max > POLL
-                && program.below(8) == 0
-            {
-                world.apply(Fault::Expire(program.number)).await;
+
+            let may_expire = process.run.swarm.has_outages && process.profile.work_max > POLL;
+            if may_expire && process.once_in(8) {
+                world.apply(Fault::Expire(process.number)).await;
             }
-            program.work_a_step().await;
+            process.work().await;
         }
     }
 
+    /// Takes one item, with a random timeout.
     async fn take(&self) -> Result<Option<Taken>, RecipeError> {
         macro_rules! take {
             ($queue:expr) => {
-                match self.program.patience() {
+                match self.process.draw_timeout() {
                     None => Some($queue.take().await?),
                     Some(Duration::ZERO) => $queue.try_take().await?,
-                    Some(limit) => $queue.take_timeout(limit).await?,
+                    Some(timeout) => $queue.take_timeout(timeout).await?,
                 }
             };
         }
@@ -347,33 +415,61 @@ impl Queues {
         })
     }
 
-    /// Works on an item, and acknowledges or returns it.
-    async fn finish(self, delivery: Delivery, handout: Handout) {
-        self.process().await;
-        let (program, habits) = (&self.program, &self.program.habits);
-        if !program.is_ending() && program.fails() {
-            let delay = Duration::from_millis(program.pick(&[0, 300, 300, 2_000]));
-            return match program.below(4) {
-                0 if habits.drops => handout.drop(delivery),
-                0 | 1 => handout.nack(None, delivery.nack()).await,
-                _ => handout.nack(Some(delay), delivery.nack_after(delay)).await,
-            };
+    async fn work_on_item(&self) {
+        if self.process.run.swarm.queues.has_burst {
+            self.process.run.world.random_pause(QUICK_WORK_MAX).await;
+        } else {
+            self.process.work().await;
         }
-        let chain = async |delivery: Delivery, queue: &Queue, below| {
-            let (batch, items) = Batch::new(program, &self.client, below, 1, Some(handout.item));
-            let item: Item = items.into_iter().next().unwrap();
-            batch.end(handout.ack(false, delivery.ack_and_put(queue, item)).await);
-        };
-        match (program.below(if program.is_ending() { 6 } else { 7 }), &self.handle) {
-            (0, _) => {
-                let receipt =
-                    Op::create(program.path(&handout.receipt()), "", CreateMode::Persistent);
-                handout.ack(true, delivery.ack_with([receipt])).await;
+    }
+
+    /// Works on an item, and then returns or acknowledges it in a random way.
+    async fn handle_delivery(self, delivery: Delivery, tracked: TrackedDelivery) {
+        let process = &self.process;
+        self.work_on_item().await;
+
+        // In the final phase, nothing goes back into the queue, so that it drains.
+        if !process.is_ending() && process.draw_failure() {
+            let delay = Duration::from_millis(process.pick(&[0, 300, 300, 2_000]));
+            match process.random_below(4) {
+                0 if process.profile.drops => tracked.abandon(delivery),
+                0 | 1 => tracked.nack(None, delivery.nack()).await,
+                _ => tracked.nack(Some(delay), delivery.nack_after(delay)).await,
             }
-            (1 | 2, _) => chain(delivery, &self.next, NEXT).await,
-            (6, Handle::Plain(queue)) => chain(delivery, queue, QUEUE).await,
-            _ => _ = handout.ack(false, delivery.ack()).await,
+            return;
         }
+
+        let choices = if process.is_ending() { 6 } else { 7 };
+        match (process.random_below(choices), &self.handle) {
+            (0, _) => {
+                let receipt = Op::create(
+                    process.path(&tracked.receipt_subpath()),
+                    "",
+                    CreateMode::Persistent,
+                );
+                tracked.ack(true, delivery.ack_with([receipt])).await;
+            }
+            (1 | 2, _) => self.ack_and_put(delivery, &tracked, &self.next, NEXT).await,
+            (6, Handle::Plain(queue)) => self.ack_and_put(delivery, &tracked, queue, QUEUE).await,
+            _ => {
+                tracked.ack(false, delivery.ack()).await;
+            }
+        }
+    }
+
+    /// Acknowledges an item, and puts a new one into `target` in the same transaction.
+    async fn ack_and_put(
+        &self,
+        delivery: Delivery,
+        tracked: &TrackedDelivery,
+        target: &Queue,
+        target_subpath: &'static str,
+    ) {
+        let source = Some(tracked.item);
+        let (pending_put, mut items) =
+            PendingPut::new(&self.process, &self.client, target_subpath, 1, source);
+        let effect = tracked.ack(false, delivery.ack_and_put(target, items.remove(0))).await;
+        pending_put.finish(effect);
     }
 }
 

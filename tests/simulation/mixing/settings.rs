@@ -1,4 +1,4 @@
-//! How programs publish and follow settings. Checks that a version has one content, that no member
+//! How processes publish and follow settings. Checks that a version has one content, that no member
 //! goes back, and that each member gets its settings in the end.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,42 +6,45 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{sleep, timeout};
 use znode::Zxid;
 use znode_recipes::{
-    Configuration, Latest, PublishedSettings, RecipeErrorKind, Settings, Subscription,
+    Configuration, Latest, PublishedSettings, RecipeError, RecipeErrorKind, Rollout, Settings,
+    Subscription,
 };
 
-use super::calls::{Effect, Stay};
-use super::errors::Begun;
-use super::exemptions::Excuse;
-use super::handles::make;
-use super::history::{History, Life};
-use super::process::Program;
+use super::calls::{Effect, HandleScope};
+use super::errors::CallContext;
+use super::exemptions::Exemption;
+use super::handles::new_handle;
+use super::history::{History, Incarnation};
+use super::process::Process;
 use super::views::text;
-use super::{POLL, Run, locked, rooted};
+use super::{POLL, Run, locked, server_path};
 
 const SETTINGS: &str = "/settings";
-/// The number of versions that are kept.
-const HISTORY: usize = 3;
+/// The number of versions that the recipe keeps.
+const KEPT_VERSIONS: usize = 3;
 
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(super) struct Observations {
     /// The effect of each call with new settings. Its index is their content.
-    drafts: Vec<Effect>,
+    publications: Vec<Effect>,
     /// The content of each version, as its publisher or its first reader knows it, and the newest
-    /// transaction that this program had seen before.
+    /// transaction that this process had seen before.
     versions: BTreeMap<u64, (usize, Zxid)>,
-    /// The versions that a successful `publish` or `stage` has named as the one in force.
+    /// The versions that a successful `publish` or `stage` has named as the one in force, each with
+    /// a transaction before that call.
     replaced: BTreeMap<u64, Zxid>,
 }
 
-/// Settings with the same number in two nodes. Members, which are strict, refuse some numbers.
+/// Settings with the same number in two nodes, so that a torn read shows. Members, which are
+/// strict, refuse some numbers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Pair<const IS_STRICT: bool>(usize, usize);
 
 type Publisher = Configuration<Pair<false>>;
 
-impl Notes {
+impl Observations {
     pub(super) fn after_restore(&self) -> Self {
-        Self { drafts: vec![Effect::Unknown; self.drafts.len()], ..Self::default() }
+        Self { publications: vec![Effect::Unknown; self.publications.len()], ..Self::default() }
     }
 }
 
@@ -54,201 +57,303 @@ impl<const IS_STRICT: bool> Settings for Pair<IS_STRICT> {
     }
 
     fn from_tree(tree: &BTreeMap<String, Vec<u8>>) -> Result<Self, Self::Invalid> {
-        let number = |path| String::from_utf8_lossy(tree.get(path)?).parse().ok();
-        let (first, second) = number("first").zip(number("more/second")).ok_or("incomplete")?;
+        let first = number_at(tree, "first").ok_or("incomplete")?;
+        let second = number_at(tree, "more/second").ok_or("incomplete")?;
         if IS_STRICT && !is_valid(first) { Err("refused") } else { Ok(Self(first, second)) }
     }
 }
 
+fn number_at(tree: &BTreeMap<String, Vec<u8>>, path: &str) -> Option<usize> {
+    String::from_utf8_lossy(tree.get(path)?).parse().ok()
+}
+
+/// Returns whether members accept settings with this number.
 fn is_valid(content: usize) -> bool {
     content % 4 != 3
 }
 
-pub(super) async fn configuration(program: &Program) -> Option<()> {
-    program.beside(follow(program), || change(program, publisher(program))).await
+/// Follows the settings as a member, and concurrently changes them as a publisher.
+pub(super) async fn configuration(process: &Process) -> Option<()> {
+    process
+        .with_background_steps(follow(process), || change(process, cached_publisher(process)))
+        .await
 }
 
-fn publisher(program: &Program) -> Publisher {
-    program.kept(SETTINGS, || make!(program, Publisher(SETTINGS)).with_history(HISTORY))
+fn cached_publisher(process: &Process) -> Publisher {
+    process.cached_handle(SETTINGS, || {
+        new_handle!(process, Publisher(SETTINGS)).with_history(KEPT_VERSIONS)
+    })
 }
 
-/// Makes a change that the present rollout allows.
-async fn change(program: &Program, publisher: Publisher) -> Option<()> {
-    let notes = &program.run.notes.settings;
-    let mut begun = program.begin();
-    let since = begun.seen;
-    let rollout = begun.call(publisher.rollout()).await.ok()?;
-    let stable = rollout.as_ref().and_then(znode_recipes::Rollout::stable);
-    let staged = rollout.as_ref().and_then(znode_recipes::Rollout::staged).map(|it| it.0);
-    // A version that is copied may have lost a node at any time of its life.
-    let mut copy = |version: Option<u64>| {
-        let node = rooted(&format!("{SETTINGS}/versions/"));
-        let history = program.run.facts.history();
-        let lives = history.lives(&node);
-        let is_own =
-            |life: &&Life<'_>| life.name().parse().ok() == version && life.created() <= since;
-        begun.seen = lives.iter().rfind(is_own).map_or(Zxid::ZERO, Life::created);
-    };
-    let (version, copied) = match (staged, program.below(4)) {
-        (Some(staged), 0) => return begun.call(publisher.roll_out(staged, 70)).await.ok(),
+/// Makes a random change that the current rollout allows.
+async fn change(process: &Process, publisher: Publisher) -> Option<()> {
+    let mut context = process.begin_call();
+    let since = context.since;
+    let rollout = context.call(publisher.rollout()).await.ok()?;
+    let stable = rollout.as_ref().and_then(Rollout::stable);
+    let staged = rollout.as_ref().and_then(Rollout::staged).map(|(version, _percent)| version);
+
+    // A withdrawal and a rollback copy an older version. That one may have lost a node at any time
+    // since its creation, so the causes of their errors can be as old.
+    match (staged, process.random_below(4)) {
+        (Some(staged), 0) => context.call(publisher.roll_out(staged, 70)).await.ok(),
         (Some(staged), 1) => {
-            copy(stable);
-            (begun.call(publisher.withdraw(staged)).await.ok()??, stable?)
+            context.since = version_created_at(process, stable, since);
+            let copy = context.call(publisher.withdraw(staged)).await.ok()??;
+            check_copy(process, copy, stable?, since)
         }
-        (Some(staged), _) => return begun.call(publisher.promote(staged)).await.ok(),
+        (Some(staged), _) => context.call(publisher.promote(staged)).await.ok(),
         (None, 0) if stable.is_some() => {
-            let to = program.pick(rollout?.versions());
-            copy(Some(to));
-            (begun.call(publisher.roll_back(stable?, to)).await.ok()?, to)
+            let target = process.pick(rollout?.versions());
+            context.since = version_created_at(process, Some(target), since);
+            let copy = context.call(publisher.roll_back(stable?, target)).await.ok()?;
+            check_copy(process, copy, target, since)
         }
-        (None, way) => {
-            let content = locked(notes).drafts.len();
-            locked(notes).drafts.push(Effect::Unknown);
-            let pair = Pair(content, content);
-            let published = match way {
-                1 => begun.call(publisher.stage(stable, &pair, 40)).await,
-                _ => begun.call(publisher.publish(stable, &pair)).await,
-            };
-            locked(notes).drafts[content] = Effect::of(&published);
-            note(program, published.ok()?, content, since);
-            check_history(program, published.ok()?, &begun);
-            let other = locked(notes).replaced.insert(stable?, since);
-            let is_first = other.is_none_or(|other| is_reset(program, other.min(since)));
-            assert!(is_first, "two publishers have replaced one version");
-            return Some(());
-        }
+        (None, choice) => publish(process, &publisher, &context, stable, choice == 1).await,
+    }
+}
+
+/// Publishes or stages new settings as the successor of the version `stable`.
+///
+/// Promise (recipe): of two publishers that name the same version, only one succeeds.
+async fn publish(
+    process: &Process,
+    publisher: &Publisher,
+    context: &CallContext<'_>,
+    stable: Option<u64>,
+    is_staged: bool,
+) -> Option<()> {
+    let observed = &process.run.observed.settings;
+    let content = locked(observed).publications.len();
+    locked(observed).publications.push(Effect::Unknown);
+
+    let settings = Pair(content, content);
+    let result = if is_staged {
+        context.call(publisher.stage(stable, &settings, 40)).await
+    } else {
+        context.call(publisher.publish(stable, &settings)).await
     };
-    let (content, known_since) = *locked(notes).versions.get(&copied)?;
-    note(program, version, content, since.min(known_since));
+    locked(observed).publications[content] = Effect::of(&result);
+    let version = result.ok()?;
+
+    check_content(process, version, content, context.since);
+    check_old_versions_deleted(process, version, context);
+
+    let other_since = locked(observed).replaced.insert(stable?, context.since);
+    if let Some(other_since) = other_since {
+        let is_exempt = was_reset(process, other_since.min(context.since));
+        assert!(is_exempt, "two publishers have replaced one version");
+    }
     Some(())
 }
 
-/// Checks that the publication of a version has deleted the old ones.
-fn check_history(program: &Program, version: u64, begun: &Begun<'_>) {
-    let Some(committed) = program.committed().filter(|_| !begun.was_disconnected()) else { return };
-    let Some(parent) = committed.node(&rooted(&format!("{SETTINGS}/versions"))) else { return };
-    let kept = parent.children.iter().filter(|name| name.parse::<u64>().unwrap() <= version);
+/// Returns the transaction that has created a version, up to `since`; zero if there is none.
+fn version_created_at(process: &Process, version: Option<u64>, since: Zxid) -> Zxid {
+    let history = process.run.truth.history();
+    let nodes = history.incarnations(&server_path(&format!("{SETTINGS}/versions/")));
+    let own =
+        nodes.iter().rfind(|node| node.name().parse().ok() == version && node.created() <= since);
+    own.map_or(Zxid::ZERO, Incarnation::created)
+}
+
+/// Promise (recipe): the version that a withdrawal or a rollback adds has the original's content.
+fn check_copy(process: &Process, copy: u64, original: u64, since: Zxid) -> Option<()> {
+    let (content, known_since) = *locked(&process.run.observed.settings).versions.get(&original)?;
+    check_content(process, copy, content, since.min(known_since));
+    Some(())
+}
+
+/// Promise (recipe): a publication without a connection loss deletes the versions that are too old.
+fn check_old_versions_deleted(process: &Process, version: u64, context: &CallContext<'_>) {
+    let Some(committed) = process.committed() else { return };
+    if context.was_disconnected() {
+        return;
+    }
+    let Some(parent) = committed.node(&server_path(&format!("{SETTINGS}/versions"))) else {
+        return;
+    };
+
+    // Higher versions belong to later publications.
+    let kept =
+        parent.children.iter().filter(|name| name.parse::<u64>().unwrap() <= version).count();
+    let witnesses = server_path(&format!("{SETTINGS}/*-witness"));
     assert!(
-        kept.count() <= HISTORY
-            || has_lost_versions(program, begun.seen)
-            || program.run.excuses(
-                Excuse::Witness,
-                &rooted(&format!("{SETTINGS}/*-witness")),
-                begun.seen..
-            ),
+        kept <= KEPT_VERSIONS
+            || has_lost_versions(process, context.since)
+            || process.run.is_exempt(Exemption::Witness, &witnesses, context.since..),
         "old versions are not deleted"
     );
 }
 
-async fn follow(program: &Program) -> Option<()> {
-    let mut stay = Stay::new(program, "a member does not get its settings");
-    let (path, member) = (program.path(SETTINGS), format!("member-{}", program.below(8)));
-    let begun = program.begin();
-    let since = begun.seen;
-    let mut subscription = match stay.is_supervised {
-        true => Subscription::<Pair<true>>::supervised(&program.supervisor, path, &member),
-        false => Configuration::new(&stay.client, path).subscribe(&member),
+/// Subscribes as a random member. Some processes read the stream, others only the `Latest` handle.
+///
+/// Promise (watches and caches): the versions of a member increase, also if it does not read its
+/// stream, and it has the settings that are assigned to it in the end.
+async fn follow(process: &Process) -> Option<()> {
+    let mut scope = HandleScope::new(process, "a member does not get its settings");
+    let path = process.path(SETTINGS);
+    let member = format!("member-{}", process.random_below(8));
+    let context = process.begin_call();
+    let since = context.since;
+    let mut subscription = if scope.is_supervised {
+        Subscription::<Pair<true>>::supervised(&process.supervisor, path, &member)
+    } else {
+        Configuration::new(&scope.client, path).subscribe(&member)
     };
-    let (latest, mut is_settled) = (subscription.handle(), false);
-    let (mut received, mut newest) = (None, None);
-    while !stay.has_ended() && stay.goes_on(|_| is_settled).await {
-        if !program.habits.asks {
-            program.work_a_step().await;
+    let latest = subscription.handle();
+
+    let reads_stream = process.profile.observes;
+    let mut has_converged = false;
+    let mut last_yielded = None;
+    // The lowest version that `latest` may return.
+    let mut version_min = None;
+
+    while !scope.has_lost_session() && scope.continues(|_| has_converged).await {
+        if !reads_stream {
+            process.work().await;
             sleep(POLL).await; // virtual: the clock is paused
         } else if let Ok(item) = timeout(POLL, subscription.recv()).await {
             match item {
-                None => return stay.check_end(),
-                Some(Err(error)) if error.kind() == RecipeErrorKind::InvalidValue => {}
-                Some(Err(error))
-                    if !error.is_session_over() && has_lost_versions(program, since) => {}
-                Some(Err(error)) => _ = begun.explain(&error),
                 Some(Ok(settings)) => {
-                    let is_newer = received.replace(check(program, &settings, since)) < received;
+                    let version = Some(check_settings(process, &settings, since));
+                    let is_newer = last_yielded < version;
                     assert!(
-                        is_newer || is_reset(program, since),
+                        is_newer || was_reset(process, since),
                         "a subscription repeats a version"
                     );
+                    last_yielded = version;
+                }
+                Some(Err(error)) => check_subscription_error(process, &context, &error),
+                None => {
+                    scope.check_may_end();
+                    return None;
                 }
             }
         }
-        if !program.habits.asks && !program.is_ending() && program.below(4) > 0 {
-            // Without faults, settings that stay for a moment have arrived, asked for or not.
-            if program.run.facts.is_calm() {
-                let due = publisher(program).get(&member).await.ok()?;
-                sleep(POLL).await; // virtual: the clock is paused
-                let has_stayed = publisher(program).get(&member).await.ok()?.map(|it| it.version);
-                let due = due.filter(|it| is_valid(it.settings.0)).map(|it| it.version);
-                if due == has_stayed && program.run.facts.is_calm() {
-                    newest = newest.max(due);
-                }
+
+        // Mostly leave `latest` alone. Without faults, settings that stay for a moment must arrive
+        // even so.
+        if !reads_stream && !process.is_ending() && !process.once_in(4) {
+            if process.run.truth.is_fault_free() {
+                let arrived = version_that_stays(process, &member).await.ok()?;
+                version_min = version_min.max(arrived);
             }
             continue;
         }
-        let version = latest.get().map(|settings| check(program, &settings, since));
-        let is_newer = std::mem::replace(&mut newest, version) <= version;
+
+        let version = latest.get().map(|settings| check_settings(process, &settings, since));
         assert!(
-            is_newer || is_reset(program, since),
+            version_min <= version || was_reset(process, since),
             "the latest settings are not the newest valid ones"
         );
-        if program.is_ending() {
-            let has_yielded = !program.habits.asks || received == version;
-            is_settled = has_yielded && has_due_settings(program, &member, &latest).await;
+        version_min = version;
+
+        if process.is_ending() {
+            let has_yielded = !reads_stream || last_yielded == version;
+            has_converged = has_yielded && has_assigned_settings(process, &member, &latest).await;
         }
     }
     Some(())
 }
 
+/// Promise (outcome): an error in a subscription has a cause, unless it reports refused settings.
+fn check_subscription_error(process: &Process, context: &CallContext<'_>, error: &RecipeError) {
+    if error.kind() == RecipeErrorKind::InvalidValue {
+        return;
+    }
+    if !error.is_session_over() && has_lost_versions(process, context.since) {
+        return;
+    }
+    context.check_error(error);
+}
+
+/// Returns the version that is assigned to a member, if it is valid and stays assigned for a moment
+/// without any fault.
+async fn version_that_stays(process: &Process, member: &str) -> Result<Option<u64>, RecipeError> {
+    let before = cached_publisher(process).get(member).await?;
+    sleep(POLL).await; // virtual: the clock is paused
+    let after = cached_publisher(process).get(member).await?;
+
+    let (Some(before), Some(after)) = (before, after) else { return Ok(None) };
+    let has_stayed = is_valid(before.settings.0)
+        && before.version == after.version
+        && process.run.truth.is_fault_free();
+    Ok(has_stayed.then_some(before.version))
+}
+
 /// Returns whether a handle has the settings that the servers assign to its member, or says that it
 /// is not current because these are invalid.
-async fn has_due_settings(program: &Program, member: &str, latest: &Latest<Pair<true>>) -> bool {
-    let due = match publisher(program).get(member).await {
-        Ok(due) => due,
+async fn has_assigned_settings(
+    process: &Process,
+    member: &str,
+    latest: &Latest<Pair<true>>,
+) -> bool {
+    let assigned = match cached_publisher(process).get(member).await {
+        Ok(Some(assigned)) => assigned,
+        Ok(None) => return true,
         Err(error) => {
-            return !error.is_session_over() && has_lost_versions(program, program.seen());
+            return !error.is_session_over()
+                && has_lost_versions(process, process.last_seen_zxid());
         }
     };
-    let Some(due) = due else { return true };
-    let own = latest.get().filter(|_| latest.is_current()).map(|it| (it.version, it.settings.0));
-    own == is_valid(due.settings.0).then_some((due.version, due.settings.0))
+
+    let content = assigned.settings.0;
+    let expected = is_valid(content).then_some((assigned.version, content));
+    let current = latest.get().filter(|_| latest.is_current());
+    current.map(|published| (published.version, published.settings.0)) == expected
 }
 
 /// Checks settings that a member has got, and returns their version.
-fn check(program: &Program, published: &PublishedSettings<Pair<true>>, since: Zxid) -> u64 {
+///
+/// Promise (recipe): settings are read atomically.
+fn check_settings(
+    process: &Process,
+    published: &PublishedSettings<Pair<true>>,
+    since: Zxid,
+) -> u64 {
     let Pair(first, second) = published.settings;
-    assert!(first == second || program.history().is_none(), "settings mix two versions");
-    note(program, published.version, first, since);
+    assert!(first == second || process.history().is_none(), "settings mix two versions");
+    check_content(process, published.version, first, since);
     published.version
 }
 
-fn note(program: &Program, version: u64, content: usize, since: Zxid) {
-    program.count_use();
-    let versions = &mut locked(&program.run.notes.settings).versions;
-    let (known, known_since) = *versions.entry(version).or_insert((content, since));
+/// Records the content of a version.
+///
+/// Promise (recipe): a version has the same content for all clients.
+fn check_content(process: &Process, version: u64, content: usize, since: Zxid) {
+    process.count_use();
+    let versions = &mut locked(&process.run.observed.settings).versions;
+    let (known_content, known_since) = *versions.entry(version).or_insert((content, since));
     assert!(
-        known == content || is_reset(program, since.min(known_since)),
+        known_content == content || was_reset(process, since.min(known_since)),
         "a version has two contents"
     );
 }
 
 /// Returns whether version numbers have begun again after a transaction.
-fn is_reset(program: &Program, since: Zxid) -> bool {
-    program.run.excuses(Excuse::State, &rooted(SETTINGS), since..)
+fn was_reset(process: &Process, since: Zxid) -> bool {
+    process.run.is_exempt(Exemption::State, &server_path(SETTINGS), since..)
 }
 
-/// Returns whether the operator has deleted a node of a version, since the configuration was created
-/// that existed at `seen`.
-fn has_lost_versions(program: &Program, seen: Zxid) -> bool {
-    let history = program.run.facts.history();
-    let created = history.at(&rooted(SETTINGS), seen).map_or(seen, |node| node.stat.czxid);
-    program.run.excuses(Excuse::Error, &rooted(&format!("{SETTINGS}/versions/*")), created..)
+/// Returns whether the operator has deleted a node of a version, since the creation of the
+/// configuration that existed at `seen`.
+fn has_lost_versions(process: &Process, seen: Zxid) -> bool {
+    let history = process.run.truth.history();
+    let created = history.at(&server_path(SETTINGS), seen).map_or(seen, |node| node.stat.czxid);
+    let versions = server_path(&format!("{SETTINGS}/versions/*"));
+    process.run.is_exempt(Exemption::Error, &versions, created..)
 }
 
+/// Promise (outcome): new settings are written if their call has succeeded, and not if it was
+/// refused.
 pub(super) fn audit(run: &Run, history: &History) {
-    let mut firsts = history.lives(&rooted(SETTINGS));
-    firsts.retain(|life| life.name() == "first");
-    let written: BTreeSet<_> = firsts.iter().map(|life| text(life.node)).collect();
-    for (content, effect) in locked(&run.notes.settings).drafts.iter().enumerate() {
+    let mut nodes = history.incarnations(&server_path(SETTINGS));
+    nodes.retain(|stored| stored.name() == "first");
+    let written: BTreeSet<_> = nodes.iter().map(|stored| text(stored.node)).collect();
+
+    for (content, effect) in locked(&run.observed.settings).publications.iter().enumerate() {
         // Rollbacks copy settings, so they can be written more than once.
-        effect.check(usize::from(written.contains(&content.to_string())), "a publication");
+        let is_written = written.contains(&content.to_string());
+        effect.check(usize::from(is_written), "a publication");
     }
 }

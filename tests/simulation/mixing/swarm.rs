@@ -1,4 +1,5 @@
-//! Draws the recipes, options, habits and faults of one seed, each independently of the others.
+//! Draws the recipes, options, process profiles and faults of one seed, each independently of the
+//! others.
 
 use std::time::Duration;
 
@@ -21,7 +22,7 @@ pub(super) enum Recipe {
     ReadWriteLock,
     Semaphore,
     MultiLock,
-    Rush,
+    LockOverload,
     ChangingLimit,
     Latch,
     Candidacy,
@@ -57,7 +58,7 @@ const FAMILIES: &[&[Recipe]] = {
     use Recipe::*;
     &[
         &[Mutex, ReadWriteLock, Semaphore, MultiLock],
-        &[Mutex, Latch, Rush, ChangingLimit, ChangingLimit],
+        &[Mutex, Latch, LockOverload, ChangingLimit, ChangingLimit],
         &[Latch, Candidacy, Selector, HotStandby, ColdStandby, Partitioner],
         &[Group, PersistentNode, TtlNode, Discovery],
         &[Queue, Queue, ShardedQueue, SimpleQueue, SimpleQueue],
@@ -67,7 +68,7 @@ const FAMILIES: &[&[Recipe]] = {
     ]
 };
 
-/// How a program comes to use only nodes below [`ROOT`].
+/// Where a process sets [`ROOT`] as its chroot. Without a chroot, it uses full paths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Chroot {
     None,
@@ -78,7 +79,7 @@ pub(super) enum Chroot {
 /// The order of the items in a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Order {
-    AsPut,
+    Fifo,
     ById,
     ByPriority,
     Delayed,
@@ -91,13 +92,13 @@ pub(super) struct QueueOptions {
     pub(super) capacity: Option<usize>,
     /// After how many attempts an item is a dead letter.
     pub(super) attempts_max: Option<u32>,
-    /// Whether only the first program takes items, in one task.
+    /// Whether only the first process takes items, in one task.
     pub(super) has_one_worker: bool,
     /// Whether items also come in a burst, and work on them takes only a few round trips.
     pub(super) has_burst: bool,
 }
 
-/// What all programs of a run have to agree on.
+/// The configuration of a seed, which all processes share.
 #[derive(Debug, Clone)]
 pub(super) struct Swarm {
     servers: u64,
@@ -106,47 +107,52 @@ pub(super) struct Swarm {
     pub(super) is_throttled: bool,
     /// How often the servers look for empty containers.
     container_checks: Duration,
+    /// Whether the nodes of the recipes are created before their first use.
     pub(super) has_nodes_in_advance: bool,
-    /// Whether programs use locks below the nodes of numbers and values.
+    /// Whether processes use locks below the nodes of numbers and values.
     pub(super) has_nested_locks: bool,
     /// Whether the id of a finished two-phase commit is used again.
     pub(super) reuses_ids: bool,
     pub(super) faults: Faults,
     /// Whether the clients often lose their connections, for less than a session timeout.
     pub(super) has_outages: bool,
-    /// Whether an operator deletes neighbours in the queues of locks.
-    pub(super) has_operator: bool,
+    /// Whether an operator deletes neighbours in the wait queues of locks.
+    pub(super) deletes_neighbours: bool,
     /// Whether an operator forbids deletions below the parents of locks and members for some time.
     pub(super) forbids_deletions: bool,
     pub(super) recipes: Vec<Recipe>,
-    pub(super) programs: Vec<Habits>,
+    /// The profile of each process.
+    pub(super) profiles: Vec<Profile>,
     pub(super) has_kazoo_layout: bool,
     pub(super) has_lock_delay: bool,
     /// Whether recipes that wait for each other's nodes use the same path.
     pub(super) shares_paths: bool,
+    /// The limit of the semaphore. The sizes of barriers and latches are derived from it.
     pub(super) permits: u32,
-    /// How seldom programs edit the nodes that they follow. Frequent edits repair a wrong copy.
+    /// How seldom processes edit the nodes that they watch. Frequent edits would hide a stale copy.
     pub(super) edits_once_in: usize,
     /// Whether transactions have a witness, so that they can delete nodes.
     pub(super) has_witness: bool,
     pub(super) views: Views,
     pub(super) queues: QueueOptions,
-    /// Whether programs are not restarted after the ensemble was wiped or restored.
+    /// Whether processes are not restarted after the ensemble was wiped or restored.
     pub(super) ignores_restores: bool,
 }
 
-/// The options of one program, and what it does now and then.
+/// The options of one process, and the ways in which it uses the API.
 #[derive(Debug, Clone)]
-pub(super) struct Habits {
+pub(super) struct Profile {
     pub(super) session_timeout: Duration,
     pub(super) leaves_silent_server: bool,
     pub(super) chroot: Chroot,
-    pub(super) request_deadline: Option<Duration>,
+    /// The argument of `Client::with_deadline`.
+    pub(super) request_timeout: Option<Duration>,
     pub(super) is_supervised: bool,
     pub(super) is_strict: bool,
     pub(super) has_grace: bool,
-    /// The longest step of work, and the longest time between two uses of a recipe.
+    /// The longest step of work.
     pub(super) work_max: Duration,
+    /// The longest time between two uses of a recipe.
     pub(super) idle_max: Duration,
     /// Drops futures at any await.
     pub(super) cancels: bool,
@@ -154,21 +160,23 @@ pub(super) struct Habits {
     pub(super) parks: bool,
     /// Gives its mutexes a local queue, and uses it from several tasks.
     pub(super) has_local_queue: bool,
-    /// Uses the methods that wait for a limited time or not at all.
+    /// Uses the methods that have a timeout or do not wait, and aborts its two-phase commits.
     pub(super) gives_up: bool,
     /// Drops handles instead of releasing them, and removes items instead of working on them.
     pub(super) drops: bool,
     /// Calls methods such as `state` and `run`, which set a watch, and reads streams often.
-    pub(super) asks: bool,
+    pub(super) observes: bool,
+    /// Makes guarded writes, and changes the data of its registrations.
     pub(super) writes: bool,
+    /// Calls `Guard::renew`.
     pub(super) renews: bool,
     /// Requests a lock again while it still has the lost guard.
     pub(super) keeps_lost_guards: bool,
     /// How many of ten pieces of work fail, so that it returns an item or votes no.
-    pub(super) failures: usize,
+    pub(super) failures_in_ten: usize,
     /// The most items that it puts in one call.
     pub(super) batch_max: usize,
-    /// Makes a new handle instead of using the one that it has.
+    /// Creates a new handle instead of using the cached one.
     pub(super) replaces_handles: bool,
     /// Takes the next item while other tasks work on the previous ones, and acknowledge them.
     pub(super) works_in_tasks: bool,
@@ -180,7 +188,7 @@ impl Recipe {
     /// Returns whether the recipe is a lock or an election.
     fn is_lock(self) -> bool {
         use Recipe::*;
-        matches!(self, Mutex | ReadWriteLock | Semaphore | MultiLock | Rush | ChangingLimit)
+        matches!(self, Mutex | ReadWriteLock | Semaphore | MultiLock | LockOverload | ChangingLimit)
             || matches!(self, Latch | Candidacy | Selector | HotStandby | ColdStandby)
     }
 
@@ -198,52 +206,50 @@ impl Recipe {
 }
 
 impl Swarm {
+    /// Draws the configuration of a seed. The fields are drawn in the order in which they are
+    /// written here, so moving one changes what each seed tests.
     pub(super) fn draw(seed: u64) -> Self {
         let random = &mut Random::new(seed);
-        let main = *random.pick(FAMILIES);
-        let recipes = (0..=random.below(3)).map(|_| {
-            let family = if random.once_in(3) { *random.pick(FAMILIES) } else { main };
-            *random.pick(family)
-        });
-        let recipes: Vec<Recipe> = recipes.collect();
-        // In half of the runs, all programs are instances of the same one.
-        let (count, first) = (*random.pick(&[2, 3, 4, 5]), Habits::draw(random));
-        let mut programs = match random.once_in(2) {
-            true => vec![first; count],
-            false => (0..count).map(|_| Habits::draw(random)).collect(),
-        };
+        let recipes = draw_recipes(random);
+        let mut profiles = draw_profiles(random);
+
         let has_only_locks = recipes.iter().all(|recipe| recipe.is_lock());
         let tick = if has_only_locks && random.once_in(2) { APACHE_TICK } else { TICK };
-        for habits in programs.iter_mut().filter(|_| tick == APACHE_TICK) {
-            habits.session_timeout *= 2;
+        if tick == APACHE_TICK {
+            for profile in &mut profiles {
+                profile.session_timeout *= 2;
+            }
         }
+
         let has_restores = random.once_in(8);
         Self {
             tick,
             servers: *random.pick(&[1, 3]),
-            faults: faults(random, count, has_restores),
+            faults: draw_faults(random, profiles.len(), has_restores),
             has_outages: random.once_in(2),
-            // The pauses after throttled requests are longer than a rush.
-            is_throttled: has_only_locks && !recipes.contains(&Recipe::Rush) && random.once_in(2),
-            ignores_restores: recipes.iter().any(|it| it.is_follower()) && random.once_in(2),
+            // The backoff after a throttled request is longer than the whole overload.
+            is_throttled: has_only_locks
+                && !recipes.contains(&Recipe::LockOverload)
+                && random.once_in(2),
+            ignores_restores: recipes.iter().any(|recipe| recipe.is_follower())
+                && random.once_in(2),
             container_checks: Duration::from_millis(*random.pick(&[100, 700, 60_000])),
             has_nodes_in_advance: random.once_in(3),
             has_nested_locks: random.once_in(2),
             reuses_ids: random.once_in(2),
             recipes,
-            programs,
+            profiles,
             has_kazoo_layout: random.once_in(3),
             has_lock_delay: random.once_in(3),
             shares_paths: random.once_in(2),
             permits: *random.pick(&[1, 2, 3]),
-            views: Views { main: view(random, 4), next: view(random, 2), dead: view(random, 2) },
+            views: Views {
+                main: draw_view(random, 4),
+                next: draw_view(random, 2),
+                dead: draw_view(random, 2),
+            },
             queues: QueueOptions {
-                order: *random.pick(&[
-                    Order::AsPut,
-                    Order::ById,
-                    Order::ByPriority,
-                    Order::Delayed,
-                ]),
+                order: *random.pick(&[Order::Fifo, Order::ById, Order::ByPriority, Order::Delayed]),
                 capacity: random.once_in(4).then(|| *random.pick(&[1, 4])),
                 attempts_max: random.once_in(3).then(|| *random.pick(&[1, 2, 4])),
                 has_one_worker: random.once_in(2),
@@ -251,15 +257,15 @@ impl Swarm {
             },
             has_witness: random.once_in(2),
             edits_once_in: *random.pick(&[1, 3, 6]),
-            has_operator: random.once_in(3),
-            // A restore could bring the prohibition back.
+            deletes_neighbours: random.once_in(3),
+            // A restore could bring back the ACL that forbids the deletions.
             forbids_deletions: !has_restores && random.once_in(4),
         }
     }
 
     /// Returns whether the read-write lock has the path of the mutex. In kazoo's layout, the nodes
     /// of a mutex are those of a writer. A mutex is refused if it finds the node of a reader.
-    pub(super) fn has_readers_at_the_mutex(&self) -> bool {
+    pub(super) fn has_readers_at_mutex(&self) -> bool {
         self.shares_paths && self.has_kazoo_layout && !self.has_lock_delay
     }
 
@@ -268,22 +274,23 @@ impl Swarm {
     }
 
     pub(super) fn cluster(&self) -> ClusterSpec {
-        let each = InstanceSpec::new().tick(self.tick).like_apache();
-        let each = each.container_checks(self.container_checks);
-        let each = match self.is_throttled {
-            true => each.request_throttle(1).throttled_op_wait(Duration::from_millis(1)),
-            false => each,
-        };
+        let mut each = InstanceSpec::new()
+            .tick(self.tick)
+            .like_apache()
+            .container_checks(self.container_checks);
+        if self.is_throttled {
+            each = each.request_throttle(1).throttled_op_wait(Duration::from_millis(1));
+        }
         ClusterSpec::new(self.servers).each(each)
     }
 }
 
-impl Habits {
+impl Profile {
     fn draw(random: &mut Random) -> Self {
         Self {
             session_timeout: *random.pick(&[2, 3, 6]) * SECOND,
             chroot: *random.pick(&[Chroot::None, Chroot::InConnectString, Chroot::OfHandle]),
-            request_deadline: random.once_in(4).then_some(SECOND / 2),
+            request_timeout: random.once_in(4).then_some(SECOND / 2),
             is_supervised: random.once_in(2),
             is_strict: random.once_in(3),
             has_grace: random.once_in(4),
@@ -294,11 +301,11 @@ impl Habits {
             has_local_queue: random.once_in(2),
             gives_up: random.once_in(3),
             drops: random.once_in(3),
-            asks: random.once_in(2),
+            observes: random.once_in(2),
             writes: random.once_in(2),
             renews: random.once_in(3),
             keeps_lost_guards: random.once_in(2),
-            failures: *random.pick(&[0, 3, 9]),
+            failures_in_ten: *random.pick(&[0, 3, 9]),
             batch_max: *random.pick(&[1, 1, 5]),
             replaces_handles: random.once_in(2),
             works_in_tasks: random.once_in(2),
@@ -308,14 +315,37 @@ impl Habits {
     }
 }
 
-fn view(random: &mut Random, times: u64) -> View {
-    View { is_private: random.once_in(times), is_compressed: random.once_in(2 * times) }
+/// Draws one to three recipes, most of them from one family.
+fn draw_recipes(random: &mut Random) -> Vec<Recipe> {
+    let main_family = *random.pick(FAMILIES);
+    let mut recipes = Vec::new();
+    for _ in 0..=random.below(3) {
+        let family = if random.once_in(3) { *random.pick(FAMILIES) } else { main_family };
+        recipes.push(*random.pick(family));
+    }
+    recipes
 }
 
-fn faults(random: &mut Random, clients: usize, has_restores: bool) -> Faults {
-    /// The probability of each kind as "once in", and the method that adds it.
-    type Kind = (u64, fn(Faults, Duration) -> Faults);
-    let kinds: [Kind; 7] = [
+/// Draws a profile for each process. In half of the runs, all are instances of one application.
+fn draw_profiles(random: &mut Random) -> Vec<Profile> {
+    let count = *random.pick(&[2, 3, 4, 5]);
+    let common = Profile::draw(random);
+    if random.once_in(2) {
+        vec![common; count]
+    } else {
+        (0..count).map(|_| Profile::draw(random)).collect()
+    }
+}
+
+/// Draws a view that is private once in `rarity` runs, and compressed half as often.
+fn draw_view(random: &mut Random, rarity: u64) -> View {
+    View { is_private: random.once_in(rarity), is_compressed: random.once_in(2 * rarity) }
+}
+
+fn draw_faults(random: &mut Random, clients: usize, has_restores: bool) -> Faults {
+    /// The probability of a kind of fault as "once in", and the method that adds it.
+    type FaultKind = (u64, fn(Faults, Duration) -> Faults);
+    let kinds: [FaultKind; 7] = [
         (2, Faults::every),
         (3, Faults::with_paused_clients),
         (3, Faults::with_lost_replies),
@@ -324,14 +354,18 @@ fn faults(random: &mut Random, clients: usize, has_restores: bool) -> Faults {
         (6, |faults, every| faults.with_member_changes(2 * every)),
         (3, Faults::with_late_requests),
     ];
+    let restores: FaultKind = (1, |faults, every| faults.with_restores(4 * every));
+
+    // The long interval turns the default faults off, unless the first kind is drawn.
     let mut faults = Faults::random().until(FAULTS_END).clients(clients).every(1_000 * FAULTS_END);
     if !random.once_in(4) {
         faults = faults.without_expiry();
     }
-    let restores: Kind = (1, |faults, every| faults.with_restores(4 * every));
-    for (times, add) in kinds.into_iter().chain(has_restores.then_some(restores)) {
-        if random.once_in(times) {
-            faults = add(faults, Duration::from_millis(*random.pick(&[500, 1_000, 2_000])));
+
+    for (rarity, add) in kinds.into_iter().chain(has_restores.then_some(restores)) {
+        if random.once_in(rarity) {
+            let interval = Duration::from_millis(*random.pick(&[500, 1_000, 2_000]));
+            faults = add(faults, interval);
         }
     }
     faults

@@ -1,5 +1,5 @@
-//! Views: the access control list and the compression with which programs use recipes. Checks that
-//! each node was written with the view of its recipe, in whatever session.
+//! Views: the default ACL and the compression with which processes use recipes. Checks that each
+//! node was written with the view of its recipe.
 
 use std::io::Read;
 
@@ -11,8 +11,12 @@ use super::history::History;
 use super::queues::{DEAD, NEXT};
 use super::{ROOT, Run};
 
+/// The first bytes of compressed data.
+const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b, 8];
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct View {
+    /// Whether only the creator of a node has access to it.
     pub(super) is_private: bool,
     pub(super) is_compressed: bool,
 }
@@ -26,7 +30,8 @@ pub(super) struct Views {
 }
 
 impl View {
-    pub(super) fn of(self, plain: &Supervisor) -> Supervisor {
+    /// Returns a supervisor with this view.
+    pub(super) fn apply(self, plain: &Supervisor) -> Supervisor {
         let view = if self.is_compressed { plain.with_compression() } else { plain.clone() };
         if self.is_private { view.with_default_acl(vec![Acl::creator_all()]) } else { view }
     }
@@ -34,15 +39,20 @@ impl View {
     /// Returns what a client with this view reads; `None` if it cannot decompress the data.
     pub(super) fn read(self, node: &NodeView) -> Option<Vec<u8>> {
         let stored = node.data.as_deref().unwrap_or_default();
-        if self.is_compressed && !stored.is_empty() { unzip(stored) } else { Some(stored.to_vec()) }
+        if self.is_compressed && !stored.is_empty() {
+            decompress(stored)
+        } else {
+            Some(stored.to_vec())
+        }
     }
 }
 
 impl Views {
+    /// Returns the view with which the node at this path on the servers must be written.
     pub(super) fn at(&self, path: &str) -> View {
         match path.strip_prefix(ROOT) {
-            Some(below) if below.starts_with(NEXT) => self.next,
-            Some(below) if below.starts_with(DEAD) => self.dead,
+            Some(subpath) if subpath.starts_with(NEXT) => self.next,
+            Some(subpath) if subpath.starts_with(DEAD) => self.dead,
             _ => self.main,
         }
     }
@@ -51,7 +61,7 @@ impl Views {
 /// Returns the data of a node, whether or not it is stored in compressed form.
 pub(super) fn data(node: &NodeView) -> Vec<u8> {
     let stored = node.data.as_deref().unwrap_or_default();
-    unzip(stored).unwrap_or_else(|| stored.to_vec())
+    decompress(stored).unwrap_or_else(|| stored.to_vec())
 }
 
 pub(super) fn text(node: &NodeView) -> String {
@@ -59,20 +69,24 @@ pub(super) fn text(node: &NodeView) -> String {
 }
 
 pub(super) fn is_compressed(node: &NodeView) -> bool {
-    node.data.as_ref().is_some_and(|data| data.starts_with(GZIP))
+    node.data.as_ref().is_some_and(|data| data.starts_with(GZIP_MAGIC))
 }
 
+/// Promise (views): each node is inside the chroot, has the ACL of its view, and is compressed only
+/// if its view is, in whatever session it was created.
 pub(super) fn audit(run: &Run, history: &History) {
-    for life in history.lives("/") {
-        let (node, path) = (life.node, &life.node.path);
+    for incarnation in history.incarnations("/") {
+        let node = incarnation.node;
+        let path = &node.path;
         if path == ROOT || path.starts_with("/zookeeper") {
             continue;
         }
         assert!(path.starts_with(ROOT), "{path} was created outside of the chroot");
-        let is_private = node.acl.iter().all(|(_, scheme, _)| scheme != "world");
+
         let view = run.swarm.views.at(path);
         let name = path.split("_c_").next().unwrap();
-        assert!(is_private == view.is_private, "{name} lacks the access control list of its view");
+        let is_private = node.acl.iter().all(|(_, scheme, _)| scheme != "world");
+        assert!(is_private == view.is_private, "{name} lacks the ACL of its view");
         assert!(
             view.is_compressed || !is_compressed(node),
             "{name} is compressed, unlike its view"
@@ -80,11 +94,11 @@ pub(super) fn audit(run: &Run, history: &History) {
     }
 }
 
-/// The first bytes of compressed data.
-const GZIP: &[u8] = &[0x1f, 0x8b, 8];
-
-fn unzip(stored: &[u8]) -> Option<Vec<u8>> {
+fn decompress(stored: &[u8]) -> Option<Vec<u8>> {
+    if !stored.starts_with(GZIP_MAGIC) {
+        return None;
+    }
     let mut data = Vec::new();
-    (stored.starts_with(GZIP) && GzDecoder::new(stored).read_to_end(&mut data).is_ok())
-        .then_some(data)
+    GzDecoder::new(stored).read_to_end(&mut data).ok()?;
+    Some(data)
 }
