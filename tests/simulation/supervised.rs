@@ -72,7 +72,7 @@ fn refused(event: &SupervisorEvent) -> Option<ErrorKind> {
 }
 
 /// Returns the wanted events that have already arrived.
-fn past<T>(
+fn received<T>(
     events: &mut SupervisorEvents,
     wanted: impl Fn(&SupervisorEvent) -> Option<T>,
 ) -> Vec<T> {
@@ -107,7 +107,7 @@ fn node_refused_by_a_read_only_server_is_created_later() {
         sleep(60 * SECOND).await; // virtual: the clock is paused
         let requests = world.requests(SUPERVISOR) - before;
         assert!(requests < 120, "{requests} requests to a read-only server, not only pings");
-        assert_eq!(past(&mut events, refused), [], "a refusal is reported once");
+        assert_eq!(received(&mut events, refused), [], "a refusal is reported once");
         world.apply(Fault::MendAll).await;
         until(&mut events, exists).await;
         recipe.until_created().await.unwrap();
@@ -173,7 +173,7 @@ fn deleted_parent_is_recreated_with_the_same_acl() {
         world.apply(Fault::MendLink(SUPERVISOR)).await;
         until(&mut events, exists).await;
         assert_eq!(supervisor.client().get_acl(PARENT).await.unwrap().0, acl);
-        assert_eq!(past(&mut events, refused), []);
+        assert_eq!(received(&mut events, refused), []);
     });
 }
 
@@ -194,15 +194,15 @@ fn deleted_parent_is_recreated_although_a_reply_was_lost() {
         created.await.unwrap();
         world.apply(Fault::RefuseLink(SUPERVISOR)).await;
         assert_eq!(deleted.await.unwrap().kind, EventType::NodeDeleted);
-        assert_eq!(past(&mut events, exists), []);
+        assert_eq!(received(&mut events, exists), []);
         world.apply(Fault::MendLink(SUPERVISOR)).await;
         until(&mut events, exists).await;
-        assert_eq!(past(&mut events, refused), []);
+        assert_eq!(received(&mut events, refused), []);
     });
 }
 
 /// Without the admin permission, servers show `x` in place of a password digest. If the parent was
-/// created with such a list, no client could use it.
+/// created with such an ACL, no client could use it.
 #[test]
 fn deleted_parent_with_a_hidden_acl_never_gets_an_open_acl() {
     let spec = ClusterSpec::new(3).each(InstanceSpec::new().container_checks(SECOND));
@@ -256,13 +256,13 @@ fn accepted_credentials_are_used_again_in_the_next_session() {
             world.apply(Fault::Expire(SUPERVISOR)).await;
         }
         until(&mut events, exists).await;
-        assert_eq!(past(&mut events, refused), []);
+        assert_eq!(received(&mut events, refused), []);
         let known = supervisor.client().who_am_i().await.unwrap();
         assert_eq!(known.iter().filter(|info| info.scheme == "digest").count(), 1, "{known:?}");
     });
 }
 
-/// Keeps four requests of a client pending for a while, so that its further requests fail with
+/// Keeps four requests of a client in flight for a while, so that its further requests fail with
 /// `Overloaded`.
 async fn overload(client: Client, time: Duration) {
     let busy = || async {
@@ -439,7 +439,7 @@ fn refused_password_is_reported_only_once() {
                 SupervisorEvent::Unreachable { error } => Some(error.kind()),
                 _ => None,
             };
-            assert_eq!(past(&mut events, unreachable), [ErrorKind::AuthFailed]);
+            assert_eq!(received(&mut events, unreachable), [ErrorKind::AuthFailed]);
             changed.store(false, Ordering::Relaxed);
             timeout(61 * SECOND, until(&mut events, exists)).await.unwrap();
         }
@@ -464,7 +464,7 @@ fn node_data_that_is_too_long_does_not_end_the_session() {
             failed += usize::from(client.set_data("/small", "y", Version::ANY).await.is_err());
         }
         assert!(failed <= 10, "{failed} of 600 writes failed");
-        assert_eq!(past(&mut events, refused), []);
+        assert_eq!(received(&mut events, refused), []);
         assert!(client.stats().reconnects < 20, "{:?}", client.stats());
         assert_eq!(supervisor.generation(), 0);
     });

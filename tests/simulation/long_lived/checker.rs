@@ -16,11 +16,11 @@ use super::{GIVEN_SERVERS, SERVERS, given_servers};
 use crate::SECOND;
 
 /// How long registrations can still change after the last fault.
-const SETTLING: Duration = Duration::from_secs(30);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client whose connection never fails. It changes the nodes that the workers follow, and checks
 /// the result.
-pub(super) struct Judge {
+pub(super) struct Checker {
     world: World,
     supervisor: Supervisor,
     jobs: Jobs,
@@ -34,7 +34,7 @@ struct Registered {
     owner: SessionId,
 }
 
-impl Judge {
+impl Checker {
     /// Connects, and creates what the workers need.
     pub(super) async fn start(world: &World, jobs: &Jobs) -> Self {
         let servers = given_servers(world, GIVEN_SERVERS);
@@ -55,7 +55,7 @@ impl Judge {
     }
 
     /// Writes data, publishes settings and puts items into the queue.
-    pub(super) async fn live(&self, until: Duration) {
+    pub(super) async fn make_changes(&self, until: Duration) {
         while self.world.elapsed() < until {
             let client = self.supervisor.client();
             let text = format!("{:?}", self.world.elapsed());
@@ -63,8 +63,8 @@ impl Judge {
                 0 => _ = client.set_data(VALUE, text, Version::ANY).await,
                 1 => {
                     let settings = Configuration::<String>::new(&client, SETTINGS);
-                    let seen = settings.get("judge").await.ok().flatten();
-                    let _ = settings.publish(seen.map(|it| it.version), &text).await;
+                    let seen = settings.get("checker").await.ok().flatten();
+                    let _ = settings.publish(seen.map(|published| published.version), &text).await;
                 }
                 2 => _ = Counter::<i64>::new(&client, LIMIT).add(1).await,
                 _ => self.jobs.put(&self.world, &client).await,
@@ -80,7 +80,8 @@ impl Judge {
         let clients: Vec<_> = clients.chain([&self.supervisor]).map(Supervisor::client).collect();
         let _followers: Vec<_> = clients.iter().map(Client::follow_config).collect();
         let cluster = self.world.cluster();
-        let (given, others) = (1..=GIVEN_SERVERS, GIVEN_SERVERS + 1..=SERVERS);
+
+        let others = GIVEN_SERVERS + 1..=SERVERS;
         for server in others.clone() {
             cluster.remove(server).await.unwrap();
             cluster.stop(server).await;
@@ -90,7 +91,8 @@ impl Judge {
             cluster.restart(server).await.unwrap();
             cluster.rejoin(server, Role::Participant).await.unwrap();
         }
-        for server in given {
+
+        for server in 1..=GIVEN_SERVERS {
             sleep(5 * SECOND).await; // virtual: the clock is paused
             cluster.remove(server).await.unwrap();
             cluster.stop(server).await;
@@ -103,7 +105,7 @@ impl Judge {
     /// has yielded the latest state, and all items are processed.
     pub(super) async fn check(&self, workers: &[Worker]) {
         let mut differences = Vec::new();
-        let agree = async {
+        let converge = async {
             loop {
                 differences = self.differences(workers).await;
                 if differences.is_empty() {
@@ -112,7 +114,7 @@ impl Judge {
                 sleep(SECOND / 10).await; // virtual: the clock is paused
             }
         };
-        if timeout(SETTLING, agree).await.is_err() {
+        if timeout(CONVERGENCE_TIMEOUT, converge).await.is_err() {
             panic!("{}", differences.join("; "));
         }
     }
@@ -125,53 +127,58 @@ impl Judge {
         let done = children(server, DONE).await.into_iter().collect();
         let undone = self.jobs.undone(&done);
         differences.extend(undone.iter().map(|item| format!("undone: {item}")));
-        differences.extend(self.unseen(server, workers).await);
+        differences.extend(self.stale_copies(server, workers).await);
         differences
     }
 
     /// Compares the latest state that the workers have seen with the current state.
-    async fn unseen(&self, server: &TestingServer, workers: &[Worker]) -> Vec<String> {
+    async fn stale_copies(&self, server: &TestingServer, workers: &[Worker]) -> Vec<String> {
         let mut differences = Vec::new();
         let data = server.node(VALUE).await.and_then(|node| node.data).unwrap_or_default();
         let settings = Configuration::<String>::new(&self.supervisor.client(), SETTINGS);
-        let settings = settings.get("judge").await.ok().flatten();
+        let settings = settings.get("checker").await.ok().flatten();
         let limit = Counter::<i64>::new(&self.supervisor.client(), LIMIT).get().await;
         let members = children(server, &Kind::Member.parents()[0]).await;
-        let present = [
+        let current_values = [
             (Followed::Data, String::from_utf8_lossy(&data).into_owned()),
-            (Followed::Settings, settings.map(|it| it.settings).unwrap_or_default()),
+            (Followed::Settings, settings.map(|published| published.settings).unwrap_or_default()),
             (Followed::Limit, limit.unwrap_or_default().to_string()),
             (Followed::Members, members.join(" ")),
             (Followed::Leader, leader(server).await),
         ];
+
         let registered = &Kind::Ephemeral.parents()[0];
         let nodes = children(server, registered).await;
         let nodes: Vec<_> = nodes.iter().map(|name| format!("{registered}/{name}")).collect();
         let tree = [std::slice::from_ref(registered), &nodes].concat();
-        let copies = [
+        let cache_contents = [
             (Cached::Node, vec![VALUE.to_owned()]),
             (Cached::Children, nodes),
             (Cached::Tree, tree),
         ];
         let instances = children(server, &Kind::Instance.parents()[0]).await;
+
         for worker in workers {
             let name = &worker.registrant.name;
-            for (what, nodes) in &copies {
+            for (what, nodes) in &cache_contents {
                 let cached = worker.followers.cached(*what);
                 if cached.as_ref() != Some(nodes) {
                     differences.push(format!("{name} has cached {cached:?}, and not {nodes:?}"));
                 }
             }
+
             let provided = worker.followers.provided().await;
             if provided.as_ref() != Some(&instances) {
                 let what = format!("{name} is provided {provided:?}, and not {instances:?}");
                 differences.push(what);
             }
+
             let seen = worker.followers.seen();
-            for (what, now) in &present {
+            for (what, current) in &current_values {
                 let last = seen.get(what).map_or("", String::as_str);
-                if last != now {
-                    differences.push(format!("{name} has seen {what:?} {last:?}, and not {now:?}"));
+                if last != current {
+                    differences
+                        .push(format!("{name} has seen {what:?} {last:?}, and not {current:?}"));
                 }
             }
         }
@@ -182,41 +189,47 @@ impl Judge {
 /// Compares the nodes of all clients with the handles that the workers hold.
 async fn registrations(server: &TestingServer, workers: &[Worker]) -> Vec<String> {
     let mut expected: Vec<_> = workers.iter().flat_map(expected).collect();
-    let mut differences = Vec::new();
-    let mut parts = BTreeSet::new();
+
     let mut nodes = Vec::new();
     for (owner, paths) in server.ephemerals().await {
         nodes.extend(paths.into_iter().map(|path| (path, owner)));
     }
-    let leases = &Kind::TtlNode.parents()[0];
-    for name in children(server, leases).await {
-        nodes.push((format!("{leases}/{name}"), SessionId(0)));
+    let ttl_parent = &Kind::TtlNode.parents()[0];
+    for name in children(server, ttl_parent).await {
+        nodes.push((format!("{ttl_parent}/{name}"), SessionId(0)));
     }
+
+    let mut differences = Vec::new();
+    let mut parts = BTreeSet::new();
     for (path, owner) in nodes {
         let parent = znode::path::parent(&path).unwrap();
         if KEPT_FOR_QUEUES.contains(&parent) {
             continue;
         }
+        // The lock of a part may have one node. A second one is left over.
         if let Some(part) = parent.strip_prefix(PART_LOCKS)
             && parts.insert(part.to_owned())
         {
             continue;
         }
-        let is_parent = |kind: &&Kind| kind.parents().iter().any(|it| it == parent);
-        let kind = Kind::ALL.iter().copied().find(|kind| is_parent(&kind));
+
+        let kind =
+            Kind::ALL.iter().copied().find(|kind| kind.parents().contains(&parent.to_owned()));
         let data = server.node(&path).await.and_then(|node| node.data).unwrap_or_default();
-        let registered =
-            kind.map(|kind| Registered { kind, name: kind.client(&path, &data), owner });
-        match expected.iter().position(|it| Some(it) == registered.as_ref()) {
-            Some(at) => _ = expected.swap_remove(at),
-            None => differences.push(format!("left over: {path} of session {owner}")),
+        let found = kind.map(|kind| Registered { kind, name: kind.client(&path, &data), owner });
+        if let Some(index) = expected.iter().position(|node| Some(node) == found.as_ref()) {
+            expected.swap_remove(index);
+        } else {
+            differences.push(format!("left over: {path} of session {owner}"));
         }
     }
-    let is_divided = workers.iter().any(|worker| worker.handles.contains_key(&Kind::Share));
-    if parts.len() != if is_divided { PARTS.len() } else { 0 } {
+
+    let has_members = workers.iter().any(|worker| worker.handles.contains_key(&Kind::Share));
+    let expected_parts = if has_members { PARTS.len() } else { 0 };
+    if parts.len() != expected_parts {
         differences.push(format!("of the parts, only these are held: {parts:?}"));
     }
-    differences.extend(expected.iter().map(|it| format!("missing: {it:?}")));
+    differences.extend(expected.iter().map(|node| format!("missing: {node:?}")));
     differences
 }
 
@@ -231,12 +244,13 @@ fn expected(worker: &Worker) -> impl Iterator<Item = Registered> {
 }
 
 /// Returns a message for each session that exists although no client uses it any more.
-async fn sessions(server: &TestingServer, workers: &[Worker], judge: &Supervisor) -> Vec<String> {
-    let supervisors = workers.iter().map(|worker| &worker.registrant.supervisor).chain([judge]);
-    let living: BTreeSet<_> = supervisors.map(|it| it.client().session_id()).collect();
+async fn sessions(server: &TestingServer, workers: &[Worker], checker: &Supervisor) -> Vec<String> {
+    let supervisors = workers.iter().map(|worker| &worker.registrant.supervisor).chain([checker]);
+    let in_use: BTreeSet<_> =
+        supervisors.map(|supervisor| supervisor.client().session_id()).collect();
     let sessions = server.sessions().await;
-    let left = sessions.iter().filter(|session| !living.contains(&session.id));
-    left.map(|session| format!("left over: session {}", session.id)).collect()
+    let left_over = sessions.iter().filter(|session| !in_use.contains(&session.id));
+    left_over.map(|session| format!("left over: session {}", session.id)).collect()
 }
 
 /// Returns the leader at the latch, which is the first contender, with its epoch.

@@ -1,57 +1,65 @@
-//! Records which client uses the things that must never have two users at the same time.
+//! Checks mutual exclusion and fencing tokens for leaderships and parts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use znode::Zxid;
 
-/// The user of each thing at the moment, and its highest token.
+/// The last grant of each resource.
 #[derive(Debug, Clone)]
-pub(super) struct Turns {
-    uses: Arc<Mutex<BTreeMap<String, Use>>>,
+pub(super) struct Exclusion {
+    grants: Arc<Mutex<BTreeMap<String, Grant>>>,
     is_exclusive: bool,
 }
 
 #[derive(Debug)]
-struct Use {
-    user: Option<String>,
+struct Grant {
+    /// The client that uses the resource; `None` after it has stopped.
+    holder: Option<String>,
     token: Zxid,
 }
 
-/// A use, which ends when this is dropped.
+/// The use of a resource, which ends when this is dropped.
 #[derive(Debug)]
-pub(super) struct Turn {
-    turns: Turns,
-    what: String,
+pub(super) struct CriticalSection {
+    exclusion: Exclusion,
+    resource: String,
     token: Zxid,
 }
 
-impl Turns {
-    /// `is_exclusive` says whether two clients never use the same thing at the same time. This is
-    /// not guaranteed if a fault ends sessions before their timeout.
+impl Exclusion {
+    /// `is_exclusive` says whether two clients never use the same resource at the same time. This
+    /// is not guaranteed if a fault ends sessions before their timeout.
     pub(super) fn new(is_exclusive: bool) -> Self {
-        Self { uses: Arc::default(), is_exclusive }
+        Self { grants: Arc::default(), is_exclusive }
     }
 
-    pub(super) fn begin(&self, what: String, user: &str, token: Zxid) -> Turn {
-        let now = Use { user: Some(user.to_owned()), token };
-        if let Some(before) = self.uses.lock().unwrap().insert(what.clone(), now) {
-            let other = before.user.filter(|_| self.is_exclusive);
-            assert_eq!(other, None, "{what} is used by {user} and the previous client");
-            assert!(before.token < token, "{what}: the token of {user} is not larger");
+    /// Checks that the previous holder has stopped, and that it had a lower fencing token.
+    pub(super) fn enter(&self, resource: String, holder: &str, token: Zxid) -> CriticalSection {
+        let grant = Grant { holder: Some(holder.to_owned()), token };
+        if let Some(previous) = self.grants.lock().unwrap().insert(resource.clone(), grant) {
+            if self.is_exclusive {
+                assert_eq!(
+                    previous.holder, None,
+                    "{resource} is used by {holder} and the previous client"
+                );
+            }
+            assert!(previous.token < token, "{resource}: the token of {holder} is not larger");
         }
-        Turn { turns: self.clone(), what, token }
+        CriticalSection { exclusion: self.clone(), resource, token }
     }
 }
 
-impl Drop for Turn {
+impl Drop for CriticalSection {
     fn drop(&mut self) {
         if std::thread::panicking() {
             return;
         }
-        let mut uses = self.turns.uses.lock().unwrap();
-        if let Some(last) = uses.get_mut(&self.what).filter(|last| last.token == self.token) {
-            last.user = None;
+        let mut grants = self.exclusion.grants.lock().unwrap();
+        if let Some(last) = grants.get_mut(&self.resource)
+            && last.token == self.token
+        {
+            last.holder = None;
         }
     }
 }

@@ -13,7 +13,7 @@ use znode_recipes::{
 
 use super::registrations::{Kind, Registrant, Running, SERVICE, SERVICES};
 
-/// The nodes that the judge writes.
+/// The nodes that the checker writes.
 pub(super) const VALUE: &str = "/value";
 pub(super) const LIMIT: &str = "/limit";
 pub(super) const SETTINGS: &str = "/settings";
@@ -61,32 +61,43 @@ impl Followers {
                 .unwrap(),
             running: Vec::new(),
         };
+
         let registered = &Kind::Ephemeral.parents()[0];
-        this.copy(client, Cached::Node, Cache::supervised_node(supervisor, VALUE));
-        this.copy(client, Cached::Children, Cache::supervised_children(supervisor, registered));
-        this.copy(client, Cached::Tree, Cache::supervised_tree(supervisor, registered));
+        this.start_cache(client, Cached::Node, Cache::supervised_node(supervisor, VALUE));
+        this.start_cache(
+            client,
+            Cached::Children,
+            Cache::supervised_children(supervisor, registered),
+        );
+        this.start_cache(client, Cached::Tree, Cache::supervised_tree(supervisor, registered));
+
         let limit = Counter::<i64>::supervised(supervisor, LIMIT).values();
         this.follow(client, Followed::Limit, limit, |limit| Some(limit.to_string()));
         this.follow(client, Followed::Data, supervisor.watch_data(VALUE), |value| {
             value.map(|(data, _)| String::from_utf8_lossy(&data).into_owned())
         });
+
         let group = Group::supervised(supervisor, &Kind::Member.parents()[0]);
         this.follow(client, Followed::Members, group.changes(), |members| {
             Some(members.into_keys().collect::<Vec<_>>().join(" "))
         });
+
         let latch = LeaderLatch::supervised(supervisor, &Kind::Latch.parents()[0]);
         this.follow(client, Followed::Leader, latch.changes(), |leader| {
             leader.map(|leader| format!("{} {}", leader.id, leader.epoch))
         });
+
         let settings = Subscription::<String>::supervised(supervisor, SETTINGS, name);
-        this.follow(client, Followed::Settings, settings, |it| Some(it.settings.clone()));
+        this.follow(client, Followed::Settings, settings, |published| {
+            Some(published.settings.clone())
+        });
         this
     }
 
-    fn copy(&mut self, client: &Registrant, what: Cached, nodes: CacheBuilder) {
+    fn start_cache(&mut self, client: &Registrant, what: Cached, builder: CacheBuilder) {
         let caches = Arc::clone(&self.caches);
         self.running.push(Running(client.world.spawn(async move {
-            let cache = nodes.start().await.unwrap();
+            let cache = builder.start().await.unwrap();
             caches.lock().unwrap().insert(what, cache);
         })));
     }
@@ -115,10 +126,10 @@ impl Followers {
         &mut self,
         client: &Registrant,
         what: Followed,
-        items: impl Stream<Item = Result<T, E>> + Send + Unpin + 'static,
+        mut items: impl Stream<Item = Result<T, E>> + Send + Unpin + 'static,
         text: fn(T) -> Option<String>,
     ) {
-        let (seen, mut items) = (Arc::clone(&self.seen), items);
+        let seen = Arc::clone(&self.seen);
         self.running.push(Running(client.world.spawn(async move {
             while let Some(item) = items.next().await {
                 // An error does not replace the previous item.

@@ -1,4 +1,4 @@
-//! Mistakes that a recipe could make, and that the judge must find.
+//! Bugs that a recipe could have, and that the checker must find.
 
 use std::time::Duration;
 
@@ -8,57 +8,69 @@ use znode_recipes::PersistentNode;
 
 use super::registrations::{Handle, Kind, Registrant, Running};
 
-/// A mistake of the recipe that keeps a node.
+/// A bug in the recipe that keeps a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Mistake {
+pub(super) enum InjectedBug {
     /// The recipe registers in two sessions, and not in the third.
     ForgottenSession,
     /// The recipe leaves the node behind when its handle is dropped.
     NodeLeftBehind,
-    /// The recipe repeats refused requests without a pause.
-    NoPause,
+    /// The recipe repeats refused requests without backoff.
+    NoBackoff,
 }
 
-impl Mistake {
-    /// Keeps the node of a client, and makes the mistake.
+impl InjectedBug {
+    /// Keeps the node of a client, with this bug.
     pub(super) fn register(self, registrant: &Registrant) -> Handle {
-        let this = registrant.clone();
-        let path = format!("{}/{}", Kind::PersistentNode.parents()[0], this.name);
+        let Registrant { world, supervisor, name, .. } = registrant;
+        let path = format!("{}/{name}", Kind::PersistentNode.parents()[0]);
         match self {
-            Self::ForgottenSession => Box::new(Running(registrant.world.spawn(async move {
-                let SupervisedSession { client, generation, .. } = this.supervisor.session();
-                let _first = PersistentNode::ephemeral(&client, &path, &this.name).unwrap();
-                let next = this.supervisor.next_session(generation).await.unwrap();
-                let _second = PersistentNode::ephemeral(&next.client, &path, &this.name).unwrap();
-                std::future::pending::<()>().await;
-            }))),
+            Self::ForgottenSession => {
+                let task = world.spawn(register_in_two_sessions(registrant.clone(), path));
+                Box::new(Running(task))
+            }
             Self::NodeLeftBehind => {
-                let node = PersistentNode::supervised(&this.supervisor, path, &this.name).unwrap();
+                let node = PersistentNode::supervised(supervisor, path, name).unwrap();
                 std::mem::forget(node);
                 Box::new(())
             }
-            Self::NoPause => Box::new(Running(registrant.world.spawn(async move {
-                loop {
-                    let client = this.supervisor.client();
-                    let created = client.create(&path, &this.name, CreateMode::Ephemeral).await;
-                    match created {
-                        // Waits until the node is deleted.
-                        Ok(_) => {
-                            let watched = client.exists_watched(&path).await;
-                            if let Ok((Some(_), deleted)) = watched {
-                                drop(deleted.await);
-                            }
-                        }
-                        Err(error) if error.is_session_over() => {
-                            let generation = this.supervisor.generation();
-                            drop(this.supervisor.next_session(generation).await);
-                        }
-                        // An overloaded client refuses requests at once, so without a pause,
-                        // simulated time would not advance.
-                        Err(_) => sleep(Duration::from_millis(1)).await, // virtual
-                    }
+            Self::NoBackoff => {
+                let task = world.spawn(register_without_backoff(registrant.clone(), path));
+                Box::new(Running(task))
+            }
+        }
+    }
+}
+
+async fn register_in_two_sessions(registrant: Registrant, path: String) {
+    let Registrant { supervisor, name, .. } = &registrant;
+    let SupervisedSession { client, generation, .. } = supervisor.session();
+    let _first = PersistentNode::ephemeral(&client, &path, name).unwrap();
+
+    let next = supervisor.next_session(generation).await.unwrap();
+    let _second = PersistentNode::ephemeral(&next.client, &path, name).unwrap();
+    std::future::pending::<()>().await;
+}
+
+async fn register_without_backoff(registrant: Registrant, path: String) {
+    let Registrant { supervisor, name, .. } = &registrant;
+    loop {
+        let client = supervisor.client();
+        let created = client.create(&path, name, CreateMode::Ephemeral).await;
+        match created {
+            // Waits until the node is deleted.
+            Ok(_) => {
+                let watched = client.exists_watched(&path).await;
+                if let Ok((Some(_), deleted)) = watched {
+                    _ = deleted.await;
                 }
-            }))),
+            }
+            Err(error) if error.is_session_over() => {
+                _ = supervisor.next_session(supervisor.generation()).await;
+            }
+            // An overloaded client refuses requests at once, so without any delay, simulated time
+            // would not advance.
+            Err(_) => sleep(Duration::from_millis(1)).await, // virtual
         }
     }
 }

@@ -21,7 +21,7 @@ const SIMPLE_QUEUE: &str = "/simple-queue";
 /// waits for the next item.
 pub(super) const KEPT_FOR_QUEUES: [&str; 4] =
     ["/shards-leaders", "/simple-queue-witnesses", "/queue-waiting", "/simple-queue-waiting"];
-/// Has a child for each item that was done.
+/// The node that has a child for each item that was done.
 pub(super) const DONE: &str = "/done";
 
 /// Which client has which item, and which items were put.
@@ -124,12 +124,14 @@ impl Jobs {
             let delivery = deliveries.next().await.expect("the supervisor is open");
             // An error is reported, and the stream continues.
             let Ok(delivery) = delivery else { continue };
+
             let item = String::from_utf8(delivery.data().to_vec()).unwrap();
             let is_certain = session.generation == worker.supervisor.generation();
             let client = is_certain.then_some(session.client);
             self.take(&item, Taken { by: worker.name.clone(), client });
             worker.world.random_pause(SECOND / 2).await;
             self.release(&item, &worker.name);
+
             let mark = Op::create(format!("{DONE}/{item}"), "", CreateMode::Persistent);
             if let Err(error) = delivery.ack_with([mark]).await {
                 let kind = error.client_error().map(znode::Error::kind);

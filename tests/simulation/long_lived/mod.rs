@@ -17,9 +17,9 @@ use futures::future::join_all;
 use tokio::time::sleep;
 use znode_testing::{ClusterSpec, Fault, Faults, InstanceSpec, Simulation, World};
 
-use self::checker::Judge;
-use self::exclusion::Turns;
-use self::injected_bugs::Mistake;
+use self::checker::Checker;
+use self::exclusion::Exclusion;
+use self::injected_bugs::InjectedBug;
 use self::jobs::Jobs;
 use self::worker::Worker;
 use crate::{SECOND, seeds, simulation};
@@ -39,10 +39,10 @@ struct Run {
     /// Whether no fault ends a session before its timeout. The client of such a session does not
     /// notice that at once, and continues to use what another client possibly already has.
     are_sessions_kept: bool,
-    /// For how long clients register and drop handles.
-    living: Duration,
-    /// The mistake that the first client makes.
-    mistake: Option<Mistake>,
+    /// Until when clients register and drop handles.
+    churn_ends: Duration,
+    /// The bug that is injected into the first client.
+    bug: Option<InjectedBug>,
 }
 
 fn cluster(simulation: Simulation) -> Simulation {
@@ -62,28 +62,36 @@ fn given_servers(world: &World, count: u64) -> String {
 }
 
 async fn work(world: World, run: Run) {
-    let turns = Turns::new(run.are_sessions_kept);
+    let exclusion = Exclusion::new(run.are_sessions_kept);
     let jobs = Jobs::new(run.are_sessions_kept);
     let mut workers = Vec::new();
     // The workers connect one after the other, so that their links have the first numbers.
     for number in 0..WORKERS {
-        let mistake = run.mistake.filter(|_| number == 0);
-        workers.push(Worker::start(&world, number, &turns, &jobs, mistake).await);
+        let bug = if number == 0 { run.bug } else { None };
+        workers.push(Worker::start(&world, number, &exclusion, &jobs, bug).await);
     }
-    let judge = Judge::start(&world, &jobs).await;
-    let living = join_all(workers.iter_mut().map(|worker| worker.live(run.living)));
-    tokio::join!(biased; living, judge.live(run.living));
+    let checker = Checker::start(&world, &jobs).await;
+
+    let churn = join_all(workers.iter_mut().map(|worker| worker.churn(run.churn_ends)));
+    tokio::join!(biased; churn, checker.make_changes(run.churn_ends));
     world.after_faults().await;
-    judge.check(&workers).await;
-    if run.mistake.is_none() && world.random_below(3) == 0 {
-        judge.replace_servers(&workers).await;
-        judge.check(&workers).await;
+    checker.check(&workers).await;
+
+    if run.bug.is_none() && world.random_below(3) == 0 {
+        checker.replace_servers(&workers).await;
+        checker.check(&workers).await;
     }
+
     sleep(60 * SECOND).await; // virtual: the clock is paused
-    judge.check(&workers).await;
-    workers.iter().for_each(Worker::check_traffic);
-    workers.iter_mut().for_each(|worker| worker.handles.clear());
-    judge.check(&workers).await;
+    checker.check(&workers).await;
+    for worker in &workers {
+        worker.check_traffic();
+    }
+
+    for worker in &mut workers {
+        worker.handles.clear();
+    }
+    checker.check(&workers).await;
 }
 
 #[test]
@@ -92,16 +100,19 @@ fn each_long_lived_recipe_is_registered_once_after_all_faults() {
         let are_sessions_kept = simulation.seed().is_multiple_of(2);
         let faults = Faults::random().until(FAULTS_END).clients(WORKERS);
         let faults = if are_sessions_kept { faults.without_expiry() } else { faults };
-        let run = Run { are_sessions_kept, living: FAULTS_END, mistake: None };
+        let run = Run { are_sessions_kept, churn_ends: FAULTS_END, bug: None };
         cluster(simulation).faults(faults).run(|world| work(world, run));
     });
 }
 
-/// Each mistake, and a part of the message about it.
-const MISTAKES: [(Mistake, &str); 3] = [
-    (Mistake::ForgottenSession, "missing: Registered { kind: PersistentNode, name: \"worker-0\""),
-    (Mistake::NodeLeftBehind, "left over: /persistent-node/worker-0"),
-    (Mistake::NoPause, "requests without progress"),
+/// Each bug, and a part of the message about it.
+const BUGS: [(InjectedBug, &str); 3] = [
+    (
+        InjectedBug::ForgottenSession,
+        "missing: Registered { kind: PersistentNode, name: \"worker-0\"",
+    ),
+    (InjectedBug::NodeLeftBehind, "left over: /persistent-node/worker-0"),
+    (InjectedBug::NoBackoff, "requests without progress"),
 ];
 
 /// A majority of the servers is down for longer than the session timeout. The servers in the
@@ -117,14 +128,14 @@ fn lost_sessions() -> Faults {
 
 #[test]
 fn simulation_finds_each_injected_bug_of_a_long_lived_recipe() {
-    let run = Run { are_sessions_kept: false, living: 6 * SECOND, mistake: None };
+    let run = Run { are_sessions_kept: false, churn_ends: 6 * SECOND, bug: None };
     let simulation = cluster(simulation(1)).faults(lost_sessions());
     simulation.run(|world| work(world, run));
-    for (mistake, said) in MISTAKES {
-        let run = Run { mistake: Some(mistake), ..run };
+    for (bug, message) in BUGS {
+        let run = Run { bug: Some(bug), ..run };
         match simulation.try_run(|world| work(world, run)) {
-            Ok(_) => panic!("{mistake:?} is not found"),
-            Err(found) => assert!(found.said.contains(said), "{mistake:?}: {found}"),
+            Ok(_) => panic!("{bug:?} is not found"),
+            Err(found) => assert!(found.said.contains(message), "{bug:?}: {found}"),
         }
     }
 }

@@ -14,7 +14,7 @@ use znode_recipes::{
 };
 use znode_testing::World;
 
-use super::exclusion::Turns;
+use super::exclusion::Exclusion;
 use crate::SECOND;
 
 /// A recipe that keeps a node for a client.
@@ -32,7 +32,7 @@ pub(super) enum Kind {
     Instance,
 }
 
-/// How long a node with a time to live exists after its client has stopped refreshing it.
+/// How long a TTL node exists after its client has stopped refreshing it.
 const TTL: Duration = Duration::from_secs(10);
 
 /// The pieces of work of the cold standby: one for each client, so that none waits.
@@ -56,7 +56,7 @@ pub(super) struct Registrant {
     pub(super) world: World,
     pub(super) supervisor: Supervisor,
     pub(super) name: String,
-    pub(super) turns: Turns,
+    pub(super) exclusion: Exclusion,
 }
 
 /// A task that ends when this is dropped.
@@ -107,7 +107,6 @@ impl Kind {
         if self == Self::Instance {
             return path.rsplit('/').next().unwrap_or_default().to_owned();
         }
-        let _ = path;
         String::from_utf8_lossy(data).into_owned()
     }
 
@@ -125,8 +124,11 @@ impl Registrant {
     /// Registers this client. Returns `None` if that is refused, which is allowed only for a group
     /// and a service.
     pub(super) async fn register(&self, kind: Kind) -> Option<Handle> {
-        let (supervisor, name, path) = (&self.supervisor, &*self.name, kind.path(&self.name));
+        let supervisor = &self.supervisor;
+        let name = self.name.as_str();
+        let path = kind.path(name);
         let strict = LockOptions::new().strict();
+
         match kind {
             Kind::Ephemeral => Some(Box::new(supervisor.ephemeral(&path, name).unwrap())),
             Kind::PersistentNode => {
@@ -155,8 +157,8 @@ impl Registrant {
             }
             Kind::Instance => {
                 let discovery = Discovery::supervised(supervisor, SERVICES);
-                let here = ServiceInstance::new(SERVICE, name).with_port(8080);
-                let registered = discovery.register(here).await.ok()?;
+                let instance = ServiceInstance::new(SERVICE, name).with_port(8080);
+                let registered = discovery.register(instance).await.ok()?;
                 Some(Box::new(registered))
             }
             Kind::Latch => {
@@ -167,7 +169,7 @@ impl Registrant {
                 let selector = LeaderSelector::supervised(supervisor, &kind.parents()[0]);
                 let selector = selector.with_id(name).with_options(strict);
                 self.run(move |this| {
-                    let work = move |term: Term| this.clone().turn("selector".to_owned(), term);
+                    let work = move |term: Term| this.clone().lead("selector".to_owned(), term);
                     selector.run(work)
                 })
             }
@@ -176,7 +178,7 @@ impl Registrant {
                 let standby = standby.with_options(strict);
                 self.run(move |this| {
                     standby.run(move |shift| {
-                        this.clone().turn(shift.path().to_owned(), shift.term().clone())
+                        this.clone().lead(shift.path().to_owned(), shift.term().clone())
                     })
                 })
             }
@@ -185,7 +187,7 @@ impl Registrant {
                 let standby = standby.with_options(strict);
                 self.run(move |this| {
                     standby.run(move |shift| {
-                        this.clone().turn(shift.path().to_owned(), shift.term().clone())
+                        this.clone().lead(shift.path().to_owned(), shift.term().clone())
                     })
                 })
             }
@@ -210,16 +212,17 @@ impl Registrant {
     /// Uses a part until it is recalled or lost.
     async fn use_part(self, part: Part) {
         let used = async {
-            let _turn = self.turns.begin(format!("part {}", part.name()), &self.name, part.token());
+            let _section =
+                self.exclusion.enter(format!("part {}", part.name()), &self.name, part.token());
             part.recalled().await;
         };
         let _ = part.guard().run(used).await;
         let _ = part.release().await;
     }
 
-    /// Uses something for a while that must never have two users at the same time.
-    async fn turn(self, what: String, term: Term) -> ControlFlow<()> {
-        let _turn = self.turns.begin(what, &self.name, term.epoch());
+    /// Uses a resource for a while as its leader. It must never have two at the same time.
+    async fn lead(self, resource: String, term: Term) -> ControlFlow<()> {
+        let _section = self.exclusion.enter(resource, &self.name, term.epoch());
         self.world.random_pause(5 * SECOND).await;
         ControlFlow::Continue(())
     }

@@ -10,7 +10,7 @@ use znode_testing::World;
 /// The maximum number of requests that a client sends within a second without progress.
 const REQUESTS_MAX: usize = 10;
 /// The maximum number of handshakes that a client sends in that time. It tries all servers in turn,
-/// with growing pauses between the rounds.
+/// with exponential backoff between the rounds.
 const HANDSHAKES_MAX: usize = 40;
 
 /// Requests to this path do not count, because the test itself sends them.
@@ -58,7 +58,7 @@ impl Traffic {
     /// Some seconds do not count. In the first of several seconds without progress, requests may be
     /// sent that had begun before, and each recipe may make one attempt. While the client is
     /// connected and gets no replies, it cannot know that its requests fail, and repeats none. The
-    /// first read of a node does not count either: a read-only server answers it, so caches and
+    /// first read of a node does not count either: a read-only server replies to it, so caches and
     /// lists make progress there.
     pub(super) fn check(&self, name: &str) {
         let log = self.lock();

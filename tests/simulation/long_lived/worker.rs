@@ -7,9 +7,9 @@ use tokio::time::timeout;
 use znode::{ConnectOptions, Supervisor};
 use znode_testing::World;
 
-use super::exclusion::Turns;
+use super::exclusion::Exclusion;
 use super::followers::Followers;
-use super::injected_bugs::Mistake;
+use super::injected_bugs::InjectedBug;
 use super::jobs::Jobs;
 use super::registrations::{Handle, Kind, Registrant, Running};
 use super::traffic::{BURST, Traffic};
@@ -22,7 +22,7 @@ pub(super) struct Worker {
     pub(super) followers: Followers,
     _jobs: [Running; 3],
     traffic: Traffic,
-    mistake: Option<Mistake>,
+    bug: Option<InjectedBug>,
 }
 
 impl Worker {
@@ -30,36 +30,50 @@ impl Worker {
     pub(super) async fn start(
         world: &World,
         number: usize,
-        turns: &Turns,
+        exclusion: &Exclusion,
         jobs: &Jobs,
-        mistake: Option<Mistake>,
+        bug: Option<InjectedBug>,
     ) -> Self {
         let traffic = Traffic::new(world);
-        let options = ConnectOptions::new().session_timeout(2 * SECOND);
-        let options = options.connect_timeout(2 * SECOND).read_only(true);
-        let options = options.in_flight_max(16).waiting_max(32).wire_tap(traffic.clone());
+        let options = ConnectOptions::new()
+            .session_timeout(2 * SECOND)
+            .connect_timeout(2 * SECOND)
+            .read_only(true)
+            .in_flight_max(16)
+            .waiting_max(32)
+            .wire_tap(traffic.clone());
         let options = world.linked(options);
+
         // The first client does not know all servers, and must learn of one from the configuration.
         let servers = given_servers(world, if number == 0 { 2 } else { GIVEN_SERVERS });
         let supervisor = loop {
-            if let Ok(new) = Supervisor::connect(options.clone(), &servers).await {
-                break new;
+            if let Ok(supervisor) = Supervisor::connect(options.clone(), &servers).await {
+                break supervisor;
             }
         };
-        let (world, name, turns) = (world.clone(), format!("worker-{number}"), turns.clone());
-        let registrant = Registrant { world, supervisor, name, turns };
-        let (followers, jobs) = (Followers::start(&registrant), jobs.work(&registrant));
-        Self { registrant, handles: BTreeMap::new(), followers, _jobs: jobs, traffic, mistake }
+
+        let registrant = Registrant {
+            world: world.clone(),
+            supervisor,
+            name: format!("worker-{number}"),
+            exclusion: exclusion.clone(),
+        };
+        let followers = Followers::start(&registrant);
+        let jobs = jobs.work(&registrant);
+        Self { registrant, handles: BTreeMap::new(), followers, _jobs: jobs, traffic, bug }
     }
 
     /// Registers itself, drops handles and overloads its client at random.
-    pub(super) async fn live(&mut self, until: Duration) {
+    pub(super) async fn churn(&mut self, until: Duration) {
         let world = self.registrant.world.clone();
         while world.elapsed() < until {
             let kind = Kind::ALL[world.random_below(Kind::ALL.len())];
             if world.random_below(10) == 0 {
                 let client = self.registrant.supervisor.client();
-                (0..50).for_each(|_| drop(client.exists(BURST)));
+                // A request is queued when it is called, so these are sent without being awaited.
+                for _ in 0..50 {
+                    drop(client.exists(BURST));
+                }
             }
             if self.handles.remove(&kind).is_none() || world.random_below(2) == 0 {
                 let registering = self.register(kind);
@@ -69,8 +83,9 @@ impl Worker {
             }
             world.random_pause(SECOND).await;
         }
-        // A mistake can only be found while the client is registered.
-        if world.random_below(2) == 0 || self.mistake.is_some() {
+
+        // A bug can only be found while the client is registered.
+        if world.random_below(2) == 0 || self.bug.is_some() {
             self.register_all().await;
         }
     }
@@ -87,9 +102,9 @@ impl Worker {
     }
 
     async fn register(&self, kind: Kind) -> Option<Handle> {
-        match self.mistake.filter(|_| kind == Kind::PersistentNode) {
-            Some(mistake) => Some(mistake.register(&self.registrant)),
-            None => self.registrant.register(kind).await,
+        match self.bug {
+            Some(bug) if kind == Kind::PersistentNode => Some(bug.register(&self.registrant)),
+            _ => self.registrant.register(kind).await,
         }
     }
 

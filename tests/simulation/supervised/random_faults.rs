@@ -11,13 +11,13 @@ use znode_testing::{ClusterSpec, Faults, InstanceSpec, World};
 use super::{PARENT, SUPERVISOR, options, owner};
 use crate::{SECOND, seeds};
 
-/// The supervisor of a judged run, and the nodes whose handles it holds.
+/// The supervisor of a run, and the nodes whose handles it holds.
 struct Service {
     world: World,
     supervisor: Supervisor,
     nodes: BTreeMap<usize, SupervisedEphemeral>,
     /// The number of requests that the test has sent besides those of the supervisor.
-    others: u64,
+    other_requests: u64,
 }
 
 /// The maximum number of nodes.
@@ -35,37 +35,41 @@ impl Service {
         let options = options().read_only(true).in_flight_max(4).waiting_max(4);
         let options = world.linked(options);
         let supervisor = loop {
-            if let Ok(new) = Supervisor::connect(options.clone(), &servers.join(",")).await {
-                break new;
+            if let Ok(supervisor) = Supervisor::connect(options.clone(), &servers.join(",")).await {
+                break supervisor;
             }
         };
-        let mut others = 0;
+
+        let mut other_requests = 0;
         loop {
-            others += 3;
+            other_requests += 3;
             let client = supervisor.client();
             let created = async {
                 client.add_auth("digest", "app:secret").await?;
                 client.ensure_path("/app", Parents::Persistent).await?;
-                let (mode, acl) = (CreateMode::Container, [Acl::creator_all()]);
-                client.create_with_acl(PARENT, "", mode, &acl).await
+                let acl = [Acl::creator_all()];
+                client.create_with_acl(PARENT, "", CreateMode::Container, &acl).await
             };
             match created.await {
                 Err(error) if error.kind() != ErrorKind::NodeExists => {
                     sleep(SECOND / 10).await; // virtual: the clock is paused
                 }
-                _ => break Self { world, supervisor, nodes: BTreeMap::new(), others },
+                _ => break Self { world, supervisor, nodes: BTreeMap::new(), other_requests },
             }
         }
     }
 
     /// Registers nodes, drops handles and overloads the client at random.
-    async fn live(&mut self, until: Duration) {
+    async fn churn(&mut self, until: Duration) {
         while self.world.elapsed() < until {
             let number = self.world.random_below(NODES);
             if self.world.random_below(3) == 0 {
                 let client = self.supervisor.client();
-                self.others += 50;
-                (0..50).for_each(|_| drop(client.exists("/")));
+                self.other_requests += 50;
+                // A request is queued when it is called, so these are sent without being awaited.
+                for _ in 0..50 {
+                    drop(client.exists("/"));
+                }
             }
             if self.nodes.remove(&number).is_none() {
                 let node = self.supervisor.ephemeral(&path(number), "x").unwrap();
@@ -101,19 +105,22 @@ impl Service {
 
 async fn serve(world: World) {
     let mut service = Service::start(world.clone()).await;
-    service.live(20 * SECOND).await;
+    service.churn(20 * SECOND).await;
     world.after_faults().await;
-    // The pauses after the last errors end within this time.
+    // The backoff after the last errors ends within this time.
     sleep(30 * SECOND).await; // virtual: the clock is paused
     service.check().await;
-    let requests = world.requests(SUPERVISOR).saturating_sub(service.others);
+
+    let requests = world.requests(SUPERVISOR).saturating_sub(service.other_requests);
     let seconds = world.elapsed().as_secs();
     assert!(requests < 30 * seconds, "{requests} requests in {seconds} seconds");
+
     if world.random_below(3) == 0 {
         service.replace_servers().await;
         sleep(30 * SECOND).await; // virtual: the clock is paused
         service.check().await;
     }
+
     let before = world.requests(SUPERVISOR);
     sleep(60 * SECOND).await; // virtual: the clock is paused
     let idle = world.requests(SUPERVISOR) - before;
