@@ -107,7 +107,7 @@ impl DataFile {
     /// # Errors
     /// The file cannot be read.
     pub fn used_len(&self) -> io::Result<u64> {
-        let bytes = self.named(fs::read(&self.path))?;
+        let bytes = self.with_path(fs::read(&self.path))?;
         Ok(bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1))
     }
 
@@ -131,7 +131,7 @@ impl DataFile {
             file.seek(SeekFrom::Start(offset))?;
             file.write_all(&[byte[0] ^ (1 << bit)])
         };
-        self.named(flip())
+        self.with_path(flip())
     }
 
     /// Writes these bytes at `offset`. If they do not fit into the file, the file becomes longer.
@@ -144,7 +144,7 @@ impl DataFile {
             file.seek(SeekFrom::Start(offset))?;
             file.write_all(bytes)
         };
-        self.named(write())
+        self.with_path(write())
     }
 
     /// Truncates the file to `len` bytes, to simulate a crash. If the file is shorter than that,
@@ -154,7 +154,7 @@ impl DataFile {
     /// The file cannot be written.
     pub fn truncate(&self, len: u64) -> io::Result<()> {
         let cut = || OpenOptions::new().write(true).open(&self.path)?.set_len(len);
-        self.named(cut())
+        self.with_path(cut())
     }
 
     /// Deletes the file.
@@ -162,10 +162,11 @@ impl DataFile {
     /// # Errors
     /// The file does not exist any more, or cannot be deleted.
     pub fn remove(self) -> io::Result<()> {
-        self.named(fs::remove_file(&self.path))
+        self.with_path(fs::remove_file(&self.path))
     }
 
-    fn named<T>(&self, result: io::Result<T>) -> io::Result<T> {
+    /// Adds the path of the file to an error.
+    fn with_path<T>(&self, result: io::Result<T>) -> io::Result<T> {
         result.map_err(|error| at(&self.path, &error))
     }
 }

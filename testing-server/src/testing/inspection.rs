@@ -51,9 +51,9 @@ impl TestingServer {
     }
 
     /// Returns the digest of the tree. Servers with the same nodes have the same digest, and
-    /// servers with different nodes have different digests. The digest does not cover access
-    /// control lists and the nodes below `/zookeeper`. If the server [keeps no
-    /// digest](crate::InstanceSpec::digest), this method returns zero.
+    /// servers with different nodes have different digests. The digest does not cover ACLs and the
+    /// nodes below `/zookeeper`. If the server [keeps no digest](crate::InstanceSpec::digest),
+    /// this method returns zero.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
@@ -61,7 +61,7 @@ impl TestingServer {
         self.shared().lock().core.replica.tree.digest().cast_signed()
     }
 
-    /// Returns the node at `path`, even if its access control list allows nobody to read it.
+    /// Returns the node at `path`, even if its ACL allows nobody to read it.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.

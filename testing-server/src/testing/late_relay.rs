@@ -18,8 +18,8 @@ use znode::{Connector, HostPort, SessionId, Transport};
 
 use self::connection::Connection;
 
-/// The number of the request that follows the late ones.
-const LAST: Xid = Xid(i32::MAX);
+/// The xid of the `sync` that follows the late requests. Its reply is the last one.
+const LAST_XID: Xid = Xid(i32::MAX);
 
 /// The relay of one client. Clones share it.
 #[derive(Debug, Clone, Default)]
@@ -41,7 +41,7 @@ struct State {
 struct Held {
     host: HostPort,
     session: SessionId,
-    /// The identities of the connection, and its requests.
+    /// The `auth` frames of the connection, and then its requests.
     frames: Vec<u8>,
     /// Whether the client has closed the connection of the requests.
     is_abandoned: bool,
@@ -56,7 +56,7 @@ impl LateRelay {
     }
 
     /// Lets this number of writes pass. From the next write on, the client's server seems frozen:
-    /// it answers neither the requests of the connection, nor the client's next handshake.
+    /// it replies neither to the requests of the connection, nor to the client's next handshake.
     pub fn freeze_after(&self, writes: usize) {
         self.state().countdown = Some(writes);
     }
@@ -67,21 +67,23 @@ impl LateRelay {
     }
 
     /// Ends the freeze. If the client has left the server, the future sends the handshake and the
-    /// requests, and returns the ids of the transactions that the server has answered. Otherwise the
+    /// requests, and returns the zxids in the replies to the successful writes. Otherwise the
     /// requests are lost with their connection.
     pub fn thaw<C: Connector>(&self, servers: C) -> impl Future<Output = Vec<Zxid>> + use<C> {
         let mut state = self.state();
         state.countdown = None;
         state.thaws += 1;
-        state.readers.drain(..).for_each(Waker::wake);
+        for reader in state.readers.drain(..) {
+            reader.wake();
+        }
         let held = state.held.take().filter(|held| held.is_abandoned);
         async move {
-            let mut answered = Vec::new();
+            let mut committed = Vec::new();
             if let Some(held) = held {
                 // The server may be down, and refuse or close the connection.
-                _ = held.deliver(&servers, &mut answered).await;
+                _ = held.deliver(&servers, &mut committed).await;
             }
-            answered
+            committed
         }
     }
 
@@ -91,25 +93,31 @@ impl LateRelay {
 }
 
 impl Held {
-    async fn deliver(self, servers: &impl Connector, answered: &mut Vec<Zxid>) -> io::Result<()> {
+    /// Sends the handshake and the requests, and adds the zxid of each successful write to
+    /// `committed`.
+    async fn deliver(self, servers: &impl Connector, committed: &mut Vec<Zxid>) -> io::Result<()> {
         let Some(handshake) = self.handshake else { return Ok(()) };
         let mut server = servers.connect(&self.host).await?;
         server.write_all(&handshake).await?;
         read_frame(&mut server).await?;
-        let mut last = Vec::new();
-        last.put(&RequestHeader { xid: LAST, op: OpCode::Sync.code() });
-        last.put_string("/");
-        let len = u32::try_from(last.len()).map_err(io::Error::other)?.to_be_bytes();
-        server.write_all(&[&self.frames[..], &len, &last].concat()).await?;
+
+        let mut sync = Vec::new();
+        sync.put(&RequestHeader { xid: LAST_XID, op: OpCode::Sync.code() });
+        sync.put_string("/");
+        let len = u32::try_from(sync.len()).map_err(io::Error::other)?.to_be_bytes();
+        server.write_all(&[&self.frames[..], &len, &sync].concat()).await?;
+
         let mut writes = xids_of_writes(&self.frames);
         loop {
             let frame = read_frame(&mut server).await?;
             let header: ReplyHeader = Decoder::new(&frame).read().map_err(io::Error::other)?;
-            if header.xid == LAST {
+            if header.xid == LAST_XID {
                 return Ok(());
             }
             let is_write = writes.extract_if(.., |xid| *xid == header.xid).count() > 0;
-            answered.extend((is_write && header.error == ErrorCode::Ok).then_some(header.zxid));
+            if is_write && header.error == ErrorCode::Ok {
+                committed.push(header.zxid);
+            }
         }
     }
 }
@@ -132,7 +140,8 @@ fn xids_of_writes(frames: &[u8]) -> Vec<Xid> {
 }
 
 async fn read_frame(server: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
-    let (len, mut frame) = (server.read_u32().await?, Vec::new());
+    let len = server.read_u32().await?;
+    let mut frame = Vec::new();
     server.take(len.into()).read_to_end(&mut frame).await?;
     Ok(frame)
 }

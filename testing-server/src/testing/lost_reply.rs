@@ -147,6 +147,7 @@ impl TestingServer {
     /// # Cancel safety
     /// The expiry begins when the future is polled for the first time, or when a server that was
     /// just started begins to run. Dropping the future after that does not undo this.
+    #[doc(alias = "KillSession", alias = "injectSessionExpiration")]
     pub async fn expire(&self, session: SessionId) -> bool {
         let is_immediate =
             self.disk_options().is_none() && self.shared().lock().core.peer.is_none();
@@ -156,6 +157,7 @@ impl TestingServer {
                 return false;
             }
         }
+
         if !self.begin_expiry(session) {
             return false;
         }
@@ -165,9 +167,9 @@ impl TestingServer {
 
     /// Begins to expire a session. Returns whether the server can do that.
     pub(crate) fn begin_expiry(&self, session: SessionId) -> bool {
-        let can = self.shared().lock().core.can_expire(session);
+        let can_expire = self.shared().lock().core.can_expire(session);
         self.shared().run([Input::Expire(session)]);
-        can
+        can_expire
     }
 
     pub(crate) fn has_session(&self, session: SessionId) -> bool {
@@ -178,11 +180,11 @@ impl TestingServer {
     async fn while_running(&self, holds: impl Fn(&Engine) -> bool) {
         self.shared().lock().reports_moves = true;
         loop {
-            let moved = self.shared().has_moved.notified();
+            let progress = self.shared().has_moved.notified();
             if !self.is_running() || !holds(&self.shared().lock()) {
                 return;
             }
-            moved.await;
+            progress.await;
         }
     }
 
@@ -199,9 +201,10 @@ impl TestingServer {
     /// # Cancel safety
     /// The server stops when the future is polled for the first time. The future then only waits
     /// until the port and the files are free, and dropping it does not cancel the stop.
+    #[doc(alias = "crash")]
     pub async fn kill(&self) {
-        let _turn = self.turn().await;
+        let _lifecycle = self.lock_lifecycle().await;
         self.shared().kill();
-        self.stop_in_turn().await;
+        self.stop_locked().await;
     }
 }

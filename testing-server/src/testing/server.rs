@@ -54,7 +54,7 @@ use crate::io::wall_clock::WallClock;
 /// reads them again at each restart.
 ///
 /// The server runs on the tokio runtime that started it. Without a runtime, or with
-/// [`own_thread`](InstanceSpec::own_thread), it has a thread of its own, as blocking clients need.
+/// [`own_thread`](InstanceSpec::own_thread), it has its own thread, as blocking clients need.
 /// A test can pause the clock of its runtime. If the clients of the test then connect through
 /// [`connector`](Self::connector), waiting takes no real time: a session expires as soon as the
 /// runtime has no other work. Such a test runs in exactly the same way each time.
@@ -66,6 +66,7 @@ use crate::io::wall_clock::WallClock;
 /// the last writes are completed a moment later. A server that this process starts on the same data
 /// directory waits for these writes.
 #[derive(Debug)]
+#[doc(alias = "TestingZooKeeperServer", alias = "embedded")]
 pub struct TestingServer {
     shared: Arc<Shared>,
     connector: MemoryConnector,
@@ -81,7 +82,8 @@ pub struct TestingServer {
     membership: Option<Membership>,
     /// The running server task; `None` while the server is stopped.
     running: Mutex<Option<Running>>,
-    /// Held during a stop or a restart. It is tokio's, since a stop waits for the server's task.
+    /// Serializes stops and restarts. It is tokio's mutex, since a stop waits for the server's
+    /// task.
     turn: AssertUnwindSafe<tokio::sync::Mutex<()>>,
 }
 
@@ -147,6 +149,7 @@ impl TestingServer {
             let file = config_file.clone().map(|path| ConfigFile { path, me: *me });
             disk.config_file = file;
         }
+
         let server = Self {
             shared: Shared::new(settings.clone()),
             settings,
@@ -159,6 +162,7 @@ impl TestingServer {
             running: Mutex::new(None),
             turn: AssertUnwindSafe::default(),
         };
+
         if spec.follows_system_clock {
             server.shared.follow_clock(WallClock::of_system());
         }
@@ -166,6 +170,7 @@ impl TestingServer {
             let mut engine = server.shared.lock();
             server.join(&mut engine.core, None, Epochs::default());
         }
+
         prepare(&mut server.shared.lock());
         server.serve(listeners)?;
         Ok(server)
@@ -186,15 +191,15 @@ impl TestingServer {
         self.addresses.secure()
     }
 
-    /// Returns the address of the admin server, if it is [enabled](InstanceSpec::admin). (Feature
-    /// `admin`.)
+    /// Returns the address of the admin server, if it is [enabled](InstanceSpec::admin). Requires
+    /// the `admin` feature.
     #[cfg(feature = "admin")]
     pub fn admin_address(&self) -> Option<SocketAddr> {
         self.addresses.admin()
     }
 
     /// Returns the address of the Prometheus metrics endpoint, if it is
-    /// [enabled](InstanceSpec::metrics). (Feature `admin`.)
+    /// [enabled](InstanceSpec::metrics). Requires the `admin` feature.
     #[cfg(feature = "admin")]
     pub fn metrics_address(&self) -> Option<SocketAddr> {
         self.addresses.metrics()
@@ -247,16 +252,17 @@ impl TestingServer {
     /// The stop begins when the future is polled for the first time. Dropping the future after that
     /// does not cancel the stop.
     pub async fn stop(&self) {
-        let _turn = self.turn().await;
-        self.stop_in_turn().await;
+        let _lifecycle = self.lock_lifecycle().await;
+        self.stop_locked().await;
     }
 
     /// Waits for the earlier stops and restarts. Without any, the first poll succeeds.
-    pub(super) async fn turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+    pub(super) async fn lock_lifecycle(&self) -> tokio::sync::MutexGuard<'_, ()> {
         unconstrained(self.turn.lock()).await
     }
 
-    pub(super) async fn stop_in_turn(&self) {
+    /// Stops the server. The caller holds the [lifecycle lock](Self::lock_lifecycle).
+    pub(super) async fn stop_locked(&self) {
         if let Some(Running { _task, stop, stopped }) = self.take_running() {
             self.connector.open(None);
             // The task may have ended together with its runtime. In that case the server has
@@ -299,8 +305,8 @@ impl TestingServer {
     /// If the future is dropped, it is possible that the server was stopped and not started again.
     /// No data is lost.
     pub async fn restart(&self) -> io::Result<()> {
-        let _turn = self.turn().await;
-        self.stop_in_turn().await;
+        let _lifecycle = self.lock_lifecycle().await;
+        self.stop_locked().await;
         let (_, listeners) = self.addresses.bind()?;
         self.serve(listeners)?;
         self.reserved.release();
@@ -332,11 +338,13 @@ impl TestingServer {
         let lock = DirectoryLock::take(options)?;
         let files = Files::new(&options.faults);
         let loaded = load(&files, options, &self.settings)?;
+
         let mut core = ServerCore::standalone(loaded.replica);
         if self.membership.is_some() {
-            let quorums = match self.settings.rules.reconfig_enabled {
-                true => config_file::load(&files, options)?,
-                false => None,
+            let quorums = if self.settings.rules.reconfig_enabled {
+                config_file::load(&files, options)?
+            } else {
+                None
             };
             let epochs = epochs(&files, options, core.replica.last_processed)?;
             self.join(&mut core, quorums, epochs);
@@ -348,6 +356,7 @@ impl TestingServer {
         if !loaded.is_trusted {
             missing_data(options, self.membership.is_some())?;
         }
+
         let shared = Arc::downgrade(&self.shared);
         let seed = self.settings.hash_seed;
         let disk = Disk::start(options.clone(), lock, seed, loaded.replayed, shared)?;
@@ -399,6 +408,7 @@ impl TestingServer {
         self.load()?;
         // A core loaded from files does not know its ports yet.
         self.shared.set_ports(self.addresses.plain(), self.addresses.secure());
+
         let (stop, stop_requested) = oneshot::channel();
         let (report_stopped, stopped) = oneshot::channel();
         let (open_pipe, pipes) = mpsc::unbounded_channel();
@@ -415,11 +425,12 @@ impl TestingServer {
             stop: stop_requested,
             stopped: report_stopped,
         };
+
         self.shared.lock().is_starting = true;
-        let owner = OwnedTask::spawn(self.own_thread, || Ok(acceptor.run()))?;
+        let task = OwnedTask::spawn(self.own_thread, || Ok(acceptor.run()))?;
         self.connector.open(Some(open_pipe));
         *self.running.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some(Running { _task: owner, stop, stopped });
+            Some(Running { _task: task, stop, stopped });
         Ok(())
     }
 }
@@ -429,9 +440,9 @@ impl TestingServer {
 ///
 /// # Errors
 /// The server is standalone, so no other server has the data.
-fn missing_data(options: &DiskOptions, has_others: bool) -> io::Result<()> {
+fn missing_data(options: &DiskOptions, is_member: bool) -> io::Result<()> {
     let dir = options.data_dir.display();
-    if has_others {
+    if is_member {
         tracing::warn!(
             %dir,
             "no data, and db.autocreate=false: this server does not vote until it has synchronized \

@@ -50,7 +50,7 @@ pub struct NodeView {
     pub data: Option<Bytes>,
     /// The metadata of the node, as clients see it.
     pub stat: Stat,
-    /// The access control list: permissions, scheme and id of each entry.
+    /// The ACL: permissions, scheme and id of each entry.
     pub acl: Vec<(Perms, String, String)>,
     /// The names of the children, sorted.
     pub children: Vec<String>,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use znode::proto::SessionId;
 
-use super::{TestingCluster, number};
+use super::{TestingCluster, to_sid};
 use crate::ensemble::quorum::Sid;
 
 impl TestingCluster {
@@ -19,6 +19,7 @@ impl TestingCluster {
     /// # Cancel safety
     /// The server stops when the future is polled for the first time. Dropping the future after
     /// that does not cancel the stop.
+    #[doc(alias = "killServer", alias = "crash")]
     pub async fn kill(&self, id: u64) {
         self.server(id).kill().await;
     }
@@ -47,6 +48,7 @@ impl TestingCluster {
     ///
     /// # Cancel safety
     /// The same as for [`TestingServer::restart`](crate::TestingServer::restart).
+    #[doc(alias = "restartServer")]
     pub async fn restart(&self, id: u64) -> io::Result<()> {
         self.server(id).restart().await
     }
@@ -88,6 +90,7 @@ impl TestingCluster {
     ///
     /// # Panics
     /// If there is no server with one of these numbers.
+    #[doc(alias = "split_brain")]
     pub fn partition(&self, one: &[u64], other: &[u64]) {
         self.partition_one_way(one, other);
         self.partition_one_way(other, one);
@@ -142,6 +145,7 @@ impl TestingCluster {
 
     /// Ends all partitions and removes all delays between servers. Held messages arrive now.
     /// Messages that are already on their way through a slow link keep their delay.
+    #[doc(alias = "repair")]
     pub fn heal(&self) {
         self.switchboard.heal();
     }
@@ -165,12 +169,13 @@ impl TestingCluster {
     pub async fn expire(&self, session: SessionId) -> bool {
         let mut has_begun = false;
         loop {
-            let leader = self.lasting_leader().await;
+            let leader = self.stable_leader().await;
             let server = self.server(leader);
             if !server.begin_expiry(session) {
                 return has_begun;
             }
             has_begun = true;
+
             let epoch = server.shared().lock().core.epoch();
             let is_pending = || {
                 let core = &server.shared().lock().core;
@@ -179,11 +184,12 @@ impl TestingCluster {
             let ended = self.until(|| !is_pending() || !self.has_quorum(leader));
             let ended = self.within_limit("the end of a session", ended).await;
             ended.unwrap_or_else(|error| panic!("{error}"));
+
             if !server.has_session(session) || !self.servers.keys().any(|id| self.has_quorum(*id)) {
                 return true;
             }
             // The next leader may lack the expiry.
-            self.moved().await;
+            self.next_progress().await;
         }
     }
 
@@ -195,6 +201,6 @@ impl TestingCluster {
         for id in from.iter().chain(to) {
             self.server(*id);
         }
-        from.iter().flat_map(|from| to.iter().map(|to| (number(*from), number(*to)))).collect()
+        from.iter().flat_map(|from| to.iter().map(|to| (to_sid(*from), to_sid(*to)))).collect()
     }
 }

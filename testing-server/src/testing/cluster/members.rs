@@ -6,7 +6,7 @@ use std::io;
 use znode::proto::requests::ReconfigRequest;
 use znode::proto::{ErrorCode, Zxid};
 
-use super::{TestingCluster, no_such_server, number};
+use super::{TestingCluster, no_such_server, to_sid};
 use crate::config::instance_spec::InstanceSpec;
 use crate::ensemble::peer::QuorumPeer;
 use crate::ensemble::quorum::member::{Member, Role};
@@ -60,6 +60,7 @@ impl TestingCluster {
     /// # Cancel safety
     /// If the new server is already running when the future is dropped, this server keeps running.
     /// Then it is not known whether the server will become a member.
+    #[doc(alias = "reconfig")]
     pub async fn join(&mut self, role: Role) -> io::Result<u64> {
         self.join_with(role, self.spec.each.clone()).await
     }
@@ -83,17 +84,19 @@ impl TestingCluster {
             let why = format!("cannot add server {id}: server numbers must be at most 254");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
-        let sid = number(id);
+
+        let sid = to_sid(id);
         self.spec.others.insert(id, spec);
         let spec = self.spec.instance(id);
-        let opened = spec.listen_addresses()?.bind()?;
+        let listeners = spec.listen_addresses()?.bind()?;
         let mut initial = self.config();
-        let member = super::member(id, role, &opened.0);
+        let member = super::member(id, role, &listeners.0);
         // Version zero makes this configuration older than any that the other servers have
         // committed.
         initial.members.insert(sid, member.clone());
         initial.version = Zxid::ZERO;
-        self.add(id, opened, initial, &spec)?;
+        self.add(id, listeners, initial, &spec)?;
+
         // The data of an earlier cluster may name this server with another port.
         self.trust_addresses(id, Zxid(self.config().version.0 + 1));
         let is_done = |known: &Member| known.role == role && known.client == member.client;
@@ -119,7 +122,7 @@ impl TestingCluster {
     /// # Cancel safety
     /// If the future is dropped, it is not known whether the server will be removed.
     pub async fn remove(&self, id: u64) -> io::Result<()> {
-        let sid = number(id);
+        let sid = to_sid(id);
         // The data of an earlier cluster may have members that this cluster has not started.
         if !self.servers.contains_key(&id) && !self.config().members.contains_key(&sid) {
             let why = no_such_server(id, self.servers.len() as u64);
@@ -181,7 +184,7 @@ impl TestingCluster {
     /// # Cancel safety
     /// If the future is dropped, it is not known whether the role will change.
     pub async fn change_role(&self, id: u64, role: Role) -> io::Result<()> {
-        let sid = number(id);
+        let sid = to_sid(id);
         let Some(member) = self.config().members.remove(&sid) else {
             let why = format!("server {id} is not a member of the cluster");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
@@ -208,12 +211,12 @@ impl TestingCluster {
     /// # Panics
     /// If there is no server with this number.
     pub fn configuration(&self, id: u64) -> String {
-        text::print(&agreed(self.server(id)))
+        text::print(&committed_config(self.server(id)))
     }
 
     /// Returns the newest configuration that any server knows to be committed.
     pub(crate) fn config(&self) -> QuorumConfig {
-        let configs = self.servers.values().map(agreed);
+        let configs = self.servers.values().map(committed_config);
         configs.max_by_key(|config| config.version).unwrap_or_else(no_members)
     }
 
@@ -225,7 +228,7 @@ impl TestingCluster {
         let stored = self.config();
         let mut real = stored.clone();
         for (id, server) in &self.servers {
-            if let Some(member) = real.members.get_mut(&number(*id)) {
+            if let Some(member) = real.members.get_mut(&to_sid(*id)) {
                 member.client = super::member(*id, member.role, server.addresses()).client;
             }
         }
@@ -240,8 +243,11 @@ impl TestingCluster {
             self.reconfigure("a configuration with the new addresses", &request, is_done).await?;
             self.converged().await?;
         }
+
         let version = self.config().version;
-        self.servers.keys().for_each(|id| self.trust_addresses(*id, version));
+        for id in self.servers.keys() {
+            self.trust_addresses(*id, version);
+        }
         Ok(())
     }
 
@@ -257,7 +263,7 @@ impl TestingCluster {
         member: &Member,
         is_done: impl Fn(&Member) -> bool,
     ) -> io::Result<()> {
-        let sid = number(id);
+        let sid = to_sid(id);
         let role = if member.votes() { "a voter" } else { "an observer" };
         let awaited = format!("server {id} to become {role}");
         let is_done = |config: &QuorumConfig| config.members.get(&sid).is_some_and(&is_done);
@@ -295,18 +301,23 @@ impl TestingCluster {
             }
             // The request itself counts as progress, so wait for the progress after it. A leader
             // sends pings regularly, so this wait is short.
-            let moved = self.moved();
+            let progress = self.next_progress();
             if !is_done(&self.config()) {
-                moved.await;
+                progress.await;
             }
         }
+
         let version = self.config().version;
         self.until(|| {
             let leader = self.current_leader();
-            let servers = self.servers.iter();
-            let reached = servers.filter(|(id, _)| self.reaches(**id, leader.unwrap_or(**id)));
-            // A later change may have undone this one.
-            reached.map(|(_, server)| agreed(server)).all(|it| is_done(&it) || it.version > version)
+            self.servers.iter().all(|(&id, server)| {
+                if !self.reaches(id, leader.unwrap_or(id)) {
+                    return true;
+                }
+                let config = committed_config(server);
+                // A later change may have undone this one.
+                is_done(&config) || config.version > version
+            })
         })
         .await;
         Ok(())
@@ -314,7 +325,7 @@ impl TestingCluster {
 }
 
 /// Returns the newest configuration that a server knows to be committed.
-fn agreed(server: &TestingServer) -> QuorumConfig {
+fn committed_config(server: &TestingServer) -> QuorumConfig {
     let engine = server.shared().lock();
     let peer: Option<&QuorumPeer> = engine.core.peer.as_deref();
     peer.map_or_else(no_members, |peer| peer.state.quorums.committed.clone())

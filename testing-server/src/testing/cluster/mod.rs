@@ -111,26 +111,31 @@ impl TestingCluster {
             let why = format!("ClusterSpec::server: {}", no_such_server(*id, count));
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
+
         let mut cluster = Self {
             servers: BTreeMap::new(),
             spec: Box::new(spec),
             switchboard,
             connector: ClusterConnector::default(),
         };
+
         // Bind all ports first, since every server needs the client addresses of all members.
-        let opened =
-            (1..=count).map(|id| Ok((id, cluster.spec.instance(id).listen_addresses()?.bind()?)));
-        let opened = opened.collect::<io::Result<Vec<_>>>()?;
+        let mut bound = Vec::new();
+        for id in 1..=count {
+            bound.push((id, cluster.spec.instance(id).listen_addresses()?.bind()?));
+        }
         let participants = cluster.spec.participants;
-        let members = opened.iter().map(|(id, (addresses, _))| {
+        let members = bound.iter().map(|(id, (addresses, _))| {
             let role = if *id > participants { Role::Observer } else { Role::Participant };
-            (number(*id), member(*id, role, addresses))
+            (to_sid(*id), member(*id, role, addresses))
         });
         let config = QuorumConfig::majority(members.collect());
-        for (id, opened) in opened {
+
+        for (id, listeners) in bound {
             let spec = cluster.spec.instance(id);
-            cluster.add(id, opened, config.clone(), &spec)?;
+            cluster.add(id, listeners, config.clone(), &spec)?;
         }
+
         let all_serve =
             || cluster.servers.values().all(|server| server.shared().lock().is_serving());
         cluster.within_limit("all servers to serve clients", cluster.until(all_serve)).await?;
@@ -142,11 +147,11 @@ impl TestingCluster {
     fn add(
         &mut self,
         id: u64,
-        opened: (ListenAddresses, Listeners),
+        listeners: (ListenAddresses, Listeners),
         config: QuorumConfig,
         spec: &InstanceSpec,
     ) -> io::Result<()> {
-        let me = number(id);
+        let me = to_sid(id);
         let membership = Membership {
             me,
             config,
@@ -155,7 +160,7 @@ impl TestingCluster {
             standalone_enabled: false,
             network: Network::Memory(self.switchboard.plug(me)),
         };
-        let server = TestingServer::start_on(opened, spec, Some(membership), |engine| {
+        let server = TestingServer::start_on(listeners, spec, Some(membership), |engine| {
             // In virtual time, no server is ever short of processor time.
             engine.cluster_faults = (!self.spec.is_simulated).then(|| self.switchboard.plug(me));
             engine.addresses_valid_from = Zxid(i64::MAX);
@@ -164,6 +169,7 @@ impl TestingCluster {
         if let Some(recorder) = self.switchboard.recorder() {
             server.shared().record_to(recorder);
         }
+
         self.connector.servers().insert(server.connect_string(), server.connector());
         if self.spec.is_simulated {
             // A client with this connector can also name a simulated server by its loopback address.
@@ -235,8 +241,8 @@ fn member(sid: u64, role: Role, addresses: &ListenAddresses) -> Member {
     Member { addresses: vec![address], role, client, secure_client: None }
 }
 
-fn number(sid: u64) -> Sid {
-    Sid(i64::try_from(sid).unwrap_or(i64::MAX))
+fn to_sid(id: u64) -> Sid {
+    Sid(i64::try_from(id).unwrap_or(i64::MAX))
 }
 
 /// Connects clients in the same process to the servers of a [`TestingCluster`] through in-memory

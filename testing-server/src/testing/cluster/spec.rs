@@ -173,6 +173,7 @@ impl ClusterSpec {
     /// [`finalize_wait`](Self::finalize_wait) if that is longer. In a simulation, only the time
     /// limit of the simulation applies by default. The limit follows the clock of the caller's
     /// tokio runtime; a caller without one waits without a limit.
+    #[doc(alias = "timeout")]
     pub fn wait_limit(mut self, limit: Duration) -> Self {
         self.wait_limit = Some(limit);
         self
@@ -191,7 +192,9 @@ impl ClusterSpec {
     #[cfg(feature = "simulation")]
     pub(crate) fn simulated(mut self, time: SystemTime) -> Self {
         for spec in std::iter::once(&mut self.each).chain(self.others.values_mut()) {
-            (spec.disk, spec.own_thread, spec.started_at) = (None, false, Some(time));
+            spec.disk = None;
+            spec.own_thread = false;
+            spec.started_at = Some(time);
         }
         self.is_simulated = true;
         self
@@ -206,8 +209,9 @@ impl ClusterSpec {
     /// Applies [`InstanceSpec::like_apache`] to all servers.
     #[cfg(feature = "simulation")]
     pub(crate) fn like_apache(mut self) -> Self {
-        let specs = std::iter::once(&mut self.each).chain(self.others.values_mut());
-        specs.for_each(|spec| spec.rules.imitate_apache());
+        for spec in std::iter::once(&mut self.each).chain(self.others.values_mut()) {
+            spec.rules.imitate_apache();
+        }
         self
     }
 
@@ -246,25 +250,27 @@ impl ClusterSpec {
     /// Returns the settings of a server for elections and for its connections to the others.
     pub(super) fn peer_settings(&self, spec: &InstanceSpec) -> PeerSettings {
         let mut keys = spec.peer_keys.clone();
-        let or = |ticks, default| if ticks == 0 { default } else { ticks };
-        keys.sync_limit = self.sync_limit.unwrap_or(or(keys.sync_limit, SYNC_LIMIT));
-        keys.init_limit = or(keys.init_limit, INIT_LIMIT);
+        let or_default = |ticks, default| if ticks == 0 { default } else { ticks };
+        keys.sync_limit = self.sync_limit.unwrap_or(or_default(keys.sync_limit, SYNC_LIMIT));
+        keys.init_limit = or_default(keys.init_limit, INIT_LIMIT);
         keys.connect_to_learner_master_limit =
-            or(keys.connect_to_learner_master_limit, keys.init_limit);
+            or_default(keys.connect_to_learner_master_limit, keys.init_limit);
+
         let mut settings = keys.peer_settings(&spec.rules);
         settings.leader_serves = self.leader_serves.unwrap_or(settings.leader_serves);
         settings.local_sessions = self.local_sessions.unwrap_or(settings.local_sessions);
         settings.read_only_after = self.read_only_after.or(settings.read_only_after);
-        if let Some(wait) =
-            self.finalize_wait.or((!spec.rules.like_apache).then_some(FINALIZE_WAIT))
-        {
+
+        let default_wait = if spec.rules.like_apache { None } else { Some(FINALIZE_WAIT) };
+        if let Some(wait) = self.finalize_wait.or(default_wait) {
             scale_election(&mut settings, &keys, wait);
         }
         settings
     }
 }
 
-/// Sets how long an election waits for a better vote, and adapts the pauses that no key has changed.
+/// Sets how long an election waits for a better vote, and adapts the delays that no key has
+/// changed.
 fn scale_election(settings: &mut PeerSettings, keys: &Ensemble, wait: Duration) {
     let defaults = Ensemble::default();
     settings.election.finalize_wait = wait;

@@ -7,11 +7,11 @@ use std::task::Poll;
 use znode::proto::{SessionId, Zxid};
 use znode::task::Runtime;
 
-use super::{TestingCluster, number};
+use super::{TestingCluster, to_sid};
 use crate::io::engine::Engine;
 use crate::testing::server::TestingServer;
 
-/// The number of parts in which the time limit of a wait passes. A process that was suspended, for
+/// The number of parts into which the timeout of a wait is split. A process that was suspended, for
 /// example by a debugger, loses only one of them.
 const LIMIT_PARTS: u32 = 10;
 
@@ -32,22 +32,22 @@ impl TestingCluster {
     }
 
     /// Waits as [`leader`](Self::leader) does, but for a leader that is not about to be replaced.
-    pub(super) async fn lasting_leader(&self) -> u64 {
+    pub(super) async fn stable_leader(&self) -> u64 {
         self.leader_except(|id| self.will_be_replaced(id)).await
     }
 
     async fn leader_except(&self, is_skipped: impl Fn(u64) -> bool) -> u64 {
-        let lasting = async {
+        let election = async {
             loop {
-                let moved = self.moved();
+                let progress = self.next_progress();
                 let leader = self.elected().await;
                 if !is_skipped(leader) {
                     return leader;
                 }
-                moved.await;
+                progress.await;
             }
         };
-        self.within_limit("a leader", lasting).await.unwrap_or_else(|error| panic!("{error}"))
+        self.within_limit("a leader", election).await.unwrap_or_else(|error| panic!("{error}"))
     }
 
     /// Returns whether a quorum of servers cannot reach the leader, but can reach another server.
@@ -73,7 +73,7 @@ impl TestingCluster {
         let works =
             |server: &TestingServer| server.is_running() && !server.shared().lock().is_paused();
         [one, other].iter().all(|id| self.servers.get(id).is_some_and(works))
-            && !self.switchboard.is_cut(number(one), number(other))
+            && !self.switchboard.is_cut(to_sid(one), to_sid(other))
     }
 
     /// Waits until all running servers serve clients and have the same data and the same sessions,
@@ -102,11 +102,11 @@ impl TestingCluster {
     /// Waits for a leader without a limit, and returns its number.
     pub(super) async fn elected(&self) -> u64 {
         loop {
-            let moved = self.moved();
+            let progress = self.next_progress();
             if let Some(id) = self.current_leader() {
                 return id;
             }
-            moved.await;
+            progress.await;
         }
     }
 
@@ -139,6 +139,7 @@ impl TestingCluster {
                 return Ok(done);
             }
         }
+
         let servers = self.servers.iter();
         let servers = servers.map(|(id, server)| format!("server {id}: {}", describe(server)));
         let servers = servers.collect::<Vec<_>>().join("; ");
@@ -149,27 +150,28 @@ impl TestingCluster {
     /// Waits without a limit until `done` returns `true`.
     pub(crate) async fn until(&self, done: impl Fn() -> bool) {
         loop {
-            let moved = self.moved();
+            let progress = self.next_progress();
             if done() {
                 return;
             }
-            moved.await;
+            progress.await;
         }
     }
 
     /// Returns a future that completes when any server makes progress after this call.
-    pub(super) fn moved(&self) -> impl Future<Output = ()> + '_ {
+    pub(super) fn next_progress(&self) -> impl Future<Output = ()> + '_ {
         let servers = self.servers.values();
-        let notices = servers.map(|server| {
-            let mut notice = Box::pin(server.shared().has_moved.notified());
+        let notifications = servers.map(|server| {
+            let mut notified = Box::pin(server.shared().has_moved.notified());
             // Register now, not at the first poll, so that no notification is missed.
-            notice.as_mut().enable();
-            notice
+            notified.as_mut().enable();
+            notified
         });
-        let mut notices: Vec<_> = notices.collect();
+        let mut notifications: Vec<_> = notifications.collect();
         std::future::poll_fn(move |context| {
-            let rung = notices.iter_mut().any(|notice| notice.as_mut().poll(context).is_ready());
-            if rung { Poll::Ready(()) } else { Poll::Pending }
+            let is_notified =
+                notifications.iter_mut().any(|notified| notified.as_mut().poll(context).is_ready());
+            if is_notified { Poll::Ready(()) } else { Poll::Pending }
         })
     }
 

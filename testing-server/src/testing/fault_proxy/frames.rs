@@ -5,7 +5,7 @@ use super::rules::{FrameAction, Triggers};
 /// The length of the field with which each frame begins.
 const PREFIX_LEN: usize = 4;
 
-/// The number of bytes of a frame that decide its fate: the header of a reply.
+/// The number of bytes of a frame that the triggers need: the header of a reply.
 const HEADER_LEN: usize = 16;
 
 /// The maximum length of a frame. Text, such as the reply to a four-letter word, always begins with
@@ -20,7 +20,7 @@ pub(super) struct Frames {
     held: Vec<u8>,
     position: Position,
     /// Whether the first frame, the connect response, has begun.
-    greeted: bool,
+    has_seen_first: bool,
 }
 
 #[derive(Default, Clone, Copy)]
@@ -67,13 +67,15 @@ impl Frames {
                     (PREFIX_LEN + len, header)
                 }
             };
-            let fate = triggers.filter(header, !self.greeted);
-            self.greeted = true;
-            match (fate, self.position) {
+
+            let action = triggers.filter(header, !self.has_seen_first);
+            self.has_seen_first = true;
+            match (action, self.position) {
                 (FrameAction::Lost, _) => return (bytes[..passed].to_vec(), true),
-                (_, Position::Unframed) => return (bytes, fate == FrameAction::Last),
+                (_, Position::Unframed) => return (bytes, action == FrameAction::Last),
                 _ => {
-                    self.position = Position::Body { left: len, is_last: fate == FrameAction::Last }
+                    self.position =
+                        Position::Body { left: len, is_last: action == FrameAction::Last }
                 }
             }
         }

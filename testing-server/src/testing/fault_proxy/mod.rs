@@ -25,8 +25,8 @@ use znode::{ConnectString, HostPort, Scheme};
 use rules::{Rules, Triggers};
 
 /// How long to wait after an error of `accept`. The usual cause is a lack of file descriptors.
-/// Without this pause, the task would use the whole processor for retries.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
+/// Without this delay, the task would use the whole processor for retries.
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// A TCP proxy that injects network faults between clients and a ZooKeeper server. Clients connect
 /// to the proxy instead of the server. The proxy can delay or stall data, close connections, and
@@ -54,6 +54,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
 /// # }
 /// ```
 #[derive(Debug)]
+#[doc(alias = "toxiproxy", alias = "chaos")]
 pub struct FaultProxy {
     address: SocketAddr,
     rules: watch::Sender<Rules>,
@@ -63,7 +64,7 @@ pub struct FaultProxy {
 
 impl FaultProxy {
     /// Starts a proxy for the server at `target` (`host:port`), on a free port of 127.0.0.1. Each
-    /// server of an ensemble needs a proxy of its own.
+    /// server of an ensemble needs its own proxy.
     ///
     /// If the clients use TLS, the proxy cannot distinguish replies: [`cut_after`](Self::cut_after)
     /// and [`lose_next_reply`](Self::lose_next_reply) then close a connection at any time.
@@ -78,12 +79,12 @@ impl FaultProxy {
         let target = parse_target(&target.into())?;
         let listener = SocketOptions::default().listen((Ipv4Addr::LOCALHOST, 0).into())?;
         let address = listener.local_addr()?;
-        let (rules, seen) = watch::channel(Rules::default());
+        let (rules, receiver) = watch::channel(Rules::default());
         let triggers = Arc::new(Triggers::default());
-        let owner = OwnedTask::spawn(false, || {
-            Ok(serve(ListeningSocket::new(listener)?, target, seen, Arc::clone(&triggers)))
+        let task = OwnedTask::spawn(false, || {
+            Ok(serve(ListeningSocket::new(listener)?, target, receiver, Arc::clone(&triggers)))
         })?;
-        Ok(Self { address, rules, triggers, _task: owner })
+        Ok(Self { address, rules, triggers, _task: task })
     }
 
     /// Returns the connect string for clients: `127.0.0.1:PORT`.
@@ -124,6 +125,7 @@ impl FaultProxy {
     /// Ends the faults that [`latency`](Self::latency), [`bandwidth`](Self::bandwidth),
     /// [`stall`](Self::stall), [`half_open`](Self::half_open) and [`refuse`](Self::refuse) have
     /// started. Closed connections stay closed, and lost data stays lost.
+    #[doc(alias = "repair")]
     pub fn heal(&self) {
         self.rules.send_modify(|rules| {
             *rules = Rules { cuts: rules.cuts, resets: rules.resets, ..Rules::default() };
@@ -189,19 +191,24 @@ async fn serve(
                     Ok((client, _)) => client,
                     Err(error) => {
                         tracing::debug!(%error, "the fault proxy cannot accept a connection");
-                        sleep(ACCEPT_PAUSE).await; // too many open files, for example
+                        sleep(ACCEPT_RETRY_DELAY).await; // too many open files, for example
                         continue;
                     }
                 };
-                let before = rules.borrow().clone();
-                if before.refusing {
+
+                let initial_rules = rules.borrow().clone();
+                if initial_rules.refusing {
                     continue;
                 }
-                let (target, rules, triggers) = (target.clone(), rules.clone(), triggers.clone());
+
+                let target = target.clone();
+                let rules = rules.clone();
+                let triggers = Arc::clone(&triggers);
                 connections.spawn(async move {
                     match TcpStream::connect((target.host(), target.port())).await {
                         Ok(server) => {
-                            pump::connection(client, server, &before, rules, &triggers).await;
+                            pump::connection(client, server, &initial_rules, rules, &triggers)
+                                .await;
                         }
                         Err(error) => {
                             let what = "the fault proxy cannot connect to the server";

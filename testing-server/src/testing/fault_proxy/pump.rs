@@ -22,16 +22,16 @@ const CHUNKS_MAX: usize = 64;
 /// With a limited bandwidth, data is written in this many pieces a second.
 const PIECES_PER_SECOND: u32 = 100;
 /// How much time a link with a limited bandwidth makes up for, because timers fire late. After a
-/// longer pause, such as a stall, the data that has waited must not arrive in a burst.
+/// longer interruption, such as a stall, the data that has waited must not arrive in a burst.
 const CATCH_UP_MAX: Duration = Duration::from_millis(20);
 
-/// Forwards bytes until the server closes the connection, it breaks, or the proxy cuts it. `before`
-/// holds the rules at the time when the connection was accepted; a higher count of cuts or resets
-/// ends the connection.
+/// Forwards bytes until the server closes the connection, it breaks, or the proxy cuts it.
+/// `initial_rules` are those at the time when the connection was accepted; a higher count of cuts
+/// or resets ends the connection.
 pub(super) async fn connection(
     mut client: TcpStream,
     mut server: TcpStream,
-    before: &Rules,
+    initial_rules: &Rules,
     rules: watch::Receiver<Rules>,
     triggers: &Triggers,
 ) {
@@ -40,14 +40,17 @@ pub(super) async fn connection(
         // latency.
         stream.set_nodelay(true).ok();
     }
+
     let mut reset = false;
     {
         let (mut client_in, client_out) = client.split();
         let (server_in, server_out) = server.split();
         let mut changes = rules.clone();
         let ended = async {
-            let over = |rules: &Rules| (rules.cuts, rules.resets) != (before.cuts, before.resets);
-            changes.wait_for(over).await.is_ok_and(|rules| rules.resets != before.resets)
+            let is_ended = |rules: &Rules| {
+                rules.cuts != initial_rules.cuts || rules.resets != initial_rules.resets
+            };
+            changes.wait_for(is_ended).await.is_ok_and(|rules| rules.resets != initial_rules.resets)
         };
         let requests = async {
             if forward(&mut client_in, server_out, rules.clone(), None).await.is_err() {
@@ -70,6 +73,7 @@ pub(super) async fn connection(
             _ = try_join(requests, replies) => {}
         }
     }
+
     if reset {
         for stream in [&client, &server] {
             stream.set_zero_linger().ok();
@@ -77,7 +81,7 @@ pub(super) async fn connection(
     }
 }
 
-/// What has become of the close by the sender of one direction.
+/// Whether the sender's close of one direction has reached the receiver.
 enum Close {
     Delivered,
     Lost,
@@ -129,19 +133,22 @@ async fn write_chunks(
     triggers: Option<&Triggers>,
 ) -> io::Result<Close> {
     let mut frames = Frames::default();
-    let mut pace = Pace::default();
+    let mut pacer = Pacer::default();
     // TCP delivers nothing behind a gap.
     let mut has_gap = false;
+
     while let Some((due, chunk)) = queued.recv().await {
         sleep_until(due).await;
         let mut rest = &chunk[..];
         while !rest.is_empty() {
             let bytes_per_second = rules.borrow().bytes_per_second;
-            let len = pace.next_piece(rest.len(), due, bytes_per_second).await;
+            let len = pacer.next_piece(rest.len(), due, bytes_per_second).await;
             let (piece, later) = rest.split_at(len);
             rest = later;
+
             let is_half_open = after_stall(&mut rules).await?.half_open;
             let Some(triggers) = triggers else {
+                // Requests arrive even on a half-open link.
                 to.write_all(piece).await?;
                 continue;
             };
@@ -149,6 +156,7 @@ async fn write_chunks(
             if has_gap {
                 continue;
             }
+
             let (pass, cut) = frames.filter(piece, triggers);
             to.write_all(&pass).await?;
             if cut {
@@ -157,8 +165,9 @@ async fn write_chunks(
             }
         }
     }
+
     let is_half_open = after_stall(&mut rules).await?.half_open;
-    if has_gap || is_half_open && triggers.is_some() {
+    if has_gap || (is_half_open && triggers.is_some()) {
         return Ok(Close::Lost);
     }
     to.write_all(frames.held()).await?;
@@ -167,17 +176,18 @@ async fn write_chunks(
 
 /// Waits until data may flow, and returns the rules then. Fails if the proxy was dropped.
 async fn after_stall(rules: &mut watch::Receiver<Rules>) -> io::Result<Rules> {
-    rules.wait_for(|now| !now.stalled).await.map(|now| now.clone()).map_err(io::Error::other)
+    let current = rules.wait_for(|rules| !rules.stalled).await.map_err(io::Error::other)?;
+    Ok(current.clone())
 }
 
 /// Spreads the data of one direction evenly over time.
 #[derive(Default)]
-struct Pace {
+struct Pacer {
     /// The time at which the last piece has passed the link.
     passed: Option<Instant>,
 }
 
-impl Pace {
+impl Pacer {
     /// Waits until the next piece of `len` bytes has passed the link, and returns the length of the
     /// piece. The bytes have been waiting since `due`.
     #[expect(clippy::disallowed_methods, reason = "this is a shell: delays are by the clock")]

@@ -52,11 +52,11 @@ impl Triggers {
         self.with(|armed| armed.lose_reply = true);
     }
 
-    /// Decides what to do with a frame that begins with these bytes. `greeting` is true for the
+    /// Decides what to do with a frame that begins with these bytes. `is_first` is true for the
     /// first frame of a connection, the connect response.
-    pub(super) fn filter(&self, frame: &[u8], greeting: bool) -> FrameAction {
+    pub(super) fn filter(&self, frame: &[u8], is_first: bool) -> FrameAction {
         self.with(|armed| {
-            if armed.lose_reply && !greeting && is_reply(frame) {
+            if armed.lose_reply && !is_first && is_reply(frame) {
                 armed.lose_reply = false;
                 return FrameAction::Lost;
             }
@@ -99,8 +99,8 @@ mod tests {
         let triggers = Triggers::default();
         triggers.cut_after(2);
         let reply = frame(Xid(1));
-        let fates = [(); 3].map(|()| triggers.filter(&reply, false));
-        assert_eq!(fates, [FrameAction::Pass, FrameAction::Last, FrameAction::Pass]);
+        let actions = [(); 3].map(|()| triggers.filter(&reply, false));
+        assert_eq!(actions, [FrameAction::Pass, FrameAction::Last, FrameAction::Pass]);
     }
 
     /// Connect responses, events and replies to pings are never lost.

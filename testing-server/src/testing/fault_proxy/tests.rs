@@ -30,7 +30,7 @@ async fn client_gets_the_last_reply_before_the_connection_is_cut() {
     client.create("/a", "", CreateMode::Persistent).await.unwrap();
     client.create("/b", "", CreateMode::Persistent).await.unwrap();
     let session = client.session_id();
-    // This request either fails with the old connection or is answered on the new one.
+    // This request either fails with the old connection or gets its reply on the new one.
     let _ = client.get_data("/").await;
     client.create("/c", "", CreateMode::Ephemeral).await.unwrap();
     assert_eq!(client.session_id(), session);
@@ -43,8 +43,8 @@ async fn client_reconnects_after_the_proxy_is_healed() {
         let pending = client.get_data("/");
         proxy.refuse();
         end(&proxy);
-        // The request is either answered before the connection closes or fails with it. It must not
-        // hang.
+        // The request either gets its reply before the connection closes or fails with it. It must
+        // not hang.
         let _ = pending.await;
         proxy.heal();
         client.get_data("/").await.unwrap();

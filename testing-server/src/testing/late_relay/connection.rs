@@ -21,8 +21,8 @@ pub(super) struct Connection {
     phase: Phase,
     /// The first bytes from the server, up to the end of the session id.
     response: Vec<u8>,
-    /// The frames that have added identities.
-    identities: Vec<u8>,
+    /// The `auth` frames that the client has sent.
+    auth_frames: Vec<u8>,
 }
 
 #[derive(Clone, Copy)]
@@ -37,10 +37,11 @@ enum Phase {
 
 impl Connection {
     pub(super) fn new(relay: LateRelay, host: HostPort, server: Box<dyn Transport>) -> Self {
-        Self { relay, host, server, phase: Phase::New, response: vec![], identities: vec![] }
+        Self { relay, host, server, phase: Phase::New, response: vec![], auth_frames: vec![] }
     }
 
-    /// Returns the phase after the client's first bytes, which are a handshake or a word.
+    /// Returns the phase after the client's first bytes, which are a handshake or a four-letter
+    /// word.
     fn begin(&self, state: &mut State, bytes: &[u8]) -> Phase {
         let passing = Phase::Passing { checked: frame_len(bytes) };
         let Some(held) = state.held.as_mut().filter(|held| held.handshake.is_none()) else {
@@ -57,13 +58,18 @@ impl Connection {
     /// that freezes the server, and freezes it if all bytes before that write have passed.
     fn check(&mut self, state: &mut State, bytes: &[u8], mut checked: usize) -> Phase {
         while let Some(rest) = bytes.get(checked..).filter(|rest| !rest.is_empty()) {
-            match (request_header(rest), state.countdown.filter(|_| state.held.is_none())) {
-                (Some((Xid::AUTH, _)), _) => {
-                    self.identities.extend(split_frame(rest).unwrap_or_default().0);
+            match request_header(rest) {
+                Some((Xid::AUTH, _)) => {
+                    let (frame, _) = split_frame(rest).unwrap_or_default();
+                    self.auth_frames.extend(frame);
                 }
-                (Some((_, true)), Some(0)) if checked > 0 => break,
-                (Some((_, true)), Some(0)) => return self.freeze(state),
-                (Some((_, true)), Some(writes)) => state.countdown = Some(writes - 1),
+                Some((_, is_write)) if is_write && state.held.is_none() => match state.countdown {
+                    // The bytes before this write must pass first.
+                    Some(0) if checked > 0 => break,
+                    Some(0) => return self.freeze(state),
+                    Some(writes) => state.countdown = Some(writes - 1),
+                    None => {}
+                },
                 _ => {}
             }
             checked = checked.saturating_add(frame_len(rest));
@@ -76,7 +82,7 @@ impl Connection {
         state.held = Some(Held {
             host: self.host.clone(),
             session: session_at(&self.response, ID_IN_RESPONSE).unwrap_or(SessionId::NONE),
-            frames: self.identities.clone(),
+            frames: self.auth_frames.clone(),
             is_abandoned: false,
             handshake: None,
         });
@@ -100,6 +106,7 @@ impl AsyncRead for Connection {
             }
             return Poll::Pending;
         }
+
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.server).poll_read(cx, buffer))?;
         let missing = ID_IN_RESPONSE + size_of::<SessionId>() - self.response.len();
@@ -123,6 +130,7 @@ impl AsyncWrite for Connection {
         if let Phase::Passing { checked } = self.phase {
             self.phase = self.check(&mut state, bytes, checked);
         }
+
         match self.phase {
             Phase::Passing { checked } => {
                 let passing = &bytes[..checked.min(bytes.len())];
@@ -131,7 +139,9 @@ impl AsyncWrite for Connection {
                 return Poll::Ready(Ok(len));
             }
             Phase::Frozen { thaws, has_requests: true } if thaws == state.thaws => {
-                state.held.iter_mut().for_each(|held| held.frames.extend(bytes));
+                if let Some(held) = &mut state.held {
+                    held.frames.extend(bytes);
+                }
             }
             Phase::New | Phase::Frozen { .. } => {}
         }
@@ -151,8 +161,9 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let mut state = self.relay.state();
         if matches!(self.phase, Phase::Frozen { thaws, has_requests: true } if thaws == state.thaws)
+            && let Some(held) = &mut state.held
         {
-            state.held.iter_mut().for_each(|held| held.is_abandoned = true);
+            held.is_abandoned = true;
         }
     }
 }
