@@ -44,7 +44,7 @@ pub(crate) struct OwnedNode {
 
 /// An operation that accompanies the deletion, and the node that it is about. The operation is left
 /// out if that node no longer exists.
-pub(crate) type CleanupOp = Option<(Op, NodeIdentity)>;
+pub(crate) type CheckedCleanup = Option<(Op, NodeIdentity)>;
 
 /// Which other clients can create a node at the same path.
 #[derive(Debug)]

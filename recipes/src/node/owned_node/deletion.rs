@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use znode::__private::OrphanNode;
 use znode::{Client, Error, ErrorKind, Op, Outcome, Version, Zxid};
 
-use super::{CleanupOp, Found, OwnedNode, PathSharing, State, find_marked, is_about_node};
+use super::{CheckedCleanup, Found, OwnedNode, PathSharing, State, find_marked, is_about_node};
 use crate::node::read_after_sync::find_own;
 use crate::node::sweep_refused;
 use crate::support::runtime::task_result;
@@ -35,7 +35,7 @@ impl OwnedNode {
     ///
     /// # Cancel safety
     /// As [`leave`](Self::leave).
-    pub(crate) async fn leave_with(&mut self, cleanup: CleanupOp) -> Result<bool, Error> {
+    pub(crate) async fn leave_with(&mut self, cleanup: CheckedCleanup) -> Result<bool, Error> {
         let Some(deletion) = self.begin_deletion(cleanup) else { return Ok(false) };
 
         // A task completes the deletion, even if the caller drops this future or does not poll it.
@@ -55,7 +55,7 @@ impl OwnedNode {
     /// Its argument says whether the node is known to have existed until then.
     pub(crate) fn abandon_then(
         &mut self,
-        cleanup: CleanupOp,
+        cleanup: CheckedCleanup,
         on_done: impl FnOnce(bool) + Send + 'static,
     ) {
         if self.client.state().is_terminal() {
@@ -74,7 +74,7 @@ impl OwnedNode {
     /// `None` if this handle has no node.
     fn begin_deletion(
         &mut self,
-        cleanup: CleanupOp,
+        cleanup: CheckedCleanup,
     ) -> Option<impl Future<Output = Result<bool, Error>> + Send + use<>> {
         let state = mem::replace(&mut self.state, State::Absent);
         self.ownership = None;
@@ -143,7 +143,7 @@ async fn delete_if_ours(
     path: &str,
     state: State,
     mark: Option<&str>,
-    cleanup: CleanupOp,
+    cleanup: CheckedCleanup,
 ) -> Result<bool, Error> {
     // Whether an attempt has lost its reply. A missing node then counts as deleted by that attempt.
     let may_be_done = AtomicBool::new(false);
