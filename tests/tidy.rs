@@ -34,6 +34,8 @@ const SANS_IO: &[&str] = &[
     "recipes/src/node/witness/verdict.rs",
     "recipes/src/cache/mirror",
     "recipes/src/counter/contention.rs",
+    "recipes/src/leader/job/checkpoint.rs",
+    "recipes/src/leader/job/clocks.rs",
     "recipes/src/lock/local_queue/callers.rs",
     "recipes/src/lock/give_up.rs",
     "recipes/src/member/member_names.rs",

@@ -28,6 +28,7 @@
 //! | admit many readers, or several holders | [`ReadWriteLock`], [`Semaphore`] | [`lock`] |
 //! | keep a former holder from writing | [`Guard`] | [`guard`] |
 //! | run work on one leader, or find out who leads | [`LeaderSelector`], [`LeaderLatch`] | [`leader`] |
+//! | run a job once per period, on one of several hosts | [`PeriodicJob`] | [`leader`] |
 //! | hand jobs to workers | [`Queue`] | [`queue`] |
 //! | keep a copy of nodes in memory | [`Cache`] | [`cache`] |
 //! | count, or get unique ids | [`Counter`], [`UniqueIds`] | [`counter`] |
@@ -121,7 +122,7 @@ pub use guard::{
 #[doc(no_inline)]
 pub use leader::{
     Candidacy, CloseMode, ColdStandby, HotStandby, LeaderChanges, LeaderEvent, LeaderEvents,
-    LeaderLatch, LeaderSelector, Participant, Shift, Term,
+    LeaderLatch, LeaderSelector, Participant, PeriodicJob, Shift, Term,
 };
 #[doc(no_inline)]
 pub use lock::{

@@ -102,6 +102,13 @@ impl Metric {
         }
     }
 
+    /// Sets a gauge.
+    #[inline]
+    pub fn set(&self, labels: Labels<'_>, value: f64) {
+        #[cfg(feature = "metrics")]
+        metrics::gauge!(self.name, convert(labels)).set(value);
+    }
+
     /// Adds 1 to a gauge, until the result is dropped.
     #[inline]
     pub fn count_one(&self, labels: Labels<'_>) -> Counted {

@@ -36,6 +36,12 @@ impl Election {
         Self { queue, sessions }
     }
 
+    /// Sets the recipe under which the lock appears in metrics and logs.
+    pub(super) fn with_kind(mut self, kind: LockKind) -> Self {
+        self.queue.kind = kind;
+        self
+    }
+
     pub(super) fn with_id(mut self, id: &str) -> Self {
         self.queue = self.queue.with_id(id);
         self
@@ -129,7 +135,7 @@ impl Election {
     }
 
     /// Waits in the current session until this participant leads.
-    async fn acquire(&self, sessions: &Sessions) -> Result<Guard, LockError> {
+    pub(super) async fn acquire(&self, sessions: &Sessions) -> Result<Guard, LockError> {
         self.until_opened(sessions).await;
         let queue = self.queue_in(sessions);
 

@@ -5,18 +5,19 @@
 //! |---|---|---|
 //! | [`LeaderLatch`] | become the leader, or find out who leads | Curator's `LeaderLatch` |
 //! | [`LeaderSelector`] | run some work on one leader at a time | Curator's `LeaderSelector` |
+//! | [`PeriodicJob`] | run some work once per period, on one instance | |
 //! | [`HotStandby`] | continue the work of a leader that has crashed | [`LeaderSelector`] |
 //! | [`ColdStandby`] | distribute many jobs over few workers | [`HotStandby`], for each job |
 //!
 //! A leadership is a [`Guard`](crate::Guard), and its fencing token is the leader's epoch.
-//! Elections fail with a [`LockError`](crate::LockError). The [manual](znode::manual::leaders) has
-//! a whole program.
+//! Elections fail with a [`LockError`](crate::LockError), and a periodic job with a
+//! [`RecipeError`](crate::RecipeError). The [manual](znode::manual::leaders) has a whole program.
 //!
 //! The types that belong to them:
 //!
 //! - for all elections: [`Participant`], [`LeaderChanges`];
 //! - for [`LeaderLatch`]: [`Candidacy`], [`CloseMode`], [`LeaderEvent`], [`LeaderEvents`];
-//! - for [`LeaderSelector`]: [`Term`];
+//! - for [`LeaderSelector`], [`PeriodicJob`]: [`Term`];
 //! - for [`HotStandby`], [`ColdStandby`]: [`Shift`].
 
 mod candidacy;
@@ -24,6 +25,7 @@ mod changes;
 mod cold_standby;
 mod election;
 mod events;
+mod job;
 mod latch;
 mod participant;
 mod selector;
@@ -34,6 +36,7 @@ pub use candidacy::{Candidacy, CloseMode};
 pub use changes::LeaderChanges;
 pub use cold_standby::ColdStandby;
 pub use events::{LeaderEvent, LeaderEvents};
+pub use job::PeriodicJob;
 pub use latch::LeaderLatch;
 pub use participant::Participant;
 pub use selector::{LeaderSelector, Term};

@@ -66,7 +66,8 @@ pub struct LeaderSelector {
 }
 
 /// A leadership: one period in which an instance leads. The [`LeaderSelector`] passes this value to
-/// the work that the instance runs in this period.
+/// the work that the instance runs in this period, and a [`PeriodicJob`](crate::PeriodicJob) to
+/// each attempt.
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
@@ -105,7 +106,7 @@ debug_fields!(Term: sequencer);
 type StopSignal = Option<Receiver<bool>>;
 
 impl Term {
-    fn new(tenure: &Tenure, stopping: StopSignal) -> Self {
+    pub(super) fn new(tenure: &Tenure, stopping: StopSignal) -> Self {
         let guard = tenure.guard();
 
         Self {
@@ -337,22 +338,8 @@ impl LeaderSelector {
         W: FnMut(Term) -> F,
         S: Future<Output = ()>,
     {
-        let (stop_sender, stopping) = watch::channel(false);
-        let forward_stop = async move {
-            stop.await;
-            stop_sender.send_replace(true);
-            // Never resolves, because that would interrupt the work.
-            pending::<Infallible>().await
-        };
-        let terms = run_terms(self.clone(), stopping, work);
-
-        async move {
-            tokio::select! {
-                biased;
-                never = forward_stop => match never {},
-                result = terms => result,
-            }
-        }
+        let selector = self.clone();
+        with_stop_signal(stop, |stopping| run_terms(selector, stopping, work))
     }
 
     /// Returns all participants of the election: first the leader, then the others in the order in
@@ -378,6 +365,27 @@ impl LeaderSelector {
     #[doc(alias = "getLeader")]
     pub async fn leader(&self) -> Result<Option<Participant>, LockError> {
         participant::leader(&self.election.current_queue().await).await
+    }
+}
+
+/// Awaits the future that `run` returns. The value of its argument becomes `true` when `stop`
+/// resolves.
+pub(super) async fn with_stop_signal<F: Future>(
+    stop: impl Future<Output = ()>,
+    run: impl FnOnce(Receiver<bool>) -> F,
+) -> F::Output {
+    let (stop_sender, stopping) = watch::channel(false);
+    let forward_stop = async move {
+        stop.await;
+        stop_sender.send_replace(true);
+        // Never resolves, because that would interrupt the work.
+        pending::<Infallible>().await
+    };
+
+    tokio::select! {
+        biased;
+        never = forward_stop => match never {},
+        output = run(stopping) => output,
     }
 }
 

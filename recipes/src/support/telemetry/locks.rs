@@ -50,6 +50,8 @@ pub(crate) enum LockKind {
     Semaphore,
     Partition,
     Election,
+    /// The lock of a periodic job. It is no election, because nobody holds it between two periods.
+    Job,
     /// Has no metrics, because the call that it serves has them: the mutex of a semaphore, or the
     /// nodes of a local queue.
     Inner,
@@ -110,9 +112,9 @@ struct Term {
 }
 
 pub(super) fn declare() {
-    use LockKind::{Election, Mutex, Partition, ReadWrite, Semaphore};
+    use LockKind::{Election, Job, Mutex, Partition, ReadWrite, Semaphore};
 
-    for kind in [Mutex, ReadWrite, Semaphore, Partition, Election] {
+    for kind in [Mutex, ReadWrite, Semaphore, Partition, Election, Job] {
         for (_, reason) in REASONS {
             LOST.declare(&[("kind", kind.label()), ("reason", reason)]);
         }
@@ -135,9 +137,10 @@ impl LockKind {
         }
     }
 
-    /// Returns whether waits are reported. The followers of an election wait for months.
+    /// Returns whether waits are reported. The followers of an election wait for months, and the
+    /// instances of a job for as long as a healthy attempt takes.
     fn has_waiters(self) -> bool {
-        !matches!(self, Self::Election | Self::Inner)
+        !matches!(self, Self::Election | Self::Job | Self::Inner)
     }
 
     fn label(self) -> &'static str {
@@ -147,6 +150,7 @@ impl LockKind {
             Self::Semaphore => "semaphore",
             Self::Partition => "partition",
             Self::Election => "election",
+            Self::Job => "job",
             Self::Inner => "inner",
         }
     }
@@ -163,7 +167,7 @@ impl<'a> LockWait<'a> {
         super::declare(client);
         // A follower shows 0 for its election, and not a missing series.
         if kind == LockKind::Election
-            && let Some(path) = election_label(client, path)
+            && let Some(path) = path_label_of(client, path)
         {
             LEADER.declare(&[("path", path)]);
             TERMS.declare(&[("path", path)]);
@@ -277,7 +281,7 @@ impl Term {
         log_limited!(info, client, "this client leads", path, %epoch);
 
         let mut leader = None;
-        if let Some(label) = election_label(client, path) {
+        if let Some(label) = path_label_of(client, path) {
             TERMS.add(&[("path", label)], 1);
             leader = Some(LEADER.count_one(&[("path", label)]));
         }
@@ -292,8 +296,9 @@ impl Term {
     }
 }
 
-/// Returns the label of an election: its path on the server, which is the same with any chroot.
-fn election_label(client: &Client, path: &str) -> Option<&'static str> {
+/// Returns the label of an election or a job: its path on the server, which is the same with any
+/// chroot.
+pub(super) fn path_label_of(client: &Client, path: &str) -> Option<&'static str> {
     static WARNING: Once = Once::new();
 
     if !Metric::IS_ENABLED || znode::path::validate(path).is_err() {
@@ -302,7 +307,7 @@ fn election_label(client: &Client, path: &str) -> Option<&'static str> {
 
     let label = path_label(&znode::path::join(client.chroot().as_str(), path));
     if label.is_none() {
-        let message = "this process has too many elections; further ones have no metrics";
+        let message = "this process has too many elections and jobs; further ones have no metrics";
         WARNING.call_once(|| tracing::warn!(path, elections_max = PATHS_MAX, "{message}"));
     }
     label

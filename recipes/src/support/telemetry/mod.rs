@@ -6,6 +6,7 @@
 
 mod deliveries;
 mod freshness;
+mod jobs;
 mod locks;
 mod stuck;
 
@@ -19,6 +20,7 @@ use znode::Client;
 
 pub(crate) use self::deliveries::{DeliveryOutcome, DeliveryReport};
 pub(crate) use self::freshness::Freshness;
+pub(crate) use self::jobs::{AttemptOutcome, JobReport};
 pub(crate) use self::locks::{Holding, LockKind, LockRequest, LockWait, LongWait};
 
 /// The maximum number of lines with one message that a session logs in a [`PERIOD`]. That is enough

@@ -1,0 +1,390 @@
+//! One instance of a periodic job: waits until a period is due, takes the lock, and makes an
+//! attempt.
+//!
+//! When a period is due, all instances join the lock's queue. The first one runs the period. The
+//! others get the lock in turn, find that it is done, and wait for the next one.
+
+use std::any::Any;
+use std::fmt::Display;
+use std::future::Future;
+use std::ops::Range;
+use std::panic::AssertUnwindSafe;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use futures::FutureExt;
+use tokio::sync::watch::Receiver;
+use tokio::time::Instant;
+use znode::__private::Backoff;
+use znode::{Client, OneshotWatcher, Path, Version, utc};
+
+use super::PeriodicJob;
+use super::checkpoint::{Checkpoint, Period};
+use super::clocks::{self, Clocks};
+use super::store::Store;
+use crate::error::{LostReason, RecipeError, RecipeErrorKind};
+use crate::guard::{Guard, lock_order};
+use crate::leader::selector::Term;
+use crate::leader::tenure::Tenure;
+use crate::support::interruption::Interruption;
+use crate::support::runtime::wall_clock_ms;
+use crate::support::telemetry::{AttemptOutcome, JobReport, log_limited};
+
+/// The delay of an instance after each of its failed attempts at one period.
+const AFTER_FAILURE: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+
+/// The state of one call of `run`.
+pub(super) struct Runner {
+    job: PeriodicJob,
+    stopping: Receiver<bool>,
+    interruption: Interruption<RecipeError>,
+    report: JobReport,
+    retry: Retry,
+}
+
+/// What this instance remembers of the oldest period that is not done.
+#[derive(Default)]
+struct Retry {
+    /// The start of that period. `None` while the job has no checkpoint.
+    start: Option<i64>,
+    failures: u32,
+    /// Before this time, the instance does not take the lock for that period.
+    not_before: Option<Instant>,
+}
+
+/// A period that is due and stored, with the lock under which it runs.
+struct Attempt {
+    guard: Guard,
+    period: Period,
+    /// The version of the checkpoint that contains the period.
+    version: Version,
+}
+
+/// Why an attempt has not finished its period.
+#[derive(Debug, thiserror::Error)]
+enum Failure {
+    #[error("{0}")]
+    Error(String),
+    #[error("the work has panicked: {0}")]
+    Panic(String),
+    #[error("the work has exceeded its timeout of {0:?}")]
+    Timeout(Duration),
+    #[error("the lock is lost: {0}")]
+    Lost(LostReason),
+}
+
+impl Runner {
+    /// Checks the arguments of the job, before anything is sent.
+    pub(super) fn new(job: PeriodicJob, stopping: Receiver<bool>) -> Result<Self, RecipeError> {
+        Path::parse(&job.path).map_err(RecipeError::invalid_path)?;
+        if job.timeout.is_zero() {
+            let what = "the timeout of a job is zero; give each attempt the time that it needs";
+            return Err(RecipeError::invalid_argument(&job.path, what));
+        }
+
+        let sessions = job.election.sessions();
+        let report = JobReport::new(sessions.client(), &job.path, job.timeout);
+        let interruption = Interruption::new(sessions);
+        Ok(Self { job, stopping, interruption, report, retry: Retry::default() })
+    }
+
+    /// Makes attempts until the stop. Only the work and the recording of its result outlast that.
+    pub(super) async fn run<E: Display, F: Future<Output = Result<(), E>>>(
+        mut self,
+        mut work: impl FnMut(Range<SystemTime>, Term) -> F,
+    ) -> Result<(), RecipeError> {
+        let mut stopping = self.stopping.clone();
+        loop {
+            let prepared = tokio::select! {
+                biased;
+                _ = stopping.wait_for(|stop| *stop) => return Ok(()),
+                prepared = self.prepare() => prepared,
+            };
+            let result = match prepared {
+                Ok(Some(attempt)) => self.attempt(attempt, &mut work).await,
+                Ok(None) => Ok(()),
+                Err(error) => Err(error),
+            };
+
+            match result {
+                Ok(()) => self.interruption.forget(),
+                Err(error) => tokio::select! {
+                    biased;
+                    _ = stopping.wait_for(|stop| *stop) => return Ok(()),
+                    recovered = self.recover(error) => recovered?,
+                },
+            }
+        }
+    }
+
+    /// Waits until a period seems due, and takes the lock. Releases it again and returns `None` if
+    /// there is nothing to run.
+    async fn prepare(&mut self) -> Result<Option<Attempt>, RecipeError> {
+        self.interruption.sessions().until_opened().await;
+        // The watch is kept until the next write fires it, which saves the request that removes it.
+        let _watcher = self.until_due().await?;
+        let guard = self.job.election.acquire(self.interruption.sessions()).await?;
+
+        match self.begin_period(&guard).await? {
+            Some((period, version)) => Ok(Some(Attempt { guard, period, version })),
+            None => release(guard).await.map(|()| None),
+        }
+    }
+
+    /// Waits until the host's clock says that a period is due, or the job has no checkpoint, and
+    /// this instance's backoff is over. Sends no request unless the checkpoint changes.
+    async fn until_due(&mut self) -> Result<OneshotWatcher, RecipeError> {
+        loop {
+            let (checkpoint, mut watcher) = self.store().watch().await?;
+            let period = self.observe(checkpoint)?;
+
+            let runtime = self.client().runtime();
+            let due = async {
+                if let Some(not_before) = self.retry.not_before {
+                    runtime.sleep_until(not_before).await;
+                }
+                let Some(period) = period else { return };
+                while let Some(wait) = clocks::wait_for(period.end, wall_clock_ms()) {
+                    runtime.sleep(wait).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                event = &mut watcher => {
+                    event.map_err(|error| RecipeError::client(&self.job.path, error))?;
+                }
+                () = due => return Ok(watcher),
+            }
+        }
+    }
+
+    /// Decides under the lock whether a period is due. If so, stores it, and returns it with the
+    /// version of the checkpoint.
+    async fn begin_period(
+        &mut self,
+        guard: &Guard,
+    ) -> Result<Option<(Period, Version)>, RecipeError> {
+        let store = self.store();
+        let stored = store.read().await?;
+        let period = self.observe(stored.map(|(checkpoint, _)| checkpoint))?;
+        let Some(((checkpoint, version), period)) = stored.zip(period) else {
+            self.create_checkpoint(guard).await?;
+            return Ok(None);
+        };
+
+        // Usually, an instance that was ahead in the queue has run the period that seemed due.
+        if wall_clock_ms() < period.end {
+            return Ok(None);
+        }
+        if let Some(wait) = self.read_clocks(guard).await?.wait_for(period.end) {
+            self.postpone(wait);
+            return Ok(None);
+        }
+
+        let version = match checkpoint {
+            Checkpoint::Begun(_) => version,
+            Checkpoint::DoneUntil(_) => {
+                store.replace(guard, Checkpoint::Begun(period), version).await?
+            }
+        };
+        Ok(Some((period, version)))
+    }
+
+    /// Begins the job's first period now, unless the clocks disagree.
+    async fn create_checkpoint(&mut self, guard: &Guard) -> Result<(), RecipeError> {
+        let Some(start) = self.read_clocks(guard).await?.first_start() else {
+            self.postpone(clocks::WAIT_MAX);
+            return Ok(());
+        };
+        self.store().create(guard, Checkpoint::DoneUntil(start)).await
+    }
+
+    async fn read_clocks(&self, guard: &Guard) -> Result<Clocks, RecipeError> {
+        let servers = self.store().server_time(guard).await?;
+        let clocks = Clocks { host: wall_clock_ms(), servers };
+
+        if !clocks.agree() {
+            let host_time = utc::iso(clocks.host);
+            let server_time = utc::iso(clocks.servers);
+            let message = "the clocks of this host and of ZooKeeper differ, which can delay a job";
+            log_limited!(warn, self.client(), message, &self.job.path, host_time, server_time);
+        }
+        Ok(clocks)
+    }
+
+    /// Runs the work, records its success, and gives up the lock.
+    async fn attempt<E: Display, F: Future<Output = Result<(), E>>>(
+        &mut self,
+        Attempt { guard, period, version }: Attempt,
+        work: &mut impl FnMut(Range<SystemTime>, Term) -> F,
+    ) -> Result<(), RecipeError> {
+        let runtime = guard.runtime();
+        let tenure = Tenure::new(guard);
+        let term = Term::new(&tenure, Some(self.stopping.clone()));
+        let epoch = term.epoch();
+        let began = runtime.now();
+
+        // The closure is called inside the future, so that its panic is caught, too.
+        let working = AssertUnwindSafe(lock_order::independent(async {
+            let range = system_time(period.start)..system_time(period.end);
+            // With `#`, libraries such as anyhow include the causes.
+            work(range, term).await.map_err(|error| Failure::Error(format!("{error:#}")))
+        }));
+        let result = tokio::select! {
+            biased;
+            reason = tenure.guard().lost() => Err(Failure::Lost(reason)),
+            timed = runtime.timeout(self.job.timeout, working.catch_unwind()) => match timed {
+                Ok(Ok(returned)) => returned,
+                Ok(Err(panic)) => Err(Failure::Panic(panic_message(&*panic))),
+                Err(_) => Err(Failure::Timeout(self.job.timeout)),
+            },
+        };
+        let duration = runtime.now().saturating_duration_since(began);
+
+        let Err(error) = result else {
+            self.report.count(AttemptOutcome::Done);
+            let message = "a job has finished a period";
+            log_limited!(info, self.client(), message, &self.job.path, %period, %epoch, ?duration);
+            return self.record(tenure.end(), period, version).await;
+        };
+
+        self.report.count(error.outcome());
+        let message = "an attempt of a job has failed; the period will run again";
+        log_limited!(warn, self.client(), message, &self.job.path, %period, %epoch, %error);
+        self.back_off();
+
+        match error {
+            Failure::Error(_) => release(tenure.end()).await,
+            // The work has not returned, so a part of it may still run on another thread. Dropping
+            // the tenure keeps the node of a strict lock for that part.
+            Failure::Panic(_) | Failure::Timeout(_) | Failure::Lost(_) => Ok(()),
+        }
+    }
+
+    /// Records that `period` is done, and releases the lock.
+    async fn record(
+        &self,
+        guard: Guard,
+        period: Period,
+        version: Version,
+    ) -> Result<(), RecipeError> {
+        match self.store().replace(&guard, Checkpoint::DoneUntil(period.end), version).await {
+            Ok(_) => {}
+            // The write has succeeded without a reply, or an operator has reset the job.
+            Err(error) if error.kind() == RecipeErrorKind::Conflict => {}
+            Err(error) => {
+                let message = "cannot record that a period of a job is done; it may run again";
+                log_limited!(warn, self.client(), message, &self.job.path, %period, %error);
+                return Err(error);
+            }
+        }
+        release(guard).await
+    }
+
+    /// Waits until the instance can continue after `error`, or returns it.
+    async fn recover(&mut self, error: RecipeError) -> Result<(), RecipeError> {
+        match error.kind() {
+            // Only a person can tell which periods are done.
+            RecipeErrorKind::Foreign => return Err(error),
+            // Another client has changed the checkpoint or deleted the lock's node.
+            RecipeErrorKind::Conflict | RecipeErrorKind::Lost if !error.is_session_over() => {
+                self.back_off();
+                return Ok(());
+            }
+            _ => {}
+        }
+
+        let session_id = self.client().session_id();
+        let path = &*self.job.path;
+        let log_refusal = |error: &RecipeError| {
+            // The end of the session is logged by the client.
+            if !error.is_session_over() {
+                let message = "cannot take part in a job; trying again after a backoff";
+                tracing::warn!(%session_id, path, %error, "{message}");
+            }
+        };
+        self.interruption.end(error, log_refusal).await
+    }
+
+    /// Takes note of a checkpoint that was just read. Returns the oldest period that is not done,
+    /// or `None` if there is no checkpoint.
+    fn observe(&mut self, checkpoint: Option<Checkpoint>) -> Result<Option<Period>, RecipeError> {
+        let period = match checkpoint {
+            Some(Checkpoint::Begun(period)) => Some(period),
+            Some(Checkpoint::DoneUntil(start)) => Some(self.period_from(start)?),
+            None => None,
+        };
+        self.report.set_due(period.map(|period| period.end));
+
+        // Failures at an earlier period must not delay this one.
+        let start = period.map(|period| period.start);
+        if start != self.retry.start {
+            self.retry = Retry { start, ..Retry::default() };
+        }
+        Ok(period)
+    }
+
+    /// Asks the schedule for the end of the period that begins at `start`.
+    fn period_from(&self, start: i64) -> Result<Period, RecipeError> {
+        let due = (self.job.schedule)(system_time(start));
+        // Rounded up, or else the schedule would return the same due time for the next period.
+        let end = due.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos().div_ceil(1_000_000);
+        let end = i64::try_from(end).unwrap_or(i64::MAX);
+
+        Period::new(start, end).ok_or_else(|| {
+            let what = format!(
+                "the schedule has returned {} for {}; expected a later time, before the year 10000",
+                utc::iso(end),
+                utc::iso(start)
+            );
+            RecipeError::invalid_argument(&self.job.path, what)
+        })
+    }
+
+    fn back_off(&mut self) {
+        self.postpone(AFTER_FAILURE.jittered(self.retry.failures, self.client().random()));
+        self.retry.failures = self.retry.failures.saturating_add(1);
+    }
+
+    fn postpone(&mut self, delay: Duration) {
+        self.retry.not_before = Some(self.client().runtime().now() + delay);
+    }
+
+    fn client(&self) -> &Client {
+        self.interruption.sessions().client()
+    }
+
+    fn store(&self) -> Store {
+        Store::new(self.client(), &self.job.path)
+    }
+}
+
+impl Failure {
+    fn outcome(&self) -> AttemptOutcome {
+        match self {
+            Self::Error(_) => AttemptOutcome::Error,
+            Self::Panic(_) => AttemptOutcome::Panic,
+            Self::Timeout(_) => AttemptOutcome::Timeout,
+            Self::Lost(_) => AttemptOutcome::Lost,
+        }
+    }
+}
+
+/// Releases the lock. Only the end of the session is an error.
+async fn release(guard: Guard) -> Result<(), RecipeError> {
+    match guard.release().await {
+        Err(error) if error.is_session_over() => Err(error.into()),
+        // A refused deletion is repeated in the background, and the next node waits for it.
+        Ok(()) | Err(_) => Ok(()),
+    }
+}
+
+/// Converts a time of a checkpoint, which is never before 1970.
+fn system_time(ms: i64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_millis(ms.unsigned_abs())
+}
+
+fn panic_message(panic: &(dyn Any + Send)) -> String {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    let literal = panic.downcast_ref::<&str>().copied();
+    formatted.or(literal).unwrap_or("without a message").to_owned()
+}
