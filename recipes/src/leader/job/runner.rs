@@ -106,7 +106,7 @@ impl Runner {
             };
 
             match result {
-                Ok(()) => self.interruption.forget(),
+                Ok(()) => self.interruption.reset(),
                 Err(error) => tokio::select! {
                     biased;
                     _ = stopping.wait_for(|stop| *stop) => return Ok(()),
@@ -302,7 +302,7 @@ impl Runner {
                 tracing::warn!(%session_id, path, %error, "{message}");
             }
         };
-        self.interruption.end(error, log_refusal).await
+        self.interruption.recover(error, log_refusal).await
     }
 
     /// Takes note of a checkpoint that was just read. Returns the oldest period that is not done,
