@@ -40,6 +40,22 @@ groups:
           summary: "The leader of {{ $labels.path }} changes all the time"
           description: Search the logs for "this client no longer leads", which has the reason.
 
+      # First case: a period is late by more than an attempt may take. Second case: attempts keep
+      # failing. The three minutes allow for the age of a scrape. A replica that waits for the lock
+      # reports an older due time, so the newest one counts. Exclude the `path` of a job that your
+      # service stops for good.
+      - alert: ZnodeJobOverdue
+        expr: |
+          time() - max by (job, path) (znode_job_due_timestamp_seconds)
+            > max by (job, path) (znode_job_timeout_seconds) + 3 * 60
+          or
+          time() - max by (job, path) (znode_job_due_timestamp_seconds) > 3 * 60
+            and sum by (job, path) (increase(znode_job_attempts_total{outcome!="done"}[3m])) > 0
+        for: 5m
+        annotations:
+          summary: "The job {{ $labels.path }} is overdue by {{ $value | humanizeDuration }}"
+          description: Search the logs for "an attempt of a job has failed", which has the error.
+
       # First case: a call has waited for over a minute. Second case: all calls for one lock time out.
       # The third case replaces the second for processes of znode 0.1.2, which lack its metric. It
       # sees only the mean wait of all their locks, so keep 2.5 s below their timeouts.

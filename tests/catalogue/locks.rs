@@ -4,14 +4,14 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures::TryFutureExt;
-use znode::{Client, ErrorKind, Parents, Version};
+use znode::{Client, CreateMode, ErrorKind, Parents, Version};
 use znode_recipes::{
     CloseMode, ColdStandby, Guard, HotStandby, LeaderLatch, LeaderSelector, LockOptions, MultiLock,
-    Mutex, ReadWriteLock, ReentrantGuard, Semaphore, Shift, Upgrade,
+    Mutex, PeriodicJob, ReadWriteLock, ReentrantGuard, Semaphore, Shift, Upgrade,
 };
 
 use super::{Begun, MOMENT, finish_with, keep};
-use crate::support::{GUARD, in_time};
+use crate::support::{GUARD, in_time, run_one_period};
 
 /// Requests a lock in another task. Debug builds warn if a task requests a lock that it holds.
 async fn in_task<T: Send + 'static>(
@@ -157,4 +157,20 @@ pub(super) async fn cold_standby(client: Client, path: String) -> Begun {
     let once = |shift: Shift| async move { ControlFlow::Break(shift.path().to_owned()) };
     assert_eq!(standby.run(once).await?, job);
     keep(standby)
+}
+
+pub(super) async fn periodic_job(client: Client, path: String) -> Begun {
+    // Each use finds a missed period, so it needs no clock that advances with the server's.
+    let checkpoint = format!("{path}/checkpoint");
+    let create = || client.create(&checkpoint, "2001-01-01T00:00:00Z", CreateMode::Persistent);
+    client.ensure_path(&path, Parents::Persistent).await?;
+    if let Err(error) = client.retry_idempotent_write(create).await
+        && error.kind() != ErrorKind::NodeExists
+    {
+        return Err(error.into());
+    }
+
+    let job = PeriodicJob::new(&client, path, |time| time + MOMENT, GUARD);
+    run_one_period(&job).await?;
+    keep(job)
 }

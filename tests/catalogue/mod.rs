@@ -79,6 +79,7 @@ pub const USES: &[Use] = uses![
     locks::leader_selector of "LeaderSelector" since 4,
     locks::hot_standby of "HotStandby" since 4,
     locks::cold_standby of "ColdStandby" since 6,
+    locks::periodic_job of "PeriodicJob" since 4,
     data::client_methods of "Client" since 4,
     data::counter of "Counter" since 4,
     data::cached_counter of "CachedCounter" since 4,

@@ -11,10 +11,11 @@ use znode::{Client, Parents, Version};
 use znode_recipes::{
     AtomicValue, Barrier, Cache, CachedCounter, ColdStandby, Configuration, CountdownLatch,
     Counter, Discovery, DoubleBarrier, Group, HotStandby, LeaderLatch, LeaderSelector, LockOptions,
-    MultiLock, Mutex, Partitioner, PersistentNode, Queue, ReadWriteLock, Semaphore,
+    MultiLock, Mutex, Partitioner, PeriodicJob, PersistentNode, Queue, ReadWriteLock, Semaphore,
     ServiceInstance, ShardedQueue, SimpleQueue, Strategy, TtlNode, TwoPhaseCommit, UniqueIds,
     Upgrade, Vote,
 };
+use znode_tests::support::run_one_period;
 
 use crate::meter::{Meter, simulate};
 use crate::{MINUTE, PATH, documented};
@@ -144,6 +145,11 @@ fn calls_of_elections_cost_what_the_manual_says() {
         async |calls, standby| {
             calls.count("a whole shift", standby.run(|_| async { ControlFlow::Break(()) })).await;
         },
+    );
+    check(
+        "PeriodicJob",
+        |client| PeriodicJob::new(client, PATH, |time| time + ROUND_TRIP, MINUTE),
+        async |calls, job| calls.count("a period", run_one_period(job)).await,
     );
     check(
         "ColdStandby",

@@ -4,15 +4,15 @@ use futures::future::{BoxFuture, FutureExt, join_all};
 use tokio::time::sleep;
 use znode::Client;
 use znode_recipes::{
-    Barrier, CountdownLatch, Counter, DoubleBarrier, Guard, LeaderLatch, Mutex, ReadWriteLock,
-    Semaphore,
+    Barrier, CountdownLatch, Counter, DoubleBarrier, Guard, LeaderLatch, Mutex, PeriodicJob,
+    ReadWriteLock, Semaphore,
 };
 use znode_tests::support::spawn;
 
-use crate::PATH;
 use crate::calls::{ROUND_TRIP, round_trips};
 use crate::growth::{Growth, LINEAR, Needs, scaled};
 use crate::meter::simulate;
+use crate::{MINUTE, PATH};
 
 const LISTS: Needs = Needs {
     bytes: Growth::Quadratic(
@@ -38,6 +38,22 @@ const LOCKS: [(&str, Acquire, u128); 4] = [
         3,
     ),
 ];
+
+#[test]
+fn instances_of_a_job_are_idle_between_periods_and_need_few_requests_for_each() {
+    LISTS.check("instances of a PeriodicJob", 4, async |meter, count| {
+        for client in meter.clients(count).await {
+            let job = PeriodicJob::new(&client, PATH, |time| time + 2 * MINUTE, MINUTE);
+            spawn(job.run(|_, _| async { Ok::<_, String>(()) }));
+        }
+        sleep(MINUTE / 2).await;
+        assert_eq!(meter.idle_minute().await.requests, 0);
+
+        let cost = meter.measure(sleep(MINUTE)).await;
+        assert!((4..=10).contains(&(cost.requests / u64::from(count))), "{cost:?}");
+        cost
+    });
+}
 
 #[test]
 fn waiters_of_a_lock_are_idle_and_need_few_requests_each() {

@@ -9,6 +9,7 @@ mod cuts;
 mod deadlines;
 mod exploration;
 mod fleets;
+mod jobs;
 mod like_apache;
 mod locks;
 mod long_lived;

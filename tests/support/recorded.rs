@@ -120,8 +120,11 @@ impl GaugeFn for Series {
         self.add(-change);
     }
 
-    fn set(&self, _: f64) {
-        panic!("{} is a sum over all clients, and none may set it", self.1);
+    fn set(&self, value: f64) {
+        // All instances of a job report the same values.
+        let is_sum = !self.1.starts_with("znode_job_");
+        assert!(!is_sum, "{} is a sum over all clients, and none may set it", self.1);
+        self.0.lock().unwrap().insert(self.1.clone(), value);
     }
 }
 

@@ -2,17 +2,18 @@
 
 use std::ops::ControlFlow;
 
+use futures::FutureExt;
 use tokio::time::sleep;
 use znode::{Client, Parents, Supervisor};
 use znode_recipes::{
     Barrier, ColdStandby, CountdownLatch, DoubleBarrier, HotStandby, LeaderLatch, LeaderSelector,
-    TwoPhaseCommit, Vote,
+    PeriodicJob, TwoPhaseCommit, Vote,
 };
 use znode_tests::support::spawn;
 
 use super::service::{Board, PROCESSES, TASKS, Worker};
 use super::{Arrivals, STEP, Scenario};
-use crate::PATH;
+use crate::{MILLISECOND, MINUTE, PATH};
 
 const ALL: usize = PROCESSES * TASKS;
 
@@ -72,6 +73,19 @@ fn cold_standby_takes_over_promptly() {
         standby.run(move |_| lead(worker.clone())).await.unwrap();
     };
     steps("ColdStandby", 1, 12).check(open, work, begin_step);
+}
+
+/// The periods are so short that one is always due.
+#[test]
+fn periodic_job_begins_its_next_missed_period_promptly() {
+    let schedule = |time| time + MILLISECOND;
+    let open =
+        |supervisor: &Supervisor| PeriodicJob::supervised(supervisor, PATH, schedule, MINUTE);
+    let work = |job: PeriodicJob, worker: Worker| async move {
+        let attempt = move |_, _| lead(worker.clone()).map(|_| Ok::<_, String>(()));
+        job.run(attempt).await.unwrap();
+    };
+    steps("PeriodicJob", 1, 10).check(open, work, begin_step);
 }
 
 #[test]

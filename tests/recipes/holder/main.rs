@@ -1,9 +1,12 @@
 //! A process that holds a lock, for tests that stop it, continue it and kill it:
-//! `lock-holder-under-test CONNECT TIMEOUT_MS hold|count`.
+//! `lock-holder-under-test CONNECT TIMEOUT_MS hold|count|job|failing-job`.
 //!
 //! `hold` takes the lock, reports that, and writes under the lock when it reads a line of input.
 //! `count` adds one to a counter under the lock, again and again, and opens a new session whenever
-//! the previous one has ended. Both print a line for each result.
+//! the previous one has ended. Both print a line for each result. The other two are replicas of
+//! a [periodic job](job).
+
+mod job;
 
 use std::env;
 use std::error::Error;
@@ -11,7 +14,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
-use znode::{Client, ConnectOptions, Outcome, Version};
+use znode::{Client, ConnectOptions, Outcome, Supervisor, Version};
 use znode_recipes::{LockError, LockErrorKind, Mutex};
 
 const LOCK: &str = "/locks/one";
@@ -23,7 +26,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 async fn main() -> Result<()> {
     let args: Vec<String> = env::args().skip(1).collect();
     let [connect, timeout_ms, what] = &args[..] else {
-        return Err("usage: lock-holder-under-test CONNECT TIMEOUT_MS hold|count".into());
+        return Err("usage: lock-holder-under-test CONNECT TIMEOUT_MS WHAT".into());
     };
     let options = ConnectOptions::new().session_timeout(Duration::from_millis(timeout_ms.parse()?));
     match &what[..] {
@@ -34,7 +37,9 @@ async fn main() -> Result<()> {
                 count(&client).await?;
             }
         },
-        other => Err(format!("{other}: must be hold or count").into()),
+        "job" => job::run(&Supervisor::start(options, connect)?, false).await,
+        "failing-job" => job::run(&Supervisor::start(options, connect)?, true).await,
+        other => Err(format!("{other}: must be hold, count, job or failing-job").into()),
     }
 }
 

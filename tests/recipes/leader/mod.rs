@@ -1,5 +1,6 @@
 //! Elections: the leader, its successor, and how other clients learn of them.
 
+mod job;
 mod standby;
 
 use std::ops::ControlFlow;

@@ -66,7 +66,10 @@ const INSTANCES: &str = "instances";
 /// A period is due once both the instance's clock and that of ZooKeeper's leader have reached its
 /// end. So one wrong clock cannot start it early, and servers whose clocks are behind delay it. The
 /// first period begins only on an instance whose clock is within a minute of ZooKeeper's. An
-/// instance that waits because the clocks differ by more than that logs a warning.
+/// instance that finds a larger difference logs a warning.
+///
+/// Pausing tokio's clock does not move the wall clock. So test a job with long periods in a
+/// [simulation](znode::manual::simulation), which moves both.
 ///
 /// # Nodes
 /// The lock is `<path>/instances`. The data of `<path>/checkpoint` is text, with times in UTC:
@@ -76,7 +79,7 @@ const INSTANCES: &str = "instances";
 /// | `2026-03-01T00:00:00.000Z` | everything before this time is done |
 /// | `2026-03-01T00:00:00.000Z/2026-03-02T00:00:00.000Z` | also, this period has begun |
 ///
-/// It is never compressed. An operator can [set or delete](znode::manual::operations) it while the
+/// It is never compressed. An operator can [set or delete](znode::manual::operations#reset-a-periodic-job) it while the
 /// instances run, and may omit the milliseconds. An attempt that is running then continues, but
 /// its result is not recorded.
 #[derive(Clone)]

@@ -24,9 +24,9 @@ fn handles_and_errors_are_send_and_sync() {
         ColdStandby, Configuration<Json<u8>>, CountdownLatch, Counter<i64>, Decided, Delivery,
         Discovery, DoubleBarrier, Group, Guard, GuardedClient, HotStandby, Inside, Latest<Json<u8>>,
         LeaderLatch, LeaderSelector, LockError, Membership, MultiGuard, MultiLock, Mutex, Part,
-        Partitioner, Permits, PersistentNode, Proposal, Provider, Queue, ReadGuard, ReadWriteLock,
-        RecipeError, ReentrantGuard, Registration, Semaphore, ShardedQueue, Share, Shift,
-        SimpleQueue, Subscription<Json<u8>>, Term, TtlNode, TwoPhaseCommit, UniqueIds, Voted,
+        Partitioner, PeriodicJob, Permits, PersistentNode, Proposal, Provider, Queue, ReadGuard,
+        ReadWriteLock, RecipeError, ReentrantGuard, Registration, Semaphore, ShardedQueue, Share,
+        Shift, SimpleQueue, Subscription<Json<u8>>, Term, TtlNode, TwoPhaseCommit, UniqueIds, Voted,
         WriteGuard,
     );
 }

@@ -8,8 +8,8 @@ use znode::{AddWatchMode, ConnectOptions, Parents, Supervisor};
 use znode_recipes::{
     AtomicValue, Barrier, Cache, CachedCounter, ColdStandby, CountdownLatch, Counter, Discovery,
     DoubleBarrier, Group, HotStandby, LeaderLatch, LeaderSelector, MultiLock, Mutex, Partitioner,
-    Queue, ReadWriteLock, RecipeError, Semaphore, ServiceInstance, ShardedQueue, SimpleQueue,
-    TwoPhaseCommit, UniqueIds, Vote,
+    PeriodicJob, Queue, ReadWriteLock, RecipeError, Semaphore, ServiceInstance, ShardedQueue,
+    SimpleQueue, TwoPhaseCommit, UniqueIds, Vote,
 };
 use znode_testing::TestingServer;
 
@@ -54,6 +54,7 @@ async fn handles_show_one_short_line(
     selector.run(|term| ready(ControlFlow::Break(faults.check(term).epoch()))).await?;
     let standby = faults.check(HotStandby::supervised(it, "/hot"));
     standby.run(|shift| ready(ControlFlow::Break(faults.check(shift).path().len()))).await?;
+    faults.check(PeriodicJob::supervised(it, "/job", |time| time, std::time::Duration::MAX));
     faults.check(ColdStandby::supervised(it, "/cold"));
     _ = faults.check(faults.check(Partitioner::supervised(it, "/parts", ["a"])?).join("a").await?);
     _ = faults.check(faults.check(Group::supervised(it, "/group")).join("a", "secret").await?);

@@ -13,7 +13,7 @@ use znode::{Acl, Client, ConnectOptions, ErrorKind, Parents, Supervisor, Version
 use znode_recipes::{
     AtomicValue, Barrier, Cache, CachedCounter, ColdStandby, Configuration, CountdownLatch,
     Counter, Discovery, DoubleBarrier, Group, HotStandby, Item, LeaderLatch, LeaderSelector,
-    MultiLock, Mutex, Partitioner, PersistentNode, Queue, ReadWriteLock, Semaphore,
+    MultiLock, Mutex, Partitioner, PeriodicJob, PersistentNode, Queue, ReadWriteLock, Semaphore,
     ServiceInstance, ShardedQueue, SimpleQueue, TtlNode, TwoPhaseCommit, UniqueIds, Vote,
 };
 use znode_tests::catalogue::{TTL, USES};
@@ -61,6 +61,9 @@ fn locks(it: &Supervisor) -> Vec<(&'static str, Call)> {
             selector.run(|_| async { Break(()) }).await?,
         "HotStandby": standby = HotStandby::supervised(it, "/hot") =>
             standby.run(|shift| async move { Break(shift.save(TEXT).await) }).await??,
+        "PeriodicJob": job =
+            PeriodicJob::supervised(it, "/job", |time| time + Duration::from_millis(1), TTL) =>
+            znode_tests::support::run_one_period(&job).await?,
         "ColdStandby": standby = ColdStandby::supervised(it, "/jobs") =>
             standby.run(|_| async { Break(()) }).await?,
     }

@@ -7,8 +7,9 @@ use futures::{FutureExt, TryStreamExt};
 use znode::{Client, Parents, Version};
 use znode_recipes::{
     CloseMode, ColdStandby, HotStandby, LeaderLatch, LeaderSelector, LockOptions, MultiLock, Mutex,
-    ReadWriteLock, Semaphore,
+    PeriodicJob, ReadWriteLock, Semaphore,
 };
+use znode_tests::support::run_one_period;
 
 use super::{Calls, Ended, HOUR, Scene};
 
@@ -210,6 +211,12 @@ pub(super) async fn leader_selector(scene: &Scene) -> Ended {
 pub(super) async fn hot_standby(scene: &Scene) -> Ended {
     let run = async |it: &HotStandby| Ok(it.run(|_| async { ControlFlow::Break(()) }).await?);
     scene.check(|client, path| HotStandby::new(client, path), run, run).await
+}
+
+pub(super) async fn periodic_job(scene: &Scene) -> Ended {
+    let schedule = |time| time + Duration::from_millis(1);
+    let run = async |job: &PeriodicJob| Ok(run_one_period(job).await?);
+    scene.check(|client, path| PeriodicJob::new(client, path, schedule, HOUR), run, run).await
 }
 
 pub(super) async fn cold_standby(scene: &Scene) -> Ended {

@@ -63,6 +63,7 @@ const ROWS: &[Row] = rows![
     locks::leader_selector of "LeaderSelector" keeps "its leadership",
     locks::hot_standby of "HotStandby" keeps "its job",
     locks::cold_standby of "ColdStandby" keeps "its job",
+    locks::periodic_job of "PeriodicJob" keeps "its job",
     data::last_item of "Queue" keeps "its item",
     locks::local_queue_beside_a_clone of "Mutex",
     locks::mutex_without_a_request of "Mutex",

@@ -2,6 +2,7 @@
 //! clock.
 
 mod caches;
+mod jobs;
 mod leaders;
 mod locks;
 mod queues;
@@ -15,10 +16,10 @@ use znode::{
     Acl, Client, ConnectOptions, CreateMode, ErrorKind, Op, Parents, Perms, ReadOp, Supervisor,
     Version,
 };
-use znode_recipes::{Cache, LeaderLatch, Mutex, Queue, Semaphore};
+use znode_recipes::{Cache, LeaderLatch, Mutex, PeriodicJob, Queue, Semaphore};
 use znode_testing::TestingServer;
 use znode_tests::catalogue::USES;
-use znode_tests::support::{Capture, Recorded, Wire, disconnect, expire, readmit};
+use znode_tests::support::{Capture, Recorded, Wire, disconnect, expire, readmit, run_one_period};
 
 /// A server, and what its clients report.
 struct Scene {
@@ -67,6 +68,10 @@ async fn each_metric_of_the_manual_has_a_help_text_and_begins_at_zero() {
         assert_eq!(scene.metrics.value(series), 0);
     }
     let _leader = LeaderLatch::new(&client, "/leader").lead().await.unwrap();
+    let job = PeriodicJob::new(&client, "/job", |time| time, Duration::MAX);
+    run_one_period(&job).await.expect_err("the schedule does not advance");
+    assert_eq!(scene.metrics.value("znode_job_due_timestamp_seconds{path=/job}"), 0);
+    assert_eq!(scene.metrics.value("znode_job_attempts_total{path=/job,outcome=error}"), 0);
     assert_eq!(scene.metrics.value("znode_locks_lost_total{kind=mutex,reason=deleted}"), 0);
     assert_eq!(scene.metrics.value("znode_queue_deliveries_total{outcome=returned}"), 0);
 
