@@ -7,7 +7,7 @@ use std::io;
 use znode::{Connecting, Connector, HostPort, Zxid};
 
 use super::operator::subtree;
-use super::simulated_link::LineConnector;
+use super::simulated_link::LinkConnector;
 use crate::testing::cluster::TestingCluster;
 use crate::{World, Write};
 
@@ -15,20 +15,20 @@ use crate::{World, Write};
 pub(super) struct Eras {
     /// The writes that were not taken yet, by era. Empty until the recording starts.
     writes: BTreeMap<usize, Vec<Write>>,
-    present: usize,
-    /// The last transaction of the data with which the present era has begun.
+    current: usize,
+    /// The last transaction of the data with which the current era has begun.
     restored: Zxid,
     /// The newest transaction that was collected.
     last: Zxid,
-    /// The operator's transactions in the present era.
+    /// The operator's transactions in the current era.
     forced: BTreeSet<Zxid>,
-    /// The transactions of late requests in the present era.
+    /// The transactions of late requests in the current era.
     pub(super) late: Vec<Zxid>,
 }
 
 impl Eras {
-    pub(super) fn present(&self) -> (usize, Zxid) {
-        (self.present, self.restored)
+    pub(super) fn current(&self) -> (usize, Zxid) {
+        (self.current, self.restored)
     }
 
     pub(super) fn take(&mut self, cluster: &TestingCluster, era: usize) -> Vec<Write> {
@@ -43,7 +43,7 @@ impl Eras {
         }
         self.collect(cluster);
         let replica = &cluster.server(cluster.ids()[0]).shared().lock().core.replica;
-        self.present += 1;
+        self.current += 1;
         self.restored = replica.last_processed;
         self.last = self.restored;
         self.forced.clear();
@@ -52,7 +52,7 @@ impl Eras {
             let node = replica.node_view(&path)?;
             Some(Write { zxid: node.stat.mzxid, path, node: Some(node), is_forced: false })
         });
-        self.writes.insert(self.present, nodes.collect());
+        self.writes.insert(self.current, nodes.collect());
     }
 
     fn collect(&mut self, cluster: &TestingCluster) {
@@ -73,7 +73,7 @@ impl Eras {
             }
             if source == Some((write.zxid, id)) {
                 write.is_forced = self.forced.contains(&write.zxid);
-                self.writes.entry(self.present).or_default().push(write);
+                self.writes.entry(self.current).or_default().push(write);
             }
         }
     }
@@ -82,7 +82,7 @@ impl Eras {
 /// The result of [`World::connector_for_era`].
 #[derive(Debug)]
 pub(super) struct EraConnector {
-    pub(super) link: LineConnector,
+    pub(super) link: LinkConnector,
     pub(super) world: World,
     pub(super) era: usize,
 }

@@ -112,11 +112,11 @@ pub enum Fault {
     Join(u64),
     /// Lets the server of a client seem frozen from the client's next write on, until
     /// [`ThawServerOf`](Self::ThawServerOf): neither the requests of that connection nor the
-    /// client's next handshake with this server get an answer.
+    /// client's next handshake with this server get a reply.
     FreezeServerOf(usize),
-    /// Ends a [`FreezeServerOf`](Self::FreezeServerOf). If the client has left the server, the server
-    /// now resumes the session and executes the old requests, as a follower of Apache ZooKeeper can.
-    /// Otherwise the connection breaks.
+    /// Ends a [`FreezeServerOf`](Self::FreezeServerOf). If the client has left the server, the
+    /// server now resumes the session and executes the old requests, as a follower of Apache
+    /// ZooKeeper can. Otherwise the connection breaks.
     ThawServerOf(usize),
 }
 
@@ -181,7 +181,7 @@ enum Source {
     Plan(Plan),
     Random {
         until: Duration,
-        pause: Duration,
+        interval: Duration,
         clients: usize,
         expires: bool,
         /// Further kinds, each with the average time between its faults.
@@ -234,8 +234,8 @@ impl Faults {
     /// the 30 seconds are over. Methods such as [`with_paused_clients`](Self::with_paused_clients)
     /// add further kinds.
     pub fn random() -> Self {
-        let (until, pause) = (Duration::from_secs(30), Duration::from_secs(1));
-        Self(Source::Random { until, pause, clients: 4, expires: true, optional: Vec::new() })
+        let (until, interval) = (Duration::from_secs(30), Duration::from_secs(1));
+        Self(Source::Random { until, interval, clients: 4, expires: true, optional: Vec::new() })
     }
 
     /// Sets for how long random faults are injected. A fixed plan is not affected.
@@ -248,8 +248,8 @@ impl Faults {
 
     /// Sets the average time between random faults. A fixed plan is not affected.
     pub fn every(mut self, time: Duration) -> Self {
-        if let Source::Random { pause, .. } = &mut self.0 {
-            *pause = time.max(Duration::from_millis(1));
+        if let Source::Random { interval, .. } = &mut self.0 {
+            *interval = time.max(Duration::from_millis(1));
         }
         self
     }
@@ -281,14 +281,14 @@ impl Faults {
 
     /// Returns the faults for this seed, in order of time.
     pub(super) fn draw(&self, seed: u64, servers: u64) -> Plan {
-        let (until, pause, clients, expires, optional) = match &self.0 {
+        let (until, interval, clients, expires, optional) = match &self.0 {
             Source::Plan(plan) => return plan.clone(),
-            Source::Random { until, pause, clients, expires, optional } => {
-                (*until, *pause, *clients, *expires, optional)
+            Source::Random { until, interval, clients, expires, optional } => {
+                (*until, *interval, *clients, *expires, optional)
             }
         };
         let mut draw = Draw { random: Random::stream(seed, 0), servers, clients, plan: Vec::new() };
-        draw.repeat(pause, until, Draw::fault);
+        draw.repeat(interval, until, Draw::fault);
         for (kind, every) in optional {
             draw.random = Random::stream(seed, kind.stream());
             draw.repeat(*every, until, |draw, now| kind.draw(draw, now));
@@ -309,12 +309,12 @@ pub(super) struct Draw {
 }
 
 impl Draw {
-    /// Calls `fault` for random times before `until`, which are `pause` apart on average.
-    fn repeat(&mut self, pause: Duration, until: Duration, fault: impl Fn(&mut Self, Duration)) {
-        let pause_ms = u64::try_from(pause.as_millis()).unwrap_or(u64::MAX).min(u64::MAX / 4);
+    /// Calls `fault` for random times before `until`, which are `interval` apart on average.
+    fn repeat(&mut self, interval: Duration, until: Duration, fault: impl Fn(&mut Self, Duration)) {
+        let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).min(u64::MAX / 4);
         let mut now = Duration::ZERO;
         loop {
-            now += Duration::from_millis(self.random.between(1, pause_ms * 2));
+            now += Duration::from_millis(self.random.between(1, interval_ms * 2));
             if now >= until {
                 break;
             }
@@ -337,7 +337,7 @@ impl Draw {
         let then = now + self.while_broken();
         let kinds = if self.clients > 0 { 12 } else { 5 };
         let client = self.random.below(self.clients);
-        let (fault, remedy) = match self.random.below(kinds) {
+        let (fault, repair) = match self.random.below(kinds) {
             0 => {
                 let server = self.server();
                 (Fault::Kill(server), Some(Fault::Restart(server)))
@@ -377,7 +377,7 @@ impl Draw {
             }
         };
         self.plan.push((now, fault));
-        self.plan.extend(remedy.map(|remedy| (then, remedy)));
+        self.plan.extend(repair.map(|repair| (then, repair)));
     }
 }
 

@@ -75,7 +75,7 @@ impl Drop for Observed {
     }
 }
 
-/// Counts steps at the present virtual instant.
+/// Counts steps at the current virtual instant.
 ///
 /// # Panics
 /// If there are too many. Nothing else can end a loop that never yields.

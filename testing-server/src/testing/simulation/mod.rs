@@ -101,7 +101,7 @@ pub struct Simulation {
     seed: u64,
     spec: ClusterSpec,
     faults: Faults,
-    limit: Duration,
+    timeout: Duration,
     timeline: Option<PathBuf>,
     has_sockets: bool,
     like_apache: bool,
@@ -132,7 +132,7 @@ pub struct Failure {
     /// The seed of the run.
     pub seed: u64,
     /// The panic message of the test or of one of its tasks, or another reason for the failure,
-    /// such as the time limit.
+    /// such as the timeout.
     pub said: String,
     /// The virtual time from the start to the failure.
     pub elapsed: Duration,
@@ -185,16 +185,16 @@ fn parse_seeds(text: &str) -> Option<RangeInclusive<u64>> {
 }
 
 impl Simulation {
-    /// Creates a simulation with three servers, no faults, and a limit of ten minutes of virtual
+    /// Creates a simulation with three servers, no faults, and a timeout of ten minutes of virtual
     /// time.
     pub fn new(seed: u64) -> Self {
         let (spec, faults) = (ClusterSpec::new(3), Faults::none());
-        let limit = Duration::from_secs(600);
+        let timeout = Duration::from_secs(600);
         Self {
             seed,
             spec,
             faults,
-            limit,
+            timeout,
             timeline: None,
             has_sockets: true,
             like_apache: false,
@@ -225,13 +225,13 @@ impl Simulation {
         self
     }
 
-    /// Sets the limit of virtual time. A test that has not ended by then fails, since it probably
+    /// Sets the timeout in virtual time. A test that has not ended by then fails, since it probably
     /// waits for something that never happens.
     ///
     /// Virtual time advances only while all tasks wait. So a run also fails after a million polls
     /// of its tasks, or a quarter as many errors of its clients, at one instant.
     pub fn time_limit(mut self, limit: Duration) -> Self {
-        self.limit = limit;
+        self.timeout = limit;
         self
     }
 
@@ -246,12 +246,12 @@ impl Simulation {
     }
 
     /// Records the run, and writes an HTML page about it to this file, even if the run passes.
-    /// Folders that do not exist are created, and an existing file is replaced. Recording takes
+    /// Directories that do not exist are created, and an existing file is replaced. Recording takes
     /// some time and memory, but does not change the run.
     ///
     /// For simulations without this setting, the environment variable `ZNODE_SIMULATION_TIMELINE`
-    /// can contain the path of a folder. Each run is then recorded in this folder, in a file that
-    /// is named after the test and the seed.
+    /// can contain the path of a directory. Each run is then recorded in this directory, in a file
+    /// that is named after the test and the seed.
     ///
     /// ```
     /// use znode::CreateMode;
@@ -301,14 +301,14 @@ impl Simulation {
     /// that are not necessary for the failure. A fault is always removed together with the
     /// [`Fault`] that repairs it. The repeated runs log nothing.
     ///
-    /// By default, only the final run is recorded. Its timeline is written to the folder
-    /// `znode-simulation` in the `target` folder of the test, or in the folder for temporary files
-    /// if there is no `target` folder. To record a run that passes, too, set a
+    /// By default, only the final run is recorded. Its timeline is written to the directory
+    /// `znode-simulation` in the `target` directory of the test, or in the directory for temporary
+    /// files if there is no `target` directory. To record a run that passes, too, set a
     /// [`timeline`](Self::timeline).
     ///
     /// # Panics
     /// If the test or a task that it has [spawned](World::spawn) panics, or if the test does not
-    /// end within the time limit. The message contains the seed, the injected faults and the path
+    /// end within the timeout. The message contains the seed, the injected faults and the path
     /// of the timeline. This method also panics if the [timeline](Self::timeline) of a run that
     /// passes cannot be written.
     pub fn run<T, F: Future<Output = T>>(&self, test: impl Fn(World) -> F) -> T {
@@ -330,7 +330,7 @@ impl Simulation {
     ///
     /// # Errors
     /// The test or a task that it has [spawned](World::spawn) has panicked, or the test has not
-    /// ended within the time limit. The failure has a timeline only if one was
+    /// ended within the timeout. The failure has a timeline only if one was
     /// [requested](Self::timeline).
     ///
     /// # Panics
@@ -401,7 +401,7 @@ impl Simulation {
             if self.like_apache { self.spec.clone().like_apache() } else { self.spec.clone() };
         let world = runtime.block_on(self.begin(&spec, recording, explorer));
         let _observed = Observed::new(&world, spec.is_like_apache());
-        let run = AssertUnwindSafe(|| runtime.block_on(self.judge(&world, test)));
+        let run = AssertUnwindSafe(|| runtime.block_on(self.run_and_check(&world, test)));
         let outcome = catch_unwind(run).unwrap_or_else(|payload| Err(panic_message(&*payload)));
         let _guard = runtime.enter();
         let elapsed = world.elapsed();
@@ -454,20 +454,20 @@ impl Simulation {
         World::new(cluster, self.seed, recording, explorer.cloned())
     }
 
-    /// Runs the test until it ends, the time limit is reached, or one of its spawned tasks panics.
-    async fn judge(&self, world: &World, test: &Test<'_>) -> Result<(), String> {
+    /// Runs the test until it ends, the timeout is reached, or one of its spawned tasks panics.
+    async fn run_and_check(&self, world: &World, test: &Test<'_>) -> Result<(), String> {
         let (plan, faults) = (self.plan(), world.clone());
         tokio::spawn(async move { faults.carry_out(plan).await }.boxed());
         let mut test = test(world.clone());
         if let Some(explorer) = world.explorer() {
-            tokio::spawn(Arc::clone(explorer).strike(world.clone()).boxed());
+            tokio::spawn(Arc::clone(explorer).inject(world.clone()).boxed());
             test = explorer.test.gate(test).boxed_local();
         }
         let counted = poll_fn(|context| {
             count_steps(1);
             test.poll_unpin(context)
         });
-        let limit = self.limit;
+        let limit = self.timeout;
         tokio::select! {
             biased;
             said = world.first_failure() => return Err(said),

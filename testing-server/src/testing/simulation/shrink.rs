@@ -71,8 +71,8 @@ fn draw(simulation: &Simulation, plan: &Plan, failure: Failure, test: &Test<'_>)
 /// Returns whether two runs have failed with the same message. Digits are ignored, since times and
 /// session ids may differ.
 fn is_same(one: &Failure, other: &Failure) -> bool {
-    let words = |failure: &Failure| failure.said.replace(|c: char| c.is_ascii_digit(), "");
-    words(one) == words(other)
+    let text = |failure: &Failure| failure.said.replace(|c: char| c.is_ascii_digit(), "");
+    text(one) == text(other)
 }
 
 /// Adds to the message of a failure that a second run with the same seed had a different result.
@@ -91,37 +91,37 @@ struct Units {
     /// repair has already ended.
     optional: Vec<usize>,
     /// For each entry of the plan, the first later entry that repairs it, if there is one.
-    remedies: Vec<Option<usize>>,
+    repairs: Vec<Option<usize>>,
 }
 
 impl Units {
     fn of(plan: &Plan) -> Self {
         let faults: Vec<&Fault> = plan.faults.iter().map(|(_, fault)| fault).collect();
-        let remedy = |at: usize| {
+        let repair = |at: usize| {
             let mut later = (at + 1)..faults.len();
-            later.find(|remedy| faults[*remedy].repairs(faults[at]))
+            later.find(|repair| faults[*repair].repairs(faults[at]))
         };
-        let remedies: Vec<_> = (0..faults.len()).map(remedy).collect();
+        let repairs: Vec<_> = (0..faults.len()).map(repair).collect();
         let is_optional = |at: &usize| match faults[*at] {
             Fault::MendAll => false,
-            _ if remedies.contains(&Some(*at)) => false,
+            _ if repairs.contains(&Some(*at)) => false,
             // A repair without a matching fault in the plan may repair a fault that the test
             // injects itself.
-            remedy if remedy.is_repair() => faults[..*at].iter().any(|fault| remedy.repairs(fault)),
+            repair if repair.is_repair() => faults[..*at].iter().any(|fault| repair.repairs(fault)),
             _ => true,
         };
-        Self { optional: (0..faults.len()).filter(is_optional).collect(), remedies }
+        Self { optional: (0..faults.len()).filter(is_optional).collect(), repairs }
     }
 
     /// Returns the entries that remain in the plan if only `kept` remain of the optional ones.
     fn chosen(&self, kept: &[usize]) -> Vec<usize> {
-        let is_repair = |at: usize| self.remedies.contains(&Some(at));
-        let is_needed = |at: usize| kept.iter().any(|kept| self.remedies[*kept] == Some(at));
+        let is_repair = |at: usize| self.repairs.contains(&Some(at));
+        let is_needed = |at: usize| kept.iter().any(|kept| self.repairs[*kept] == Some(at));
         let is_left = |at: &usize| match at {
             at if is_repair(*at) => is_needed(*at),
             at => kept.contains(at) || !self.optional.contains(at),
         };
-        (0..self.remedies.len()).filter(is_left).collect()
+        (0..self.repairs.len()).filter(is_left).collect()
     }
 
     /// Returns the failure, and the kept entries that were injected before it. Later entries cannot

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep_until};
 use znode::Random;
 use znode::{SessionId, Transport};
 
-pub(super) use connector::LineConnector;
+pub(super) use connector::LinkConnector;
 use transit::Transit;
 
 use super::exploration::{Passed, Tap};
@@ -227,8 +227,8 @@ impl SimulatedLink {
                 () = async { tokio::join!(biased; up, down); } => true,
             }
         };
-        self.transit[Direction::ToServer as usize].count_ended(up.under_way.len());
-        self.transit[Direction::ToClient as usize].count_ended(down.under_way.len());
+        self.transit[Direction::ToServer as usize].count_ended(up.in_transit.len());
+        self.transit[Direction::ToClient as usize].count_ended(down.in_transit.len());
         if !ended && self.lock().total_loss != Some(since + 1) {
             self.tear(Direction::ToServer, &mut up, &mut to_server);
             self.tear(Direction::ToClient, &mut down, &mut to_client);
@@ -240,7 +240,7 @@ impl SimulatedLink {
 
     /// Delivers a random part of the data in transit after a cut. The part can end at any byte.
     fn tear(&self, direction: Direction, pieces: &mut Pieces, to: &mut (impl AsyncWrite + Unpin)) {
-        let bytes: Vec<u8> = pieces.under_way.drain(..).flat_map(|(_, bytes)| bytes).collect();
+        let bytes: Vec<u8> = pieces.in_transit.drain(..).flat_map(|(_, bytes)| bytes).collect();
         let len = self.lock().random.below(bytes.len() + 1);
         let mut at = 0;
         // Data that does not fit into the buffer is lost.
@@ -262,8 +262,8 @@ impl SimulatedLink {
     /// Records the session id in a connect response. `bytes` must have reached their receiver: a
     /// session that a slow server confirms on an abandoned connection is not the client's.
     fn note_session(&self, direction: Direction, pieces: &mut Pieces, bytes: &[u8]) {
-        let is_told = direction == Direction::ToClient;
-        if let Some(session) = pieces.greeting.push_bytes(bytes).filter(|_| is_told) {
+        let is_to_client = direction == Direction::ToClient;
+        if let Some(session) = pieces.handshake.push_bytes(bytes).filter(|_| is_to_client) {
             let sessions = &mut self.lock().sessions;
             if !sessions.contains(&session) {
                 sessions.push(session);
@@ -280,7 +280,7 @@ impl SimulatedLink {
     ) {
         let mut buffer = vec![0; PIECE_LEN];
         loop {
-            let due = pieces.under_way.front().map(|(due, _)| *due);
+            let due = pieces.in_transit.front().map(|(due, _)| *due);
             let flows = async {
                 if let Some(due) = due {
                     sleep_until(due).await;
@@ -290,7 +290,7 @@ impl SimulatedLink {
             tokio::select! {
                 biased;
                 () = flows, if due.is_some() => {
-                    let Some((_, bytes)) = pieces.under_way.pop_front() else { continue };
+                    let Some((_, bytes)) = pieces.in_transit.pop_front() else { continue };
                     self.transit[direction as usize].count_ended(1);
                     self.arrived(direction, pieces, &bytes);
                     if bytes.is_empty() {
@@ -301,7 +301,7 @@ impl SimulatedLink {
                         return;
                     }
                     self.note_session(direction, pieces, &bytes);
-                    if pieces.is_cut && pieces.under_way.is_empty() {
+                    if pieces.is_cut && pieces.in_transit.is_empty() {
                         // `connect` waits for the cut and then drops this future.
                         self.cut();
                         return pending().await;
@@ -315,7 +315,7 @@ impl SimulatedLink {
                     let bytes = self.counted(direction, pieces, &buffer[..len]);
                     let passed = pieces.tapped(direction, bytes);
                     let is_empty = passed.bytes.is_empty() && passed.late.is_none();
-                    if pieces.is_cut && is_empty && pieces.under_way.is_empty() {
+                    if pieces.is_cut && is_empty && pieces.in_transit.is_empty() {
                         self.cut();
                         return pending().await;
                     }
@@ -353,7 +353,7 @@ impl SimulatedLink {
 #[derive(Debug, Default)]
 struct Pieces {
     /// Pieces with their arrival times. An empty piece marks the end of the stream.
-    under_way: VecDeque<(Instant, Vec<u8>)>,
+    in_transit: VecDeque<(Instant, Vec<u8>)>,
     has_ended: bool,
     /// Whether an exploration has delayed one of the pieces.
     has_delay: bool,
@@ -364,7 +364,7 @@ struct Pieces {
     /// The number of bytes of the current frame that are still to come.
     rest: usize,
     /// The part of the connect response that has arrived.
-    greeting: Greeting,
+    handshake: Handshake,
     /// The connection in the recording, if there is one.
     recorded: Option<RecordedLink>,
     /// Observes both directions, in an exploration.
@@ -374,9 +374,9 @@ struct Pieces {
 /// The start of the connect response, up to the end of the session id. The frame length, the
 /// protocol version and the timeout come before the id, with four bytes each.
 #[derive(Debug, Default)]
-struct Greeting(Vec<u8>);
+struct Handshake(Vec<u8>);
 
-impl Greeting {
+impl Handshake {
     const LEN: usize = 20;
 
     /// Adds bytes, and returns the session id once, when its last byte has arrived. Returns `None`
@@ -405,7 +405,7 @@ impl Pieces {
     }
 
     fn has_room(&self) -> bool {
-        !self.has_ended && !self.is_cut && self.under_way.len() < PIECES_MAX
+        !self.has_ended && !self.is_cut && self.in_transit.len() < PIECES_MAX
     }
 
     /// Advances in the current frame, and returns the number of bytes consumed, which is at least
@@ -440,7 +440,7 @@ mod tests {
             let servers = ClusterConnector::default();
             let link = SimulatedLink::new(0, servers, Arc::clone(&journal), Random::stream(1, 2));
             let mut pieces = Pieces::default();
-            pieces.under_way.push_back((link.arrival(None), vec![byte; 100]));
+            pieces.in_transit.push_back((link.arrival(None), vec![byte; 100]));
             let (mut to, mut other) = duplex(BUFFER_LEN);
             link.tear(Direction::ToClient, &mut pieces, &mut to);
             let mut buffer = [0; 100];
@@ -468,12 +468,12 @@ mod tests {
     fn connect_response_can_arrive_byte_by_byte() {
         let mut bytes = [0; 40];
         bytes[18..20].copy_from_slice(&[1, 2]);
-        let mut greeting = Greeting::default();
-        let told: Vec<_> = bytes.iter().map(|byte| greeting.push_bytes(&[*byte])).collect();
-        let at = told.iter().position(Option::is_some);
-        assert_eq!(at.and_then(|at| told[at]), Some(SessionId(0x102)));
-        assert_eq!((at, told.iter().flatten().count()), (Some(19), 1));
-        assert_eq!(Greeting::default().push_bytes(&[0; 40]), None);
-        assert_eq!(Greeting::default().push_bytes(b"Zookeeper version: 3.9.6"), None);
+        let mut handshake = Handshake::default();
+        let found: Vec<_> = bytes.iter().map(|byte| handshake.push_bytes(&[*byte])).collect();
+        let at = found.iter().position(Option::is_some);
+        assert_eq!(at.and_then(|at| found[at]), Some(SessionId(0x102)));
+        assert_eq!((at, found.iter().flatten().count()), (Some(19), 1));
+        assert_eq!(Handshake::default().push_bytes(&[0; 40]), None);
+        assert_eq!(Handshake::default().push_bytes(b"Zookeeper version: 3.9.6"), None);
     }
 }

@@ -8,24 +8,24 @@ use std::path::{Path, PathBuf, absolute};
 use super::Failure;
 use super::timeline::{Recording, Run};
 
-/// The environment variable that names the folder for timelines. If it is set, a timeline is
+/// The environment variable that names the directory for timelines. If it is set, a timeline is
 /// written for every run.
-const FOLDER: &str = "ZNODE_SIMULATION_TIMELINE";
+const DIRECTORY: &str = "ZNODE_SIMULATION_TIMELINE";
 
 /// Returns the file for the timeline of a run, if the environment variable is set.
 pub(super) fn requested(seed: u64) -> Option<PathBuf> {
-    let folder = env::var_os(FOLDER).filter(|folder| !folder.is_empty())?;
-    Some(PathBuf::from(folder).join(name(seed)))
+    let directory = env::var_os(DIRECTORY).filter(|directory| !directory.is_empty())?;
+    Some(PathBuf::from(directory).join(name(seed)))
 }
 
-/// Returns the file for the timeline of a failure: in the `target` folder that the program was
-/// built in, or in the folder for temporary files.
+/// Returns the file for the timeline of a failure: in the `target` directory that the program was
+/// built in, or in the directory for temporary files.
 pub(super) fn of_failure(seed: u64) -> PathBuf {
     let program = env::current_exe().unwrap_or_default();
-    // Cargo creates this file in its target folder.
-    let target = program.ancestors().find(|folder| folder.join("CACHEDIR.TAG").is_file());
-    let folder = target.map_or_else(env::temp_dir, Path::to_path_buf);
-    folder.join("znode-simulation").join(name(seed))
+    // Cargo creates this file in its target directory.
+    let target = program.ancestors().find(|directory| directory.join("CACHEDIR.TAG").is_file());
+    let directory = target.map_or_else(env::temp_dir, Path::to_path_buf);
+    directory.join("znode-simulation").join(name(seed))
 }
 
 /// Returns the file name for a timeline. It is the same each time a test runs with the same seed,
@@ -44,11 +44,11 @@ fn name(seed: u64) -> String {
 /// Writes a page, and returns its absolute path.
 ///
 /// # Errors
-/// The file or its folder cannot be written. The message names the file.
+/// The file or its directory cannot be written. The message names the file.
 pub(super) fn write(file: &Path, page: &str) -> Result<PathBuf, String> {
     let file = absolute(file).unwrap_or_else(|_| file.to_owned());
     let written = match file.parent() {
-        Some(folder) => fs::create_dir_all(folder).and_then(|()| fs::write(&file, page)),
+        Some(directory) => fs::create_dir_all(directory).and_then(|()| fs::write(&file, page)),
         None => fs::write(&file, page),
     };
     match written {

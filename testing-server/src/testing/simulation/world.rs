@@ -22,7 +22,7 @@ use super::faults::Fault;
 use super::journal::Journal;
 use super::operator::Operator;
 use super::programs::Program;
-use super::simulated_link::{Direction, LineConnector, SimulatedLink};
+use super::simulated_link::{Direction, LinkConnector, SimulatedLink};
 use super::timeline::Recording;
 use crate::Write;
 use crate::testing::cluster::TestingCluster;
@@ -196,7 +196,7 @@ impl World {
             self.choose_server(&link);
         }
         self.change(|state| state.links.push(Arc::clone(&link)));
-        options.connector(LineConnector(link)).seed(stream(1).next_u64())
+        options.connector(LinkConnector(link)).seed(stream(1).next_u64())
     }
 
     /// Does what [`linked`](Self::linked) does, for a client whose connect string has this host.
@@ -427,28 +427,28 @@ impl World {
         self.inner.operator.eras().take(self.cluster(), era)
     }
 
-    /// Returns the new writes of the present era, as `take_writes_of` does.
+    /// Returns the new writes of the current era, as `take_writes_of` does.
     #[doc(hidden)]
     pub fn take_writes(&self) -> Vec<Write> {
         self.take_writes_of(self.era().0)
     }
 
-    /// Returns the number of the present era, and the last transaction of its restored data. The
+    /// Returns the number of the current era, and the last transaction of its restored data. The
     /// writes of the era begin with one for each restored node.
     ///
     /// This method is for the project's own tests, and outside semver.
     #[doc(hidden)]
     pub fn era(&self) -> (usize, Zxid) {
-        self.inner.operator.eras().present()
+        self.inner.operator.eras().current()
     }
 
-    /// Returns a connector for the link of a client that reaches no server after the present era,
+    /// Returns a connector for the link of a client that reaches no server after the current era,
     /// as if the operator had stopped its program for the restore.
     ///
     /// This method is for the project's own tests, and outside semver.
     #[doc(hidden)]
     pub fn connector_for_era(&self, client: usize) -> impl znode::Connector + use<> {
-        let link = LineConnector(Arc::clone(&self.lock().links[client]));
+        let link = LinkConnector(Arc::clone(&self.lock().links[client]));
         EraConnector { link, world: self.clone(), era: self.era().0 }
     }
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use znode::SessionId;
 
-use super::fate::{Fate, RunName, Target};
-use super::recovery::{Kind, Phase, Sent, shape};
+use super::fault_kind::{FaultKind, RunName, Target};
+use super::recovery::{Phase, RequestKind, Sent, shape};
 use super::report::{FailedRun, Meanwhile};
 use crate::testing::simulation::programs::Program;
 use crate::testing::simulation::simulated_link::SimulatedLink;
@@ -57,8 +57,8 @@ pub(super) struct Begun {
     pub(super) place: Place,
     client: usize,
     program: Arc<Program>,
-    /// As much of the fault as has happened, in words.
-    pub(super) words: Option<String>,
+    /// Describes as much of the fault as has happened.
+    pub(super) description: Option<String>,
     /// The number of its mark on the timeline.
     pub(super) mark: Option<usize>,
     pub(super) is_repaired: bool,
@@ -87,7 +87,7 @@ struct ClientState {
     repeated: BTreeMap<Vec<u8>, (Duration, usize)>,
 }
 
-/// A request, an event or a write in words, and the server of its connection.
+/// The description of a request, an event or a write, and the server of its connection.
 #[derive(Debug, Clone)]
 pub(super) struct Place {
     pub(super) what: String,
@@ -98,9 +98,9 @@ pub(super) struct Place {
 #[derive(Debug)]
 pub(super) struct Request<'a> {
     /// The operation and its paths.
-    pub(super) words: String,
-    pub(super) kind: Kind,
-    pub(super) fates: &'static [Fate],
+    pub(super) description: String,
+    pub(super) request_kind: RequestKind,
+    pub(super) faults: &'static [FaultKind],
     /// Its bytes without the xid, if sending it again would leave the same nodes and data.
     pub(super) repeatable: Option<&'a [u8]>,
 }
@@ -110,9 +110,9 @@ impl Explorer {
         Self { targets: targets.to_vec(), ..Self::default() }
     }
 
-    /// Returns the faults that have happened, in words.
+    /// Describes the faults that have happened.
     pub(super) fn faults(&self) -> Vec<String> {
-        self.lock().begun.iter().filter_map(|begun| begun.words.clone()).collect()
+        self.lock().begun.iter().filter_map(|begun| begun.description.clone()).collect()
     }
 
     pub(in crate::testing::simulation) fn has_fault(&self) -> bool {
@@ -132,13 +132,13 @@ impl Explorer {
         self.until(|state| state.begun.iter().all(|begun| begun.is_repaired).then_some(())).await;
     }
 
-    /// Counts a request of a program. Returns the fate that begins at this request or its reply.
+    /// Counts a request of a program. Returns the fault that begins at this request or its reply.
     pub(super) fn request(
         &self,
         link: &SimulatedLink,
         request: &Request<'_>,
         place: &Place,
-    ) -> Option<Fate> {
+    ) -> Option<FaultKind> {
         let client = link.client;
         self.change(|state| {
             let counts = state.clients.entry(client).or_default();
@@ -147,34 +147,40 @@ impl Explorer {
             }
             counts.requests += 1;
             let number = counts.requests;
-            let (shape, phase) = (shape(&request.words), state.phase(link));
-            state.sent.push(Sent { client, number, shape, kind: request.kind, phase });
-            let due = self.offer(state, request.fates, client, number);
+            let (shape, phase) = (shape(&request.description), state.phase(link));
+            state.sent.push(Sent {
+                client,
+                number,
+                shape,
+                request_kind: request.request_kind,
+                phase,
+            });
+            let due = self.offer(state, request.faults, client, number);
             match self.targets.first() {
-                Some(lag) if lag.fate == Fate::Lag && lag.client == client => {
+                Some(lag) if lag.kind == FaultKind::Lag && lag.client == client => {
                     if number == lag.number {
                         state.lagged = Some(place.clone());
                     }
-                    let begins = (number + 1 == lag.number).then_some(Fate::Lag);
-                    begins.or(due.filter(|fate| *fate != Fate::Lag))
+                    let begins = (number + 1 == lag.number).then_some(FaultKind::Lag);
+                    begins.or(due.filter(|kind| *kind != FaultKind::Lag))
                 }
                 _ => due,
             }
         })
     }
 
-    /// Counts an event of a program. Returns the fate that begins at it.
-    pub(super) fn event(&self, client: usize) -> Option<Fate> {
+    /// Counts an event of a program. Returns the fault that begins at it.
+    pub(super) fn event(&self, client: usize) -> Option<FaultKind> {
         let mut state = self.lock();
         let counts = state.clients.entry(client).or_default();
         counts.events += 1;
         counts.repeated.clear();
         let number = counts.events;
-        self.offer(&mut state, &[Fate::LostEvent], client, number)
+        self.offer(&mut state, &[FaultKind::LostEvent], client, number)
     }
 
-    /// Counts a write to another system. Returns the fate that begins at it.
-    pub(super) fn write(&self, link: &SimulatedLink, name: &str) -> Option<Fate> {
+    /// Counts a write to another system. Returns the fault that begins at it.
+    pub(super) fn write(&self, link: &SimulatedLink, name: &str) -> Option<FaultKind> {
         let mut state = self.lock();
         let counts = state.clients.entry(link.client).or_default();
         let now = link.journal.elapsed();
@@ -183,38 +189,50 @@ impl Explorer {
         }
         counts.writes += 1;
         let number = counts.writes;
-        self.offer(&mut state, Fate::OF_WRITE, link.client, number)
+        self.offer(&mut state, FaultKind::OF_WRITE, link.client, number)
     }
 
     /// Records faults as possible. Returns the one that is the next target of this run.
     fn offer(
         &self,
         state: &mut State,
-        fates: &[Fate],
+        faults: &[FaultKind],
         client: usize,
         number: usize,
-    ) -> Option<Fate> {
+    ) -> Option<FaultKind> {
         if state.is_closed {
             return None;
         }
-        let mut offered = fates.iter().map(|&fate| Target { fate, client, number });
+        let mut offered = faults.iter().map(|&kind| Target { kind, client, number });
         state.possible.extend(offered.clone());
         let next = self.targets.get(state.begun.len())?;
-        offered.any(|target| target == *next).then_some(next.fate)
+        offered.any(|target| target == *next).then_some(next.kind)
     }
 
     /// Begins the next fault, unless it is too late for that. Returns its number, from 0.
-    pub(super) fn begin(&self, link: &SimulatedLink, fate: Fate, place: Place) -> Option<usize> {
+    pub(super) fn begin(
+        &self,
+        link: &SimulatedLink,
+        kind: FaultKind,
+        place: Place,
+    ) -> Option<usize> {
         self.change(|state| {
             if state.is_closed {
                 return None;
             }
-            if fate.is_delay() {
+            if kind.is_delay() {
                 state.stage = Stage::Held;
             }
             let (client, program) = (link.client, Arc::clone(&link.program));
-            let (words, mark) = (None, None);
-            state.begun.push(Begun { place, client, program, words, mark, is_repaired: false });
+            let (description, mark) = (None, None);
+            state.begun.push(Begun {
+                place,
+                client,
+                program,
+                description,
+                mark,
+                is_repaired: false,
+            });
             Some(state.begun.len() - 1)
         })
     }
@@ -252,10 +270,10 @@ impl Explorer {
 
 impl State {
     /// Records a request for the report, if it is sent during the delay of another client.
-    pub(super) fn note_meanwhile(&mut self, client: usize, words: String, is_write: bool) {
+    pub(super) fn note_meanwhile(&mut self, client: usize, description: String, is_write: bool) {
         let is_delayed = (Stage::Held..Stage::Arrived).contains(&self.stage);
         if is_delayed && self.begun.first().is_some_and(|first| first.client != client) {
-            self.meanwhile.push(words, is_write);
+            self.meanwhile.push(description, is_write);
         }
     }
 

@@ -9,8 +9,8 @@ use tokio::time::sleep;
 use znode::{Client, SessionId};
 
 use super::explorer::{Explorer, Place, Stage};
-use super::fate::Fate;
-use super::strike::first_step;
+use super::fault_kind::FaultKind;
+use super::injector::first_step;
 use crate::testing::simulation::World;
 use crate::testing::simulation::programs::Program;
 use crate::testing::simulation::simulated_link::SimulatedLink;
@@ -26,8 +26,8 @@ impl World {
     /// timeline. `effect` changes the fake. It is called when the write arrives, usually after
     /// 1 ms. A comparison of tokens belongs into it, since the real system makes it on arrival.
     ///
-    /// An [exploration](crate::explore) crashes the program before each such write. In two more runs,
-    /// it holds the write back until the program's sessions have expired and a successor has
+    /// An [exploration](crate::explore) crashes the program before each such write. In two more
+    /// runs, it holds the write back until the program's sessions have expired and a successor has
     /// written: once until the successor's first write, and once until its later ones. The write
     /// gets no fault if `client` is the test's own, or has not connected yet.
     ///
@@ -63,8 +63,8 @@ impl World {
         // A pause or a crash does not reach the tasks of `tokio::spawn` in another way.
         program.gate(ready(())).await;
         let explored = self.explorer().zip(link.as_deref());
-        let fate = explored.and_then(|(explorer, link)| explorer.write_sent(link, session, name));
-        if fate == Some(Fate::CrashAtWrite) {
+        let kind = explored.and_then(|(explorer, link)| explorer.write_sent(link, session, name));
+        if kind == Some(FaultKind::CrashAtWrite) {
             return std::future::pending().await;
         }
         let recording = self.recording();
@@ -72,7 +72,7 @@ impl World {
         let world = self.clone();
         let travel = async move {
             sleep(LATENCY).await;
-            let is_late = fate.is_some_and(Fate::is_delay);
+            let is_late = kind.is_some_and(FaultKind::is_delay);
             if let Some(explorer) = world.explorer().filter(|_| is_late) {
                 explorer.until_stage(Stage::Released).await;
             }
@@ -93,15 +93,20 @@ impl World {
 
 impl Explorer {
     /// Counts a write. Returns the fault that has begun at it.
-    fn write_sent(&self, link: &SimulatedLink, session: SessionId, name: &str) -> Option<Fate> {
-        let words = format!("client {} sent the write `{name}`", link.client);
-        self.lock().note_meanwhile(link.client, words, true);
-        let fate = self.write(link, name)?;
+    fn write_sent(
+        &self,
+        link: &SimulatedLink,
+        session: SessionId,
+        name: &str,
+    ) -> Option<FaultKind> {
+        let description = format!("client {} sent the write `{name}`", link.client);
+        self.lock().note_meanwhile(link.client, description, true);
+        let kind = self.write(link, name)?;
         let what = format!("the write `{name}` of client {}", link.client);
-        let number = self.begin(link, fate, Place { what: what.clone(), server: None })?;
+        let number = self.begin(link, kind, Place { what: what.clone(), server: None })?;
         self.lock().late_writer = Some(session);
-        first_step(self, link, number, fate, &what);
-        Some(fate)
+        first_step(self, link, number, kind, &what);
+        Some(kind)
     }
 
     fn write_arrives(&self, session: SessionId, is_late: bool) {

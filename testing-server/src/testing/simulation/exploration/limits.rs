@@ -6,7 +6,7 @@
 
 use znode::Random;
 
-use super::fate::Target;
+use super::fault_kind::Target;
 use crate::Simulation;
 
 /// The default number of runs of each of the three stages.
@@ -52,8 +52,8 @@ impl Simulation {
         self
     }
 
-    /// Lets the second fault of an exploration also hit a rival that takes over, or a program that
-    /// the test has started again. The test must then allow that both fail or crash.
+    /// Lets the second fault of an exploration also hit a contender that takes over, or a program
+    /// that the test has started again. The test must then allow that both fail or crash.
     ///
     /// By default, the second fault hits only the program that has had the first one.
     pub fn second_fault_in_any_program(mut self) -> Self {
@@ -71,7 +71,7 @@ impl Limits {
             targets.sort_unstable();
             targets
         };
-        let (delays, plain) = possible.into_iter().partition(|target| target.fate.is_delay());
+        let (delays, plain) = possible.into_iter().partition(|target| target.kind.is_delay());
         let plain = sample(plain, self.runs.unwrap_or(RUNS_MAX));
         let mut left = self.runs.map(|runs| runs - plain.len());
         let delays = sample(delays, self.delays.or(left).unwrap_or(RUNS_MAX));
@@ -86,16 +86,16 @@ impl Limits {
 
 #[cfg(test)]
 mod tests {
-    use super::super::fate::Fate;
+    use super::super::fault_kind::FaultKind;
     use super::*;
 
     /// Returns the numbers of plain faults, delays and pairs for 10 possible runs of each kind.
     #[expect(clippy::needless_pass_by_value, reason = "the settings return values")]
     fn room(simulation: Simulation) -> [usize; 3] {
-        let of = |fate| (1..=10).map(move |number| Target { fate, client: 0, number });
-        let possible = of(Fate::LateRequest).chain(of(Fate::Crash)).collect();
+        let of = |kind| (1..=10).map(move |number| Target { kind, client: 0, number });
+        let possible = of(FaultKind::LateRequest).chain(of(FaultKind::Crash)).collect();
         let (singles, pairs) = simulation.limits.select(possible, 1);
-        let plain = singles.iter().take_while(|target| target.fate == Fate::Crash).count();
+        let plain = singles.iter().take_while(|target| target.kind == FaultKind::Crash).count();
         [plain, singles.len() - plain, pairs]
     }
 

@@ -7,20 +7,20 @@
 //! | [`tap`] | finds the requests, replies and events in the data of a connection |
 //! | [`external`] | carries the writes to other systems |
 //! | [`explorer`] | numbers all of these, and notices when a fault of this run is due |
-//! | [`fate`] | the kinds of faults, and the name of a run |
-//! | [`strike`] | injects a fault, describes it, and repairs it |
+//! | [`fault_kind`] | the kinds of faults, and the name of a run |
+//! | [`injector`] | injects a fault, describes it, and repairs it |
 //! | [`recovery`] | finds the places for second faults, and chooses among them |
 //! | [`limits`] | the settings, and the samples that follow from them |
 //! | [`report`] | the result, and the report of a failure |
 
 mod explorer;
 mod external;
-mod fate;
+mod fault_kind;
+mod injector;
 mod limits;
 mod program;
 mod recovery;
 mod report;
-mod strike;
 mod tap;
 
 use std::error::Error;
@@ -30,7 +30,7 @@ use futures::FutureExt;
 use znode::Random;
 
 pub(super) use explorer::Explorer;
-use fate::{RunName, Target};
+use fault_kind::{RunName, Target};
 pub(super) use limits::Limits;
 pub use program::RunningProgram;
 pub(super) use program::split_host;
@@ -123,15 +123,16 @@ impl Simulation {
     }
 
     fn explore_erased(&self, test: &Test<'_>) -> Result<Explored, Failure> {
-        let usual = self.explore_once(test, &[])?;
-        let (possible, usual) = usual.change(|state| (state.possible.clone(), state.sent.clone()));
+        let baseline = self.explore_once(test, &[])?;
+        let (possible, baseline) =
+            baseline.change(|state| (state.possible.clone(), state.sent.clone()));
         assert!(
             !possible.is_empty(),
             "nothing to explore: no program has sent a request; start the code under test with \
              World::program, and let it run before the test ends or calls World::after_faults"
         );
         let mut explored = Explored {
-            requests: usual.len(),
+            requests: baseline.len(),
             possible_runs: possible.len(),
             runs: 0,
             faults: Vec::new(),
@@ -149,7 +150,7 @@ impl Simulation {
             if let Some(fault) = run.faults().pop() {
                 explored.faults.push(fault);
                 let in_any = self.limits.second_fault_in_any_program;
-                pairs.extend(recovery::pairs(first, &usual, &run.lock().sent, in_any));
+                pairs.extend(recovery::pairs(first, &baseline, &run.lock().sent, in_any));
             }
         }
         explored.possible_pairs = pairs.len();

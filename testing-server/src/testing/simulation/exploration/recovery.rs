@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use znode::Random;
 
-use super::fate::{Fate, Target};
+use super::fault_kind::{FaultKind, Target};
 
 /// The number of requests of one recovery that get second faults. Later ones mostly repeat the
 /// program's usual work.
@@ -18,12 +18,12 @@ pub(super) struct Sent {
     pub(super) number: usize,
     /// The result of [`shape`].
     pub(super) shape: String,
-    pub(super) kind: Kind,
+    pub(super) request_kind: RequestKind,
     pub(super) phase: Phase,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum RequestKind {
     /// A request that opens, resumes or closes a session, or restores its watches or identities.
     /// The client repeats it by itself.
     Session,
@@ -48,10 +48,10 @@ pub(super) struct Pair {
     shapes: [String; 2],
 }
 
-/// Returns a request in words without the numbers and GUIDs in its paths, which differ between runs
-/// and between the rounds of a loop.
-pub(super) fn shape(words: &str) -> String {
-    let parts = words.split_inclusive(['/', '-', '_', ' ']);
+/// Returns a request's description without the numbers and GUIDs in its paths, which differ between
+/// runs and between the rounds of a loop.
+pub(super) fn shape(description: &str) -> String {
+    let parts = description.split_inclusive(['/', '-', '_', ' ']);
     let parts = parts.map(|part| match part.contains(|c: char| c.is_ascii_digit()) {
         true => part.replace(|c: char| c.is_ascii_hexdigit(), ""),
         false => part.to_owned(),
@@ -60,10 +60,10 @@ pub(super) fn shape(words: &str) -> String {
 }
 
 /// Returns the pairs that begin with the fault `first`, whose run has sent the requests `faulty`.
-/// The recovery consists of the requests that the `usual` run lacks, each with the next one.
-pub(super) fn pairs(first: Target, usual: &[Sent], faulty: &[Sent], in_any: bool) -> Vec<Pair> {
+/// The recovery consists of the requests that the `baseline` run lacks, each with the next one.
+pub(super) fn pairs(first: Target, baseline: &[Sent], faulty: &[Sent], in_any: bool) -> Vec<Pair> {
     let mut unmatched = BTreeMap::<_, usize>::new();
-    for sent in usual {
+    for sent in baseline {
         *unmatched.entry((sent.client, &sent.shape)).or_default() += 1;
     }
     let mut previous = BTreeMap::new();
@@ -80,13 +80,13 @@ pub(super) fn pairs(first: Target, usual: &[Sent], faulty: &[Sent], in_any: bool
             Phase::AfterOwnFault => true,
             Phase::AfterOthersFault => in_any,
         };
-        if may_fail && sent.kind != Kind::Session && (is_new || was_new) {
+        if may_fail && sent.request_kind != RequestKind::Session && (is_new || was_new) {
             recovery.push((before, sent));
         }
     }
     let pairs = recovery.into_iter().take(REQUESTS_MAX).flat_map(|(before, sent)| {
-        second_fates(before.kind, sent.kind).map(move |fate| Pair {
-            targets: [first, Target { fate, client: sent.client, number: sent.number }],
+        second_faults(before.request_kind, sent.request_kind).map(move |kind| Pair {
+            targets: [first, Target { kind, client: sent.client, number: sent.number }],
             shapes: [before.shape.clone(), sent.shape.clone()],
         })
     });
@@ -95,10 +95,13 @@ pub(super) fn pairs(first: Target, usual: &[Sent], faulty: &[Sent], in_any: bool
 
 /// Leaves out faults that have the same effect as another one: a read whose reply is lost is a lost
 /// request, and a crash leaves other data than an earlier crash only after a write.
-fn second_fates(before: Kind, kind: Kind) -> impl Iterator<Item = Fate> {
-    let lost_reply = (kind == Kind::Write).then_some(Fate::LostReply);
-    let crash = (before == Kind::Write).then_some(Fate::Crash);
-    [Some(Fate::LostRequest), lost_reply, crash].into_iter().flatten()
+fn second_faults(
+    before: RequestKind,
+    request_kind: RequestKind,
+) -> impl Iterator<Item = FaultKind> {
+    let lost_reply = (request_kind == RequestKind::Write).then_some(FaultKind::LostReply);
+    let crash = (before == RequestKind::Write).then_some(FaultKind::Crash);
+    [Some(FaultKind::LostRequest), lost_reply, crash].into_iter().flatten()
 }
 
 /// Returns at most `limit` pairs, with the simplest faults first. Pairs with the same kinds of
@@ -107,7 +110,7 @@ pub(super) fn choose(mut pairs: Vec<Pair>, limit: usize, random: &mut Random) ->
     random.shuffle(&mut pairs);
     let mut groups = BTreeMap::<_, usize>::new();
     let ranked = pairs.iter().map(|Pair { targets, shapes }| {
-        let count = groups.entry((targets.map(|target| target.fate), shapes)).or_default();
+        let count = groups.entry((targets.map(|target| target.kind), shapes)).or_default();
         *count += 1;
         (*count, *targets)
     });
@@ -122,27 +125,27 @@ pub(super) fn choose(mut pairs: Vec<Pair>, limit: usize, random: &mut Random) ->
 mod tests {
     use super::*;
 
-    const FIRST: Target = Target { fate: Fate::LostRequest, client: 0, number: 2 };
+    const FIRST: Target = Target { kind: FaultKind::LostRequest, client: 0, number: 2 };
 
     /// Returns the requests of a client, of which those from `FIRST` on follow a fault.
     fn run(requests: &[&str], phase: Phase) -> Vec<Sent> {
-        let sent = requests.iter().zip(1..).map(|(words, number)| {
-            let kind = match words.split(' ').next() {
-                Some("connect") => Kind::Session,
-                Some("exists") => Kind::Read,
-                _ => Kind::Write,
+        let sent = requests.iter().zip(1..).map(|(description, number)| {
+            let request_kind = match description.split(' ').next() {
+                Some("connect") => RequestKind::Session,
+                Some("exists") => RequestKind::Read,
+                _ => RequestKind::Write,
             };
             let phase = if number > FIRST.number { phase } else { Phase::Before };
-            Sent { client: 0, number, shape: shape(words), kind, phase }
+            Sent { client: 0, number, shape: shape(description), request_kind, phase }
         });
         sent.collect()
     }
 
     fn seconds(phase: Phase, in_any: bool) -> Vec<String> {
-        let usual = ["connect", "create /a", "create /b", "create /c"];
+        let baseline = ["connect", "create /a", "create /b", "create /c"];
         let faulty =
             ["connect", "create /a", "connect", "exists /a", "create /a", "create /b", "create /c"];
-        let pairs = pairs(FIRST, &run(&usual, Phase::Before), &run(&faulty, phase), in_any);
+        let pairs = pairs(FIRST, &run(&baseline, Phase::Before), &run(&faulty, phase), in_any);
         pairs.iter().map(|pair| pair.targets[1].to_string()).collect()
     }
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::REPLAY;
-use super::fate::RunName;
+use super::fault_kind::RunName;
 
 /// The number of requests that a report lists for a delay, and the number that it chooses from.
 const STEPS_SHOWN: usize = 8;
@@ -20,12 +20,12 @@ pub struct Explored {
     pub possible_runs: usize,
     /// The number of these runs that were made. It is lower if they were a sample.
     pub runs: usize,
-    /// The faults that happened in these runs, in words. A run has none if it took another course
+    /// Describes the faults that happened in these runs. A run has none if it took another course
     /// than the first run, and ended before its request.
     pub faults: Vec<String>,
     /// The number of runs with two faults that the recoveries in these runs call for.
     pub possible_pairs: usize,
-    /// The faults of each run in which two happened, in words.
+    /// Describes the faults of each run in which two happened.
     pub pairs: Vec<[String; 2]>,
 }
 
@@ -50,7 +50,7 @@ impl fmt::Display for Explored {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::testing::simulation) struct FailedRun {
     pub(super) name: RunName,
-    /// The faults that have happened, in words.
+    /// The descriptions of the faults that have happened.
     pub(super) faults: Vec<String>,
     /// Is set if the first fault is a delay.
     pub(super) meanwhile: Option<Meanwhile>,
@@ -81,8 +81,8 @@ impl FailedRun {
 pub(super) struct Meanwhile(Vec<(String, bool)>);
 
 impl Meanwhile {
-    pub(super) fn push(&mut self, words: String, is_write: bool) {
-        let step = (words, is_write);
+    pub(super) fn push(&mut self, description: String, is_write: bool) {
+        let step = (description, is_write);
         if self.0.len() < STEPS_MAX && !self.0.contains(&step) {
             self.0.push(step);
         }
@@ -99,8 +99,8 @@ impl fmt::Display for Meanwhile {
         shown.sort_by_key(|(_, (_, is_write))| !is_write);
         shown.truncate(STEPS_SHOWN);
         shown.sort_unstable();
-        for (_, (words, _)) in &shown {
-            write!(f, "\n  meanwhile, {words}")?;
+        for (_, (description, _)) in &shown {
+            write!(f, "\n  meanwhile, {description}")?;
         }
         match self.0.len() - shown.len() {
             0 => Ok(()),

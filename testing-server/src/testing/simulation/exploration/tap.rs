@@ -10,14 +10,14 @@ use znode::proto::{
 };
 
 use super::explorer::{Explorer, Place, Request};
-use super::fate::Fate;
-use super::recovery::Kind;
-use super::strike::first_step;
+use super::fault_kind::FaultKind;
+use super::injector::first_step;
+use super::recovery::RequestKind;
 use crate::testing::simulation::simulated_link::{Direction, SimulatedLink};
-use crate::testing::simulation::timeline::request_in_words;
+use crate::testing::simulation::timeline::describe_request;
 
 /// For how many hundredths of the session timeout a late request leaves its client without a new
-/// answer. The client gives up its connection after two thirds.
+/// reply. The client gives up its connection after two thirds.
 const SILENCE_PERCENT: u32 = 60;
 
 /// The data that a tap lets pass.
@@ -39,15 +39,15 @@ pub(in crate::testing::simulation) struct Tap {
     /// For each direction, the beginning of a frame whose end has not come yet.
     incomplete: [Vec<u8>; 2],
     /// For each direction, whether the frame of the handshake has passed.
-    has_greeted: [bool; 2],
+    has_handshake: [bool; 2],
     /// Whether the connection is for a four-letter word, and so has no frames.
-    is_word: bool,
+    is_four_letter_word: bool,
     /// The session timeout that the server has granted.
     timeout: Duration,
     /// When the client has sent its previous frame.
     last_sent: Duration,
     /// The request at whose reply the fault begins. The handshake has no xid.
-    awaited: Option<(Option<Xid>, Fate, Place)>,
+    awaited: Option<(Option<Xid>, FaultKind, Place)>,
     /// This connection's share of the requests of the test that have no reply yet.
     test_requests: usize,
 }
@@ -63,8 +63,8 @@ impl Tap {
             link,
             server,
             incomplete: Default::default(),
-            has_greeted: [false; 2],
-            is_word: false,
+            has_handshake: [false; 2],
+            is_four_letter_word: false,
             timeout: Duration::ZERO,
             last_sent: Duration::ZERO,
             awaited: None,
@@ -80,19 +80,19 @@ impl Tap {
     ) -> Passed {
         let mut data = std::mem::take(&mut self.incomplete[direction as usize]);
         data.extend_from_slice(bytes);
-        self.is_word |= data.first().is_some_and(u8::is_ascii_lowercase);
-        if self.is_word {
+        self.is_four_letter_word |= data.first().is_some_and(u8::is_ascii_lowercase);
+        if self.is_four_letter_word {
             return Passed { bytes: data, ..Passed::default() };
         }
         let now = self.link.journal.elapsed();
         let (mut end, mut late, mut is_cut) = (0, None, false);
         while let Ok(Some(frame)) = Decoder::new(&data[end..]).buffer() {
-            let fate = self.observe(direction, frame);
-            is_cut = fate.is_some_and(Fate::cuts);
+            let kind = self.observe(direction, frame);
+            is_cut = kind.is_some_and(FaultKind::cuts);
             if is_cut {
                 break;
             }
-            if fate == Some(Fate::LateRequest) {
+            if kind == Some(FaultKind::LateRequest) {
                 let until = self.last_sent + self.timeout * SILENCE_PERCENT / 100;
                 late = Some((end, until.saturating_sub(now)));
             }
@@ -107,48 +107,52 @@ impl Tap {
     }
 
     /// Returns the fault that has begun at a frame.
-    fn observe(&mut self, direction: Direction, frame: &[u8]) -> Option<Fate> {
-        let is_handshake = !std::mem::replace(&mut self.has_greeted[direction as usize], true);
+    fn observe(&mut self, direction: Direction, frame: &[u8]) -> Option<FaultKind> {
+        let is_handshake = !std::mem::replace(&mut self.has_handshake[direction as usize], true);
         let xid = Decoder::new(frame).read().ok().map(Xid).filter(|_| !is_handshake);
         if xid == Some(Xid::PING) {
             return None;
         }
-        let (fate, place) = match direction {
+        let (kind, place) = match direction {
             Direction::ToServer => self.request(xid, frame),
             Direction::ToClient if xid == Some(Xid::NOTIFICATION) => self.event(frame),
             Direction::ToClient => self.reply(xid, frame),
         }?;
         let what = place.what.clone();
-        let number = self.explorer.begin(&self.link, fate, place)?;
-        first_step(&self.explorer, &self.link, number, fate, &what);
-        Some(fate)
+        let number = self.explorer.begin(&self.link, kind, place)?;
+        first_step(&self.explorer, &self.link, number, kind, &what);
+        Some(kind)
     }
 
     /// Returns the fault that begins at a request.
-    fn request(&mut self, xid: Option<Xid>, frame: &[u8]) -> Option<(Fate, Place)> {
+    fn request(&mut self, xid: Option<Xid>, frame: &[u8]) -> Option<(FaultKind, Place)> {
         let (client, is_under_test) = (self.link.client, self.link.program.is_under_test);
         if !is_under_test {
             self.set_test_requests(self.test_requests + 1);
         }
         let request = read_request(xid, frame)?;
-        if request.kind != Kind::Session {
-            let words = format!("client {client} sent `{}`", request.words);
-            self.explorer.lock().note_meanwhile(client, words, request.kind == Kind::Write);
+        if request.request_kind != RequestKind::Session {
+            let description = format!("client {client} sent `{}`", request.description);
+            self.explorer.lock().note_meanwhile(
+                client,
+                description,
+                request.request_kind == RequestKind::Write,
+            );
         }
         if !is_under_test {
             return None;
         }
-        let place = self.place(&request.words);
-        let fate = self.explorer.request(&self.link, &request, &place)?;
-        if fate.awaits_reply() {
-            self.awaited = Some((xid, fate, place));
+        let place = self.place(&request.description);
+        let kind = self.explorer.request(&self.link, &request, &place)?;
+        if kind.awaits_reply() {
+            self.awaited = Some((xid, kind, place));
             return None;
         }
-        Some((fate, place))
+        Some((kind, place))
     }
 
     /// Returns the fault that begins at a reply.
-    fn reply(&mut self, xid: Option<Xid>, frame: &[u8]) -> Option<(Fate, Place)> {
+    fn reply(&mut self, xid: Option<Xid>, frame: &[u8]) -> Option<(FaultKind, Place)> {
         if !self.link.program.is_under_test {
             self.set_test_requests(self.test_requests.saturating_sub(1));
         }
@@ -157,12 +161,12 @@ impl Tap {
         {
             self.timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
         }
-        let (_, fate, place) = self.awaited.take_if(|(awaited, ..)| *awaited == xid)?;
-        Some((fate, place))
+        let (_, kind, place) = self.awaited.take_if(|(awaited, ..)| *awaited == xid)?;
+        Some((kind, place))
     }
 
     /// Returns the fault that begins at an event.
-    fn event(&self, frame: &[u8]) -> Option<(Fate, Place)> {
+    fn event(&self, frame: &[u8]) -> Option<(FaultKind, Place)> {
         if !self.link.program.is_under_test {
             return None;
         }
@@ -192,17 +196,22 @@ impl Drop for Tap {
 /// Reads a frame of a client. The handshake has no xid.
 fn read_request(xid: Option<Xid>, frame: &[u8]) -> Option<Request<'_>> {
     let Some(xid) = xid else {
-        let (words, kind) = ("connect".to_owned(), Kind::Session);
-        return Some(Request { words, kind, fates: Fate::OF_SESSION, repeatable: None });
+        let (description, request_kind) = ("connect".to_owned(), RequestKind::Session);
+        return Some(Request {
+            description,
+            request_kind,
+            faults: FaultKind::OF_SESSION,
+            repeatable: None,
+        });
     };
     let mut body = Decoder::new(frame);
     let op = OpCode::try_from(body.read::<RequestHeader>().ok()?.op).ok()?;
-    let words = request_in_words(op, body.clone());
-    let (kind, fates) = match op {
-        OpCode::CloseSession => (Kind::Session, Fate::OF_SESSION),
-        _ if xid.0 < 0 || op == OpCode::Sasl => (Kind::Session, Fate::OF_OPERATION),
-        _ if op.is_write() => (Kind::Write, Fate::OF_OPERATION),
-        _ => (Kind::Read, Fate::OF_OPERATION),
+    let description = describe_request(op, body.clone());
+    let (request_kind, faults) = match op {
+        OpCode::CloseSession => (RequestKind::Session, FaultKind::OF_SESSION),
+        _ if xid.0 < 0 || op == OpCode::Sasl => (RequestKind::Session, FaultKind::OF_OPERATION),
+        _ if op.is_write() => (RequestKind::Write, FaultKind::OF_OPERATION),
+        _ => (RequestKind::Read, FaultKind::OF_OPERATION),
     };
     let is_repeatable = match op {
         OpCode::Multi => {
@@ -212,5 +221,10 @@ fn read_request(xid: Option<Xid>, frame: &[u8]) -> Option<Request<'_>> {
         OpCode::SetData => true,
         op => !op.is_write(),
     };
-    Some(Request { words, kind, fates, repeatable: frame.get(4..).filter(|_| is_repeatable) })
+    Some(Request {
+        description,
+        request_kind,
+        faults,
+        repeatable: frame.get(4..).filter(|_| is_repeatable),
+    })
 }

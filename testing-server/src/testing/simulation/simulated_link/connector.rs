@@ -14,11 +14,11 @@ use crate::testing::simulation::exploration::{Tap, split_host};
 
 /// Connects a client over its simulated link.
 #[derive(Debug, Clone)]
-pub(in crate::testing::simulation) struct LineConnector(
+pub(in crate::testing::simulation) struct LinkConnector(
     pub(in crate::testing::simulation) Arc<SimulatedLink>,
 );
 
-impl Connector for LineConnector {
+impl Connector for LinkConnector {
     fn connect(&self, host: &HostPort) -> Connecting {
         // The caller is the task of the session.
         self.0.program.adopt_session();

@@ -37,22 +37,22 @@ impl Transit {
 impl SimulatedLink {
     /// Gives data, or the end of the stream, its arrival time.
     pub(super) fn send(&self, direction: Direction, pieces: &mut Pieces, passed: Passed) {
-        let Pieces { under_way, has_ended, has_delay, .. } = pieces;
+        let Pieces { in_transit, has_ended, has_delay, .. } = pieces;
         if *has_ended && *has_delay {
             // The client has left. Its late request arrives before its next handshake can.
             let now = self.journal.start() + self.journal.elapsed();
-            under_way.iter_mut().for_each(|(due, _)| *due = now);
+            in_transit.iter_mut().for_each(|(due, _)| *due = now);
         }
-        let before = under_way.len();
-        let arrival = self.arrival(under_way.back().map(|(due, _)| *due));
+        let before = in_transit.len();
+        let arrival = self.arrival(in_transit.back().map(|(due, _)| *due));
         if *has_ended || !passed.bytes.is_empty() {
-            under_way.push_back((arrival, passed.bytes));
+            in_transit.push_back((arrival, passed.bytes));
         }
         if let Some((bytes, delay)) = passed.late {
-            under_way.push_back((arrival + delay, bytes));
+            in_transit.push_back((arrival + delay, bytes));
             *has_delay = true;
         }
-        self.transit[direction as usize].sent.fetch_add(under_way.len() - before, Relaxed);
+        self.transit[direction as usize].sent.fetch_add(in_transit.len() - before, Relaxed);
     }
 
     /// Waits until the data that is now in transit in a direction has arrived or is lost, or until

@@ -173,7 +173,7 @@ pub(super) fn request(op: OpCode, from: &mut Decoder<'_>) -> Result<Description,
 }
 
 /// Names a request as the client's method does, with its paths: `get_data /a`.
-pub(crate) fn request_in_words(op: OpCode, mut body: Decoder<'_>) -> String {
+pub(crate) fn describe_request(op: OpCode, mut body: Decoder<'_>) -> String {
     let mut method = String::new();
     for letter in format!("{op:?}").chars().filter(char::is_ascii_alphabetic) {
         if letter.is_ascii_uppercase() && !method.is_empty() {

@@ -3,8 +3,8 @@
 //! | file | content |
 //! |---|---|
 //! | [`connection`] | finds the messages in the data of a connection |
-//! | [`client_messages`], [`server_messages`], [`fault_words`] | describe messages and faults |
-//! | [`lock_lines`] | finds out who holds a lock according to the servers |
+//! | [`client_messages`], [`server_messages`], [`fault_descriptions`] | describe what happens |
+//! | [`lock_queues`] | finds out who holds a lock according to the servers |
 //! | [`records`] | the recorded messages and marks, and their maximum numbers |
 //! | [`overlaps`] | finds what two clients held at the same time |
 //! | [`page`] | writes the records as JSON into `page.html`, which draws them |
@@ -14,8 +14,8 @@
 
 mod client_messages;
 mod connection;
-mod fault_words;
-mod lock_lines;
+mod fault_descriptions;
+mod lock_queues;
 mod overlaps;
 mod page;
 mod records;
@@ -40,9 +40,9 @@ use crate::core::tree::containers::OwnerKind;
 use crate::ensemble::quorum::Sid;
 use crate::io::recorder::{RecordedEnd, Recorder};
 use crate::testing::cluster::TestingCluster;
-pub(super) use client_messages::request_in_words;
+pub(super) use client_messages::describe_request;
 use connection::Connection;
-use lock_lines::{Handover, LockLines};
+use lock_queues::{Handover, LockQueues};
 use records::{Description, Kind, Lane, Mark, Message, Records};
 
 /// The number of proposals whose paths are remembered for their acknowledgements and commits.
@@ -81,7 +81,7 @@ struct State {
     sessions: BTreeMap<SessionId, usize>,
     /// The server to which each session was connected last.
     homes: BTreeMap<SessionId, Lane>,
-    locks: LockLines,
+    locks: LockQueues,
     /// The marks of the current holders of locks.
     holders: BTreeMap<String, usize>,
     /// The faults that last, and their marks.
@@ -157,9 +157,9 @@ impl Recording {
             !is_repaired
         });
         let kind = if is_planned { Kind::PlannedFault } else { Kind::OwnFault };
-        let mark = Mark::new(kind, Lane::System, now, fault_words::words(fault));
-        let mark = Mark { lanes: fault_words::lanes(fault), ..mark };
-        if fault_words::lasts(fault) {
+        let mark = Mark::new(kind, Lane::System, now, fault_descriptions::describe(fault));
+        let mark = Mark { lanes: fault_descriptions::lanes(fault), ..mark };
+        if fault_descriptions::lasts(fault) {
             faults.push((fault.clone(), records.marks.push(mark)));
         } else {
             records.marks.push(mark.at_once());
@@ -172,16 +172,16 @@ impl Recording {
         &self,
         mark: Option<usize>,
         client: usize,
-        words: &str,
+        description: &str,
     ) -> Option<usize> {
         let mut state = self.lock();
         let new = Mark::new(Kind::PlannedFault, Lane::Client(client), state.now()?, String::new());
         let number = mark.unwrap_or_else(|| state.records.marks.push(new));
-        words.clone_into(&mut state.records.marks.get_mut(number)?.text);
+        description.clone_into(&mut state.records.marks.get_mut(number)?.text);
         Some(number)
     }
 
-    /// Records that a write to another system is under way. Returns the number of the mark.
+    /// Records that a write to another system is in flight. Returns the number of the mark.
     pub(super) fn external_write(&self, client: Option<usize>, name: &str) -> Option<usize> {
         let mut state = self.lock();
         let text = client.map_or(name.to_owned(), |client| format!("client {client}: {name}"));
@@ -197,7 +197,7 @@ impl Recording {
         let Some(now) = state.now() else { return };
         let why = "until the ensemble lost its data";
         state.last_applied = engine.core.replica.last_processed;
-        state.locks = LockLines::default();
+        state.locks = LockQueues::default();
         for lock in state.holders.keys().cloned().collect::<Vec<_>>() {
             state.hand_over(now, Some(Handover { lock, first: None }), why);
         }
@@ -427,7 +427,7 @@ impl State {
         }
     }
 
-    /// Records that another node is the first in line for a lock, and why the one before is not.
+    /// Records that another node is now the first in the wait queue of a lock, and why.
     fn hand_over(&mut self, now: Duration, handover: Option<Handover>, why: &str) {
         let Some(Handover { lock, first }) = handover else { return };
         if let Some(number) = self.holders.remove(&lock)

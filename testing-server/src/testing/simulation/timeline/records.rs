@@ -42,7 +42,7 @@ impl fmt::Display for Lane {
     }
 }
 
-/// The content of a message, in words.
+/// The description of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(super) struct Description {
     pub(super) text: String,
@@ -97,7 +97,7 @@ pub(super) enum Kind {
     Session,
     /// A connection of a client to a server.
     Connection,
-    /// The client whose node is the first in line for a lock.
+    /// The client whose node is the first in the wait queue of a lock.
     Lock,
     /// What a client holds according to the test.
     Held,

@@ -54,35 +54,35 @@ impl World {
             Fault::HealServers => cluster.heal(),
             Fault::SetClock(id, by_ms) if is_there(&id) => cluster.clock_skew(id, by_ms),
             Fault::Expire(client) => self.expire(client),
-            Fault::CutLink(client) => self.with_line(client, SimulatedLink::cut),
+            Fault::CutLink(client) => self.with_link(client, SimulatedLink::cut),
             Fault::CutAtRequest(client, number) => {
-                self.with_line(client, |link| link.cut_at(Direction::ToServer, number));
+                self.with_link(client, |link| link.cut_at(Direction::ToServer, number));
             }
             Fault::CutAtReply(client, number) => {
-                self.with_line(client, |link| link.cut_at(Direction::ToClient, number));
+                self.with_link(client, |link| link.cut_at(Direction::ToClient, number));
             }
-            Fault::RefuseLink(client) => self.with_line(client, |link| {
+            Fault::RefuseLink(client) => self.with_link(client, |link| {
                 link.refuse(true);
                 link.cut();
             }),
-            Fault::StallLink(client) => self.with_line(client, |link| {
+            Fault::StallLink(client) => self.with_link(client, |link| {
                 link.stall(Direction::ToServer, true);
                 link.stall(Direction::ToClient, true);
             }),
             Fault::DeafenLink(client) => {
-                self.with_line(client, |link| link.stall(Direction::ToClient, true));
+                self.with_link(client, |link| link.stall(Direction::ToClient, true));
             }
             Fault::MuteLink(client) => {
-                self.with_line(client, |link| link.stall(Direction::ToServer, true));
+                self.with_link(client, |link| link.stall(Direction::ToServer, true));
             }
-            Fault::SlowLink(client, by) => self.with_line(client, |link| link.latency(by, by)),
-            Fault::MendLink(client) => self.with_line(client, SimulatedLink::repair),
-            Fault::FreezeServerOf(client) => self.with_line(client, |it| it.relay.freeze_after(0)),
-            Fault::ThawServerOf(client) => self.with_line(client, |link| self.thaw(link)),
+            Fault::SlowLink(client, by) => self.with_link(client, |link| link.latency(by, by)),
+            Fault::MendLink(client) => self.with_link(client, SimulatedLink::repair),
+            Fault::FreezeServerOf(client) => self.with_link(client, |it| it.relay.freeze_after(0)),
+            Fault::ThawServerOf(client) => self.with_link(client, |link| self.thaw(link)),
             Fault::MendAll => self.repair_all().await,
-            Fault::PauseClient(client) => self.with_line(client, |link| link.program.pause()),
+            Fault::PauseClient(client) => self.with_link(client, |link| link.program.pause()),
             Fault::ResumeClient(client) => {
-                self.with_line(client, |link| self.resume(&link.program));
+                self.with_link(client, |link| self.resume(&link.program));
             }
             Fault::LoseReply(id, reply) if is_there(&id) => cluster.server(id).lose_reply(reply),
             Fault::Delete(path) => {
@@ -101,7 +101,7 @@ impl World {
         }
     }
 
-    fn with_line(&self, client: usize, change: impl FnOnce(&SimulatedLink)) {
+    fn with_link(&self, client: usize, change: impl FnOnce(&SimulatedLink)) {
         let link = self.lock().links.get(client).map(Arc::clone);
         if let Some(link) = link {
             change(&link);
@@ -221,14 +221,14 @@ impl World {
 
     /// Injects the planned faults, each at its time.
     pub(in crate::testing::simulation) async fn carry_out(&self, plan: Plan) {
-        let is_mended = matches!(plan.faults.last(), Some((_, Fault::MendAll)));
+        let is_repaired = matches!(plan.faults.last(), Some((_, Fault::MendAll)));
         for (at, fault) in plan.faults {
             sleep(at.saturating_sub(self.elapsed())).await;
             self.change(|state| state.happened.push((at, fault.clone())));
             self.inject(fault, true).await;
         }
         sleep(plan.until.saturating_sub(self.elapsed())).await;
-        let last_change = is_mended.then(|| self.lock().member_changes.pop()).flatten();
+        let last_change = is_repaired.then(|| self.lock().member_changes.pop()).flatten();
         if let Some(change) = last_change
             && let Err(error) = change.await
         {
@@ -238,7 +238,7 @@ impl World {
     }
 }
 
-/// Returns the transactions that servers have made of late requests in the present era.
+/// Returns the transactions that servers have made of late requests in the current era.
 pub fn late_transactions(world: &World) -> Vec<Zxid> {
     world.inner.operator.eras().late.clone()
 }

@@ -1,4 +1,4 @@
-//! Finds out which session is the first in line for each lock, from the ephemeral nodes.
+//! Finds out which session is the first in the wait queue of each lock, from the ephemeral nodes.
 //!
 //! Lock recipes use ephemeral sequential nodes below one parent, and the node with the lowest
 //! number holds the lock. Simple locks are a single ephemeral node. Other uses of ephemeral nodes
@@ -16,9 +16,9 @@ type QueueNode = (u64, String);
 
 /// The ephemeral nodes of each lock, in order.
 #[derive(Debug, Default)]
-pub(super) struct LockLines(BTreeMap<String, BTreeMap<QueueNode, SessionId>>);
+pub(super) struct LockQueues(BTreeMap<String, BTreeMap<QueueNode, SessionId>>);
 
-/// A change of the first node in line.
+/// A change of the first node in a wait queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Handover {
     /// The path of the lock.
@@ -27,26 +27,26 @@ pub(super) struct Handover {
     pub(super) first: Option<(String, SessionId)>,
 }
 
-impl LockLines {
-    /// Adds an ephemeral node. Returns the change if this node is now the first in line.
+impl LockQueues {
+    /// Adds an ephemeral node. Returns the change if this node is now the first in the wait queue.
     pub(super) fn created(&mut self, path: &str, session: SessionId) -> Option<Handover> {
         self.change(path, Some(session))
     }
 
-    /// Removes a node. Returns the change if this node was the first in line.
+    /// Removes a node. Returns the change if this node was the first in the wait queue.
     pub(super) fn deleted(&mut self, path: &str) -> Option<Handover> {
         self.change(path, None)
     }
 
     fn change(&mut self, path: &str, session: Option<SessionId>) -> Option<Handover> {
         let (lock, place) = place(path);
-        let line = self.0.entry(lock.clone()).or_default();
-        let before = line.keys().next().cloned();
+        let queue = self.0.entry(lock.clone()).or_default();
+        let before = queue.keys().next().cloned();
         match session {
-            Some(session) => line.insert(place, session),
-            None => line.remove(&place),
+            Some(session) => queue.insert(place, session),
+            None => queue.remove(&place),
         };
-        let first = line.first_key_value();
+        let first = queue.first_key_value();
         let has_changed = first.map(|(place, _)| place) != before.as_ref();
         let first = first.map(|((_, path), session)| (path.clone(), *session));
         if first.is_none() {
@@ -56,7 +56,7 @@ impl LockLines {
     }
 }
 
-/// Returns the path of the lock that a node belongs to, and the place of the node in line.
+/// Returns the path of the lock that a node belongs to, and the place of the node in its queue.
 fn place(path: &str) -> (String, QueueNode) {
     let digits = path.len().checked_sub(DIGITS).and_then(|at| path.get(at..));
     let digits = digits.filter(|digits| digits.bytes().all(|digit| digit.is_ascii_digit()));
@@ -79,23 +79,23 @@ mod tests {
 
     #[test]
     fn node_with_the_lowest_number_holds_the_lock() {
-        let mut lines = LockLines::default();
+        let mut queues = LockQueues::default();
         let (first, second) = ("/lock/b-0000000001", "/lock/a-0000000002");
-        let created = lines.created(first, SessionId(1));
+        let created = queues.created(first, SessionId(1));
         assert_eq!(created, handover("/lock", Some((first, 1))));
-        assert_eq!(lines.created(second, SessionId(2)), None);
-        assert_eq!(lines.deleted(first), handover("/lock", Some((second, 2))));
-        assert_eq!(lines.deleted(second), handover("/lock", None));
-        assert_eq!(lines.deleted("/lock"), None, "it is the parent");
+        assert_eq!(queues.created(second, SessionId(2)), None);
+        assert_eq!(queues.deleted(first), handover("/lock", Some((second, 2))));
+        assert_eq!(queues.deleted(second), handover("/lock", None));
+        assert_eq!(queues.deleted("/lock"), None, "it is the parent");
     }
 
     #[test]
     fn ephemeral_node_without_a_number_counts_as_a_lock() {
-        let mut lines = LockLines::default();
-        assert_eq!(lines.created("/one", SessionId(1)), handover("/one", Some(("/one", 1))));
-        assert_eq!(lines.created("/two", SessionId(2)), handover("/two", Some(("/two", 2))));
-        assert_eq!(lines.deleted("/one"), handover("/one", None));
-        let at_the_root = lines.created("/0000000007", SessionId(1));
+        let mut queues = LockQueues::default();
+        assert_eq!(queues.created("/one", SessionId(1)), handover("/one", Some(("/one", 1))));
+        assert_eq!(queues.created("/two", SessionId(2)), handover("/two", Some(("/two", 2))));
+        assert_eq!(queues.deleted("/one"), handover("/one", None));
+        let at_the_root = queues.created("/0000000007", SessionId(1));
         assert_eq!(at_the_root, handover("/", Some(("/0000000007", 1))));
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use znode::SessionId;
 
 use super::explorer::{Explorer, Place, Stage};
-use super::fate::{Fate, Target};
+use super::fault_kind::{FaultKind, Target};
 use crate::testing::simulation::World;
 use crate::testing::simulation::simulated_link::{Direction, SimulatedLink};
 
@@ -17,11 +17,11 @@ use crate::testing::simulation::simulated_link::{Direction, SimulatedLink};
 /// succeeds with the shortest session timeout.
 const LAG: Duration = Duration::from_millis(500);
 
-/// For how long a request is under way, at least, before the leader is killed. By then, some writes
+/// For how long a request is in flight, at least, before the leader is killed. By then, some writes
 /// are committed and others are not.
-const UNDER_WAY: Duration = Duration::from_millis(6);
+const IN_FLIGHT: Duration = Duration::from_millis(6);
 
-/// How long a fault lasts beyond the expiry of the sessions, so that rivals can act.
+/// How long a fault lasts beyond the expiry of the sessions, so that contenders can act.
 const AFTER_EXPIRY: Duration = Duration::from_secs(5);
 
 /// The longest wait for an expiry. Another client may have resumed the session.
@@ -44,45 +44,47 @@ pub(super) fn first_step(
     explorer: &Explorer,
     link: &SimulatedLink,
     number: usize,
-    fate: Fate,
+    kind: FaultKind,
     what: &str,
 ) {
-    let words = match fate {
-        Fate::LostRequest => format!("{what} was lost with the connection, before a server got it"),
-        Fate::LostReply => {
+    let description = match kind {
+        FaultKind::LostRequest => {
+            format!("{what} was lost with the connection, before a server got it")
+        }
+        FaultKind::LostReply => {
             format!("the reply to {what} was lost, after the server had executed it")
         }
-        Fate::LostEvent => {
+        FaultKind::LostEvent => {
             format!("the event for the watch on {what} was lost with the connection")
         }
-        Fate::Lag | Fate::PauseAfterReply => return,
-        Fate::KilledLeader => return link.stall(Direction::ToClient, true),
-        Fate::Expiry => {
+        FaultKind::Lag | FaultKind::PauseAfterReply => return,
+        FaultKind::KilledLeader => return link.stall(Direction::ToClient, true),
+        FaultKind::Expiry => {
             link.stall(Direction::ToServer, true);
             link.stall(Direction::ToClient, true);
             format!("the network failed before {what} reached a server")
         }
-        Fate::PauseAtReply => {
+        FaultKind::PauseAtReply => {
             link.program.pause_except_sessions();
             format!("the program was paused just before it got the reply to {what}")
         }
-        Fate::Crash | Fate::CrashAtWrite => {
+        FaultKind::Crash | FaultKind::CrashAtWrite => {
             link.program.crash();
             format!("the program crashed just before {what}")
         }
-        Fate::LateRequest | Fate::LateWrite | Fate::InterleavedWrite => {
+        FaultKind::LateRequest | FaultKind::LateWrite | FaultKind::InterleavedWrite => {
             format!("{what} was delayed, and has not arrived")
         }
     };
-    describe(explorer, link, number, words);
+    describe(explorer, link, number, description);
 }
 
-fn describe(explorer: &Explorer, link: &SimulatedLink, number: usize, words: String) {
+fn describe(explorer: &Explorer, link: &SimulatedLink, number: usize, description: String) {
     let begun = &mut explorer.lock().begun[number];
     if let Some(recording) = link.journal.recording() {
-        begun.mark = recording.explored_fault(begun.mark, link.client, &words);
+        begun.mark = recording.explored_fault(begun.mark, link.client, &description);
     }
-    begun.words = Some(words);
+    begun.description = Some(description);
 }
 
 /// Waits until no task can run, so that all data that has arrived is handled. The paused clock
@@ -93,24 +95,24 @@ async fn until_idle() {
 
 impl Explorer {
     /// Waits until each fault of this run begins, and does its further steps and its repair.
-    pub(in crate::testing::simulation) async fn strike(self: Arc<Self>, world: World) {
-        join_all((0..self.targets.len()).map(|number| self.strike_one(&world, number))).await;
+    pub(in crate::testing::simulation) async fn inject(self: Arc<Self>, world: World) {
+        join_all((0..self.targets.len()).map(|number| self.inject_one(&world, number))).await;
     }
 
-    async fn strike_one(&self, world: &World, number: usize) {
-        let Target { fate, client, .. } = self.targets[number];
+    async fn inject_one(&self, world: &World, number: usize) {
+        let Target { kind, client, .. } = self.targets[number];
         let place = self.until(|state| Some(state.begun.get(number)?.place.clone())).await;
         let link = &world.links()[client];
-        let strike = Strike { explorer: self, world, link, number, place };
-        match fate {
-            Fate::LostRequest | Fate::LostReply | Fate::LostEvent => {}
-            Fate::Lag => strike.lag().await,
-            Fate::KilledLeader => strike.kill_leader().await,
-            Fate::Expiry => strike.isolate().await,
-            Fate::PauseAtReply | Fate::PauseAfterReply => strike.pause(fate).await,
-            Fate::Crash | Fate::CrashAtWrite => strike.crash().await,
-            Fate::LateRequest => strike.delay_request().await,
-            Fate::LateWrite | Fate::InterleavedWrite => strike.delay_write(fate).await,
+        let injector = Injector { explorer: self, world, link, number, place };
+        match kind {
+            FaultKind::LostRequest | FaultKind::LostReply | FaultKind::LostEvent => {}
+            FaultKind::Lag => injector.lag().await,
+            FaultKind::KilledLeader => injector.kill_leader().await,
+            FaultKind::Expiry => injector.isolate().await,
+            FaultKind::PauseAtReply | FaultKind::PauseAfterReply => injector.pause(kind).await,
+            FaultKind::Crash | FaultKind::CrashAtWrite => injector.crash().await,
+            FaultKind::LateRequest => injector.delay_request().await,
+            FaultKind::LateWrite | FaultKind::InterleavedWrite => injector.delay_write(kind).await,
         }
         if let Some((recording, mark)) = world.recording().zip(self.lock().begun[number].mark) {
             recording.end_mark(mark);
@@ -120,8 +122,8 @@ impl Explorer {
     }
 }
 
-/// A fault that has begun.
-struct Strike<'a> {
+/// Injects the further steps of a fault that has begun.
+struct Injector<'a> {
     explorer: &'a Explorer,
     world: &'a World,
     link: &'a SimulatedLink,
@@ -130,7 +132,7 @@ struct Strike<'a> {
     place: Place,
 }
 
-impl Strike<'_> {
+impl Injector<'_> {
     async fn lag(&self) {
         let cluster = self.world.cluster();
         let Place { what, server: Some(server) } = &self.place else { return };
@@ -151,24 +153,24 @@ impl Strike<'_> {
     }
 
     /// An election breaks all connections. So the test's own clients are disconnected first, while
-    /// none of their requests is under way. Their next requests wait for the new leader.
+    /// none of their requests is in flight. Their next requests wait for the new leader.
     async fn kill_leader(&self) {
         let cluster = self.world.cluster();
         let leader = cluster.leader().await;
-        let under_way = sleep(UNDER_WAY);
+        let in_flight = sleep(IN_FLIGHT);
         self.explorer.test.pause();
         // The program may have been given a client of the test.
         self.link.program.pause_except_sessions();
         until_idle().await;
         self.link.after_arrival(Direction::ToServer).await;
-        let answered = self.explorer.until(|state| (state.test_requests == 0).then_some(()));
-        // Tasks that cannot be held back may always have a request under way.
-        let _ = timeout(REPLIES_WAIT_MAX, answered).await;
+        let replied = self.explorer.until(|state| (state.test_requests == 0).then_some(()));
+        // Tasks that cannot be held back may always have a request in flight.
+        let _ = timeout(REPLIES_WAIT_MAX, replied).await;
         let mut of_test = self.world.links();
         of_test.retain(|link| !link.program.is_under_test);
         join_all(of_test.iter().map(|link| link.after_arrival(Direction::ToClient))).await;
         until_idle().await;
-        under_way.await;
+        in_flight.await;
         for link in &of_test {
             link.refuse(true);
             link.cut();
@@ -196,11 +198,11 @@ impl Strike<'_> {
         self.link.repair_after_loss();
     }
 
-    async fn pause(&self, fate: Fate) {
+    async fn pause(&self, kind: FaultKind) {
         self.link.after_arrival(Direction::ToClient).await;
         until_idle().await;
         self.link.program.pause();
-        if fate == Fate::PauseAfterReply {
+        if kind == FaultKind::PauseAfterReply {
             let what = &self.place.what;
             self.describe(format!("the program was paused just after it got the reply to {what}"));
         }
@@ -230,7 +232,7 @@ impl Strike<'_> {
     }
 
     /// The program gets its network back as after an expiry, so it can be its own successor.
-    async fn delay_write(&self, fate: Fate) {
+    async fn delay_write(&self, kind: FaultKind) {
         let since = self.world.elapsed();
         let links: Vec<_> = self.program_links().collect();
         for link in &links {
@@ -249,7 +251,8 @@ impl Strike<'_> {
         };
         let arrival = async {
             let overtaken = self.explorer.until_stage(Stage::Overtaken);
-            if timeout(SUCCESSOR_WAIT_MAX, overtaken).await.is_ok() && fate == Fate::LateWrite {
+            if timeout(SUCCESSOR_WAIT_MAX, overtaken).await.is_ok() && kind == FaultKind::LateWrite
+            {
                 // The successor may have more to write. Its end releases the write sooner.
                 let _ = timeout(AFTER_EXPIRY, self.explorer.until_stage(Stage::Released)).await;
             }
@@ -282,12 +285,12 @@ impl Strike<'_> {
         self.world.links().into_iter().filter(|link| Arc::ptr_eq(&link.program, &self.link.program))
     }
 
-    fn describe(&self, words: String) {
-        describe(self.explorer, self.link, self.number, words);
+    fn describe(&self, description: String) {
+        describe(self.explorer, self.link, self.number, description);
     }
 
     fn extend(&self, more: &str) {
-        let words = self.explorer.lock().begun[self.number].words.clone();
-        self.describe(words.unwrap_or_default() + more);
+        let description = self.explorer.lock().begun[self.number].description.clone();
+        self.describe(description.unwrap_or_default() + more);
     }
 }

@@ -4,7 +4,7 @@ use super::records::Lane;
 use crate::testing::simulation::Fault;
 
 /// Returns the effect of a fault, followed by its name.
-pub(super) fn words(fault: &Fault) -> String {
+pub(super) fn describe(fault: &Fault) -> String {
     let effect = match fault {
         Fault::Kill(id) => format!("server {id} is killed"),
         Fault::Restart(id) => format!("server {id} restarts"),

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// What happens at a request, an event or a write, from the simplest fault to the most severe one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fate {
+pub(super) enum FaultKind {
     LostRequest,
     LostReply,
     LostEvent,
@@ -34,28 +34,28 @@ pub(super) enum Fate {
 /// The name of the run without a fault.
 const NO_FAULT: &str = "no-fault";
 
-const NAMES: [(Fate, &str); 13] = [
-    (Fate::LostRequest, "lost-request"),
-    (Fate::LostReply, "lost-reply"),
-    (Fate::LostEvent, "lost-event"),
-    (Fate::Lag, "lag"),
-    (Fate::KilledLeader, "killed-leader"),
-    (Fate::Expiry, "expiry"),
-    (Fate::PauseAtReply, "pause-at-reply"),
-    (Fate::PauseAfterReply, "pause-after-reply"),
-    (Fate::Crash, "crash"),
-    (Fate::CrashAtWrite, "crash-at-write"),
-    (Fate::LateRequest, "late-request"),
-    (Fate::LateWrite, "late-write"),
-    (Fate::InterleavedWrite, "interleaved-write"),
+const NAMES: [(FaultKind, &str); 13] = [
+    (FaultKind::LostRequest, "lost-request"),
+    (FaultKind::LostReply, "lost-reply"),
+    (FaultKind::LostEvent, "lost-event"),
+    (FaultKind::Lag, "lag"),
+    (FaultKind::KilledLeader, "killed-leader"),
+    (FaultKind::Expiry, "expiry"),
+    (FaultKind::PauseAtReply, "pause-at-reply"),
+    (FaultKind::PauseAfterReply, "pause-after-reply"),
+    (FaultKind::Crash, "crash"),
+    (FaultKind::CrashAtWrite, "crash-at-write"),
+    (FaultKind::LateRequest, "late-request"),
+    (FaultKind::LateWrite, "late-write"),
+    (FaultKind::InterleavedWrite, "interleaved-write"),
 ];
 
-impl Fate {
-    /// The fates of a request that opens, resumes or closes a session.
+impl FaultKind {
+    /// The faults of a request that opens, resumes or closes a session.
     pub(super) const OF_SESSION: &[Self] =
         &[Self::LostRequest, Self::LostReply, Self::KilledLeader, Self::Crash];
 
-    /// The fates of any other request.
+    /// The faults of any other request.
     pub(super) const OF_OPERATION: &[Self] = &[
         Self::LostRequest,
         Self::LostReply,
@@ -68,11 +68,11 @@ impl Fate {
         Self::LateRequest,
     ];
 
-    /// The fates of a write to another system.
+    /// The faults of a write to another system.
     pub(super) const OF_WRITE: &[Self] =
         &[Self::CrashAtWrite, Self::LateWrite, Self::InterleavedWrite];
 
-    /// The fates of a second fault.
+    /// The faults of a second fault.
     const OF_RECOVERY: &[Self] = &[Self::LostRequest, Self::LostReply, Self::Crash];
 
     pub(super) fn is_delay(self) -> bool {
@@ -93,7 +93,7 @@ impl Fate {
 /// A fault of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Target {
-    pub(super) fate: Fate,
+    pub(super) kind: FaultKind,
     pub(super) client: usize,
     /// The number of the client's request, event or write. Each kind is counted from 1.
     pub(super) number: usize,
@@ -103,14 +103,14 @@ impl Target {
     fn parse(text: &str) -> Option<Self> {
         let (name, place) = text.split_once('.')?;
         let (client, number) = place.split_once('.')?;
-        let (fate, _) = NAMES.into_iter().find(|(_, known)| *known == name)?;
-        Some(Self { fate, client: client.parse().ok()?, number: number.parse().ok()? })
+        let (kind, _) = NAMES.into_iter().find(|(_, known)| *known == name)?;
+        Some(Self { kind, client: client.parse().ok()?, number: number.parse().ok()? })
     }
 }
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}", NAMES[self.fate as usize].1, self.client, self.number)
+        write!(f, "{}.{}.{}", NAMES[self.kind as usize].1, self.client, self.number)
     }
 }
 
@@ -124,7 +124,7 @@ impl RunName {
             None if text == NO_FAULT => Vec::new(),
             None => vec![Target::parse(text)?],
             Some((first, second)) => {
-                let is_second = |it: &Target| Fate::OF_RECOVERY.contains(&it.fate);
+                let is_second = |it: &Target| FaultKind::OF_RECOVERY.contains(&it.kind);
                 vec![Target::parse(first)?, Target::parse(second).filter(is_second)?]
             }
         };
@@ -148,9 +148,9 @@ mod tests {
 
     #[test]
     fn name_of_a_run_selects_that_run() {
-        for (fate, _) in NAMES {
-            let target = Target { fate, client: 2, number: 17 };
-            let second = Target { fate: Fate::Crash, ..target };
+        for (kind, _) in NAMES {
+            let target = Target { kind, client: 2, number: 17 };
+            let second = Target { kind: FaultKind::Crash, ..target };
             for name in [vec![], vec![target], vec![target, second]].map(RunName) {
                 assert_eq!(RunName::parse(&name.to_string()), Some(name));
             }
