@@ -96,7 +96,8 @@ pub use testing::lost_reply::LostReply;
 pub use testing::server::TestingServer;
 #[cfg(feature = "simulation")]
 pub use testing::simulation::{
-    Explored, Failure, Fault, Faults, Finished, Holding, RunningProgram, Simulation, World, explore,
+    Explored, Failure, Fault, Faults, Finished, Holding, RunningProgram, Simulation, World,
+    explore, with_error,
 };
 pub use testing::views::{NodeView, SessionView, WatchView};
 /// Turns an async function into a test with its own ZooKeeper server and its own runtime.

@@ -11,7 +11,7 @@ use znode::task::{Hooks, VirtualClock, replace_hooks, replace_wall_clock};
 use znode::{ConnectOptions, HostPort};
 
 use super::programs::in_callers_program;
-use super::{World, panic_message};
+use super::{World, panic_message, unsupported};
 
 /// The number of steps at one virtual instant after which a run fails. A step is a poll of a task.
 const STEPS_MAX: u32 = 1_000_000;
@@ -123,13 +123,26 @@ fn extend_panic_hook() {
     EXTENDED.call_once(|| {
         let before = take_hook();
         set_hook(Box::new(move |info| {
+            let message = panic_message(info.payload());
+            let mut has_failed_run = false;
             // A thread that is ending has no run.
             let _ = RUN.try_with(|run| {
                 if let Some(run) = run.borrow().as_ref().filter(|run| run.fails_at_any_panic) {
-                    run.world.fail(panic_message(info.payload()));
+                    run.world.fail(message.clone());
+                    has_failed_run = true;
                 }
             });
-            if !IS_QUIET.get() {
+            if IS_QUIET.get() {
+                return;
+            }
+
+            // The usual hook would print tokio's advice, which the test cannot follow.
+            if has_failed_run
+                && unsupported::is_explanation(&message)
+                && let Some(location) = info.location()
+            {
+                eprintln!("panicked at {location}:\n{message}");
+            } else {
                 before(info);
             }
         }));

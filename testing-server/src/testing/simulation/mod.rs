@@ -13,6 +13,7 @@ mod shrink;
 mod simulated_link;
 mod timeline;
 mod timeline_file;
+mod unsupported;
 pub(crate) mod world;
 
 use std::any::Any;
@@ -30,12 +31,13 @@ use futures::future::LocalBoxFuture;
 use tokio::time::timeout;
 use znode::Random;
 
-pub use exploration::{Explored, RunningProgram, explore};
+pub use exploration::{Explored, RunningProgram, explore, with_error};
 use exploration::{Explorer, FailedRun, Limits};
 use faults::Plan;
 pub use faults::{Fault, Faults};
 use hooks::{Installed, Observed, count_steps};
 use timeline::{Recording, Run};
+use unsupported::TIMEOUT_CAUSES;
 pub use world::{Holding, World};
 
 use crate::io::peers::switchboard::Switchboard;
@@ -80,7 +82,8 @@ const DELAYS_STREAM: u64 = 1 << 62;
 ///
 /// Two runs with the same seed are identical if the code under test follows these rules:
 /// - It runs on the simulation's runtime, in tasks started with [`World::spawn`] or `tokio::spawn`,
-///   and waits for nothing outside of that runtime: no socket, no file, no other thread.
+///   and waits for nothing outside of that runtime: no socket, no file, no other thread. A
+///   blocking call or `spawn_blocking` is fine if it ends by itself: virtual time waits for both.
 /// - It takes the time from [`tokio::time`] and random numbers from [`World::random_below`].
 /// - It does not depend on the iteration order of a `HashMap`.
 /// - Its `tokio::select!` calls are `biased`, and it does not use `tokio::sync::watch`, which wakes
@@ -449,7 +452,8 @@ impl Simulation {
             TestingCluster::start_on(spec.clone().simulated(beginning), switchboard.clone()).await;
         let cluster = cluster.unwrap_or_else(|error| panic!("cannot start the cluster: {error}"));
         if spec.is_like_apache() {
-            switchboard.delay_randomly(spec.count(), Random::stream(self.seed, DELAYS_STREAM));
+            let seed = explorer.map_or(self.seed, |explorer| explorer.timing_seed(self.seed));
+            switchboard.delay_randomly(spec.count(), Random::stream(seed, DELAYS_STREAM));
         }
         World::new(cluster, self.seed, recording, explorer.cloned())
     }
@@ -472,7 +476,7 @@ impl Simulation {
             biased;
             said = world.first_failure() => return Err(said),
             outcome = timeout(limit, counted) => outcome.map_err(|_| {
-                format!("the test has not ended within {limit:?} of virtual time")
+                format!("the test has not ended within {limit:?} of virtual time; {TIMEOUT_CAUSES}")
             })?,
         }
         let cluster = world.cluster();
@@ -482,9 +486,10 @@ impl Simulation {
     }
 }
 
-/// Returns the message of a panic.
+/// Returns the message of a panic, or a better one if tokio has panicked because it has no IO.
 fn panic_message(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| payload.downcast_ref::<&str>().copied());
-    text.unwrap_or("a panic without a message").to_owned()
+    let text = text.unwrap_or("a panic without a message");
+    unsupported::explain(text).unwrap_or(text).to_owned()
 }

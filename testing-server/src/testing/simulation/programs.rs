@@ -3,6 +3,8 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
@@ -19,6 +21,8 @@ pub(super) struct Program {
     pub(super) is_under_test: bool,
     state: Mutex<State>,
     has_crashed: Notify,
+    /// Whether its future has ended. Its clients and tasks can outlive that.
+    has_returned: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -132,6 +136,14 @@ impl Program {
     /// Waits for the crash. Only one task may call this.
     pub(super) async fn crashed(&self) {
         self.has_crashed.notified().await;
+    }
+
+    pub(super) fn set_returned(&self) {
+        self.has_returned.store(true, Relaxed);
+    }
+
+    pub(super) fn has_returned(&self) -> bool {
+        self.has_returned.load(Relaxed)
     }
 
     /// Returns whether a task must not run. It is then woken when the program resumes.

@@ -70,7 +70,7 @@ fn draw(simulation: &Simulation, plan: &Plan, failure: Failure, test: &Test<'_>)
 
 /// Returns whether two runs have failed with the same message. Digits are ignored, since times and
 /// session ids may differ.
-fn is_same(one: &Failure, other: &Failure) -> bool {
+pub(super) fn is_same(one: &Failure, other: &Failure) -> bool {
     let text = |failure: &Failure| failure.said.replace(|c: char| c.is_ascii_digit(), "");
     text(one) == text(other)
 }

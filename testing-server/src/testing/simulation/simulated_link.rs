@@ -51,6 +51,8 @@ pub(super) struct SimulatedLink {
     pub(super) relay: LateRelay,
     state: Mutex<State>,
     changed: Notify,
+    /// Is notified when the client has dropped its connector.
+    abandoned: Notify,
     transit: [Transit; 2],
 }
 
@@ -109,8 +111,9 @@ impl SimulatedLink {
         };
         let program = Program::of_caller();
         let (state, relay, changed) = (Mutex::new(state), LateRelay::default(), Notify::new());
+        let abandoned = Notify::new();
         let transit = Default::default();
-        Self { client, program, servers, journal, relay, state, changed, transit }
+        Self { client, program, servers, journal, relay, state, changed, abandoned, transit }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

@@ -40,7 +40,8 @@ struct Inner {
     cluster: TestingCluster,
     journal: Arc<Journal>,
     operator: Operator,
-    seed: u64,
+    /// The seed of the clients and their links.
+    timing_seed: u64,
     state: Mutex<State>,
     /// The first failure outside the test function, such as the panic of a task. It is not part of
     /// the state, because a panic can happen while that is locked.
@@ -101,7 +102,8 @@ impl World {
             happened: Vec::new(),
             is_over: false,
         };
-        let (journal, state) = (Arc::new(Journal::new(recording, explorer)), Mutex::new(state));
+        let timing_seed = explorer.as_ref().map_or(seed, |explorer| explorer.timing_seed(seed));
+        let journal = Arc::new(Journal::new(recording, explorer));
         if let Some(recording) = journal.recording() {
             recording.begin(journal.start(), &cluster);
         }
@@ -110,8 +112,8 @@ impl World {
                 cluster,
                 journal,
                 operator: Operator::default(),
-                seed,
-                state,
+                timing_seed,
+                state: Mutex::new(state),
                 failure: OnceLock::new(),
                 changed: Notify::new(),
             }),
@@ -186,14 +188,15 @@ impl World {
     /// ```
     pub fn linked(&self, options: ConnectOptions) -> ConnectOptions {
         let number = self.lock().links.len();
-        let stream = |kind: u64| Random::stream(self.inner.seed, 2 + 2 * number as u64 + kind);
+        let stream = |kind: u64| Random::stream(self.inner.timing_seed, 2 + 2 * number as u64 + kind);
         let (servers, journal) = (self.inner.cluster.connector(), Arc::clone(&self.inner.journal));
         if let Some(recording) = journal.recording() {
             recording.client_added(number);
         }
         let link = Arc::new(SimulatedLink::new(number, servers, journal, stream(0)));
-        if self.explorer().is_some() {
+        if let Some(explorer) = self.explorer() {
             self.choose_server(&link);
+            explorer.client_added(&link);
         }
         self.change(|state| state.links.push(Arc::clone(&link)));
         options.connector(LinkConnector(link)).seed(stream(1).next_u64())
@@ -344,7 +347,7 @@ impl World {
     ///
     /// In an [exploration](crate::explore), no fault begins after this call. The method waits
     /// until those that have begun are repaired, the sessions that they end have expired, a late
-    /// request or write has arrived, and the clients have had two seconds to recover.
+    /// request, write or reply has arrived, and the clients have had two seconds to recover.
     ///
     /// # Cancel safety
     /// Dropping the future only ends the wait.

@@ -1,15 +1,17 @@
-//! Numbers the requests, events and writes of one run, and notices when a fault is due.
+//! Numbers the requests, events, writes and pings of one run, and notices when a fault is due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
 use znode::SessionId;
 
-use super::fault_kind::{FaultKind, RunName, Target};
+use super::fault_kind::{FaultKind, Target};
 use super::recovery::{Phase, RequestKind, Sent, shape};
 use super::report::{FailedRun, Meanwhile};
+use super::run_name::RunName;
+use super::threads::ThreadDetector;
 use crate::testing::simulation::programs::Program;
 use crate::testing::simulation::simulated_link::SimulatedLink;
 
@@ -21,8 +23,8 @@ const PERIODIC_AGE: Duration = Duration::from_millis(250);
 /// The exploration's part of one run.
 #[derive(Debug, Default)]
 pub(in crate::testing::simulation) struct Explorer {
-    /// The faults of this run. The second one can begin only after the first one has begun.
-    pub(super) targets: Vec<Target>,
+    pub(super) name: RunName,
+    pub(super) threads: ThreadDetector,
     /// Holds back the test function and its tasks, so that a fault hits none of their requests.
     pub(in crate::testing::simulation) test: Program,
     state: Mutex<State>,
@@ -45,6 +47,18 @@ pub(super) struct State {
     meanwhile: Meanwhile,
     /// For a late write: the session of its sender.
     pub(super) late_writer: Option<SessionId>,
+    /// For a late write: how many writes of other sessions have arrived since the expiry.
+    pub(super) successor_writes: usize,
+    /// For a late write: the description of the write for which it has waited.
+    pub(super) overtaken_by: Option<String>,
+    /// For an expiry: the program whose network has failed, until the repair.
+    pub(super) in_outage: Option<Arc<Program>>,
+    /// For an expiry: the first client that this program has added during the outage.
+    pub(super) next_link: Option<usize>,
+    /// For an expiry: the containers that were empty during the outage.
+    pub(super) empty_containers: BTreeSet<String>,
+    /// Whether a program has named one of them in a later request.
+    pub(super) is_empty_container_used: bool,
     /// Whether the test has begun its final checks.
     pub(super) is_closed: bool,
     /// The number of requests of the test's own clients that have no reply yet.
@@ -64,7 +78,8 @@ pub(super) struct Begun {
     pub(super) is_repaired: bool,
 }
 
-/// The progress of a delay. A late request has only the stages `Held` and `Arrived`.
+/// The progress of a delay. A late request and a late reply have only the stages `Held` and
+/// `Arrived`.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
     #[default]
@@ -72,7 +87,7 @@ pub(super) enum Stage {
     Held,
     /// The sessions of the writer have expired.
     AwaitsSuccessor,
-    /// A write of another session has arrived since then.
+    /// The writes of other sessions for which the run waits have arrived since then.
     Overtaken,
     Released,
     Arrived,
@@ -83,6 +98,9 @@ struct ClientState {
     requests: usize,
     events: usize,
     writes: usize,
+    pings: usize,
+    /// Whether a request or a write was counted after the last ping.
+    has_worked: bool,
     /// The requests that may be periodic, each with its first time and its count.
     repeated: BTreeMap<Vec<u8>, (Duration, usize)>,
 }
@@ -106,8 +124,13 @@ pub(super) struct Request<'a> {
 }
 
 impl Explorer {
-    pub(super) fn new(targets: &[Target]) -> Self {
-        Self { targets: targets.to_vec(), ..Self::default() }
+    pub(super) fn new(name: RunName) -> Self {
+        Self { name, ..Self::default() }
+    }
+
+    /// Returns the seed for the clients and for all latencies, in a simulation with this seed.
+    pub(in crate::testing::simulation) fn timing_seed(&self, seed: u64) -> u64 {
+        self.name.timing_seed(seed)
     }
 
     /// Describes the faults that have happened.
@@ -120,10 +143,10 @@ impl Explorer {
     }
 
     pub(super) fn failed_run(&self) -> FailedRun {
-        let (name, faults) = (RunName(self.targets.clone()), self.faults());
+        let faults = self.faults();
         let state = self.lock();
         let meanwhile = (state.stage != Stage::NoDelay).then(|| state.meanwhile.clone());
-        FailedRun { name, faults, meanwhile }
+        FailedRun { name: self.name.clone(), faults, meanwhile, ..FailedRun::default() }
     }
 
     /// Lets no fault begin any more, and waits until those that have begun are repaired.
@@ -141,11 +164,14 @@ impl Explorer {
     ) -> Option<FaultKind> {
         let client = link.client;
         self.change(|state| {
+            state.note_use_of_containers(link, request);
+
             let counts = state.clients.entry(client).or_default();
             if state.is_closed || counts.is_periodic(link.journal.elapsed(), request.repeatable) {
                 return None;
             }
             counts.requests += 1;
+            counts.has_worked = true;
             let number = counts.requests;
             let (shape, phase) = (shape(&request.description), state.phase(link));
             state.sent.push(Sent {
@@ -156,7 +182,7 @@ impl Explorer {
                 phase,
             });
             let due = self.offer(state, request.faults, client, number);
-            match self.targets.first() {
+            match self.name.targets.first() {
                 Some(lag) if lag.kind == FaultKind::Lag && lag.client == client => {
                     if number == lag.number {
                         state.lagged = Some(place.clone());
@@ -188,8 +214,27 @@ impl Explorer {
             return None;
         }
         counts.writes += 1;
+        counts.has_worked = true;
         let number = counts.writes;
         self.offer(&mut state, FaultKind::OF_WRITE, link.client, number)
+    }
+
+    /// Counts a ping, if it is the first after other work. Later ones would find the program in the
+    /// same state. Returns the fault that begins at it.
+    pub(super) fn ping(&self, link: &SimulatedLink) -> Option<FaultKind> {
+        // A program that has returned cannot react, and its test may rely on the result.
+        if !link.program.is_under_test || link.program.has_returned() {
+            return None;
+        }
+
+        let mut state = self.lock();
+        let counts = state.clients.entry(link.client).or_default();
+        if !std::mem::take(&mut counts.has_worked) {
+            return None;
+        }
+        counts.pings += 1;
+        let number = counts.pings;
+        self.offer(&mut state, FaultKind::OF_PING, link.client, number)
     }
 
     /// Records faults as possible. Returns the one that is the next target of this run.
@@ -205,7 +250,7 @@ impl Explorer {
         }
         let mut offered = faults.iter().map(|&kind| Target { kind, client, number });
         state.possible.extend(offered.clone());
-        let next = self.targets.get(state.begun.len())?;
+        let next = self.name.targets.get(state.begun.len())?;
         offered.any(|target| target == *next).then_some(next.kind)
     }
 
@@ -220,7 +265,7 @@ impl Explorer {
             if state.is_closed {
                 return None;
             }
-            if kind.is_delay() {
+            if kind.is_delay() || kind == FaultKind::LateReply {
                 state.stage = Stage::Held;
             }
             let (client, program) = (link.client, Arc::clone(&link.program));
@@ -274,6 +319,14 @@ impl State {
         let is_delayed = (Stage::Held..Stage::Arrived).contains(&self.stage);
         if is_delayed && self.begun.first().is_some_and(|first| first.client != client) {
             self.meanwhile.push(description, is_write);
+        }
+    }
+
+    /// A path that only resembles a container's costs a needless run, and nothing else.
+    fn note_use_of_containers(&mut self, link: &SimulatedLink, request: &Request<'_>) {
+        let is_named = self.empty_containers.iter().any(|path| request.description.contains(path));
+        if is_named && !link.is_stalled() {
+            self.is_empty_container_used = true;
         }
     }
 

@@ -10,7 +10,8 @@ use znode::{Client, SessionId};
 
 use super::explorer::{Explorer, Place, Stage};
 use super::fault_kind::FaultKind;
-use super::injector::first_step;
+use super::injector::{AFTER_EXPIRY, first_step};
+use super::run_name::Variant;
 use crate::testing::simulation::World;
 use crate::testing::simulation::programs::Program;
 use crate::testing::simulation::simulated_link::SimulatedLink;
@@ -26,10 +27,30 @@ impl World {
     /// timeline. `effect` changes the fake. It is called when the write arrives, usually after
     /// 1 ms. A comparison of tokens belongs into it, since the real system makes it on arrival.
     ///
-    /// An [exploration](crate::explore) crashes the program before each such write. In two more
-    /// runs, it holds the write back until the program's sessions have expired and a successor has
-    /// written: once until the successor's first write, and once until its later ones. The write
-    /// gets no fault if `client` is the test's own, or has not connected yet.
+    /// # Faults
+    ///
+    /// An [exploration](crate::explore) gives each such write these faults, one in each run:
+    /// - The program crashes in place of the write.
+    /// - The write is held back until the program's sessions have expired, and a successor, which
+    ///   is any other session, has written. It arrives five seconds after the first write of a
+    ///   successor, or directly after one of the first eight. It waits at most 30 seconds for them.
+    ///   These runs are repeated in up to eight other *schedules*, with other latencies,
+    ///   because it matters which program gets which lock or item.
+    /// - The write is executed at once, but its reply is late by the client's session timeout and
+    ///   five seconds. The session stays alive.
+    ///
+    /// The write gets no fault if `client` is the test's own, or has not connected yet. Give each
+    /// statement its own `name`: writes that keep repeating a name count as polls, of which only
+    /// the first two get faults.
+    ///
+    /// # A real database
+    ///
+    /// `effect` may block, and virtual time stands still until it returns. So it can pass a
+    /// statement to a helper thread, and wait for the result, as the
+    /// [manual](znode::manual::exploration#a-real-database) shows. The test hangs if the statement
+    /// waits for a program, for example for a row that an open transaction has locked.
+    ///
+    /// # Examples
     ///
     /// ```
     /// use std::sync::{Arc, Mutex};
@@ -67,8 +88,13 @@ impl World {
         if kind == Some(FaultKind::CrashAtWrite) {
             return std::future::pending().await;
         }
+
+        let client_number = link.as_ref().map(|link| link.client);
         let recording = self.recording();
-        let mark = recording.and_then(|it| it.external_write(link.map(|it| it.client), name));
+        let mark = recording.and_then(|recording| recording.external_write(client_number, name));
+        let what = describe_write(name, client_number);
+        // A late reply trips the same timeouts of the program as an expiry.
+        let reply_delay = client.session_timeout() + AFTER_EXPIRY;
         let world = self.clone();
         let travel = async move {
             sleep(LATENCY).await;
@@ -76,14 +102,23 @@ impl World {
             if let Some(explorer) = world.explorer().filter(|_| is_late) {
                 explorer.until_stage(Stage::Released).await;
             }
+
             if let Some((recording, mark)) = world.recording().zip(mark) {
                 recording.end_mark(mark);
             }
             if let Some(explorer) = world.explorer() {
-                explorer.write_arrives(session, is_late);
+                explorer.write_arrives(session, &what, is_late);
             }
-            effect()
+            let result = effect();
+
+            if kind == Some(FaultKind::LateReply)
+                && let Some((explorer, link)) = world.explorer().zip(link)
+            {
+                explorer.delay_reply(&link, &what, reply_delay).await;
+            }
+            result
         };
+
         // The network belongs to no program, so no pause and no crash reaches this task.
         let travel = Arc::<Program>::default().enter(|| self.reporting_panics(travel.boxed()));
         let arrived = program.gate(tokio::spawn(travel)).await;
@@ -102,21 +137,47 @@ impl Explorer {
         let description = format!("client {} sent the write `{name}`", link.client);
         self.lock().note_meanwhile(link.client, description, true);
         let kind = self.write(link, name)?;
-        let what = format!("the write `{name}` of client {}", link.client);
+        let what = describe_write(name, Some(link.client));
         let number = self.begin(link, kind, Place { what: what.clone(), server: None })?;
         self.lock().late_writer = Some(session);
         first_step(self, link, number, kind, &what);
         Some(kind)
     }
 
-    fn write_arrives(&self, session: SessionId, is_late: bool) {
+    fn write_arrives(&self, session: SessionId, what: &str, is_late: bool) {
+        let awaited_writes = match self.name.variant {
+            Some(Variant::AfterWrites(count)) => count,
+            _ => 1,
+        };
+        let holds_write = self.name.targets.first().is_some_and(|first| {
+            matches!(first.kind, FaultKind::LateWrite | FaultKind::InterleavedWrite)
+        });
+
         self.change(|state| {
             if is_late {
                 state.stage = Stage::Arrived;
-            } else if state.stage == Stage::AwaitsSuccessor && state.late_writer != Some(session) {
+                return;
+            }
+            let has_expired = holds_write && state.stage >= Stage::AwaitsSuccessor;
+            if !has_expired || state.late_writer == Some(session) {
+                return;
+            }
+
+            // The count goes on after the late write has arrived: it shows which variants exist.
+            state.successor_writes += 1;
+            if state.stage == Stage::AwaitsSuccessor && state.successor_writes == awaited_writes {
                 state.stage = Stage::Overtaken;
+                state.overtaken_by = Some(what.to_owned());
             }
         });
+    }
+
+    /// Holds back the reply to a write that was executed. It is the only fault of its run.
+    async fn delay_reply(&self, link: &SimulatedLink, what: &str, delay: Duration) {
+        self.describe(link, 0, format!("{what} was executed, but its reply was delayed"));
+        sleep(delay).await;
+        self.extend_description(link, 0, &format!(" by {delay:.1?}"));
+        self.advance(Stage::Arrived);
     }
 
     /// Lets a late write arrive now if a successor has written. The end of a program waits for
@@ -126,5 +187,12 @@ impl Explorer {
             self.advance(Stage::Released);
             self.until_stage(Stage::Arrived).await;
         }
+    }
+}
+
+fn describe_write(name: &str, client: Option<usize>) -> String {
+    match client {
+        Some(client) => format!("the write `{name}` of client {client}"),
+        None => format!("the write `{name}`"),
     }
 }

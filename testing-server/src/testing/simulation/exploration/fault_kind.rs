@@ -1,8 +1,8 @@
-//! The faults that exploration tries, and the name of the run that tries one.
+//! The faults that exploration tries.
 
 use std::fmt;
 
-/// What happens at a request, an event or a write, from the simplest fault to the most severe one.
+/// What happens at a request, an event, a write or a ping. Runs are made in this order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FaultKind {
     LostRequest,
@@ -29,12 +29,15 @@ pub(super) enum FaultKind {
     LateWrite,
     /// Such a write arrives directly after the first write of a successor.
     InterleavedWrite,
+    /// The connection of an idle client breaks in place of a ping.
+    LostPing,
+    /// The network of an idle client fails at a ping, until its session has expired.
+    ExpiryAtPing,
+    /// Another system executes a write at once, and replies late.
+    LateReply,
 }
 
-/// The name of the run without a fault.
-const NO_FAULT: &str = "no-fault";
-
-const NAMES: [(FaultKind, &str); 13] = [
+const NAMES: [(FaultKind, &str); 16] = [
     (FaultKind::LostRequest, "lost-request"),
     (FaultKind::LostReply, "lost-reply"),
     (FaultKind::LostEvent, "lost-event"),
@@ -48,6 +51,9 @@ const NAMES: [(FaultKind, &str); 13] = [
     (FaultKind::LateRequest, "late-request"),
     (FaultKind::LateWrite, "late-write"),
     (FaultKind::InterleavedWrite, "interleaved-write"),
+    (FaultKind::LostPing, "lost-ping"),
+    (FaultKind::ExpiryAtPing, "expiry-at-ping"),
+    (FaultKind::LateReply, "late-reply"),
 ];
 
 impl FaultKind {
@@ -70,11 +76,25 @@ impl FaultKind {
 
     /// The faults of a write to another system.
     pub(super) const OF_WRITE: &[Self] =
-        &[Self::CrashAtWrite, Self::LateWrite, Self::InterleavedWrite];
+        &[Self::CrashAtWrite, Self::LateWrite, Self::InterleavedWrite, Self::LateReply];
+
+    /// The faults of the first ping after other work.
+    pub(super) const OF_PING: &[Self] = &[Self::LostPing, Self::ExpiryAtPing];
 
     /// The faults of a second fault.
-    const OF_RECOVERY: &[Self] = &[Self::LostRequest, Self::LostReply, Self::Crash];
+    pub(super) const OF_RECOVERY: &[Self] = &[Self::LostRequest, Self::LostReply, Self::Crash];
 
+    /// Returns whether the fault belongs to the stage of extra faults. It takes no part in the
+    /// samples of the other stages, so that a seed keeps those.
+    pub(super) fn is_extra(self) -> bool {
+        matches!(self, Self::LostPing | Self::ExpiryAtPing | Self::LateReply)
+    }
+
+    pub(super) fn is_expiry(self) -> bool {
+        matches!(self, Self::Expiry | Self::ExpiryAtPing)
+    }
+
+    /// Returns whether a request or a write arrives late.
     pub(super) fn is_delay(self) -> bool {
         matches!(self, Self::LateRequest | Self::LateWrite | Self::InterleavedWrite)
     }
@@ -86,7 +106,10 @@ impl FaultKind {
 
     /// Returns whether the connection breaks in place of the frame at which the fault begins.
     pub(super) fn cuts(self) -> bool {
-        matches!(self, Self::LostRequest | Self::LostReply | Self::LostEvent | Self::Crash)
+        matches!(
+            self,
+            Self::LostRequest | Self::LostReply | Self::LostEvent | Self::LostPing | Self::Crash
+        )
     }
 }
 
@@ -95,12 +118,12 @@ impl FaultKind {
 pub(super) struct Target {
     pub(super) kind: FaultKind,
     pub(super) client: usize,
-    /// The number of the client's request, event or write. Each kind is counted from 1.
+    /// The number of the client's request, event, write or ping. Each kind is counted from 1.
     pub(super) number: usize,
 }
 
 impl Target {
-    fn parse(text: &str) -> Option<Self> {
+    pub(super) fn parse(text: &str) -> Option<Self> {
         let (name, place) = text.split_once('.')?;
         let (client, number) = place.split_once('.')?;
         let (kind, _) = NAMES.into_iter().find(|(_, known)| *known == name)?;
@@ -114,50 +137,15 @@ impl fmt::Display for Target {
     }
 }
 
-/// The faults of a run, of which it has at most two.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct RunName(pub(super) Vec<Target>);
-
-impl RunName {
-    pub(super) fn parse(text: &str) -> Option<Self> {
-        let targets = match text.split_once('+') {
-            None if text == NO_FAULT => Vec::new(),
-            None => vec![Target::parse(text)?],
-            Some((first, second)) => {
-                let is_second = |it: &Target| FaultKind::OF_RECOVERY.contains(&it.kind);
-                vec![Target::parse(first)?, Target::parse(second).filter(is_second)?]
-            }
-        };
-        Some(Self(targets))
-    }
-}
-
-impl fmt::Display for RunName {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0[..] {
-            [] => f.write_str(NO_FAULT),
-            [only] => write!(f, "{only}"),
-            [first, second, ..] => write!(f, "{first}+{second}"),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn name_of_a_run_selects_that_run() {
+    fn name_of_a_fault_selects_that_fault() {
         for (kind, _) in NAMES {
             let target = Target { kind, client: 2, number: 17 };
-            let second = Target { kind: FaultKind::Crash, ..target };
-            for name in [vec![], vec![target], vec![target, second]].map(RunName) {
-                assert_eq!(RunName::parse(&name.to_string()), Some(name));
-            }
-        }
-        let pairs = ["crash.1.2+", "crash.1.2+lag.1.3", "crash.1.2+crash.2.2+crash.3.2"];
-        for wrong in ["3", "crash", "crash.1", "crash.1.x", "fire.1.2"].into_iter().chain(pairs) {
-            assert_eq!(RunName::parse(wrong), None);
+            assert_eq!(Target::parse(&target.to_string()), Some(target));
         }
     }
 }

@@ -22,7 +22,7 @@ const LAG: Duration = Duration::from_millis(500);
 const IN_FLIGHT: Duration = Duration::from_millis(6);
 
 /// How long a fault lasts beyond the expiry of the sessions, so that contenders can act.
-const AFTER_EXPIRY: Duration = Duration::from_secs(5);
+pub(super) const AFTER_EXPIRY: Duration = Duration::from_secs(5);
 
 /// The longest wait for an expiry. Another client may have resumed the session.
 const EXPIRY_WAIT_MAX: Duration = Duration::from_secs(300);
@@ -48,7 +48,7 @@ pub(super) fn first_step(
     what: &str,
 ) {
     let description = match kind {
-        FaultKind::LostRequest => {
+        FaultKind::LostRequest | FaultKind::LostPing => {
             format!("{what} was lost with the connection, before a server got it")
         }
         FaultKind::LostReply => {
@@ -57,9 +57,9 @@ pub(super) fn first_step(
         FaultKind::LostEvent => {
             format!("the event for the watch on {what} was lost with the connection")
         }
-        FaultKind::Lag | FaultKind::PauseAfterReply => return,
+        FaultKind::Lag | FaultKind::PauseAfterReply | FaultKind::LateReply => return,
         FaultKind::KilledLeader => return link.stall(Direction::ToClient, true),
-        FaultKind::Expiry => {
+        FaultKind::Expiry | FaultKind::ExpiryAtPing => {
             link.stall(Direction::ToServer, true);
             link.stall(Direction::ToClient, true);
             format!("the network failed before {what} reached a server")
@@ -76,15 +76,7 @@ pub(super) fn first_step(
             format!("{what} was delayed, and has not arrived")
         }
     };
-    describe(explorer, link, number, description);
-}
-
-fn describe(explorer: &Explorer, link: &SimulatedLink, number: usize, description: String) {
-    let begun = &mut explorer.lock().begun[number];
-    if let Some(recording) = link.journal.recording() {
-        begun.mark = recording.explored_fault(begun.mark, link.client, &description);
-    }
-    begun.description = Some(description);
+    explorer.describe(link, number, description);
 }
 
 /// Waits until no task can run, so that all data that has arrived is handled. The paused clock
@@ -96,23 +88,41 @@ async fn until_idle() {
 impl Explorer {
     /// Waits until each fault of this run begins, and does its further steps and its repair.
     pub(in crate::testing::simulation) async fn inject(self: Arc<Self>, world: World) {
-        join_all((0..self.targets.len()).map(|number| self.inject_one(&world, number))).await;
+        join_all((0..self.name.targets.len()).map(|number| self.inject_one(&world, number))).await;
+    }
+
+    /// Replaces the description of the fault with this position in the run.
+    pub(super) fn describe(&self, link: &SimulatedLink, number: usize, description: String) {
+        let begun = &mut self.lock().begun[number];
+        if let Some(recording) = link.journal.recording() {
+            begun.mark = recording.explored_fault(begun.mark, link.client, &description);
+        }
+        begun.description = Some(description);
+    }
+
+    pub(super) fn extend_description(&self, link: &SimulatedLink, number: usize, more: &str) {
+        let description = self.lock().begun[number].description.clone();
+        self.describe(link, number, description.unwrap_or_default() + more);
     }
 
     async fn inject_one(&self, world: &World, number: usize) {
-        let Target { kind, client, .. } = self.targets[number];
+        let Target { kind, client, .. } = self.name.targets[number];
         let place = self.until(|state| Some(state.begun.get(number)?.place.clone())).await;
         let link = &world.links()[client];
         let injector = Injector { explorer: self, world, link, number, place };
         match kind {
-            FaultKind::LostRequest | FaultKind::LostReply | FaultKind::LostEvent => {}
+            FaultKind::LostRequest
+            | FaultKind::LostReply
+            | FaultKind::LostEvent
+            | FaultKind::LostPing => {}
             FaultKind::Lag => injector.lag().await,
             FaultKind::KilledLeader => injector.kill_leader().await,
-            FaultKind::Expiry => injector.isolate().await,
+            FaultKind::Expiry | FaultKind::ExpiryAtPing => injector.isolate().await,
             FaultKind::PauseAtReply | FaultKind::PauseAfterReply => injector.pause(kind).await,
             FaultKind::Crash | FaultKind::CrashAtWrite => injector.crash().await,
             FaultKind::LateRequest => injector.delay_request().await,
             FaultKind::LateWrite | FaultKind::InterleavedWrite => injector.delay_write(kind).await,
+            FaultKind::LateReply => self.until_stage(Stage::Arrived).await,
         }
         if let Some((recording, mark)) = world.recording().zip(self.lock().begun[number].mark) {
             recording.end_mark(mark);
@@ -123,10 +133,10 @@ impl Explorer {
 }
 
 /// Injects the further steps of a fault that has begun.
-struct Injector<'a> {
-    explorer: &'a Explorer,
-    world: &'a World,
-    link: &'a SimulatedLink,
+pub(super) struct Injector<'a> {
+    pub(super) explorer: &'a Explorer,
+    pub(super) world: &'a World,
+    pub(super) link: &'a SimulatedLink,
     /// The position of the fault in its run.
     number: usize,
     place: Place,
@@ -192,12 +202,6 @@ impl Injector<'_> {
         }
     }
 
-    async fn isolate(&self) {
-        self.await_expiry(self.link.sessions()).await;
-        sleep(AFTER_EXPIRY).await;
-        self.link.repair_after_loss();
-    }
-
     async fn pause(&self, kind: FaultKind) {
         self.link.after_arrival(Direction::ToClient).await;
         until_idle().await;
@@ -259,12 +263,16 @@ impl Injector<'_> {
             self.explorer.advance(Stage::Released);
             let delay = self.world.elapsed() - since;
             self.extend(&format!("; the write arrived {delay:.1?} late"));
+            let overtaken_by = self.explorer.lock().overtaken_by.clone();
+            if let (FaultKind::InterleavedWrite, Some(other)) = (kind, overtaken_by) {
+                self.extend(&format!(", directly after {other}"));
+            }
             self.explorer.until_stage(Stage::Arrived).await;
         };
         tokio::join!(biased; repair, arrival);
     }
 
-    async fn await_expiry(&self, sessions: Vec<SessionId>) {
+    pub(super) async fn await_expiry(&self, sessions: Vec<SessionId>) {
         let cluster = self.world.cluster();
         let have_ended = || {
             let leader = cluster.current_leader().map(|id| cluster.server(id));
@@ -286,11 +294,10 @@ impl Injector<'_> {
     }
 
     fn describe(&self, description: String) {
-        describe(self.explorer, self.link, self.number, description);
+        self.explorer.describe(self.link, self.number, description);
     }
 
-    fn extend(&self, more: &str) {
-        let description = self.explorer.lock().begun[self.number].description.clone();
-        self.describe(description.unwrap_or_default() + more);
+    pub(super) fn extend(&self, more: &str) {
+        self.explorer.extend_description(self.link, self.number, more);
     }
 }

@@ -1,26 +1,31 @@
 //! The settings of an exploration, and the runs that they leave room for.
 //!
-//! Delays and pairs are stages with limits of their own, so that a seed keeps its sample of the
-//! other faults. A late request arrives before its client's next handshake, because no program can
-//! guard against a later one.
+//! Delays, pairs and extra faults are stages with limits of their own, so that a seed keeps its
+//! sample of the other faults. A late request arrives before its client's next handshake, because
+//! no program can guard against a later one.
 
 use znode::Random;
 
-use super::fault_kind::Target;
+use super::fault_kind::{FaultKind, Target};
 use crate::Simulation;
 
-/// The default number of runs of each of the three stages.
+/// The default number of runs of each stage.
 const RUNS_MAX: usize = 1_000;
 
 /// The number of pairs that even the shortest test has room for by default.
 const PAIRS_MIN: usize = 150;
 
-/// What a test has set. An exploration has three stages: plain faults, delays, and pairs.
+/// The number of other schedules in which late writes are repeated, if there is room.
+pub(super) const SCHEDULES_MAX: u32 = 8;
+
+/// What a test has set. An exploration has four stages: plain faults, delays, pairs, and extra
+/// faults.
 #[derive(Debug, Clone, Default)]
 pub(in crate::testing::simulation) struct Limits {
     runs: Option<usize>,
     delays: Option<usize>,
     pairs: Option<usize>,
+    extras: Option<usize>,
     pub(super) second_fault_in_any_program: bool,
 }
 
@@ -28,16 +33,18 @@ impl Simulation {
     /// Sets how many runs with a fault an exploration makes at most. If a test calls for more, the
     /// seed selects a sample, and the result says so.
     ///
-    /// Delays and pairs of faults get only the runs that the other faults leave, unless
-    /// [`delay_limit`](Self::delay_limit) and [`pair_limit`](Self::pair_limit) give them their own.
-    /// Without this setting, each of the three has at most 1,000 runs.
+    /// Delays, pairs and extra faults get only the runs that the earlier stages leave, unless
+    /// [`delay_limit`](Self::delay_limit), [`pair_limit`](Self::pair_limit) and
+    /// [`extra_limit`](Self::extra_limit) give them their own. Without this setting, each of the
+    /// four stages has at most 1,000 runs.
     pub fn run_limit(mut self, runs: usize) -> Self {
         self.limits.runs = Some(runs);
         self
     }
 
     /// Sets how many runs with a late request or a late write an exploration makes at most. They
-    /// then do not count towards the [`run_limit`](Self::run_limit).
+    /// then do not count towards the [`run_limit`](Self::run_limit). With 0, no reply is late
+    /// either.
     pub fn delay_limit(mut self, runs: usize) -> Self {
         self.limits.delays = Some(runs);
         self
@@ -49,6 +56,24 @@ impl Simulation {
     /// The default is the number of runs with one fault, but at least 150 and at most 1,000.
     pub fn pair_limit(mut self, runs: usize) -> Self {
         self.limits.pairs = Some(runs);
+        self
+    }
+
+    /// Sets how many runs with an extra fault an exploration makes at most. They then do not count
+    /// towards the [`run_limit`](Self::run_limit). The default is 1,000.
+    ///
+    /// | name of the run | when it is made |
+    /// |---|---|
+    /// | `lost-ping`, `expiry-at-ping` | at a client's first ping after a request or a write that has got faults, until the program returns |
+    /// | `late-reply` | at each [write to another system](crate::World::external_write) |
+    /// | an expiry with `+failed-connect` | if the program has created a client during that expiry. That client now reaches no server until its `connect` fails, or for 20 s beyond the first outage |
+    /// | an expiry with `+removed-containers` | if a container was empty during that expiry, and a program has named it in a later request |
+    /// | `interleaved-write` with `+after-2` to `+after-8` | if successors have made that many writes in the run `late-write` |
+    /// | a late or interleaved write with `@1` to `@8` | in these other schedules, if a late write has had a successor. They get at most a third of [`possible_runs`](crate::Explored::possible_runs) |
+    ///
+    /// The last four follow from other runs, so a lower limit for those also leaves fewer of them.
+    pub fn extra_limit(mut self, runs: usize) -> Self {
+        self.limits.extras = Some(runs);
         self
     }
 
@@ -65,16 +90,10 @@ impl Simulation {
 impl Limits {
     /// Returns the runs with one fault, with the simplest faults first, and the room for pairs.
     pub(super) fn select(&self, possible: Vec<Target>, seed: u64) -> (Vec<Target>, usize) {
-        let sample = |mut targets: Vec<Target>, limit| {
-            Random::new(seed).shuffle(&mut targets);
-            targets.truncate(limit);
-            targets.sort_unstable();
-            targets
-        };
         let (delays, plain) = possible.into_iter().partition(|target| target.kind.is_delay());
-        let plain = sample(plain, self.runs.unwrap_or(RUNS_MAX));
+        let plain = sample(plain, self.runs.unwrap_or(RUNS_MAX), seed);
         let mut left = self.runs.map(|runs| runs - plain.len());
-        let delays = sample(delays, self.delays.or(left).unwrap_or(RUNS_MAX));
+        let delays = sample(delays, self.delays.or(left).unwrap_or(RUNS_MAX), seed);
         if self.delays.is_none() {
             left = left.map(|left| left - delays.len());
         }
@@ -82,11 +101,44 @@ impl Limits {
         let pairs = self.pairs.or(left).unwrap_or(singles.len().clamp(PAIRS_MIN, RUNS_MAX));
         (singles, pairs)
     }
+
+    /// Returns the room for extra faults, after these single faults and this number of pairs.
+    pub(super) fn extra_room(&self, singles: &[Target], pairs: usize) -> usize {
+        if let Some(room) = self.extras {
+            return room;
+        }
+        let Some(runs) = self.runs else { return RUNS_MAX };
+
+        // A stage with its own limit takes nothing from the run limit.
+        let is_counted = |target: &&Target| self.delays.is_none() || !target.kind.is_delay();
+        let counted_singles = singles.iter().filter(is_counted).count();
+        let counted_pairs = if self.pairs.is_none() { pairs } else { 0 };
+        runs - counted_singles - counted_pairs
+    }
+
+    /// Returns whether the test accepts this extra fault. One that refuses delays expects that no
+    /// timeout of its programs fires in a healthy session.
+    pub(super) fn allows(&self, kind: FaultKind) -> bool {
+        kind != FaultKind::LateReply || self.delays != Some(0)
+    }
+}
+
+/// Returns the number of runs for other schedules. They repeat faults that were tried, so they get
+/// only a small share of the exploration's time.
+pub(super) fn schedule_room(possible_runs: usize) -> usize {
+    possible_runs / 3
+}
+
+/// Returns at most `limit` runs, with the simplest faults first.
+pub(super) fn sample<T: Ord>(mut runs: Vec<T>, limit: usize, seed: u64) -> Vec<T> {
+    Random::new(seed).shuffle(&mut runs);
+    runs.truncate(limit);
+    runs.sort_unstable();
+    runs
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::fault_kind::FaultKind;
     use super::*;
 
     /// Returns the numbers of plain faults, delays and pairs for 10 possible runs of each kind.
@@ -108,5 +160,17 @@ mod tests {
         assert_eq!(room(new().run_limit(24)), [10, 10, 4]);
         assert_eq!(room(new().run_limit(14).delay_limit(7)), [10, 7, 4]);
         assert_eq!(room(new().run_limit(4).pair_limit(2)), [4, 0, 2]);
+    }
+
+    #[test]
+    fn extra_faults_get_what_the_other_stages_leave_or_their_own_limit() {
+        let kinds = [FaultKind::Crash, FaultKind::Crash, FaultKind::LateRequest];
+        let singles = kinds.map(|kind| Target { kind, client: 0, number: 1 });
+        let room = |simulation: Simulation| simulation.limits.extra_room(&singles, 4);
+        let new = || Simulation::new(1);
+        assert_eq!(room(new()), 1_000);
+        assert_eq!(room(new().run_limit(10)), 3);
+        assert_eq!(room(new().run_limit(10).delay_limit(1).pair_limit(4)), 8);
+        assert_eq!(room(new().run_limit(7).extra_limit(5)), 5);
     }
 }

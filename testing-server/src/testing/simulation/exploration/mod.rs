@@ -1,55 +1,70 @@
-//! Exploration: runs a test once without a fault, then once for each fault at each request, and
-//! then with second faults in the recovery from these.
+//! Exploration: runs a test once without a fault, then once for each fault at each request, then
+//! with second faults in the recovery from these, and then with extra faults.
 //!
 //! | file | content |
 //! |---|---|
+//! | [`stages`] | makes the runs, in their order, and looks for a race behind a failure |
+//! | [`limits`] | the settings, and the samples that follow from them |
+//! | [`recovery`] | finds the places for second faults, and chooses among them |
+//! | [`extras`] | finds the variants of a fault, and the late writes of other schedules |
+//! | [`fault_kind`], [`run_name`] | the kinds of faults, and the name of a run |
 //! | [`program`] | starts the programs under test |
-//! | [`tap`] | finds the requests, replies and events in the data of a connection |
+//! | [`threads`] | notices that a program awaits another thread |
+//! | [`tap`] | finds the requests, replies, events and pings in the data of a connection |
 //! | [`external`] | carries the writes to other systems |
 //! | [`explorer`] | numbers all of these, and notices when a fault of this run is due |
-//! | [`fault_kind`] | the kinds of faults, and the name of a run |
 //! | [`injector`] | injects a fault, describes it, and repairs it |
-//! | [`recovery`] | finds the places for second faults, and chooses among them |
-//! | [`limits`] | the settings, and the samples that follow from them |
-//! | [`report`] | the result, and the report of a failure |
+//! | [`outage`] | does that for an expiry and its variants |
+//! | [`report`], [`progress`] | the result, the report of a failure, and the lines before them |
 
 mod explorer;
 mod external;
+mod extras;
 mod fault_kind;
 mod injector;
 mod limits;
+mod outage;
 mod program;
+mod progress;
 mod recovery;
 mod report;
+mod run_name;
+mod stages;
 mod tap;
+mod threads;
 
 use std::error::Error;
-use std::sync::Arc;
+use std::fmt::Display;
+use std::pin::Pin;
+use std::rc::Rc;
 
 use futures::FutureExt;
-use znode::Random;
 
 pub(super) use explorer::Explorer;
-use fault_kind::{RunName, Target};
 pub(super) use limits::Limits;
 pub use program::RunningProgram;
 pub(super) use program::split_host;
 pub use report::Explored;
 pub(super) use report::FailedRun;
+use run_name::RunName;
+use stages::Exploration;
 pub(super) use tap::{Passed, Tap};
 
-use super::timeline::Recording;
-use super::{Failure, Simulation, Test, World, timeline_file};
+use super::{Failure, Simulation, Test, World};
 
 /// The environment variable that selects one run.
 const REPLAY: &str = "ZNODE_EXPLORATION_RUN";
 
 /// Runs a test once without a fault, and then once for each fault at each request of its
 /// [programs](World::program). Further runs add a second fault while a program recovers from the
-/// first. Prints and returns what was tried.
+/// first, or an [extra fault](Simulation::extra_limit). Prints and returns what was tried.
 ///
 /// The [manual](znode::manual::exploration) lists the faults. This function uses three servers and
-/// the seed 1; [`Simulation::explore`] takes other settings.
+/// the seed 1; [`Simulation::explore`] takes other settings. A test with another error type needs
+/// [`with_error`].
+///
+/// After ten seconds of real time, and then every ten seconds, a line on stderr shows the progress.
+/// On a terminal, the test harness does not capture it.
 ///
 /// ```
 /// use znode::{Client, CreateMode};
@@ -77,6 +92,39 @@ where
     F: Future<Output = Result<(), Box<dyn Error>>>,
 {
     Simulation::new(1).explore(test)
+}
+
+/// Adapts a test with the error type `E` for [`explore`] and its methods on [`Simulation`].
+///
+/// These expect `Box<dyn Error>`, into which `?` cannot convert a `Box<dyn Error + Send + Sync>`.
+///
+/// ```
+/// use znode::Client;
+/// use znode_testing::{explore, with_error};
+///
+/// type Error = Box<dyn std::error::Error + Send + Sync>;
+///
+/// async fn check(servers: String) -> Result<(), Error> {
+///     Client::connect(&servers).await?.exists("/app").await?;
+///     Ok(())
+/// }
+///
+/// explore(with_error::<Error>(async |world| {
+///     world.program(check).await;
+///     check(world.cluster().connect_string()).await?;
+///     Ok(())
+/// }));
+/// ```
+#[expect(clippy::type_complexity, reason = "an alias would hide the type from the documentation")]
+pub fn with_error<'a, E: Display>(
+    test: impl AsyncFn(World) -> Result<(), E> + 'a,
+) -> impl Fn(World) -> Pin<Box<dyn Future<Output = Result<(), Box<dyn Error>>> + 'a>> {
+    // The future of each run borrows from the test.
+    let test = Rc::new(test);
+    move |world| {
+        let test = Rc::clone(&test);
+        Box::pin(async move { test(world).await.map_err(|error| error.to_string().into()) })
+    }
 }
 
 impl Simulation {
@@ -123,90 +171,7 @@ impl Simulation {
     }
 
     fn explore_erased(&self, test: &Test<'_>) -> Result<Explored, Failure> {
-        let baseline = self.explore_once(test, &[])?;
-        let (possible, baseline) =
-            baseline.change(|state| (state.possible.clone(), state.sent.clone()));
-        assert!(
-            !possible.is_empty(),
-            "nothing to explore: no program has sent a request; start the code under test with \
-             World::program, and let it run before the test ends or calls World::after_faults"
-        );
-        let mut explored = Explored {
-            requests: baseline.len(),
-            possible_runs: possible.len(),
-            runs: 0,
-            faults: Vec::new(),
-            possible_pairs: 0,
-            pairs: Vec::new(),
-        };
-        if let Some(name) = requested_run() {
-            return self.replay(test, &name, &possible, explored);
-        }
-        let (singles, pairs_max) = self.limits.select(possible, self.seed);
-        let mut pairs = Vec::new();
-        for first in singles {
-            let run = self.explore_once(test, &[first])?;
-            explored.runs += 1;
-            if let Some(fault) = run.faults().pop() {
-                explored.faults.push(fault);
-                let in_any = self.limits.second_fault_in_any_program;
-                pairs.extend(recovery::pairs(first, &baseline, &run.lock().sent, in_any));
-            }
-        }
-        explored.possible_pairs = pairs.len();
-        for pair in recovery::choose(pairs, pairs_max, &mut Random::new(self.seed)) {
-            let faults = self.explore_once(test, &pair)?.faults();
-            explored.pairs.extend(<[String; 2]>::try_from(faults));
-        }
-        Ok(explored)
-    }
-
-    /// Makes the one run that the environment names.
-    fn replay(
-        &self,
-        test: &Test<'_>,
-        name: &RunName,
-        possible: &[Target],
-        mut explored: Explored,
-    ) -> Result<Explored, Failure> {
-        let Some(first) = name.0.first() else { return Ok(explored) };
-        assert!(
-            possible.contains(first),
-            "{REPLAY}={name}: this test has no such run with seed {}; select only the test whose \
-             report has named the run",
-            self.seed
-        );
-        let faults = self.explore_once(test, &name.0)?.faults();
-        assert!(
-            faults.len() == name.0.len(),
-            "{REPLAY}={name}: the run has passed without reaching this fault; the test has \
-             changed, or takes another course each time"
-        );
-        match <[String; 2]>::try_from(faults) {
-            Ok(pair) => (explored.possible_pairs, explored.pairs) = (1, vec![pair]),
-            Err(faults) => (explored.runs, explored.faults) = (1, faults),
-        }
-        Ok(explored)
-    }
-
-    /// Records each run, because a repetition of ordinary code may take another course.
-    fn explore_once(&self, test: &Test<'_>, targets: &[Target]) -> Result<Arc<Explorer>, Failure> {
-        let explorer = Arc::new(Explorer::new(targets));
-        let recording = Arc::new(Recording::default());
-        let file = self.requested_timeline();
-        match self.run_with(test, Some(&recording), Some(&explorer)) {
-            Ok(finished) => {
-                if let Some(file) = file {
-                    self.draw_passed(&file, &recording, finished.elapsed);
-                }
-                Ok(explorer)
-            }
-            Err(mut failure) => {
-                failure.explored = Some(Box::new(explorer.failed_run()));
-                let file = file.unwrap_or_else(|| timeline_file::of_failure(self.seed));
-                Err(failure.drawn(&file, &recording, None))
-            }
-        }
+        Exploration::new(self, test).finish(requested_run().as_ref())
     }
 }
 

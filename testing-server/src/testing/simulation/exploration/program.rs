@@ -44,6 +44,9 @@ impl World {
     /// A pause or a crash reaches the program's future, the tasks of its clients and recipes, and
     /// its tasks of [`spawn`](Self::spawn). Tasks of `tokio::spawn` continue, but their clients do
     /// nothing. A crash drops the future, and no server learns of that.
+    ///
+    /// Clients that outlive the future still get faults at their requests, but none at their pings.
+    /// So let the future of a service run for as long as the service does.
     pub fn program<F>(&self, main: impl FnOnce(String) -> F) -> RunningProgram<F::Output>
     where
         F: Future<Output: Send> + Send + 'static,
@@ -55,11 +58,19 @@ impl World {
         let task = program.enter(|| self.reporting_panics(main(servers.join(",")).boxed()));
         let explorer = self.explorer().cloned();
         RunningProgram(tokio::spawn(async move {
+            let task = async {
+                match &explorer {
+                    Some(explorer) => explorer.threads.observe(task).await,
+                    None => task.await,
+                }
+            };
             let output = tokio::select! {
                 biased;
                 () = program.crashed() => None,
                 output = task => Some(output),
             };
+
+            program.set_returned();
             if let Some(explorer) = explorer {
                 explorer.release_overtaken_write().await;
             }
@@ -73,7 +84,7 @@ impl World {
     ///
     /// Outside an exploration, returns whether any fault was [injected](Self::injected).
     pub fn has_fault(&self) -> bool {
-        self.explorer().map_or_else(|| !self.injected().is_empty(), |it| it.has_fault())
+        self.explorer().map_or_else(|| !self.injected().is_empty(), |explorer| explorer.has_fault())
     }
 }
 

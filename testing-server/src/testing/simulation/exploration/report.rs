@@ -3,11 +3,16 @@
 use std::fmt;
 
 use super::REPLAY;
-use super::fault_kind::RunName;
+use super::fault_kind::FaultKind;
+use super::run_name::RunName;
+use crate::testing::simulation::unsupported::WOKEN_BY_THREAD;
 
 /// The number of requests that a report lists for a delay, and the number that it chooses from.
 const STEPS_SHOWN: usize = 8;
 const STEPS_MAX: usize = 1_000;
+
+const RACE: &str =
+    "this is a race with another client, or with a timeout: one slow request is enough";
 
 /// What a successful exploration has tried.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +21,7 @@ pub struct Explored {
     /// The number of requests of the programs in the run without a fault.
     pub requests: usize,
     /// The number of runs with one fault that these requests, and the programs' events and writes
-    /// to other systems, call for.
+    /// to other systems, call for. Extra faults are counted separately.
     pub possible_runs: usize,
     /// The number of these runs that were made. It is lower if they were a sample.
     pub runs: usize,
@@ -27,11 +32,36 @@ pub struct Explored {
     pub possible_pairs: usize,
     /// Describes the faults of each run in which two happened.
     pub pairs: Vec<[String; 2]>,
+    /// The number of runs with an [extra fault](crate::Simulation::extra_limit) that the other runs
+    /// call for.
+    pub possible_extras: usize,
+    /// Describes the extra faults that happened.
+    pub extras: Vec<String>,
+    /// The reasons why this pass may prove little, each with what to do: the programs have only
+    /// connected, or one has awaited another thread. They are also printed to stderr, where the
+    /// test harness does not capture them.
+    pub warnings: Vec<String>,
+}
+
+impl Explored {
+    pub(super) fn empty() -> Self {
+        Self {
+            requests: 0,
+            possible_runs: 0,
+            runs: 0,
+            faults: Vec::new(),
+            possible_pairs: 0,
+            pairs: Vec::new(),
+            possible_extras: 0,
+            extras: Vec::new(),
+            warnings: Vec::new(),
+        }
+    }
 }
 
 impl fmt::Display for Explored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { requests, possible_runs, runs, faults, possible_pairs, pairs } = self;
+        let Self { requests, possible_runs, runs, faults, possible_pairs, pairs, .. } = self;
         write!(f, "explored {requests} requests: {} runs passed with a fault", faults.len())?;
         if *runs > faults.len() {
             write!(f, ", and {} did not reach their fault", runs - faults.len())?;
@@ -42,32 +72,81 @@ impl fmt::Display for Explored {
         if *possible_pairs > 0 {
             write!(f, "; {} of {possible_pairs} pairs of faults were tried", pairs.len())?;
         }
+        if self.possible_extras > 0 {
+            let tried = self.extras.len();
+            write!(f, "; {tried} of {} extra faults were tried", self.possible_extras)?;
+        }
+        for warning in &self.warnings {
+            write!(f, "\nwarning: {warning}")?;
+        }
         Ok(())
     }
 }
 
 /// The run of an exploration that has failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::testing::simulation) struct FailedRun {
     pub(super) name: RunName,
     /// The descriptions of the faults that have happened.
     pub(super) faults: Vec<String>,
     /// Is set if the first fault is a delay.
     pub(super) meanwhile: Option<Meanwhile>,
+    /// For a race: the run with another fault that has failed first, in the same way.
+    pub(super) found_by: Option<Box<Self>>,
+    /// Whether the run has failed at something that no simulation can do.
+    pub(super) is_unsupported: bool,
+    /// Whether another thread has woken a program, in this run or an earlier one.
+    pub(super) is_woken_by_thread: bool,
 }
 
 impl FailedRun {
     /// Returns the first lines of the report. `said` is the message of the failure.
     pub(in crate::testing::simulation) fn summary(&self, said: &str) -> String {
+        // A fault may have led the program there, but is not what is wrong.
+        if self.is_unsupported {
+            return format!("the test cannot be explored: {said}");
+        }
+
+        let mut lines = Vec::new();
+        if self.faults.is_empty() {
+            lines.push(format!("the test fails before exploration has injected a fault: {said}"));
+        } else {
+            lines.push(format!("the test fails: {said}"));
+        }
+        if self.is_woken_by_thread {
+            lines.push(format!("the cause may be the test itself: {WOKEN_BY_THREAD}"));
+        }
+
         let meanwhile = self.meanwhile.as_ref().map(Meanwhile::to_string).unwrap_or_default();
         match &self.faults[..] {
-            [] => format!("the test fails before exploration has injected a fault: {said}"),
-            [fault] => format!("the test fails: {said}\nthe fault: {fault}{meanwhile}"),
-            [first, second, ..] => format!(
-                "the test fails: {said}\nthe first fault: {first}{meanwhile}\n\
-                 the second fault: {second}"
-            ),
+            [] => {}
+            [fault] => lines.push(format!("the fault: {fault}{meanwhile}")),
+            [first, second, ..] => {
+                lines.push(format!("the first fault: {first}{meanwhile}"));
+                lines.push(format!("the second fault: {second}"));
+            }
         }
+
+        if self.is_race() {
+            lines.push(RACE.to_owned());
+        }
+        if let Some(other) = &self.found_by
+            && let Some(fault) = other.faults.first()
+        {
+            lines.push(format!("it also fails with {}, the fault: {fault}", other.replay()));
+        }
+        if self.name.schedule > 0 {
+            lines.push("this run has other latencies than the first one".to_owned());
+        }
+        lines.join("\n")
+    }
+
+    /// Returns whether the only fault is a late request, which another client has overtaken.
+    pub(super) fn is_race(&self) -> bool {
+        let is_late_request =
+            self.name.targets.first().is_some_and(|first| first.kind == FaultKind::LateRequest);
+        let is_overtaken = self.meanwhile.as_ref().is_some_and(|meanwhile| !meanwhile.0.is_empty());
+        is_late_request && self.faults.len() == 1 && is_overtaken
     }
 
     /// Returns the variable that repeats the run, with its value.

@@ -110,10 +110,10 @@ impl Tap {
     fn observe(&mut self, direction: Direction, frame: &[u8]) -> Option<FaultKind> {
         let is_handshake = !std::mem::replace(&mut self.has_handshake[direction as usize], true);
         let xid = Decoder::new(frame).read().ok().map(Xid).filter(|_| !is_handshake);
-        if xid == Some(Xid::PING) {
-            return None;
-        }
+        let is_ping = xid == Some(Xid::PING);
         let (kind, place) = match direction {
+            Direction::ToServer if is_ping => self.ping(),
+            Direction::ToClient if is_ping => None,
             Direction::ToServer => self.request(xid, frame),
             Direction::ToClient if xid == Some(Xid::NOTIFICATION) => self.event(frame),
             Direction::ToClient => self.reply(xid, frame),
@@ -133,11 +133,8 @@ impl Tap {
         let request = read_request(xid, frame)?;
         if request.request_kind != RequestKind::Session {
             let description = format!("client {client} sent `{}`", request.description);
-            self.explorer.lock().note_meanwhile(
-                client,
-                description,
-                request.request_kind == RequestKind::Write,
-            );
+            let is_write = request.request_kind == RequestKind::Write;
+            self.explorer.lock().note_meanwhile(client, description, is_write);
         }
         if !is_under_test {
             return None;
@@ -174,6 +171,12 @@ impl Tap {
         body.read::<ReplyHeader>().ok()?;
         let WatcherEvent { path, .. } = body.read().ok()?;
         Some((self.explorer.event(self.link.client)?, self.place(&path)))
+    }
+
+    /// Returns the fault that begins at a ping.
+    fn ping(&self) -> Option<(FaultKind, Place)> {
+        let kind = self.explorer.ping(&self.link)?;
+        Some((kind, self.place("ping")))
     }
 
     fn place(&self, what: &str) -> Place {

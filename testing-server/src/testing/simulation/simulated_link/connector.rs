@@ -13,7 +13,7 @@ use crate::testing::cluster::ClusterSpec;
 use crate::testing::simulation::exploration::{Tap, split_host};
 
 /// Connects a client over its simulated link.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub(in crate::testing::simulation) struct LinkConnector(
     pub(in crate::testing::simulation) Arc<SimulatedLink>,
 );
@@ -55,7 +55,19 @@ impl Connector for LinkConnector {
     }
 }
 
+impl Drop for LinkConnector {
+    fn drop(&mut self) {
+        self.0.abandoned.notify_one();
+    }
+}
+
 impl SimulatedLink {
+    /// Waits until the client and its options are gone, as they are after a failed `connect`. Only
+    /// one task may call this.
+    pub(in crate::testing::simulation) async fn until_abandoned(&self) {
+        self.abandoned.notified().await;
+    }
+
     /// Steers the next connection to a server. Each other server is refused once, so a client that
     /// cannot use this one still connects.
     pub(in crate::testing::simulation) fn prefer(&self, server: u64) {

@@ -1,0 +1,58 @@
+//! Derives further runs from what a run has shown: the variants of its fault, and the late writes
+//! of another schedule.
+
+use super::explorer::Explorer;
+use super::fault_kind::{FaultKind, Target};
+use super::run_name::{RunName, Variant};
+
+/// The number of writes of successors behind each of which a late write is tried. It covers a
+/// transaction of some statements, also if a repeated item or an unrelated one comes first.
+const SUCCESSOR_WRITES_MAX: usize = 8;
+
+/// Returns the variants of a run's fault that can make a difference to its programs.
+pub(super) fn variants(run: &Explorer) -> Vec<RunName> {
+    let (&[target], None) = (&run.name.targets[..], run.name.variant) else { return Vec::new() };
+    let name = |target, variant| RunName {
+        targets: vec![target],
+        variant: Some(variant),
+        schedule: run.name.schedule,
+    };
+    let state = run.lock();
+    let mut names = Vec::new();
+
+    if state.next_link.is_some() {
+        names.push(name(target, Variant::FailedConnect));
+    }
+    // If no program uses a container again, its removal could only break the checks of the test.
+    if state.is_empty_container_used {
+        names.push(name(target, Variant::RemovedContainers));
+    }
+    if target.kind == FaultKind::LateWrite {
+        let interleaved = Target { kind: FaultKind::InterleavedWrite, ..target };
+        // The plain interleaved write arrives after the first one.
+        for count in 2..=state.successor_writes.min(SUCCESSOR_WRITES_MAX) {
+            names.push(name(interleaved, Variant::AfterWrites(count)));
+        }
+    }
+    names
+}
+
+/// Returns the runs that delay a write to another system, in the schedule of a run without a fault.
+pub(super) fn late_writes(baseline: &Explorer) -> Vec<RunName> {
+    let state = baseline.lock();
+    let mut names = Vec::new();
+    for &target in &state.possible {
+        if matches!(target.kind, FaultKind::LateWrite | FaultKind::InterleavedWrite) {
+            names.push(RunName { targets: vec![target], ..baseline.name.clone() });
+        }
+    }
+    names
+}
+
+/// Names the extra runs of a schedule, for the progress.
+pub(super) fn stage_name(schedule: u32) -> String {
+    match schedule {
+        0 => "runs with an extra fault".to_owned(),
+        other => format!("late writes in schedule {other}"),
+    }
+}

@@ -1,0 +1,99 @@
+//! Injects an expiry, with its variants: a `connect` that fails, and removed containers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::explorer::Explorer;
+use super::injector::{AFTER_EXPIRY, Injector};
+use super::run_name::Variant;
+use crate::core::tree::containers::OwnerKind;
+use crate::testing::server::TestingServer;
+use crate::testing::simulation::simulated_link::{Direction, SimulatedLink};
+
+/// The longest time for which a new client reaches no server: twice the default connect timeout. A
+/// client that connects in the background never gives up.
+const CONNECT_WAIT_MAX: Duration = Duration::from_secs(20);
+
+impl Explorer {
+    /// Notices the first new client of a program whose network has failed. In the variant
+    /// [`Variant::FailedConnect`], the network of that client fails, too.
+    pub(in crate::testing::simulation) fn client_added(&self, link: &Arc<SimulatedLink>) {
+        let mut state = self.lock();
+        let is_in_outage =
+            state.in_outage.as_ref().is_some_and(|program| Arc::ptr_eq(program, &link.program));
+        if !is_in_outage || state.next_link.is_some() {
+            return;
+        }
+        state.next_link = Some(link.client);
+        drop(state);
+
+        if self.name.variant == Some(Variant::FailedConnect) {
+            link.stall(Direction::ToServer, true);
+            link.stall(Direction::ToClient, true);
+            let more = format!(", and the program's next client {} reached no server", link.client);
+            self.extend_description(link, 0, &more);
+        }
+    }
+}
+
+impl Injector<'_> {
+    /// Keeps the client's link stalled until its sessions have expired, and a little longer.
+    pub(super) async fn isolate(&self) {
+        self.explorer.lock().in_outage = Some(Arc::clone(&self.link.program));
+
+        // A container can be empty from the start, or lose its last child with the session, or lose
+        // it when that child is removed as a container itself.
+        self.check_containers();
+        self.await_expiry(self.link.sessions()).await;
+        self.check_containers();
+        sleep(AFTER_EXPIRY).await;
+        self.check_containers();
+
+        self.link.repair_after_loss();
+        self.explorer.lock().in_outage = None;
+        if self.explorer.name.variant == Some(Variant::FailedConnect) {
+            self.await_failed_connect().await;
+        }
+    }
+
+    async fn await_failed_connect(&self) {
+        let Some(client) = self.explorer.lock().next_link else { return };
+        let link = &self.world.links()[client];
+        // The outage also ends if the client keeps trying.
+        let _ = timeout(CONNECT_WAIT_MAX, link.until_abandoned()).await;
+        link.repair_after_loss();
+    }
+
+    /// Records the empty containers, and removes them in the variant for that. The servers' own
+    /// check runs once a minute, and so misses nearly each outage of a test.
+    fn check_containers(&self) {
+        let cluster = self.world.cluster();
+        let Some(leader) = cluster.current_leader() else { return };
+        let leader = cluster.server(leader);
+
+        for path in empty_containers(leader) {
+            if self.explorer.name.variant == Some(Variant::RemovedContainers) {
+                // The leader refuses this if the container has got a child in the meantime.
+                leader.shared().delete(&path);
+                self.extend(&format!(", and the servers removed the empty container {path}"));
+            }
+            self.explorer.lock().empty_containers.insert(path);
+        }
+    }
+}
+
+/// Returns the containers that have lost their last child. Servers keep those that never had one.
+fn empty_containers(server: &TestingServer) -> Vec<String> {
+    let engine = server.shared().lock();
+    let tree = &engine.core.replica.tree;
+    let mut paths = Vec::new();
+    for node in tree.reapable_nodes().map(|id| tree.at(id)) {
+        let is_container = matches!(OwnerKind::of(node.owner), OwnerKind::Container);
+        if is_container && node.cversion > 0 && node.children().is_empty() {
+            paths.push(String::from_utf8_lossy(node.image.path()).into_owned());
+        }
+    }
+    paths
+}

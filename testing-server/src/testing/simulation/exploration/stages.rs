@@ -1,0 +1,296 @@
+//! Makes the runs of one exploration, stage by stage: no fault, single faults, pairs, extra faults.
+
+use std::sync::Arc;
+
+use znode::Random;
+
+use super::explorer::Explorer;
+use super::fault_kind::{FaultKind, Target};
+use super::progress::{Progress, print_uncaptured};
+use super::recovery::{self, Pair, RequestKind, Sent};
+use super::report::{Explored, FailedRun};
+use super::run_name::RunName;
+use super::{REPLAY, extras, limits};
+use crate::testing::simulation::hooks::without_output;
+use crate::testing::simulation::shrink::is_same;
+use crate::testing::simulation::timeline::Recording;
+use crate::testing::simulation::unsupported::{self, ONLY_CONNECTS, WOKEN_BY_THREAD};
+use crate::testing::simulation::{Failure, Simulation, Test, timeline_file};
+
+/// An exploration in progress.
+pub(super) struct Exploration<'a, 'test> {
+    simulation: &'a Simulation,
+    test: &'a Test<'test>,
+    progress: Progress,
+    explored: Explored,
+    /// The variants that the runs so far call for, and that have not been tried.
+    variants: Vec<RunName>,
+    /// Whether a successor has overtaken a late write in any run.
+    has_successor: bool,
+    /// Whether another thread has woken a program in any run.
+    is_woken_by_thread: bool,
+}
+
+/// A run that has failed, before its timeline is written.
+struct Failed {
+    failure: Failure,
+    run: FailedRun,
+    recording: Arc<Recording>,
+}
+
+type Passed<T = ()> = Result<T, Box<Failed>>;
+
+impl<'a, 'test> Exploration<'a, 'test> {
+    pub(super) fn new(simulation: &'a Simulation, test: &'a Test<'test>) -> Self {
+        Self {
+            simulation,
+            test,
+            progress: Progress::start(),
+            explored: Explored::empty(),
+            variants: Vec::new(),
+            has_successor: false,
+            is_woken_by_thread: false,
+        }
+    }
+
+    /// Makes all runs up to the first that fails, or only the `requested` one.
+    pub(super) fn finish(mut self, requested: Option<&RunName>) -> Result<Explored, Failure> {
+        let outcome = match requested {
+            Some(name) => self.replay(name),
+            None => self.all_stages(),
+        };
+        if let Err(failed) = outcome {
+            return Err(self.report(*failed));
+        }
+
+        if self.is_woken_by_thread {
+            self.explored.warnings.push(WOKEN_BY_THREAD.to_owned());
+        }
+        // Nobody reads the captured output of a test that passes.
+        for warning in &self.explored.warnings {
+            print_uncaptured(&format!("warning: {warning}"));
+        }
+        Ok(self.explored)
+    }
+
+    /// Extra faults come last, so that they never replace the report of an earlier stage.
+    fn all_stages(&mut self) -> Passed {
+        let limits = &self.simulation.limits;
+        let seed = self.simulation.seed;
+        let baseline = self.baseline(0)?;
+        let possible = baseline.lock().possible.clone();
+        let sent = baseline.lock().sent.clone();
+        let (extra, basic): (Vec<_>, Vec<_>) =
+            possible.into_iter().partition(|target| target.kind.is_extra());
+
+        let (singles, pairs_max) = limits.select(basic, seed);
+        let pairs = self.single_faults(&singles, &sent)?;
+
+        self.explored.possible_pairs = pairs.len();
+        let pairs = recovery::choose(pairs, pairs_max, &mut Random::new(seed));
+        self.pairs(&pairs)?;
+
+        let allowed = extra.into_iter().filter(|target| limits.allows(target.kind));
+        let extra = allowed.map(|target| RunName::new(&[target])).collect();
+        let room = limits.extra_room(&singles, pairs.len());
+        let room_left = self.extra_faults(extra, room)?;
+        self.other_schedules(room_left)
+    }
+
+    /// Makes the run without a fault, which shows where faults are possible.
+    fn baseline(&mut self, schedule: u32) -> Passed<Arc<Explorer>> {
+        let baseline = self.run(&RunName { schedule, ..RunName::default() })?;
+        let state = baseline.lock();
+        assert!(
+            !state.possible.is_empty(),
+            "nothing to explore: no program has sent a request; start the code under test with \
+             World::program, and let it run before the test ends or calls World::after_faults. \
+             Virtual time does not wait for a program that awaits another thread"
+        );
+
+        self.explored.requests = state.sent.len();
+        self.explored.possible_runs =
+            state.possible.iter().filter(|target| !target.kind.is_extra()).count();
+
+        let has_operation = state.sent.iter().any(|sent| sent.request_kind != RequestKind::Session);
+        let has_write = state.possible.iter().any(|target| target.kind == FaultKind::LateWrite);
+        if !has_operation && !has_write {
+            self.explored.warnings.push(ONLY_CONNECTS.to_owned());
+        }
+        drop(state);
+        Ok(baseline)
+    }
+
+    /// Tries each target, and returns the pairs that the recoveries call for.
+    fn single_faults(&mut self, targets: &[Target], baseline: &[Sent]) -> Passed<Vec<Pair>> {
+        let in_any_program = self.simulation.limits.second_fault_in_any_program;
+        let mut pairs = Vec::new();
+        for (done, &target) in targets.iter().enumerate() {
+            self.progress.show("runs with one fault", done, targets.len());
+            let run = match self.run(&RunName::new(&[target])) {
+                Ok(run) => run,
+                Err(failed) if target.kind.is_delay() => return Err(failed),
+                Err(failed) => return Err(self.prefer_race(failed, targets)),
+            };
+
+            self.explored.runs += 1;
+            if let Some(fault) = run.faults().pop() {
+                self.explored.faults.push(fault);
+                pairs.extend(recovery::pairs(target, baseline, &run.lock().sent, in_any_program));
+            }
+        }
+        Ok(pairs)
+    }
+
+    /// Returns the run of a late request among `targets` that fails in the same way, or else
+    /// `failed`. Nearly each fault takes time, and so can expose a race. A report that named only
+    /// that fault would send the reader to the program's error handling.
+    fn prefer_race(&mut self, failed: Box<Failed>, targets: &[Target]) -> Box<Failed> {
+        if failed.run.is_unsupported {
+            return failed;
+        }
+
+        let mut late_requests = targets.to_vec();
+        late_requests.retain(|target| target.kind == FaultKind::LateRequest);
+        for (done, &target) in late_requests.iter().enumerate() {
+            self.progress.show("runs that look for a simpler cause", done, late_requests.len());
+            let outcome = without_output(|| self.run(&RunName::new(&[target])));
+            if let Err(mut race) = outcome
+                && race.run.is_race()
+                && is_same(&race.failure, &failed.failure)
+            {
+                race.run.found_by = Some(Box::new(failed.run));
+                return race;
+            }
+        }
+        failed
+    }
+
+    fn pairs(&mut self, pairs: &[[Target; 2]]) -> Passed {
+        for (done, pair) in pairs.iter().enumerate() {
+            self.progress.show("runs with two faults", done, pairs.len());
+            let faults = self.run(&RunName::new(pair))?.faults();
+            if let Ok(both) = <[String; 2]>::try_from(faults) {
+                self.explored.pairs.push(both);
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes these runs, and those of all variants that are called for, as far as there is `room`.
+    /// Returns the room that is left.
+    fn extra_faults(&mut self, mut names: Vec<RunName>, mut room: usize) -> Passed<usize> {
+        // A variant has no variants, so there are at most two rounds.
+        loop {
+            names.append(&mut self.variants);
+            if names.is_empty() {
+                return Ok(room);
+            }
+
+            self.explored.possible_extras += names.len();
+            let chosen = limits::sample(std::mem::take(&mut names), room, self.simulation.seed);
+            room -= chosen.len();
+            for (done, name) in chosen.iter().enumerate() {
+                self.progress.show(&extras::stage_name(name.schedule), done, chosen.len());
+                let faults = self.run(name)?.faults();
+                self.explored.extras.extend(faults);
+            }
+        }
+    }
+
+    /// Repeats the late writes with other latencies. They decide which program gets which lock or
+    /// item, and so whether a late write meets a successor that it can harm.
+    fn other_schedules(&mut self, room: usize) -> Passed {
+        if !self.has_successor {
+            return Ok(());
+        }
+
+        let possible_before = self.explored.possible_extras;
+        let tried_before = self.explored.extras.len();
+        let mut room = room.min(limits::schedule_room(self.explored.possible_runs));
+        for schedule in 1..=limits::SCHEDULES_MAX {
+            if room == 0 {
+                break;
+            }
+            let baseline = self.run(&RunName { schedule, ..RunName::default() })?;
+            let late_writes = extras::late_writes(&baseline);
+            room = self.extra_faults(late_writes, room)?;
+        }
+
+        // There is no end to schedules, so those that were left out do not count as missing.
+        let tried = self.explored.extras.len() - tried_before;
+        self.explored.possible_extras = possible_before + tried;
+        Ok(())
+    }
+
+    /// Makes the one run that the environment names.
+    fn replay(&mut self, name: &RunName) -> Passed {
+        let baseline = self.baseline(name.schedule)?;
+        let Some(first) = name.targets.first() else { return Ok(()) };
+        assert!(
+            baseline.lock().possible.contains(first),
+            "{REPLAY}={name}: this test has no such run with seed {}; select only the test whose \
+             report has named the run",
+            self.simulation.seed
+        );
+
+        let faults = self.run(name)?.faults();
+        assert!(
+            faults.len() == name.targets.len(),
+            "{REPLAY}={name}: the run has passed without reaching this fault; the test has \
+             changed, or takes another course each time"
+        );
+
+        match <[String; 2]>::try_from(faults) {
+            Ok(pair) => {
+                self.explored.possible_pairs = 1;
+                self.explored.pairs.push(pair);
+            }
+            Err(faults) if name.is_extra() => {
+                self.explored.possible_extras = 1;
+                self.explored.extras = faults;
+            }
+            Err(faults) => {
+                self.explored.runs = 1;
+                self.explored.faults = faults;
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes a run. Each is recorded, because a repetition of ordinary code may take another
+    /// course.
+    fn run(&mut self, name: &RunName) -> Passed<Arc<Explorer>> {
+        let explorer = Arc::new(Explorer::new(name.clone()));
+        let recording = Arc::new(Recording::default());
+        let outcome = self.simulation.run_with(self.test, Some(&recording), Some(&explorer));
+        self.is_woken_by_thread |= explorer.threads.has_woken_a_program();
+
+        let finished = match outcome {
+            Ok(finished) => finished,
+            Err(failure) => {
+                let mut run = explorer.failed_run();
+                run.is_unsupported = unsupported::is_explanation(&failure.said);
+                return Err(Box::new(Failed { failure, run, recording }));
+            }
+        };
+        if let Some(file) = self.simulation.requested_timeline() {
+            self.simulation.draw_passed(&file, &recording, finished.elapsed);
+        }
+
+        self.variants.extend(extras::variants(&explorer));
+        self.has_successor |= explorer.lock().successor_writes > 0;
+        Ok(explorer)
+    }
+
+    /// Completes the report of a failure, and writes its timeline.
+    fn report(&self, failed: Failed) -> Failure {
+        let Failed { mut failure, mut run, recording } = failed;
+        run.is_woken_by_thread = self.is_woken_by_thread;
+        failure.explored = Some(Box::new(run));
+
+        let requested = self.simulation.requested_timeline();
+        let file = requested.unwrap_or_else(|| timeline_file::of_failure(self.simulation.seed));
+        failure.drawn(&file, &recording, None)
+    }
+}
