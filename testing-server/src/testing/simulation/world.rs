@@ -188,7 +188,8 @@ impl World {
     /// ```
     pub fn linked(&self, options: ConnectOptions) -> ConnectOptions {
         let number = self.lock().links.len();
-        let stream = |kind: u64| Random::stream(self.inner.timing_seed, 2 + 2 * number as u64 + kind);
+        let stream =
+            |kind: u64| Random::stream(self.inner.timing_seed, 2 + 2 * number as u64 + kind);
         let (servers, journal) = (self.inner.cluster.connector(), Arc::clone(&self.inner.journal));
         if let Some(recording) = journal.recording() {
             recording.client_added(number);

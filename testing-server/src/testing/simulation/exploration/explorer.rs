@@ -167,9 +167,14 @@ impl Explorer {
             state.note_use_of_containers(link, request);
 
             let counts = state.clients.entry(client).or_default();
-            if state.is_closed || counts.is_periodic(link.journal.elapsed(), request.repeatable) {
+            if state.is_closed {
                 return None;
             }
+            // A client that polls, or renews a strict guard, is idle but sends no pings.
+            if counts.is_periodic(link.journal.elapsed(), request.repeatable) {
+                return self.count_ping(state, link);
+            }
+
             counts.requests += 1;
             counts.has_worked = true;
             let number = counts.requests;
@@ -219,22 +224,26 @@ impl Explorer {
         self.offer(&mut state, FaultKind::OF_WRITE, link.client, number)
     }
 
+    /// Returns the fault that begins at a ping.
+    pub(super) fn ping(&self, link: &SimulatedLink) -> Option<FaultKind> {
+        self.count_ping(&mut self.lock(), link)
+    }
+
     /// Counts a ping, if it is the first after other work. Later ones would find the program in the
     /// same state. Returns the fault that begins at it.
-    pub(super) fn ping(&self, link: &SimulatedLink) -> Option<FaultKind> {
+    fn count_ping(&self, state: &mut State, link: &SimulatedLink) -> Option<FaultKind> {
         // A program that has returned cannot react, and its test may rely on the result.
         if !link.program.is_under_test || link.program.has_returned() {
             return None;
         }
 
-        let mut state = self.lock();
         let counts = state.clients.entry(link.client).or_default();
         if !std::mem::take(&mut counts.has_worked) {
             return None;
         }
         counts.pings += 1;
         let number = counts.pings;
-        self.offer(&mut state, FaultKind::OF_PING, link.client, number)
+        self.offer(state, FaultKind::OF_PING, link.client, number)
     }
 
     /// Records faults as possible. Returns the one that is the next target of this run.

@@ -64,7 +64,7 @@ impl Simulation {
     ///
     /// | name of the run | when it is made |
     /// |---|---|
-    /// | `lost-ping`, `expiry-at-ping` | at a client's first ping after a request or a write that has got faults, until the program returns |
+    /// | `lost-ping`, `expiry-at-ping` | at a client's first ping or periodic request after other work, until the program returns |
     /// | `late-reply` | at each [write to another system](crate::World::external_write) |
     /// | an expiry with `+failed-connect` | if the program has created a client during that expiry. That client now reaches no server until its `connect` fails, or for 20 s beyond the first outage |
     /// | an expiry with `+removed-containers` | if a container was empty during that expiry, and a program has named it in a later request |
