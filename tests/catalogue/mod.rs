@@ -114,11 +114,12 @@ pub fn stride() -> usize {
 }
 
 /// Limits an exploration to a sample. For each of `ZNODE_SIM_SEEDS`, or else for each of `seeds`, it
-/// has four runs with a plain fault and one with a delay. From 200 on, it has each single fault.
+/// has four runs with a plain fault, one with a delay, and one with an extra fault. From 200 on, it
+/// has each single fault.
 pub fn sampled(simulation: Simulation, seeds: usize) -> Simulation {
     let count = std::env::var("ZNODE_SIM_SEEDS");
     let seeds = count.map_or(seeds, |count| count.parse().expect("a number of seeds"));
-    simulation.run_limit(4 * seeds).delay_limit(seeds).pair_limit(pair_count())
+    simulation.run_limit(4 * seeds).delay_limit(seeds).extra_limit(seeds).pair_limit(pair_count())
 }
 
 impl Use {

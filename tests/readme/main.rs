@@ -17,5 +17,6 @@ mod orders;
 mod pages;
 mod paused;
 mod proxy;
+mod real_database;
 mod service_under_faults;
 mod unit_test;

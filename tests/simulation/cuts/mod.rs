@@ -5,6 +5,7 @@
 //! single fault. `ZNODE_SIM_PAIRS` adds runs with two faults.
 
 mod checks;
+mod idle;
 mod pairs;
 
 use std::error::Error;
@@ -187,13 +188,19 @@ const CHECKED: &[(&str, &str, &[Check])] = &[
     ("sharded_queue", SHARDS, &[checks::sharded_queue]),
 ];
 
+fn path_and_checks(used: Use) -> (&'static str, &'static [Check]) {
+    match CHECKED.iter().find(|(name, ..)| Use::named(name).name == used.name) {
+        Some(&(_, path, checks)) => (path, checks),
+        None => ("/cut/use", &[]),
+    }
+}
+
 /// Explores one half of the catalogue, so that two threads can share the work.
 fn explore_uses(half: usize) {
     let uses = USES.iter().skip(half).step_by(2);
     for it in uses.filter(|it| is_selected("ZNODE_TEST_USE", it.name)) {
         println!("ZNODE_TEST_USE={}", it.name);
-        let checked = CHECKED.iter().find(|(name, ..)| Use::named(name).name == it.name);
-        let (_, path, checks) = *checked.unwrap_or(&("", "/cut/use", &[]));
+        let (path, checks) = path_and_checks(*it);
         explore(checks, move |client, _| it.run(&client, path));
     }
 }

@@ -1,10 +1,14 @@
 //! Exploration finds typical mistakes in tests that name no fault, and passes their corrections.
 
+mod billing;
 mod external;
 mod mistakes;
+mod outages;
 mod races;
 mod recoveries;
 mod reports;
+mod statements;
+mod unsupported;
 
 use std::time::Duration;
 
@@ -38,6 +42,12 @@ fn finds_in(
 /// Returns a simulation whose explorations try only late requests and late writes.
 fn only_delays() -> Simulation {
     Simulation::new(1).run_limit(0).delay_limit(100)
+}
+
+/// Returns a simulation whose explorations try only the faults at pings, with their variants, and
+/// late replies.
+fn only_extras() -> Simulation {
+    Simulation::new(1).run_limit(0).extra_limit(100)
 }
 
 /// Returns a client of the test, which has created these nodes.

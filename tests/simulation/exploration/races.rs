@@ -4,6 +4,7 @@ use tokio::time::{sleep, timeout};
 use znode::CreateMode::Persistent;
 use znode::{Client, Error, ErrorKind, Version};
 use znode_recipes::{LockOptions, Mutex};
+use znode_testing::Simulation;
 
 use super::{SECOND, finds, only_delays, set_up};
 
@@ -92,4 +93,34 @@ fn late_request_never_arrives_after_its_client_has_connected_again() {
     });
     let late = "`create /order` of client 0 reached its server 1.";
     assert!(explored.faults.iter().any(|fault| fault.starts_with(late)), "{explored:?}");
+}
+
+/// Increments a number without a version.
+async fn increment(servers: String) -> Result<(), Error> {
+    let client = Client::connect(&servers).await?;
+    let (data, _) = client.retry_idempotent(|| client.get_data("/count")).await?;
+    let increased = [&data[..], b"+"].concat();
+    client.retry_idempotent(|| client.set_data("/count", increased.clone(), Version::ANY)).await?;
+    Ok(())
+}
+
+/// A fault that comes before the late request also takes enough time to expose this race.
+#[test]
+fn race_that_another_fault_exposes_first_is_reported_as_a_race() {
+    let failure = Simulation::new(1).try_explore(async |world| {
+        let client = set_up(&world, &["/count"]).await?;
+        let program = world.program(increment);
+        sleep(SECOND / 10).await; // virtual: the clock is paused
+        let (data, stat) = client.get_data("/count").await?;
+        let ours = client.set_data("/count", [&data[..], b"!"].concat(), stat.version).await;
+        program.await;
+
+        let (data, _) = client.get_data("/count").await?;
+        assert!(ours.is_err() || data.contains(&b'!'), "an update is lost");
+        Ok(())
+    });
+
+    let report = failure.unwrap_err().to_string();
+    assert!(report.contains("this is a race") && report.contains("it also fails with"), "{report}");
+    assert!(report.ends_with("=late-request.1.3"), "{report}");
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::time::sleep;
 use znode::{Client, CreateMode, Error, Version};
 use znode_recipes::{LockError, LockOptions, Mutex};
-use znode_testing::{ClusterSpec, Fault, Simulation, World, explore};
+use znode_testing::{ClusterSpec, Fault, Simulation, World, explore, with_error};
 
 use super::{Checked, SECOND};
 
@@ -179,6 +179,18 @@ fn error_of_the_test_fails_the_run() {
     let report = report(async |world| Ok(world.program(visit).await.unwrap()?));
     assert!(report.contains("the test has returned an error"), "{report}");
     assert!(report.ends_with("ZNODE_EXPLORATION_RUN=lost-request.0.2"), "{report}");
+}
+
+#[test]
+fn test_can_return_an_error_that_is_send_and_sync() {
+    type SendError = Box<dyn std::error::Error + Send + Sync>;
+    let check = || -> Result<(), SendError> { Err("the check has failed".into()) };
+    let failure = Simulation::new(1).try_explore(with_error::<SendError>(async |world| {
+        world.connect().await?;
+        check()?;
+        Ok(())
+    }));
+    assert!(failure.unwrap_err().said.ends_with("returned an error: the check has failed"));
 }
 
 #[test]

@@ -1,0 +1,74 @@
+//! Explores each recipe while the program keeps its handles and guards, and sends no request. After
+//! an expiry, the program connects again and repeats its use. That `connect` can fail, and the
+//! recipe's containers can be gone.
+
+use std::error::Error;
+
+use tokio::time::sleep;
+use znode::{Client, ConnectOptions};
+use znode_testing::World;
+use znode_tests::catalogue::{USES, Use, stride};
+
+use super::checks::{self, Check};
+use super::{Fate, is_end_of_session, is_selected, path_and_checks};
+use crate::{SECOND, simulation};
+
+/// The uses that cannot be repeated while the items or the transaction of an interrupted one exist.
+const LEAVE_DATA: [&str; 4] = ["queue", "queue_attempts", "sharded_queue", "two_phase_commit"];
+
+#[test]
+fn idle_uses_of_the_catalogue_survive_each_outage() {
+    let uses = USES.iter().step_by(stride());
+    for &used in uses.filter(|used| is_selected("ZNODE_TEST_USE", used.name)) {
+        println!("ZNODE_TEST_USE={used}");
+        let (path, checks) = path_and_checks(used);
+        let simulation = simulation(1).run_limit(0).extra_limit(100);
+        simulation.explore(|world| carry_out(world, used, path, checks));
+    }
+}
+
+async fn carry_out(
+    world: World,
+    used: Use,
+    path: &'static str,
+    checks: &[Check],
+) -> Result<(), Box<dyn Error>> {
+    let ended = world.program(|servers| program(servers, used, path)).await;
+    let (_client, fate) = ended.ok_or("no extra fault is a crash")?;
+
+    // Dropped handles clean up in the background.
+    sleep(SECOND).await; // virtual: the clock is paused
+    world.after_faults().await;
+    checks::run(checks, &world, fate).await;
+    Ok(())
+}
+
+/// Returns the last client, and what has happened to the first one.
+async fn program(servers: String, used: Use, path: &str) -> (Client, Fate) {
+    let client = connect(&servers).await;
+    let rest = used.begin(&client, path).await.unwrap();
+    // Long enough for the servers to end the session, if the network fails at the first ping.
+    sleep(7 * SECOND).await; // virtual: the clock is paused
+    let result = rest.await;
+    if !client.state().is_terminal() {
+        result.unwrap();
+        return (client, Fate::Continues);
+    }
+    if let Err(failure) = result {
+        assert!(is_end_of_session(&failure), "{failure:?}");
+    }
+
+    let client = connect(&servers).await;
+    if !LEAVE_DATA.contains(&used.name) {
+        used.run(&client, path).await.unwrap();
+    }
+    (client, Fate::Expires)
+}
+
+async fn connect(servers: &str) -> Client {
+    let options = ConnectOptions::new().session_timeout(4 * SECOND);
+    match options.clone().connect(servers).await {
+        Ok(client) => client,
+        Err(_) => options.connect(servers).await.expect("only one connect fails"),
+    }
+}
