@@ -20,10 +20,10 @@ struct TestDatabase {
 
 impl Database for TestDatabase {
     async fn update(&self, sql: &str, values: Vec<i64>) -> Result<Option<i64>, Error> {
-        let sql = if self.is_fenced { sql.into() } else { sql.replace("WHERE token = ?1", "") };
+        let text = if self.is_fenced { sql.into() } else { sql.replace("WHERE token = ?1", "") };
         let sqlite = Arc::clone(&self.sqlite);
-        let arrive = move || query(&sqlite.lock().unwrap(), &sql, &values);
-        self.world.external_write(&self.client, "update the account", arrive).await
+        let arrive = move || query(&sqlite.lock().unwrap(), &text, &values);
+        self.world.external_write(&self.client, sql, arrive).await
     }
 }
 
