@@ -22,7 +22,7 @@ use super::faults::Fault;
 use super::journal::Journal;
 use super::operator::Operator;
 use super::programs::Program;
-use super::simulated_link::{Direction, LineConnector, SimulatedLink};
+use super::simulated_link::{Direction, LinkConnector, SimulatedLink};
 use super::timeline::Recording;
 use crate::Write;
 use crate::testing::cluster::TestingCluster;
@@ -40,7 +40,8 @@ struct Inner {
     cluster: TestingCluster,
     journal: Arc<Journal>,
     operator: Operator,
-    seed: u64,
+    /// The seed of the clients and their links.
+    timing_seed: u64,
     state: Mutex<State>,
     /// The first failure outside the test function, such as the panic of a task. It is not part of
     /// the state, because a panic can happen while that is locked.
@@ -101,7 +102,8 @@ impl World {
             happened: Vec::new(),
             is_over: false,
         };
-        let (journal, state) = (Arc::new(Journal::new(recording, explorer)), Mutex::new(state));
+        let timing_seed = explorer.as_ref().map_or(seed, |explorer| explorer.timing_seed(seed));
+        let journal = Arc::new(Journal::new(recording, explorer));
         if let Some(recording) = journal.recording() {
             recording.begin(journal.start(), &cluster);
         }
@@ -110,8 +112,8 @@ impl World {
                 cluster,
                 journal,
                 operator: Operator::default(),
-                seed,
-                state,
+                timing_seed,
+                state: Mutex::new(state),
                 failure: OnceLock::new(),
                 changed: Notify::new(),
             }),
@@ -186,17 +188,19 @@ impl World {
     /// ```
     pub fn linked(&self, options: ConnectOptions) -> ConnectOptions {
         let number = self.lock().links.len();
-        let stream = |kind: u64| Random::stream(self.inner.seed, 2 + 2 * number as u64 + kind);
+        let stream =
+            |kind: u64| Random::stream(self.inner.timing_seed, 2 + 2 * number as u64 + kind);
         let (servers, journal) = (self.inner.cluster.connector(), Arc::clone(&self.inner.journal));
         if let Some(recording) = journal.recording() {
             recording.client_added(number);
         }
         let link = Arc::new(SimulatedLink::new(number, servers, journal, stream(0)));
-        if self.explorer().is_some() {
+        if let Some(explorer) = self.explorer() {
             self.choose_server(&link);
+            explorer.client_added(&link);
         }
         self.change(|state| state.links.push(Arc::clone(&link)));
-        options.connector(LineConnector(link)).seed(stream(1).next_u64())
+        options.connector(LinkConnector(link)).seed(stream(1).next_u64())
     }
 
     /// Does what [`linked`](Self::linked) does, for a client whose connect string has this host.
@@ -344,7 +348,7 @@ impl World {
     ///
     /// In an [exploration](crate::explore), no fault begins after this call. The method waits
     /// until those that have begun are repaired, the sessions that they end have expired, a late
-    /// request or write has arrived, and the clients have had two seconds to recover.
+    /// request, write or reply has arrived, and the clients have had two seconds to recover.
     ///
     /// # Cancel safety
     /// Dropping the future only ends the wait.
@@ -427,28 +431,28 @@ impl World {
         self.inner.operator.eras().take(self.cluster(), era)
     }
 
-    /// Returns the new writes of the present era, as `take_writes_of` does.
+    /// Returns the new writes of the current era, as `take_writes_of` does.
     #[doc(hidden)]
     pub fn take_writes(&self) -> Vec<Write> {
         self.take_writes_of(self.era().0)
     }
 
-    /// Returns the number of the present era, and the last transaction of its restored data. The
+    /// Returns the number of the current era, and the last transaction of its restored data. The
     /// writes of the era begin with one for each restored node.
     ///
     /// This method is for the project's own tests, and outside semver.
     #[doc(hidden)]
     pub fn era(&self) -> (usize, Zxid) {
-        self.inner.operator.eras().present()
+        self.inner.operator.eras().current()
     }
 
-    /// Returns a connector for the link of a client that reaches no server after the present era,
+    /// Returns a connector for the link of a client that reaches no server after the current era,
     /// as if the operator had stopped its program for the restore.
     ///
     /// This method is for the project's own tests, and outside semver.
     #[doc(hidden)]
     pub fn connector_for_era(&self, client: usize) -> impl znode::Connector + use<> {
-        let link = LineConnector(Arc::clone(&self.lock().links[client]));
+        let link = LinkConnector(Arc::clone(&self.lock().links[client]));
         EraConnector { link, world: self.clone(), era: self.era().0 }
     }
 
