@@ -79,6 +79,7 @@ pub const USES: &[Use] = uses![
     locks::leader_selector of "LeaderSelector" since 4,
     locks::hot_standby of "HotStandby" since 4,
     locks::cold_standby of "ColdStandby" since 6,
+    locks::periodic_job of "PeriodicJob" since 4,
     data::client_methods of "Client" since 4,
     data::counter of "Counter" since 4,
     data::cached_counter of "CachedCounter" since 4,
@@ -117,10 +118,11 @@ pub fn stride() -> usize {
 }
 
 /// Limits an exploration to a sample. For each of `seeds` times the scale, it has four runs with a
-/// plain fault and one with a delay. From 200 on, it has each single fault.
+/// plain fault, one with a delay, and one with an extra fault. From 200 on, it has each single
+/// fault.
 pub fn sampled(simulation: Simulation, seeds: usize) -> Simulation {
     let seeds = crate::support::scaled(seeds);
-    simulation.run_limit(4 * seeds).delay_limit(seeds).pair_limit(pair_count())
+    simulation.run_limit(4 * seeds).delay_limit(seeds).extra_limit(seeds).pair_limit(pair_count())
 }
 
 impl Use {
