@@ -121,7 +121,7 @@ impl Scene {
     }
 }
 
-fn iso(time: SystemTime) -> String {
+pub(crate) fn iso(time: SystemTime) -> String {
     utc::iso(time.duration_since(UNIX_EPOCH).unwrap().as_millis().try_into().unwrap())
 }
 

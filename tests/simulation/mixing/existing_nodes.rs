@@ -97,6 +97,7 @@ fn subpaths(recipe: Recipe) -> &'static [&'static str] {
         Latch | Candidacy => &["/latch"],
         Selector => &["/selector"],
         HotStandby => &["/hot"],
+        PeriodicJob => &["/periodic"],
         Partitioner => &["/parts"],
         Group => &["/group"],
         PersistentNode | TtlNode => &["/nodes"],

@@ -168,7 +168,7 @@ fn exclusive_grant(lock: String, node: Option<String>, token: Zxid) -> Grant {
     Grant { lock, node, token, access: Access::Exclusive, keeps_token: false }
 }
 
-fn register_leader<'a>(process: &'a Process, lock: String, term: &Term) -> Holder<'a> {
+pub(super) fn register_leader<'a>(process: &'a Process, lock: String, term: &Term) -> Holder<'a> {
     let name = term.sequencer().path().rsplit('/').next().unwrap();
     let node = format!("{lock}/{name}");
     Holder::new(process, exclusive_grant(lock, Some(node), term.epoch()))
@@ -177,7 +177,7 @@ fn register_leader<'a>(process: &'a Process, lock: String, term: &Term) -> Holde
 /// Does the work of a leader.
 ///
 /// Promise (one holder): the work is not polled after the leadership is lost.
-async fn lead(process: &Process, holder: &Holder<'_>, term: &Term) -> ControlFlow<()> {
+pub(super) async fn lead(process: &Process, holder: &Holder<'_>, term: &Term) -> ControlFlow<()> {
     for _ in 0..=process.random_below(3) {
         holder.check_still_held("the work of a leader");
         process.work().await;

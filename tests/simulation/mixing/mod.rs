@@ -56,6 +56,7 @@
 //! | **recipes, with their checks** | |
 //! | [`locks`], [`leaders`] | locks, semaphores, elections, standbys and partitioners |
 //! | [`holders`] | the checks for all of these |
+//! | [`jobs`] | periodic jobs |
 //! | [`progress`] | locks under overload, with a changing limit, or with a lost guard that is kept |
 //! | [`queues`] | producers and workers of all queues |
 //! | [`items`], [`item_audit`] | the checks of each delivery, and of each item in the end |
@@ -87,6 +88,7 @@ mod history;
 mod holders;
 mod item_audit;
 mod items;
+mod jobs;
 mod leaders;
 mod locks;
 mod operator;
@@ -153,6 +155,7 @@ struct Observations {
     commits: Mutex<commits::Observations>,
     counters: Mutex<counters::Observations>,
     items: Mutex<items::Observations>,
+    jobs: Mutex<jobs::Observations>,
     progress: Mutex<progress::Observations>,
     settings: Mutex<settings::Observations>,
     transactions: Mutex<transactions::Observations>,
@@ -203,6 +206,7 @@ impl Run {
         counters::audit(self, &history);
         holders::audit(self, &history);
         item_audit::audit(self, &history);
+        jobs::audit(self, &history);
         settings::audit(self, &history);
         transactions::audit(self, &history);
     }

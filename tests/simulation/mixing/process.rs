@@ -17,7 +17,7 @@ use super::handles::HandleCache;
 use super::history::History;
 use super::swarm::{Chroot, Profile, Recipe};
 use super::{
-    CALLS_END, POLL, ROOT, Run, Runs, WORK_ENDS, barriers, commits, counters, existing_nodes,
+    CALLS_END, POLL, ROOT, Run, Runs, WORK_ENDS, barriers, commits, counters, existing_nodes, jobs,
     leaders, locked, locks, progress, queues, registrations, server_path, settings, transactions,
     views, watches,
 };
@@ -191,6 +191,7 @@ impl Process {
             Recipe::Selector => leaders::selector(self).boxed(),
             Recipe::HotStandby => leaders::hot_standby(self).boxed(),
             Recipe::ColdStandby => leaders::cold_standby(self).boxed(),
+            Recipe::PeriodicJob => jobs::periodic_job(self).boxed(),
             Recipe::Partitioner => leaders::partitioner(self).boxed(),
             Recipe::Group => registrations::group(self).boxed(),
             Recipe::PersistentNode => registrations::persistent_node(self).boxed(),

@@ -29,6 +29,7 @@ pub(super) enum Recipe {
     Selector,
     HotStandby,
     ColdStandby,
+    PeriodicJob,
     Partitioner,
     Group,
     PersistentNode,
@@ -59,7 +60,7 @@ const FAMILIES: &[&[Recipe]] = {
     &[
         &[Mutex, ReadWriteLock, Semaphore, MultiLock],
         &[Mutex, Latch, LockOverload, ChangingLimit, ChangingLimit],
-        &[Latch, Candidacy, Selector, HotStandby, ColdStandby, Partitioner],
+        &[Latch, Candidacy, Selector, HotStandby, ColdStandby, PeriodicJob, Partitioner],
         &[Group, PersistentNode, TtlNode, Discovery],
         &[Queue, Queue, ShardedQueue, SimpleQueue, SimpleQueue],
         &[Cache, Cache, WatchedValue, OneShotWatch, PersistentWatch],
@@ -189,7 +190,7 @@ impl Recipe {
     fn is_lock(self) -> bool {
         use Recipe::*;
         matches!(self, Mutex | ReadWriteLock | Semaphore | MultiLock | LockOverload | ChangingLimit)
-            || matches!(self, Latch | Candidacy | Selector | HotStandby | ColdStandby)
+            || matches!(self, Latch | Candidacy | Selector | HotStandby | ColdStandby | PeriodicJob)
     }
 
     /// Returns whether the recipe shows the data of a rebuilt ensemble in its next session.
