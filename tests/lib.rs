@@ -25,6 +25,9 @@ pub mod manual {
     #[doc = include_str!("../docs/logs.md")]
     pub struct Logs;
 
+    #[doc = include_str!("../docs/operations.md")]
+    pub struct Operations;
+
     #[doc = include_str!("../docs/production.md")]
     pub struct Production;
 

@@ -70,3 +70,19 @@ groups:
         annotations:
           summary: "The workers of {{ $labels.job }} fall behind their queue"
           description: Add workers, or search the logs for "item delivered many times".
+
+      # The second case is a new process that has moved an item before its first scrape, as after
+      # an item has crashed its workers. The alert ends by itself, while the dead letters remain.
+      - alert: ZnodeDeadLetters
+        expr: |
+          sum by (job) (
+            increase(znode_queue_deliveries_total{outcome="dead_lettered"}[10m]) > 0
+            or
+            znode_queue_deliveries_total{outcome="dead_lettered"} > 0
+              unless count_over_time(znode_queue_deliveries_total[10m] offset 10m)
+          )
+        annotations:
+          summary: "The workers of {{ $labels.job }} have moved items to a dead-letter queue"
+          description: >-
+            The log names both queues in "item delivered too often". Repair the cause, and put the
+            items back.
