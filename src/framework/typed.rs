@@ -109,6 +109,9 @@ impl<T: Serialize + DeserializeOwned> Typed<T> {
     /// Reads the value of a node, lets `change` modify it, and writes it, as [`Client::update`]
     /// does. If another client has written first, reads the value again and calls `change` again.
     ///
+    /// The write erases fields that `T` does not have, such as those of a newer version of the
+    /// application. To keep them, collect them in a map with `#[serde(flatten)]`.
+    ///
     /// # Errors
     /// As [`Client::update`]; `InvalidData` if the data is not a `T` in JSON, or the new value
     /// cannot be written as JSON. Nothing is written in this case.

@@ -79,7 +79,8 @@ impl Supervisor {
 
     /// Waits until there is a session with a higher generation than `generation`, and returns the
     /// newest session. Returns at once if there already is such a session, so a caller cannot miss
-    /// a session between two calls. Returns `None` once the supervisor is closed.
+    /// a session between two calls. Returns `None` once the supervisor is closed. It does so at
+    /// once, so a loop that ignores the result would spin.
     ///
     /// # Cancel safety
     /// Cancel safe: it only waits.

@@ -12,7 +12,11 @@ pub const WRITE: &str = "UPDATE account SET balance = ?2 WHERE token = ?1 RETURN
 
 pub trait Database {
     /// Returns the balance, or `None` if the statement has changed no row.
-    async fn update(&self, sql: &str, values: Vec<i64>) -> Result<Option<i64>, Error>;
+    fn update(
+        &self,
+        sql: &str,
+        values: Vec<i64>,
+    ) -> impl Future<Output = Result<Option<i64>, Error>> + Send;
 }
 
 pub async fn deposit(client: &Client, db: &impl Database, sum: i64) -> Result<(), Error> {

@@ -9,7 +9,7 @@ mod exploration;
 mod sqlite;
 
 use rusqlite::Connection;
-use tokio::sync::Notify;
+use tokio::sync::{Mutex, Notify};
 use znode_testing::TestingServer;
 
 use crate::account::{CLAIM, Database, Error, deposit};
@@ -17,14 +17,14 @@ use crate::sqlite::{open, query};
 
 /// The database of a program that is paused after its claim, until it is resumed.
 struct Pausing<'a> {
-    sqlite: &'a Connection,
+    sqlite: &'a Mutex<Connection>,
     paused: Notify,
     resumed: Notify,
 }
 
 impl Database for Pausing<'_> {
     async fn update(&self, sql: &str, values: Vec<i64>) -> Result<Option<i64>, Error> {
-        let balance = query(self.sqlite, sql, &values)?;
+        let balance = self.sqlite.update(sql, values).await?;
         if sql == CLAIM {
             self.paused.notify_one();
             self.resumed.notified().await;
@@ -37,7 +37,7 @@ impl Database for Pausing<'_> {
 async fn main() -> Result<(), Error> {
     let server = TestingServer::start().await?;
     let (a, b) = (server.connect().await?, server.connect().await?);
-    let sqlite = open()?;
+    let sqlite = Mutex::new(open()?);
     let pausing = Pausing { sqlite: &sqlite, paused: Notify::new(), resumed: Notify::new() };
 
     let meanwhile = async {
@@ -52,6 +52,7 @@ async fn main() -> Result<(), Error> {
     let (of_a, of_b) = tokio::join!(deposit(&a, &pausing, 10), meanwhile);
     println!("A continues, and deposits 10: {of_a:?}");
 
+    let sqlite = sqlite.into_inner();
     let balance = query(&sqlite, "SELECT balance FROM account", &[])?.ok_or("no account")?;
     println!("the balance is {balance}");
     assert!(of_a.is_err() && of_b.is_ok() && balance == 150);
@@ -61,4 +62,18 @@ async fn main() -> Result<(), Error> {
 #[test]
 fn paused_holder_is_refused() -> Result<(), Error> {
     main()
+}
+
+/// Compiles only if the futures of each `Database` are `Send`.
+#[tokio::test]
+async fn generic_caller_can_spawn_a_deposit() -> Result<(), Error> {
+    async fn spawn(
+        client: znode::Client,
+        db: impl Database + Send + Sync + 'static,
+    ) -> Result<(), Error> {
+        tokio::spawn(async move { deposit(&client, &db, 10).await }).await?
+    }
+
+    let server = TestingServer::start().await?;
+    spawn(server.connect().await?, Mutex::new(open()?)).await
 }

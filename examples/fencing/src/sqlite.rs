@@ -15,8 +15,9 @@ pub(crate) fn query(sqlite: &Connection, sql: &str, values: &[i64]) -> Result<Op
     Ok(sqlite.query_row(sql, params_from_iter(values), |row| row.get(0)).optional()?)
 }
 
-impl Database for Connection {
+// A connection is not `Sync`, so tasks share it through a mutex.
+impl Database for tokio::sync::Mutex<Connection> {
     async fn update(&self, sql: &str, values: Vec<i64>) -> Result<Option<i64>, Error> {
-        query(self, sql, &values)
+        query(&*self.lock().await, sql, &values)
     }
 }

@@ -28,30 +28,27 @@ const CHECKPOINT: &str = "checkpoint";
 ///
 /// The instances wait in a queue at `<path>/instances`, like those of a [`LeaderSelector`]. The
 /// checkpoint is the data of `<path>/checkpoint`. Late writes of an earlier instance are refused,
-/// so they cannot overwrite a newer checkpoint.
+/// so they cannot overwrite a newer checkpoint. It stays after the job is done, so give each input
+/// its own path.
 ///
 /// ```no_run
 /// # async fn import(row: u64) {}
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::LockError> {
 /// use std::ops::ControlFlow;
-/// use znode_recipes::{HotStandby, LockErrorKind};
+/// use znode_recipes::HotStandby;
 ///
-/// HotStandby::new(&client, "/jobs/import")
+/// HotStandby::new(&client, "/imports/4711")
 ///     .run(|shift| async move {
 ///         let saved = shift.checkpoint().and_then(|saved| saved.try_into().ok());
 ///         for row in saved.map_or(0, u64::from_be_bytes)..1000 {
 ///             import(row).await;
-///             match shift.save((row + 1).to_be_bytes()).await {
-///                 Ok(()) => {}
-///                 Err(lost) if lost.kind() == LockErrorKind::LockLost => {
-///                     return ControlFlow::Continue(()); // the next instance continues the job
-///                 }
-///                 Err(error) => return ControlFlow::Break(Err(error)),
+///             if let Err(error) = shift.save((row + 1).to_be_bytes()).await {
+///                 eprintln!("cannot save the checkpoint: {error}"); // the next row has another
 ///             }
 ///         }
-///         ControlFlow::Break(Ok(()))
+///         ControlFlow::Break(())
 ///     })
-///     .await?
+///     .await
 /// # }
 /// ```
 ///
@@ -125,6 +122,9 @@ impl Shift {
 
     /// Saves a checkpoint, from which the next instance continues. The write takes effect only
     /// while this instance runs the job.
+    ///
+    /// A restart of a server can make the write fail, while this instance keeps the job. Continue
+    /// the work then, and do not repeat the write: a late copy could roll the checkpoint back.
     ///
     /// # Errors
     /// - `LockLost` if this instance does not run the job any more, for example because its session

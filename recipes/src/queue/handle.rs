@@ -191,6 +191,10 @@ impl Queue {
     /// `queue`, so the item is neither lost nor duplicated. The item keeps its priority if both
     /// queues are [by priority](Self::by_priority), and its id if both are [with ids](Self::by_id).
     ///
+    /// Healthy items fail, too, while a system that the workers need is down. So the attempts must
+    /// outlast such an outage. With the delays of `nack`, 20 attempts last 5 to 11 minutes, and
+    /// five only about a second. [`nack_after`](Delivery::nack_after) makes them last longer.
+    ///
     /// All workers should use the same `queue` and `attempts_max`. The clients of both queues must
     /// have the same chroot. If `attempts_max` is zero, it counts as one. Put `queue` beside this
     /// queue, because each node below a queue counts for its [size](Self::item_count) and capacity.
@@ -200,9 +204,9 @@ impl Queue {
     /// use znode_recipes::Queue;
     ///
     /// let failed = Queue::new(&client, "/queues/mail-failed");
-    /// let mails = Queue::new(&client, "/queues/mail").with_dead_letters(&failed, 5);
+    /// let mails = Queue::new(&client, "/queues/mail").with_dead_letters(&failed, 20);
     /// mails.take().await?.nack().await?;
-    /// println!("{} mails have failed five times", failed.item_count().await?);
+    /// println!("{} mails have failed 20 times", failed.item_count().await?);
     /// # Ok(())
     /// # }
     /// ```

@@ -181,7 +181,7 @@ impl ShardedQueue {
     /// use znode_recipes::{Queue, ShardedQueue};
     ///
     /// let failed = Queue::new(&client, "/queues/mail-failed");
-    /// let mails = ShardedQueue::new(&client, "/queues/mail").with_dead_letters(&failed, 5);
+    /// let mails = ShardedQueue::new(&client, "/queues/mail").with_dead_letters(&failed, 20);
     /// # }
     /// ```
     #[must_use]
