@@ -6,6 +6,7 @@
 #[cfg(unix)]
 mod checklist;
 mod cluster;
+mod daily_life;
 mod explored;
 mod explored_service;
 mod guarded;

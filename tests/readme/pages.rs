@@ -194,6 +194,16 @@ fn explored_locks_are_those_of_the_guide() {
 }
 
 #[test]
+fn snippets_of_daily_life_are_those_of_the_manual() {
+    let manual = manual();
+    for Page { name, text } in files("tests/readme/daily_life/snippets", "rs") {
+        let block = format!("```rust\n{text}```");
+        let is_printed = manual.iter().any(|page| page.text.contains(&block));
+        assert!(is_printed, "{name} is no block of the manual; copy the changed block there");
+    }
+}
+
+#[test]
 fn readme_is_short_and_links_to_every_page() {
     let readme = page("README.md").text;
     assert!(readme.len() <= README_LEN_MAX, "README.md has {} bytes", readme.len());

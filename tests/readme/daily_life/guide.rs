@@ -1,0 +1,99 @@
+//! The guide's code. Each file in `snippets/` is one block of a page, which `pages.rs` checks.
+//!
+//! The functions of a snippet are private, so each module adds one that calls them.
+
+/// In the guide, a printed line stands for the real work. Here it is a statement for the database,
+/// which takes time and can fail.
+macro_rules! println {
+    ($($line:tt)*) => { crate::daily_life::database::execute(format!($($line)*)).await? };
+}
+
+macro_rules! eprintln {
+    ($($line:tt)*) => { crate::daily_life::database::log_error(format!($($line)*)) };
+}
+
+pub(super) type Ended = Result<(), znode_recipes::RecipeError>;
+
+/// Resolves at SIGTERM.
+pub(super) type Stop = futures::future::Shared<futures::future::BoxFuture<'static, ()>>;
+
+pub(super) mod leader {
+    include!("snippets/lead.rs");
+
+    pub(crate) async fn run(supervisor: znode::Supervisor, stop: super::Stop) -> super::Ended {
+        Ok(lead(&supervisor, stop).await?)
+    }
+}
+
+pub(super) mod job {
+    include!("snippets/nightly.rs");
+
+    pub(crate) async fn run(supervisor: Supervisor, stop: super::Stop) -> super::Ended {
+        nightly(&supervisor, stop).await
+    }
+}
+
+pub(super) mod importer {
+    include!("snippets/import.rs");
+
+    pub(crate) async fn run(supervisor: znode::Supervisor, batch: u64) -> super::Ended {
+        Ok(import(&supervisor, batch).await?)
+    }
+}
+
+pub(super) mod service {
+    include!("snippets/serve.rs");
+
+    pub(crate) async fn run(supervisor: Supervisor, id: String, stop: super::Stop) -> super::Ended {
+        serve(supervisor, &id, stop).await
+    }
+}
+
+pub(super) mod mail_queue {
+    include!("snippets/mails.rs");
+
+    pub(crate) fn open(supervisor: &znode::Supervisor) -> Queue {
+        mails(supervisor)
+    }
+}
+
+pub(super) mod worker {
+    include!("snippets/work.rs");
+
+    pub(crate) async fn run(mails: Queue, stop: super::Stop) -> super::Ended {
+        work(&mails, stop).await;
+        Ok(())
+    }
+}
+
+pub(super) mod dead_letters {
+    include!("snippets/put_back.rs");
+
+    pub(crate) async fn run(failed: &Queue, mails: &Queue) -> super::Ended {
+        put_back(failed, mails).await
+    }
+}
+
+pub(super) mod booking {
+    include!("snippets/book.rs");
+
+    pub(crate) async fn run(client: &znode::Client, orders: &Queue) -> super::Ended {
+        book(client, orders).await
+    }
+}
+
+pub(super) mod rollout {
+    include!("snippets/roll_out.rs");
+
+    pub(crate) async fn run(client: &znode::Client) -> super::Ended {
+        roll_out(client).await
+    }
+}
+
+pub(super) mod limits {
+    include!("snippets/add_worker.rs");
+
+    pub(crate) async fn run(client: &znode::Client) -> super::Ended {
+        Ok(add_worker(client).await?)
+    }
+}
