@@ -63,7 +63,7 @@ fn code_of_the_guide_survives_daily_life() {
             life.work_through(Event::FirstStart).await;
             life.stop().await;
 
-            sleep(UNTIL_MIDNIGHT - 3 * MINUTE - world.elapsed()).await;
+            life.switch_off_until(UNTIL_MIDNIGHT - 3 * MINUTE).await;
             life.start(Event::SecondStart).await;
             life.work_through(Event::SecondStart).await;
 
@@ -131,6 +131,15 @@ impl Life {
         for instance in std::mem::take(&mut self.instances) {
             self.check_ok("stop", instance.stop().await);
         }
+    }
+
+    /// Lets time pass without servers and clients, whose heartbeats would take most of the test's
+    /// processor time.
+    async fn switch_off_until(&mut self, elapsed: Duration) {
+        self.operator.close().await.unwrap();
+        stop_all_servers(&self.world, elapsed - self.world.elapsed()).await;
+        self.operator = start_supervisor(&self.world);
+        self.mails = guide::mail_queue::open(&self.operator);
     }
 
     /// Gives the instances work, lets the event happen in the middle of it, and checks the results.
@@ -208,15 +217,7 @@ impl Life {
                     sleep(Duration::from_secs(3)).await;
                 }
             }
-            Event::EnsembleOutage => {
-                for server in cluster.ids() {
-                    cluster.kill(server).await;
-                }
-                sleep(MINUTE).await;
-                for server in cluster.ids() {
-                    cluster.restart(server).await.unwrap();
-                }
-            }
+            Event::EnsembleOutage => stop_all_servers(&world, MINUTE).await,
         }
     }
 
@@ -334,5 +335,17 @@ impl Life {
         if !holds {
             self.failures.push(format!("{:?}: {otherwise}", self.event));
         }
+    }
+}
+
+/// Kills all servers, and restarts them with their data after `duration`.
+async fn stop_all_servers(world: &World, duration: Duration) {
+    let cluster = world.cluster();
+    for server in cluster.ids() {
+        cluster.kill(server).await;
+    }
+    sleep(duration).await;
+    for server in cluster.ids() {
+        cluster.restart(server).await.unwrap();
     }
 }
