@@ -17,7 +17,7 @@ use super::session_queue::SessionQueue;
 use super::{claim, delays};
 use crate::error::RecipeError;
 use crate::node::identity::NodeIdentity;
-use crate::node::owned_node::{CleanupOp, OwnedNode};
+use crate::node::owned_node::{CheckedCleanup, OwnedNode};
 use crate::node::read_after_sync::find_own;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::{ATTEMPTS_MAX, RetryBackoff, is_retryable};
@@ -402,7 +402,7 @@ impl Delivery {
     /// Returns the operation that delays the item after its return to the queue, or none if the
     /// delay is zero. The transaction that deletes this worker's claim to the item must contain
     /// this operation.
-    fn delay_op(&self, delay: Duration) -> CleanupOp {
+    fn delay_op(&self, delay: Duration) -> CheckedCleanup {
         if delay.is_zero() {
             return None;
         }
