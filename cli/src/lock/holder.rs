@@ -8,7 +8,7 @@
 //! As long as the other process lives, it handles signals for both. After its death, a signal ends
 //! this process as soon as the command has ended.
 
-use std::io::{self, stdin, stdout};
+use std::io::{self, IsTerminal as _, stdin, stdout};
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use znode::{Client, Moment};
 use znode_recipes::Guard;
 
 use super::clock::{Deadlines, now};
+use super::cooldown::{Cooldown, Decision, Record};
 use super::family::Orphans;
 use super::interruption::{code_of_signal, interruption, release_interrupted};
 use super::messages::{Instruction, Report};
@@ -63,11 +64,22 @@ struct HeldLock {
     supervisor: (Pid, Pid),
 }
 
+/// Why the lock is released.
+#[derive(Debug, Clone, Copy)]
+enum Outcome {
+    /// The command has succeeded under the lock.
+    Succeeded,
+    /// The command has failed or was skipped, or the process that runs it has died.
+    NotSucceeded,
+    /// The lock was lost before the command ended. That was already reported.
+    Lost,
+}
+
 /// Acquires the lock, and holds it until the command has ended. Returns the exit code of this
 /// process.
 ///
 /// # Errors
-/// Returns an error if the lock cannot be acquired.
+/// Returns an error if the lock cannot be acquired, or if its cooldown record cannot be used.
 pub(super) async fn run(job: &Job<'_>, settings: &Settings) -> Result<u8, Failure> {
     // These signals are for the command, so this process does not end. A service manager sends them
     // to all processes of a service, and `pkill` to all processes with the same name.
@@ -94,15 +106,39 @@ pub(super) async fn run(job: &Job<'_>, settings: &Settings) -> Result<u8, Failur
         return Ok(NOT_ACQUIRED);
     };
     let mut held = HeldLock { client, guard, grace: job.run.grace, deadlines, supervisor };
-    let was_held = held.keep(&mut pipes, &mut signals).await?;
+
+    let decision = tokio::select! {
+        decision = held.check_cooldown(job) => decision?,
+        _ = pipes.orders.next_line() => return Ok(FAILED),
+    };
+    let outcome = if decision == Some(Decision::Skip) {
+        report_skip(job.path).await;
+        pipes.send(&Report::Skipped).await;
+        Outcome::NotSucceeded
+    } else {
+        held.keep(&mut pipes, &mut signals).await?
+    };
+
+    let record = match (decision, outcome) {
+        (Some(Decision::Run(record)), Outcome::Succeeded) => Some(record),
+        _ => None,
+    };
     Ok(tokio::select! {
         biased;
-        code = held.release(was_held) => code,
+        code = held.release(outcome, record) => code,
         signal = pipes.interruption(&mut signals) => {
             report_in_time(release_interrupted(job.path)).await;
             code_of_signal(signal)
         }
     })
+}
+
+/// Tells a user at a terminal why the command does not run. Cron would mail the message each day.
+async fn report_skip(lock: &str) {
+    if io::stderr().is_terminal() {
+        let why = format!("a run under the lock {lock:?} has succeeded within the cooldown");
+        report_in_time(format!("skipping the command: {why}; --cooldown 0 runs it anyway")).await;
+    }
 }
 
 /// Reports that the command still runs although the lock is lost. A thread of its own writes the
@@ -148,12 +184,28 @@ impl Pipes {
 }
 
 impl HeldLock {
-    /// Releases the lock, and closes the session. Returns the exit code of this process. If no
-    /// server answers, this takes until the session is over.
-    async fn release(self, was_held: bool) -> u8 {
+    /// Decides whether the command has to run. Returns `None` if the job has no cooldown.
+    async fn check_cooldown(&self, job: &Job<'_>) -> Result<Option<Decision>, Failure> {
+        let Some(length) = job.cooldown else { return Ok(None) };
+        Cooldown::new(&self.client, &self.guard).decide(length).await.map(Some)
+    }
+
+    /// Writes the cooldown record if there is one, releases the lock, and closes the session.
+    /// Returns the exit code of this process. If no server replies, this takes until the session is
+    /// over.
+    async fn release(self, outcome: Outcome, record: Option<Record>) -> u8 {
+        let mut has_failed = matches!(outcome, Outcome::Lost);
+        if let Some(record) = record
+            && let Err(failure) = Cooldown::new(&self.client, &self.guard).record(record).await
+        {
+            report_in_time(format!("the command has succeeded, but may run again: {failure}"))
+                .await;
+            has_failed = true;
+        }
+
         let code = match self.guard.release().await {
-            // The loss was already reported.
-            _ if !was_held => FAILED,
+            // The reason was already reported.
+            _ if has_failed => FAILED,
             Ok(()) => 0,
             Err(error) => {
                 report_in_time(error.to_string()).await;
@@ -166,12 +218,11 @@ impl HeldLock {
     }
 
     /// Reports again and again how long no other client can get the lock, until the command has
-    /// ended. Ends the command if the process that runs it does not do so in time. Returns whether
-    /// the command could run to its end while the lock was held.
+    /// ended. Ends the command if the process that runs it does not do so in time.
     ///
     /// Signals have no effect before the process that runs the command has died. Later ones wait in
     /// `signals`.
-    async fn keep(&mut self, pipes: &mut Pipes, signals: &mut Signals) -> io::Result<bool> {
+    async fn keep(&mut self, pipes: &mut Pipes, signals: &mut Signals) -> io::Result<Outcome> {
         let mut deadline = self.guard.deadline();
         let (token, session_timeout) = (self.guard.token().0, self.client.session_timeout());
         let mut safe_until = self.safe_until()?;
@@ -179,7 +230,7 @@ impl HeldLock {
         let mut lost = self.guard.lost();
         let mut lost_at = None;
         let mut command = None;
-        loop {
+        let has_succeeded = loop {
             self.deadlines.detect_suspend()?;
             let end_at = match command {
                 Some(_) => fallback_kill_time(self.grace, session_timeout, safe_until, lost_at),
@@ -205,10 +256,10 @@ impl HeldLock {
                             let orphans = Orphans::marked(supervisor, token);
                             command = Target::new(process, group, orphans);
                         }
-                        Some(Instruction::Release) => break,
+                        Some(Instruction::Release { has_succeeded }) => break has_succeeded,
                         None => {
                             self.end(command).await?;
-                            break;
+                            break false;
                         }
                     }
                 }
@@ -221,12 +272,17 @@ impl HeldLock {
                     } else if is_late {
                         report_late_command(self.guard.lock_path());
                         self.end(command).await?;
-                        return Ok(false);
+                        return Ok(Outcome::Lost);
                     }
                 }
             }
-        }
-        Ok(lost_at.is_none())
+        };
+
+        Ok(match lost_at {
+            Some(_) => Outcome::Lost,
+            None if has_succeeded => Outcome::Succeeded,
+            None => Outcome::NotSucceeded,
+        })
     }
 
     /// Returns the moment until which no other client can get the lock.

@@ -16,6 +16,8 @@ pub(super) enum Report {
     SafeUntil(Moment),
     /// The lock is lost, for this reason.
     Lost(String),
+    /// The command must not run, because of the cooldown. Sent instead of `Acquired`.
+    Skipped,
 }
 
 /// A message from the process that runs the command to the process that holds the lock.
@@ -24,8 +26,9 @@ pub(super) enum Instruction {
     /// The command was started. This is the number of its process or, if negative, of its process
     /// group.
     Started(i32),
-    /// The command has ended.
-    Release,
+    /// The command has ended. It has succeeded if it has exited with 0, and was not asked to end
+    /// because of the lock.
+    Release { has_succeeded: bool },
 }
 
 /// Returns the first message to the process that holds the lock.
@@ -36,6 +39,10 @@ pub(super) fn settings_message(file: &[u8]) -> Vec<u8> {
 impl Report {
     /// Parses a line. Returns `None` if the line is not a valid report.
     pub(super) fn parse(line: &str) -> Option<Self> {
+        if line == "skipped" {
+            return Some(Self::Skipped);
+        }
+
         let (kind, rest) = line.split_once(' ')?;
         match kind {
             "acquired" => {
@@ -57,7 +64,8 @@ impl Instruction {
     pub(super) fn parse(line: &str) -> Option<Self> {
         match line.split_once(' ') {
             Some(("started", process)) => process.parse().ok().map(Self::Started),
-            None if line == "release" => Some(Self::Release),
+            Some(("release", "succeeded")) => Some(Self::Release { has_succeeded: true }),
+            Some(("release", "failed")) => Some(Self::Release { has_succeeded: false }),
             _ => None,
         }
     }
@@ -72,6 +80,7 @@ impl fmt::Display for Report {
             }
             Self::SafeUntil(moment) => write!(f, "safe-until {}", moment.as_nanos()),
             Self::Lost(reason) => write!(f, "lost {reason}"),
+            Self::Skipped => f.write_str("skipped"),
         }
     }
 }
@@ -80,7 +89,8 @@ impl fmt::Display for Instruction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Started(process) => write!(f, "started {process}"),
-            Self::Release => f.write_str("release"),
+            Self::Release { has_succeeded: true } => f.write_str("release succeeded"),
+            Self::Release { has_succeeded: false } => f.write_str("release failed"),
         }
     }
 }
@@ -97,10 +107,15 @@ mod tests {
             Report::Acquired { token: i64::MAX, session_timeout, safe_until },
             Report::SafeUntil(Moment::START),
             Report::Lost("the session expired".to_owned()),
+            Report::Skipped,
         ] {
             assert_eq!(Report::parse(&report.to_string()), Some(report));
         }
-        for order in [Instruction::Started(-4711), Instruction::Release] {
+        for order in [
+            Instruction::Started(-4711),
+            Instruction::Release { has_succeeded: true },
+            Instruction::Release { has_succeeded: false },
+        ] {
             assert_eq!(Instruction::parse(&order.to_string()), Some(order));
         }
         for line in ["", "acquired 1 2", "safe-until soon", "lost", "released", "started"] {

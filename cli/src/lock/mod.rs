@@ -8,6 +8,7 @@
 
 mod acquire;
 mod clock;
+mod cooldown;
 mod family;
 mod holder;
 mod interruption;
@@ -60,17 +61,24 @@ after the grace period. Other signals to `znode` are passed on to the command. W
 for the lock or releases it, a signal ends `znode` itself, even if no server answers. The lock is
 then free when the session ends, at the latest.
 
+With --cooldown, a command that exits with 0 is recorded in the node PATH-cooldown. A later call
+waits for the lock as usual. It then skips the command if the two calls asked for the lock less than
+TIME apart, by ZooKeeper's clock. --cooldown 0 always runs the command, and records its success.
+
 Exit codes:
   that of the command, or 128+N if signal N has ended the command or `znode`
+  0    also if --cooldown has skipped the command
   2    the command line or the file ensembles.toml is wrong
   124  the lock was not acquired, with --no-wait or --timeout; -E sets another code
-  125  `znode` has failed, or the command has returned 0 but the lock was lost or not released
+  125  `znode` has failed, or the command has returned 0 but the lock was lost or not released, or
+       the run was not recorded for --cooldown
   126  the command cannot be run
   127  the command was not found
 
 Examples:
   znode lock /locks/backup -- backup.sh --full
-  znode lock --no-wait -E 0 /locks/backup -- backup.sh   # for cron: silent if it runs elsewhere
+  znode lock --cooldown 12h --timeout 2h /locks/backup -- backup.sh   # daily cron job on many hosts
+  znode lock --no-wait -E 0 /locks/sync -- sync.sh                    # silent if it runs elsewhere
   znode lock --permits 3 /locks/downloads -- wget https://example.com/file")]
 pub(crate) struct Lock {
     /// The node of the lock; it is created if it does not exist
@@ -78,6 +86,9 @@ pub(crate) struct Lock {
     /// Lets N commands run at the same time. All of them must be started with the same N
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     permits: Option<u32>,
+    /// Skips the command, and exits with 0, if a successful run began within this time
+    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "permits")]
+    cooldown: Option<Duration>,
     #[command(flatten)]
     run: RunArgs,
 }
@@ -132,6 +143,8 @@ struct RunArgs {
 struct Job<'a> {
     path: &'a str,
     kind: Kind,
+    /// The length of the cooldown. Only a mutex has one.
+    cooldown: Option<Duration>,
     run: &'a RunArgs,
 }
 
@@ -158,8 +171,16 @@ impl Lock {
         arguments: &[OsString],
         is_holder: bool,
     ) -> Result<u8, Failure> {
+        if self.cooldown.is_some() && self.path == "/" {
+            return Err(Failure::usage(
+                "--cooldown keeps its record beside the lock, so the lock cannot be \"/\"; use a \
+                 path such as /locks/backup",
+            ));
+        }
+
         let kind = self.permits.map_or(Kind::Mutex, Kind::Semaphore);
-        Job { path: &self.path, kind, run: &self.run }.run(settings, arguments, is_holder).await
+        let job = Job { path: &self.path, kind, cooldown: self.cooldown, run: &self.run };
+        job.run(settings, arguments, is_holder).await
     }
 }
 
@@ -174,7 +195,7 @@ impl Elect {
         arguments: &[OsString],
         is_holder: bool,
     ) -> Result<u8, Failure> {
-        let job = Job { path: &self.path, kind: Kind::Election, run: &self.run };
+        let job = Job { path: &self.path, kind: Kind::Election, cooldown: None, run: &self.run };
         job.run(settings, arguments, is_holder).await
     }
 }

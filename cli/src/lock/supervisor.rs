@@ -54,6 +54,16 @@ struct Holder {
     reports: Lines<BufReader<ChildStdout>>,
 }
 
+/// How the wait for the lock has ended.
+enum Acquisition {
+    /// The command may start, with this fencing token.
+    Acquired { token: i64, supervision: Supervision },
+    /// The command must not run, because of the cooldown.
+    Skipped,
+    /// The lock was not acquired, or was lost at once. The reason was already reported.
+    Failed,
+}
+
 /// The command that runs while the lock is held.
 struct Running<'a> {
     job: &'a Job<'a>,
@@ -110,14 +120,17 @@ async fn run_locked(
             return Ok(code_of_signal(signal));
         }
     };
-    let Some((token, mut supervision)) = acquired else {
-        // The process that holds the lock has already reported the reason.
-        let code = holder.end(interruption(signals)).await?;
-        return Ok(match code {
-            0 => FAILED,
-            NOT_ACQUIRED => job.run.conflict_exit_code.unwrap_or(code),
-            _ => code,
-        });
+    let (token, mut supervision) = match acquired {
+        Acquisition::Acquired { token, supervision } => (token, supervision),
+        Acquisition::Skipped => return holder.end(interruption(signals)).await,
+        Acquisition::Failed => {
+            let code = holder.end(interruption(signals)).await?;
+            return Ok(match code {
+                0 => FAILED,
+                NOT_ACQUIRED => job.run.conflict_exit_code.unwrap_or(code),
+                _ => code,
+            });
+        }
     };
     let started = Running::start(job, &program, token, &mut holder, signals);
     let (mut running, process) = started.await?;
@@ -128,7 +141,8 @@ async fn run_locked(
         Some(signal) => code_of_signal(signal),
         None => status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(FAILED),
     };
-    holder.send_instruction(Instruction::Release).await;
+    let has_succeeded = code == 0 && running.lost.is_none();
+    holder.send_instruction(Instruction::Release { has_succeeded }).await;
     let released = tokio::select! {
         () = running.read_last_reports(&mut holder) => {
             holder.end(interruption(signals)).await?
@@ -160,12 +174,14 @@ impl Holder {
         Ok(Self { process, orders, reports: BufReader::new(reports).lines() })
     }
 
-    /// Waits until the command may start. Returns the token of the lock, and what decides when the
-    /// command must end. Returns `None` if the lock was not acquired.
-    async fn acquired(&mut self, grace: Duration) -> io::Result<Option<(i64, Supervision)>> {
+    /// Waits until the command may start, or until it is clear that it will not.
+    async fn acquired(&mut self, grace: Duration) -> io::Result<Acquisition> {
         let first = self.next().await;
+        if first == Some(Report::Skipped) {
+            return Ok(Acquisition::Skipped);
+        }
         let Some(Report::Acquired { token, session_timeout, safe_until }) = first else {
-            return Ok(None);
+            return Ok(Acquisition::Failed);
         };
         let mut supervision = Supervision::new(grace, session_timeout, safe_until);
         // If one of the two processes was stopped in the meantime, this report is too old, and only
@@ -177,12 +193,12 @@ impl Holder {
                 }
                 Some(Report::Lost(reason)) => {
                     report(&format!("the lock was lost before the command could start: {reason}"));
-                    return Ok(None);
+                    return Ok(Acquisition::Failed);
                 }
-                _ => return Ok(None),
+                _ => return Ok(Acquisition::Failed),
             }
         }
-        Ok(Some((token, supervision)))
+        Ok(Acquisition::Acquired { token, supervision })
     }
 
     /// Waits for the next report of the process that holds the lock. Returns `None` if that process
@@ -309,7 +325,7 @@ impl<'a> Running<'a> {
                         self.lost = Some(reason);
                         Input::Lost
                     }
-                    Some(Report::Acquired { .. }) | None => {
+                    Some(Report::Acquired { .. } | Report::Skipped) | None => {
                         self.has_holder = false;
                         let why = "the background process of znode has ended";
                         self.lost.get_or_insert(why.to_owned());

@@ -8,6 +8,8 @@ mod check;
 #[cfg(target_os = "linux")]
 mod contenders;
 #[cfg(target_os = "linux")]
+mod cooldown;
+#[cfg(target_os = "linux")]
 mod cron;
 mod fixture;
 mod holders;

@@ -225,3 +225,14 @@ async fn adopted_processes_do_not_stay_as_zombies() {
     signal(orphan.parse().unwrap(), "-KILL").await;
     until(|| state(&orphan).is_none()).await;
 }
+
+#[tokio::test]
+async fn terminal_shows_why_the_cooldown_skips_a_command() {
+    let fixture = Fixture::start().await;
+    fixture.ok(&["lock", "--cooldown", "1h", "/l", "--", "true"]).await;
+
+    let mut terminal = Terminal::start(&fixture, "$ZNODE lock --cooldown 1h /l -- false; echo $?.");
+    terminal.shows("skipping the command: a run under the lock \"/l\" has succeeded").await;
+    terminal.shows("anyway").await;
+    assert_eq!(terminal.shows(".").await.trim(), "0");
+}
