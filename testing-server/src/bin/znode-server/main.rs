@@ -33,22 +33,22 @@ znode-server: an Apache ZooKeeper server in Rust
   znode-server start [zoo.cfg]              run in the background
   znode-server stop [zoo.cfg]               stop the server
   znode-server restart [zoo.cfg]            stop the server and start it again
-  znode-server status [zoo.cfg]             print the mode of the server, such as leader or follower
+  znode-server status [zoo.cfg]             print the server's mode, such as leader or follower
   znode-server print-cmd [zoo.cfg]          print the command that starts the server
   znode-server --ephemeral [N]              run N servers (default: 1) on free ports of 127.0.0.1,
                                             with data in memory, until SIGTERM or SIGINT
   znode-server --version                    print the version
 
-Without a file, commands use conf/zoo.cfg. The option --config DIR or the environment variable
-ZOOCFGDIR sets another folder, and the environment variable ZOOCFG another file name.
+Without a file, commands use conf/zoo.cfg. The --config DIR option or the ZOOCFGDIR environment
+variable sets another directory, and ZOOCFG another file name.
 
 With --ephemeral, the servers also stop at the end of standard input, if it is a pipe or a terminal.
 
-Every command accepts system properties of Java, such as -Dzookeeper.db.autocreate=false. Properties
-in the environment variables SERVER_JVMFLAGS and JVMFLAGS apply too, except with --ephemeral.
+Every command accepts Java system properties, such as -Dzookeeper.db.autocreate=false. Properties in
+the SERVER_JVMFLAGS and JVMFLAGS environment variables apply too, except with --ephemeral.
 
-A server prints its connect string on the first line. Its process number is in the file
-zookeeper_server.pid in dataDir, or in the file that the environment variable ZOOPIDFILE names.
+A server prints its connect string on the first line. Its process id is in zookeeper_server.pid in
+dataDir, or in the file that the ZOOPIDFILE environment variable names.
 ";
 
 /// The exit code for an invalid command line, or for a configuration file that cannot be used.
