@@ -30,16 +30,16 @@ const SIGPIPE: i32 = 13;
 /// The part of `--help` about exit codes.
 pub(crate) const EXIT_CODES: &str = "\
 Exit codes:
-  0      done
+  0      success
   1      the answer is no: `diff` has found a difference, `check` has found a fault, or a command in
          a script of `shell` has failed
-  2      the command line, the file ensembles.toml, or the input is wrong
+  2      the command line, ensembles.toml or the input is invalid
   3      the node does not exist
-  4      the node exists already, has another version, or has children
+  4      the node already exists, has another version, or has children
   5      access denied
   6      no server can be reached, or the connection was lost
   7      any other failure
-  8      `import` has written all nodes, but new sequential nodes would get too low numbers
+  8      `import` has written all nodes, but new sequential nodes would get numbers that are too low
   128+N  ended by signal N
 `znode lock` and `znode elect` return the exit code of the command that they run.";
 
@@ -188,10 +188,10 @@ fn general_advice(kind: ErrorKind) -> Option<&'static str> {
             Some("`znode --help` explains how to set credentials")
         }
         ErrorKind::Unreachable | ErrorKind::ConnectTimeout => Some(
-            "check --connect, ZNODE_CONNECT or the file ensembles.toml; if the servers are just \
+            "check --connect, ZNODE_CONNECT or ensembles.toml; if the servers are just \
              starting, add --connect-timeout 1m",
         ),
-        ErrorKind::Tls(_) => Some("`znode --help` lists the settings for TLS"),
+        ErrorKind::Tls(_) => Some("`znode --help` lists the TLS settings"),
         _ => None,
     }
 }

@@ -18,30 +18,30 @@ const CHANGES_MAX: usize = 64;
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = "\
 Entries are scheme:id:permissions; the permissions are c(reate), d(elete), r(ead), w(rite) and
-a(dmin). Without the permission a(dmin), a server shows hashes as `x`. The entry auth::… stands for
-each identity of this command.
+a(dmin). Without the a(dmin) permission, a server shows hashes as `x`. The entry auth::… stands for
+each identity with which this command has authenticated.
 
 Examples:
   znode acl get /app
   znode acl set /app world:anyone:r auth::cdrwa
   znode acl set --recursive /app world:anyone:r auth::cdrwa")]
 pub(crate) enum Acl {
-    /// Prints the access control list of a node
+    /// Prints a node's ACL
     Get {
         /// The node
         path: String,
     },
-    /// Replaces the access control list of a node
+    /// Replaces a node's ACL
     Set {
         /// The node
         path: String,
-        /// The entries of the new list, as scheme:id:permissions
+        /// The new ACL's entries, as scheme:id:permissions
         #[arg(required = true, value_name = "ENTRY", value_parser = acl_entry)]
         entries: Vec<znode::Acl>,
-        /// Writes only if the list has this version (aclVersion of `znode stat`)
+        /// Writes only if the ACL has this version (aclVersion of `znode stat`)
         #[arg(long, value_name = "N")]
         version: Option<i32>,
-        /// Gives the same list to everything below the node, too, including ephemeral nodes
+        /// Gives the same ACL to everything below the node, too, including ephemeral nodes
         #[arg(short = 'R', long, conflicts_with = "version")]
         recursive: bool,
     },

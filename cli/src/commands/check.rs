@@ -14,8 +14,8 @@ use crate::values::duration;
 /// The arguments of `znode check`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Connects to each server of the connect string separately, and shows its role, its zxid, and the time
-of an answer. This needs no permission. The exit code is 1 if a server fails the check.
+Connects to each server of the connect string separately, and shows its role, its zxid, and the
+latency of a reply. This needs no permission. The exit code is 1 if a server fails the check.
 
 If it may, the check then writes a node through each server, while clients of all servers watch this
 node, and measures how fast each server reads and writes. The nodes are called /znode-check-…, and
@@ -32,7 +32,7 @@ pub(crate) struct Check {
     /// The number of reads, and also of writes, that are sent to each server at once
     #[arg(long, value_name = "N", default_value_t = 1000)]
     requests: u32,
-    /// The time limit for each step of the check
+    /// The timeout for each step of the check
     #[arg(long, value_name = "TIME", default_value = "5s", value_parser = duration)]
     patience: Duration,
 }

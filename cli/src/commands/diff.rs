@@ -22,7 +22,7 @@ Prints `-` for nodes that only the first subtree has, `+` for nodes that only th
 
 The difference `sequence` means that new sequential nodes would get too low numbers in the copy, but
 not in the original. The copy is the second node, or the node that is compared with a file.
-If the copy would only repeat the numbers of deleted nodes, that is a warning and no difference.
+If the copy would only repeat the numbers of deleted nodes, that is a warning, not a difference.
 
 Examples:
   znode diff /app /app-before
@@ -36,7 +36,7 @@ pub(crate) struct Diff {
     /// An exported subtree instead of the second node; `-` is standard input
     #[arg(long)]
     pub(super) file: Option<PathBuf>,
-    /// Does not compare the access control lists, which require the permission a(dmin)
+    /// Does not compare the ACLs, which require the a(dmin) permission
     #[arg(long)]
     no_acl: bool,
 }

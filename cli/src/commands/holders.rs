@@ -18,9 +18,9 @@ its holders, and then its waiters in their order. The age is that of the client'
 includes the wait. The command only reads.
 
 Below each client is its node. `znode rm` of a holder's node frees the lock at once, although the
-holder may still be working, so end its program instead if you can. A queue-line is no lock: its
-clients are idle workers that wait for an item. The calls of a mutex with a local queue share up to
-four nodes, so more calls may wait than are shown. The turns at a counter are not listed.
+holder may still be working, so end its process instead if you can. A queue-line is not a lock,
+but the wait queue of a queue's idle workers. The calls of a mutex with a local queue share up to
+four nodes, so more calls may wait than are shown. A counter's turns are not listed.
 
 Examples:
   znode holders /locks

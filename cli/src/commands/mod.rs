@@ -21,13 +21,13 @@ use crate::output::Output;
 use crate::transfer::spool::Spool;
 use crate::values::data;
 
-/// Looks into an ensemble of Apache ZooKeeper, changes it, and runs programs under a lock
+/// Inspects and changes an Apache ZooKeeper ensemble, and runs programs under a lock
 #[derive(Debug, clap::Parser)]
 #[command(name = "znode", version, after_help = format!("{SETTINGS_HELP}\n\n{EXIT_CODES}"))]
 pub(crate) struct CommandLine {
     #[command(flatten)]
     pub(crate) ensemble: EnsembleArgs,
-    /// Prints JSON, with one value on each line
+    /// Prints JSON, one value per line
     #[arg(long, global = true)]
     pub(crate) json: bool,
     #[command(subcommand)]
@@ -38,36 +38,36 @@ pub(crate) struct CommandLine {
 pub(crate) enum Command {
     /// Lists the children of a node, or everything below it
     Ls(read::Ls),
-    /// Prints the data of a node, byte for byte
+    /// Prints a node's data, byte for byte
     Get(read::Get),
-    /// Writes the data of a node
+    /// Writes a node's data
     Set(write::Set),
     /// Creates a node
     Create(write::Create),
     /// Deletes a node
     Rm(write::Rm),
-    /// Prints the metadata of a node
+    /// Prints a node's metadata (its stat)
     Stat(read::Stat),
-    /// Prints the changes of a node as they happen
+    /// Watches a node, and prints its changes as they happen
     Watch(watch::Watch),
-    /// Prints or replaces an access control list
+    /// Prints or replaces a node's ACL (access control list)
     #[command(subcommand)]
     Acl(acl::Acl),
     /// Prints, sets or removes a quota
     #[command(subcommand)]
     Quota(quota::Quota),
-    /// Prints a node and everything below it as lines of JSON
+    /// Prints a subtree as JSON Lines
     Export(transfer::Export),
     /// Creates the nodes that `export` has printed
     Import(transfer::Import),
-    /// Compares two nodes with everything below them
+    /// Compares two subtrees
     Diff(diff::Diff),
-    /// Prints or changes the members of the ensemble
+    /// Prints or changes the ensemble's members
     #[command(subcommand)]
     Reconfig(reconfig::Reconfig),
     /// Checks that every server works, with test writes through each of them
     Check(check::Check),
-    /// Lists who holds locks, and who waits for them
+    /// Lists the holders and waiters of locks
     Holders(holders::Holders),
     /// Runs a program while a lock is held
     #[cfg(unix)]
@@ -75,14 +75,14 @@ pub(crate) enum Command {
     /// Runs a program while this process is the leader
     #[cfg(unix)]
     Elect(Elect),
-    /// Reads the commands of ZooKeeper's zkCli from a terminal or a script
+    /// Runs zkCli commands from a terminal or a script
     #[command(after_help = "\
 Examples:
   znode shell
   znode shell < commands.txt
   echo whoami | znode shell               a single command")]
     Shell,
-    /// Prints the completions of a shell
+    /// Prints a shell completion script
     #[command(after_help = "\
 Examples:
   znode completions bash > ~/.local/share/bash-completion/completions/znode

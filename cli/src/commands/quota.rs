@@ -17,19 +17,19 @@ Examples:
   znode quota get /tenants/a
   znode quota delete /tenants/a")]
 pub(crate) enum Quota {
-    /// Prints the quota of a node, and how much of it is used
+    /// Prints a node's quota, and how much of it is used
     Get {
         /// The node
         path: String,
     },
-    /// Limits a node and everything below it. An existing quota of the node is replaced
+    /// Limits a node and everything below it. Replaces the node's existing quota
     Set {
         /// The node
         path: String,
         #[command(flatten)]
         limits: Limits,
     },
-    /// Removes the quota of a node
+    /// Removes a node's quota
     Delete {
         /// The node
         path: String,

@@ -11,7 +11,7 @@ use crate::output::{Output, figures, put_data, put_figures};
 #[command(after_help = "\
 Examples:
   znode ls /app
-  znode ls -R /app                        every path from /app on
+  znode ls -R /app                        /app and every path below it
   znode ls -R --json / | jq -r 'select(.dataLength > 100000).path'")]
 pub(crate) struct Ls {
     /// The node
@@ -25,7 +25,7 @@ pub(crate) struct Ls {
 /// The arguments of `znode get`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Into a file or a pipe, prints exactly the bytes of the node, without a line end. On a terminal,
+Into a file or a pipe, prints exactly the node's bytes, without a trailing newline. On a terminal,
 control characters are escaped. With --json, data that is not text is in `data_base64` instead of
 `data`.
 

@@ -9,15 +9,15 @@ use crate::output::Output;
 /// The commands of `znode reconfig`.
 #[derive(Debug, clap::Subcommand)]
 #[command(after_help = "\
-`add` and `remove` require `reconfigEnabled=true` in the zoo.cfg of the servers, and the permission
-to write /zookeeper/config. Both commands print the new configuration.
+`add` and `remove` require `reconfigEnabled=true` in the servers' zoo.cfg, and permission to write
+/zookeeper/config. Both commands print the new configuration.
 
 Examples:
   znode reconfig show
   znode reconfig add 'server.4=zk4:2888:3888:participant;2181'
   znode reconfig remove 2")]
 pub(crate) enum Reconfig {
-    /// Prints the members of the ensemble
+    /// Prints the ensemble's members
     Show,
     /// Adds servers, or changes the addresses and roles of members
     Add {
@@ -27,7 +27,7 @@ pub(crate) enum Reconfig {
     },
     /// Removes servers
     Remove {
-        /// The number of a server
+        /// A server's id
         #[arg(required = true, value_name = "ID")]
         ids: Vec<u64>,
     },
@@ -47,7 +47,7 @@ impl Reconfig {
             }
         };
         let (config, _) = config.map_err(|error| {
-            let advice = "set `reconfigEnabled=true` in the zoo.cfg of each server";
+            let advice = "set `reconfigEnabled=true` in each server's zoo.cfg";
             Failure::with_advice(&error, &[(ErrorKind::Unimplemented, advice)])
         })?;
         let config = String::from_utf8_lossy(&config);

@@ -24,11 +24,11 @@ const SEQUENCE_MAX: u32 = 1_000_000;
 /// The arguments of `znode export`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Prints a line of JSON for each node, with its path below the exported one, its data, its access
-control list and its mode. A first and a last line show `import` that the export is complete.
-Ephemeral nodes are left out. Servers do not tell whether a node is a container or has a time to
-live, so all nodes are exported as persistent nodes. An export does not show the nodes at a single
-moment, because other clients can write in the meantime.
+Prints a line of JSON for each node, with its path below the exported one, its data, its ACL and its
+mode. A header and a trailer line show `import` that the export is complete. Ephemeral nodes are
+left out. Servers do not reveal whether a node is a container or has a TTL, so all nodes are
+exported as persistent nodes. An export is not a consistent snapshot, because other clients can
+write in the meantime.
 
 Examples:
   znode export /app > app.jsonl
@@ -36,7 +36,7 @@ Examples:
 pub(crate) struct Export {
     /// The node
     path: String,
-    /// Leaves out the access control lists, which require the permission a(dmin)
+    /// Leaves out the ACLs, which require the a(dmin) permission
     #[arg(long)]
     no_acl: bool,
 }
@@ -44,10 +44,9 @@ pub(crate) struct Export {
 /// The arguments of `znode import`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The parent of the node must exist. Nothing is written if the input is malformed or incomplete, or if
-a node exists with other data or another access control list, unless --overwrite is given. An import
-that was interrupted continues where it stopped when the same command is run again. Nodes without a
-list get world:anyone:cdrwa.
+The node's parent must exist. Nothing is written if the input is malformed or incomplete, or if a
+node exists with other data or another ACL, unless --overwrite is given. An interrupted import
+resumes when the same command is run again. Nodes without an ACL get world:anyone:cdrwa.
 
 The input is kept in a temporary file in TMPDIR. It can have 50 million lines and 64 GiB, with at
 most 64 MiB of data in a node. After an interruption, input from a pipe stays there, in a file that
@@ -71,12 +70,12 @@ pub(crate) struct Import {
     /// Also restores the sequence counters of nodes without sequential children
     #[arg(long, conflicts_with = "no_sequence")]
     all_counters: bool,
-    /// New sequential nodes continue behind imported numbers up to N. Each missing number costs two
+    /// New sequential nodes continue after imported numbers up to N. Each missing number costs two
     /// writes. With a higher number, the exit code is 8
     #[arg(long, value_name = "N", default_value_t = SEQUENCE_MAX)]
     #[arg(value_parser = clap::value_parser!(u32).range(..i64::from(i32::MAX)))]
     sequence_max: u32,
-    /// Restores no sequence counters, and does not warn of them
+    /// Restores no sequence counters, and does not warn about them
     #[arg(long, conflicts_with = "sequence_max")]
     no_sequence: bool,
 }
@@ -196,7 +195,8 @@ fn print_tally(tally: &Tally, out: &mut Output) -> Result<(), Failure> {
     if !behind_original.is_empty() {
         report(&format!(
             "warning: these sequence counters were not restored, so new sequential children can \
-             get the numbers of deleted ones; restoring costs two writes a number:{behind_original}"
+             get the numbers of deleted ones; restoring costs two writes per \
+             number:{behind_original}"
         ));
     }
     if behind_children.is_empty() {
@@ -205,9 +205,9 @@ fn print_tally(tally: &Tally, out: &mut Output) -> Result<(), Failure> {
     let what = format!(
         "all nodes were written, but new sequential children of these nodes would get lower \
          numbers than the imported ones:{behind_children}\nrun the import again with a higher \
-         --sequence-max, or with --no-sequence if these are no sequence numbers\nif the access \
-         control list of such a node does not let you create and delete children, first allow that \
-         with `znode acl set`, and add --overwrite, which restores the list of the input; or \
+         --sequence-max, or with --no-sequence if these are not sequence numbers\nif such a \
+         node's ACL does not let you create and delete children, first allow that with \
+         `znode acl set`, and add --overwrite, which restores the input's ACL; or \
          import at a new path"
     );
     Err(Failure::new(exit_code::SEQUENCE, what))

@@ -21,7 +21,7 @@ Examples:
 pub(crate) struct Set {
     /// The node
     path: String,
-    /// The new data; `-` reads all of standard input, including the line end of `echo`
+    /// The new data; `-` reads all of standard input, including the newline that `echo` adds
     #[arg(allow_negative_numbers = true)]
     pub(crate) data: String,
     /// Creates the node and its parents if they do not exist
@@ -35,7 +35,7 @@ pub(crate) struct Set {
 /// The arguments of `znode create`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Prints the path of the new node. An ephemeral node exists as long as the command runs.
+Prints the new node's path. An ephemeral node exists as long as the command runs.
 
 Examples:
   znode create /app/config - < config.yaml
@@ -45,28 +45,27 @@ Examples:
   znode create --ephemeral /app/here $HOSTNAME &
   znode create --acl auth::cdrwa /app/secret - < secret.txt")]
 pub(crate) struct Create {
-    /// The node, or the beginning of its name with --sequential
+    /// The node, or the prefix of its name with --sequential
     path: String,
-    /// Its data; `-` reads all of standard input, including the line end of `echo`
+    /// Its data; `-` reads all of standard input, including the newline that `echo` adds
     #[arg(allow_negative_numbers = true)]
     pub(crate) data: Option<String>,
-    /// Appends a number to the name. The server increases it for each new node
+    /// Appends a sequence number to the name. The server increases it for each new node
     #[arg(short, long)]
     sequential: bool,
-    /// Deletes the node when this command ends
+    /// Creates an ephemeral node, which is deleted when this command ends
     #[arg(short, long)]
     ephemeral: bool,
-    /// The server deletes the node some time after its last child was deleted
+    /// Creates a container, which the server deletes some time after its last child is gone
     #[arg(short, long, conflicts_with_all = ["sequential", "ephemeral", "ttl"])]
     container: bool,
-    /// The server deletes the node if it has no children and is not written for this time
+    /// Creates a TTL node, which the server deletes if it is childless and unchanged for this long
     #[arg(short, long, value_name = "TIME", value_parser = duration, conflicts_with = "ephemeral")]
     ttl: Option<Duration>,
-    /// Also creates the missing parents of the node, with the same access control list
+    /// Also creates the missing parents of the node, with the same ACL
     #[arg(short, long)]
     parents: bool,
-    /// An entry of its access control list, as scheme:id:permissions; can be repeated. Default:
-    /// world:anyone:cdrwa
+    /// An ACL entry, as scheme:id:permissions; can be repeated. Default: world:anyone:cdrwa
     #[arg(long, value_name = "ENTRY", value_parser = acl_entry)]
     acl: Vec<Acl>,
 }

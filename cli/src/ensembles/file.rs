@@ -81,5 +81,5 @@ fn describe(text: &str, error: &toml::de::Error) -> String {
 
 /// Returns the advice for a section such as `[prod.eu]`, which TOML reads as a part of `[prod]`.
 fn dotted(name: &str) -> String {
-    format!("the name of a section needs quotes if it contains a dot: write [\"{name}\"]")
+    format!("a section name needs quotes if it contains a dot: write [\"{name}\"]")
 }

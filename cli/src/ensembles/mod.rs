@@ -23,18 +23,18 @@ use crate::values::duration;
 /// The part of `--help` about ensembles and credentials.
 pub(crate) const SETTINGS_HELP: &str = "\
 Ensembles:
-  The option --connect or the environment variable ZNODE_CONNECT names the servers. With the option
-  --ensemble NAME, they come from the section [NAME] of the file ~/.config/znode/ensembles.toml. If
-  none of the three is set, the section [default] is used. The environment variable ZNODE_CONFIG can
-  name another file.
+  The --connect option or the ZNODE_CONNECT environment variable names the servers. With
+  --ensemble NAME, they come from the [NAME] section of ~/.config/znode/ensembles.toml. If none of
+  the three is set, the [default] section is used. The ZNODE_CONFIG environment variable can name
+  another file.
 
-Credentials are never on the command line. They are settings in the section of the ensemble:
+Credentials are never on the command line. They are settings in the ensemble's section:
   [default]
   connect = \"zk1:2181,zk2:2181\"
   auth = \"digest:user:password\"      (or a list of several)
   sasl_user = \"user\"
   sasl_password = \"password\"
-  tls_roots = \"ca.pem\"               (for tls:// servers; default: the roots of the system)
+  tls_roots = \"ca.pem\"               (for tls:// servers; default: the system's roots)
   tls_roots_password = \"password\"
   tls_certificate = \"client.pem\"     (or a key store)
   tls_key = \"client-key.pem\"
@@ -47,8 +47,8 @@ Credentials are never on the command line. They are settings in the section of t
   tls_roots_password_file = \"ca.txt\"
   connect_timeout = \"1m\"             (as --connect-timeout)
   session_timeout = \"30s\"
-  tick_time = \"2s\"                   (the tickTime of the servers)
-  request_len_max = 1048575          (the jute.maxbuffer of the servers)
+  tick_time = \"2s\"                   (the servers' tickTime)
+  request_len_max = 1048575          (the servers' jute.maxbuffer)
   leave_silent_server = true         (leaves a frozen server after about 2 s)
   create_chroot = true
 With --connect or ZNODE_CONNECT, settings come from environment variables instead: ZNODE_AUTH for
@@ -69,10 +69,10 @@ pub(crate) struct EnsembleArgs {
     /// The servers: host[:port][,host[:port]…][/chroot]
     #[arg(long, global = true, value_name = "SERVERS")]
     pub(crate) connect: Option<String>,
-    /// A section of the file ensembles.toml
+    /// A section of ensembles.toml
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) ensemble: Option<String>,
-    /// Waits for a server that accepts this client, at most this long. Useful while servers start
+    /// Waits up to this long for a server that accepts this client. Useful while servers start
     #[arg(long, global = true, value_name = "TIME", value_parser = duration)]
     pub(crate) connect_timeout: Option<Duration>,
 }

@@ -52,13 +52,13 @@ pub(crate) const RUN: &str = "--run-command";
 /// The arguments of `znode lock`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The command gets the environment variables ZNODE_LOCK_PATH and ZNODE_LOCK_TOKEN. The token is a
-number that is higher for each later holder: systems that compare it can refuse a former holder.
-The command can use the terminal. On a terminal, `znode` says whom it waits for.
+The command gets the ZNODE_LOCK_PATH and ZNODE_LOCK_TOKEN environment variables. The latter is the
+fencing token, which is higher for each later holder: systems that compare it can refuse a former
+holder. The command can use the terminal. On a terminal, `znode` names the holder while it waits.
 
 If the lock is lost, or no server has confirmed it in time, the command gets SIGTERM, and SIGKILL
-after the grace period. Other signals to `znode` are passed on to the command. While `znode` waits
-for the lock or releases it, a signal ends `znode` itself, even if no server answers. The lock is
+after the grace period. Other signals to `znode` are forwarded to the command. While `znode` waits
+for the lock or releases it, a signal ends `znode` itself, even if no server replies. The lock is
 then free when the session ends, at the latest.
 
 With --cooldown, a command that exits with 0 is recorded in the node PATH-cooldown. A later call
@@ -68,7 +68,7 @@ TIME apart, by ZooKeeper's clock. --cooldown 0 always runs the command, and reco
 Exit codes:
   that of the command, or 128+N if signal N has ended the command or `znode`
   0    also if --cooldown has skipped the command
-  2    the command line or the file ensembles.toml is wrong
+  2    the command line or ensembles.toml is invalid
   124  the lock was not acquired, with --no-wait or --timeout; -E sets another code
   125  `znode` has failed, or the command has returned 0 but the lock was lost or not released, or
        the run was not recorded for --cooldown
@@ -81,7 +81,7 @@ Examples:
   znode lock --no-wait -E 0 /locks/sync -- sync.sh                    # silent if it runs elsewhere
   znode lock --permits 3 /locks/downloads -- wget https://example.com/file")]
 pub(crate) struct Lock {
-    /// The node of the lock; it is created if it does not exist
+    /// The lock's node; it is created if it does not exist
     path: String,
     /// Lets N commands run at the same time. All of them must be started with the same N
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
@@ -96,15 +96,15 @@ pub(crate) struct Lock {
 /// The arguments of `znode elect`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The candidates become leader in the order in which they came. Programs that use Curator's
-LeaderLatch can be candidates in the same election. Signals, exit codes and the
-environment of the command are those of `znode lock`.
+The candidates become leader in the order in which they joined. Applications that use Curator's
+LeaderLatch can be candidates in the same election. Signals, exit codes and the command's
+environment are those of `znode lock`.
 
 Examples:
   znode elect /leaders/scheduler -- scheduler
   znode elect --id host-1 /leaders/scheduler -- scheduler")]
 pub(crate) struct Elect {
-    /// The node of the election; it is created if it does not exist
+    /// The election's node; it is created if it does not exist
     path: String,
     #[command(flatten)]
     run: RunArgs,
@@ -122,16 +122,15 @@ struct RunArgs {
     /// After giving up, exits with this code instead of 124, and prints nothing
     #[arg(short = 'E', long, value_name = "CODE", requires = "limit")]
     conflict_exit_code: Option<u8>,
-    /// How long the command may take to end after SIGTERM
+    /// The grace period: how long the command may take to exit after SIGTERM
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = duration)]
     grace: Duration,
     /// The session timeout: how long others wait for the lock after this machine has crashed. The
-    /// lock survives interruptions of the connection that are several times shorter; default: the
-    /// setting session_timeout, or 30s
+    /// lock survives disconnections that are several times shorter; default: the session_timeout
+    /// setting, or 30s
     #[arg(long, value_name = "TIME", value_parser = duration)]
     session_timeout: Option<Duration>,
-    /// A text in the node of the lock that identifies this process; default: its host and process
-    /// number
+    /// Identifies this process in its lock node; default: its host name and process id
     #[arg(long, value_name = "TEXT")]
     id: Option<String>,
     /// The command and its arguments

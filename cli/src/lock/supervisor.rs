@@ -168,9 +168,8 @@ impl Holder {
         // In its own process group, this process does not get the signals that a terminal sends.
         let mut process = command.process_group(0).spawn()?;
         let pipes = process.stdin.take().zip(process.stdout.take());
-        let (orders, reports) = pipes.ok_or_else(|| {
-            io::Error::other("cannot open a pipe to the background process of znode")
-        })?;
+        let (orders, reports) = pipes
+            .ok_or_else(|| io::Error::other("cannot open a pipe to znode's background process"))?;
         Ok(Self { process, orders, reports: BufReader::new(reports).lines() })
     }
 
@@ -266,7 +265,7 @@ impl<'a> Running<'a> {
         let id = id_of(&process).map_or(0, Pid::as_raw);
         let number = if has_terminal { id } else { -id };
         let target = Target::new(number, getpgrp(), orphans)
-            .ok_or_else(|| io::Error::other("cannot determine the process id of the command"))?;
+            .ok_or_else(|| io::Error::other("cannot determine the command's process id"))?;
         holder.send_instruction(Instruction::Started(number)).await;
         Ok((
             Self { job, target: Rc::new(target), gate: Some(gate), lost: None, has_holder: true },
@@ -327,7 +326,7 @@ impl<'a> Running<'a> {
                     }
                     Some(Report::Acquired { .. } | Report::Skipped) | None => {
                         self.has_holder = false;
-                        let why = "the background process of znode has ended";
+                        let why = "znode's background process has ended";
                         self.lost.get_or_insert(why.to_owned());
                         Input::Lost
                     }

@@ -81,7 +81,7 @@ impl fmt::Display for CommandError {
             Self::Usage { command, problem } => write!(f, "{problem}; usage: {command}"),
             Self::Missing(path) => write!(f, "Node does not exist: {path}"),
             Self::Client(error) => refusal(error, f),
-            Self::Output(error) => write!(f, "cannot print the answer: {error}"),
+            Self::Output(error) => write!(f, "cannot print the result: {error}"),
         }
     }
 }
@@ -110,10 +110,7 @@ fn refusal(error: &znode::Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         }
         (ErrorKind::BadVersion, _) => write!(f, "Version is not valid: {node} has another version"),
         (ErrorKind::NoAuth, Some(parent)) => {
-            write!(
-                f,
-                "Insufficient permission: {node}; the access control list of {parent} forbids this"
-            )
+            write!(f, "Insufficient permission: {node}; the ACL of {parent} forbids this")
         }
         (ErrorKind::NoAuth, None) => write!(f, "Insufficient permission: {node}"),
         _ => write!(f, "{error}"),

@@ -112,7 +112,7 @@ impl Parser {
     /// Returns what is missing.
     pub(crate) fn finish(self) -> Result<Contents, String> {
         if self.has_first_line && !self.has_last_line {
-            let why = "the export is incomplete: it was interrupted, or the file was cut";
+            let why = "the export is incomplete: it was interrupted, or the file was truncated";
             return Err(self.unreadable(b"", &format!("the last line is missing, so {why}")));
         }
         if self.nodes == 0 {
@@ -136,9 +136,7 @@ impl Parser {
             self.has_first_line = true;
             return match number("version") {
                 Some(VERSION) => Ok(None),
-                _ => {
-                    Err(format!("expected the version {VERSION}; a higher one needs a newer znode"))
-                }
+                _ => Err(format!("expected version {VERSION}; a higher one needs a newer znode")),
             };
         }
         if has("end") {
@@ -193,7 +191,7 @@ fn object(line: &[u8]) -> Result<Option<Map<String, Value>>, String> {
             Err(format!("{ONE_A_LINE}; `jq -c .` converts pretty-printed JSON"))
         }
         Err(error) if error.is_eof() => {
-            Err(format!("the line is incomplete: the file was cut, or else {ONE_A_LINE}"))
+            Err(format!("the line is incomplete: the file was truncated, or else {ONE_A_LINE}"))
         }
         Err(error) => {
             // The error names a line, too, which is always the first one.
@@ -231,12 +229,12 @@ mod tests {
         for (line, part) in [
             ("x", "line 2, after the node \"/\": expected value at column 1"),
             ("[]", "not in a list"),
-            ("{}", "line 2: the field `path` is missing"),
+            ("{}", "line 2: the `path` field is missing"),
             (r#"{"path":"a"}"#, "does not start with '/'"),
             (r#"{"path":"/a/b"}"#, "only once, and after its parent"),
             (r#"{"path":"/"}"#, "must appear only once"),
             (r#"{"path":"/a","acls":[]}"#, "unknown field \"acls\"; known: path"),
-            (r#"{"path":"/a","data":1}"#, "line 2: node \"/a\": data: expected a text"),
+            (r#"{"path":"/a","data":1}"#, "line 2: node \"/a\": data: expected a string"),
             (r#"{"path":"/a","data":"x"#, "line 2: node \"/a\": the line is incomplete"),
             (r#"{"path":"/a","data_base64":"?"}"#, "data_base64: "),
             (r#"{"path":"/a","acl":[]}"#, "acl: expected a list"),

@@ -93,7 +93,7 @@ impl NodeRecord {
     /// # Errors
     /// Returns what is wrong, with the path of the node if the line has one.
     pub(crate) fn from_json(mut object: Map<String, Value>) -> Result<Self, String> {
-        let path = take_text(&mut object, "path")?.ok_or("the field `path` is missing")?;
+        let path = take_text(&mut object, "path")?.ok_or("the `path` field is missing")?;
         if path.len() > NAME_LEN_MAX {
             return Err(format!("the path has {} bytes; {NAME_LEN_MAX} are allowed", path.len()));
         }
@@ -109,7 +109,7 @@ impl NodeRecord {
             (None, None) => Some(Vec::new()),
             (Some(Value::Null), None) => None,
             (Some(Value::String(text)), None) => Some(text.into_bytes()),
-            (Some(_), None) => return Err("data: expected a text or null".to_owned()),
+            (Some(_), None) => return Err("data: expected a string or null".to_owned()),
             (None, Some(text)) => {
                 Some(STANDARD.decode(text).map_err(|error| format!("data_base64: {error}"))?)
             }
@@ -148,12 +148,12 @@ fn take_text(object: &mut Map<String, Value>, name: &str) -> Result<Option<Strin
     match object.remove(name) {
         None => Ok(None),
         Some(Value::String(text)) => Ok(Some(text)),
-        Some(_) => Err(format!("{name}: expected a text")),
+        Some(_) => Err(format!("{name}: expected a string")),
     }
 }
 
 fn parse_acl(value: &Value) -> Result<Vec<Acl>, String> {
-    let wrong = || r#"acl: expected a list of texts, such as ["world:anyone:r"]"#.to_owned();
+    let wrong = || r#"acl: expected a list of strings, such as ["world:anyone:r"]"#.to_owned();
     let entries = value.as_array().filter(|entries| !entries.is_empty()).ok_or_else(wrong)?;
     let entry = |value: &Value| {
         let text = value.as_str().ok_or_else(wrong)?;

@@ -61,7 +61,7 @@ impl Job<'_> {
         while let Some(record) = records.next()? {
             let acl = record.acl.as_deref().unwrap_or_default();
             if acl.iter().any(access::is_auth) {
-                let what = "the scheme `auth` in its access control list needs credentials";
+                let what = "the `auth` scheme in its ACL needs credentials";
                 return Err(Failure::usage(format!("node {:?}: {what}", record.path)));
             }
             hash.update(&record.path);
@@ -115,7 +115,7 @@ impl Job<'_> {
                     }
                     _ if !self.marks.has_identity && needs_identity(entry) => {
                         let what = "cannot be written safely: that needs credentials, or servers \
-                                    with the scheme `digest`";
+                                    with the `digest` scheme";
                         return Err(denied(&path, what));
                     }
                     _ => largest.add(&path, record.bytes().len(), self.request_len(record)),
@@ -165,7 +165,7 @@ impl Job<'_> {
         }
         if writes_acl {
             let answer = self.client.set_acl(&path, entry.record.acl_or_open(), NO_VERSION).await;
-            permitted(answer, &path, "change that list")?;
+            permitted(answer, &path, "change that ACL")?;
         }
         Ok(())
     }
@@ -175,7 +175,7 @@ impl Job<'_> {
             return Ok(());
         }
         Err(Failure::usage(format!(
-            "node {path:?}: the server refuses an entry of the access control list with the scheme \
+            "node {path:?}: the server refuses an ACL entry with the scheme \
              {:?}; correct it, or export again with --no-acl",
             entry.scheme()
         )))
@@ -247,8 +247,8 @@ fn needs_identity(Entry { record, has_children, state }: &Entry) -> bool {
 fn of_another_import(path: &str) -> Failure {
     let what = format!(
         "node {path:?} belongs to an unfinished import of another input; complete that import \
-         first\n--overwrite replaces the data and the access control list of the node, and opens \
-         it to all clients if the input has no lists"
+         first\n--overwrite replaces the node's data and ACL, and opens \
+         it to all clients if the input has no ACLs"
     );
     Failure::new(exit_code::CONFLICT, what)
 }
@@ -258,7 +258,7 @@ fn permitted<T>(answer: Result<T, Error>, path: &str, action: &str) -> Result<()
     match answer {
         Err(error) if error.kind() == ErrorKind::NoAuth => {
             let what = format!(
-                "node {path:?}: its access control list does not let you {action}; allow that with \
+                "node {path:?}: its ACL does not let you {action}; allow that with \
                  `znode acl set`, or use other credentials (see `znode --help`)"
             );
             Err(Failure::new(exit_code::DENIED, what))

@@ -124,8 +124,8 @@ fn complete(path: &str, acl: Vec<Acl>) -> Result<Vec<Acl>, Failure> {
         return Ok(acl);
     }
     let what = format!(
-        "{path:?}: reading the complete access control list requires the permission a(dmin); add \
-         credentials, or use --no-acl to skip these lists"
+        "{path:?}: reading the complete ACL requires the a(dmin) permission; add \
+         credentials, or use --no-acl to skip the ACLs"
     );
     Err(Failure::new(exit_code::DENIED, what))
 }

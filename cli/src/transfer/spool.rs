@@ -160,8 +160,8 @@ fn store(mut record: NodeRecord, file: &mut BufWriter<&File>) -> io::Result<u64>
 
 pub(super) fn unusable(error: &io::Error) -> Failure {
     let what = format!(
-        "cannot keep the input in a temporary file in {}: {error}; the environment variable TMPDIR \
-         can name another folder",
+        "cannot keep the input in a temporary file in {}: {error}; the TMPDIR environment variable \
+         can name another directory",
         env::temp_dir().display()
     );
     Failure::new(exit_code::OTHER, what)

@@ -100,7 +100,7 @@ impl<'a> Survey<'a> {
             State::Unreadable => {
                 return Err(denied(
                     &self.job.path_of(wanted),
-                    "exists, and its access control list does not let you compare it with the \
+                    "exists, and its ACL does not let you compare it with the \
                      input; use other credentials (see `znode --help`)\nif an import was \
                      interrupted, use its input and credentials; if an import has finished this \
                      node, add --skip-unreadable",
@@ -156,7 +156,7 @@ impl<'a> Survey<'a> {
             let what = match (is_marked, changes.data) {
                 (true, _) => "belongs to an unfinished import; use its input and credentials",
                 (false, true) => {
-                    "has other data, and its access control list does not let you read that list \
+                    "has other data, and its ACL does not let you read that ACL \
                      completely; use other credentials (see `znode --help`)"
                 }
                 (false, false) => return Ok(State::Unreadable),

@@ -103,7 +103,7 @@ async fn write_that_an_existing_node_forbids_is_refused_before_the_first_write()
     for (perms, last, part) in [
         ("drwa", json!({ "path": "/z/new" }), "create children"),
         ("cdra", json!({ "path": "/z", "data": "new" }), "write its data"),
-        ("cdrw", json!({ "path": "/z", "acl": ["world:anyone:r"] }), "change that list"),
+        ("cdrw", json!({ "path": "/z", "acl": ["world:anyone:r"] }), "change that ACL"),
     ] {
         let (root, node) = (format!("/{perms}"), format!("/{perms}/z"));
         fixture.ok(&["create", "--parents", &node]).await;
@@ -112,7 +112,7 @@ async fn write_that_an_existing_node_forbids_is_refused_before_the_first_write()
         fixture.ok(&["acl", "set", &node, &format!("world:anyone:{perms}")]).await;
         let refused = fixture.run_with(&["import", "--overwrite", &root], file.as_bytes()).await;
         assert_eq!(fixture.ok(&["ls", &root]).await, "z\n");
-        refused.failed(5, &format!("{node:?}: its access control list does not let you {part}"));
+        refused.failed(5, &format!("{node:?}: its ACL does not let you {part}"));
         // A node that needs no write may forbid it.
         fixture.run_with(&["import", &root], lines(&["/", "/a", "/z"]).as_bytes()).await.text();
     }

@@ -69,7 +69,7 @@ async fn interrupted_import_can_be_continued() {
     assert_eq!(import(&["--overwrite"]).await.json(), told(1, 1, 2));
     assert_eq!(fixture.ok(&["get", "/i/c"]).await, "/c");
 
-    fixture.run_with(&["import", "/i"], b"{}").await.failed(2, "line 1: the field `path`");
+    fixture.run_with(&["import", "/i"], b"{}").await.failed(2, "line 1: the `path` field");
     fixture.run_with(&["import", "/x/y"], text.as_bytes()).await.failed(3, "--parents");
 }
 

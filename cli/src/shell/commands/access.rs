@@ -94,7 +94,7 @@ fn parse_entry(entry: &str) -> Result<Acl, String> {
         // The rest of the entry may contain a password.
         let scheme = entry.split(':').next().unwrap_or_default();
         return Err(format!(
-            "the access control entry that begins with \"{scheme}\" is malformed: expected \
+            "the ACL entry that begins with \"{scheme}\" is malformed: expected \
              scheme:id:permissions, such as world:anyone:cdrwa"
         ));
     };
