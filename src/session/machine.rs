@@ -276,7 +276,7 @@ impl<R> Session<R> {
     }
 
     /// Returns the session's current stats.
-    #[doc(alias("stats", "metrics"))]
+    #[doc(alias = "metrics")]
     pub fn stats(&self) -> SessionStats {
         SessionStats {
             in_flight: self.pending.len(),
