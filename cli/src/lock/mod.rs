@@ -8,6 +8,7 @@
 
 mod acquire;
 mod clock;
+mod cooldown;
 mod family;
 mod holder;
 mod interruption;
@@ -51,33 +52,43 @@ pub(crate) const RUN: &str = "--run-command";
 /// The arguments of `znode lock`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The command gets the environment variables ZNODE_LOCK_PATH and ZNODE_LOCK_TOKEN. The token is a
-number that is higher for each later holder: systems that compare it can refuse a former holder.
-The command can use the terminal. On a terminal, `znode` says whom it waits for.
+The command gets the ZNODE_LOCK_PATH and ZNODE_LOCK_TOKEN environment variables. The latter is the
+fencing token, which is higher for each later holder: systems that compare it can refuse a former
+holder. The command can use the terminal. On a terminal, `znode` names the holder while it waits.
 
 If the lock is lost, or no server has confirmed it in time, the command gets SIGTERM, and SIGKILL
-after the grace period. Other signals to `znode` are passed on to the command. While `znode` waits
-for the lock or releases it, a signal ends `znode` itself, even if no server answers. The lock is
+after the grace period. Other signals to `znode` are forwarded to the command. While `znode` waits
+for the lock or releases it, a signal ends `znode` itself, even if no server replies. The lock is
 then free when the session ends, at the latest.
+
+With --cooldown, a command that exits with 0 is recorded in the node PATH-cooldown. A later call
+waits for the lock as usual. It then skips the command if the two calls asked for the lock less than
+TIME apart, by ZooKeeper's clock. --cooldown 0 always runs the command, and records its success.
 
 Exit codes:
   that of the command, or 128+N if signal N has ended the command or `znode`
-  2    the command line or the file ensembles.toml is wrong
+  0    also if --cooldown has skipped the command
+  2    the command line or ensembles.toml is invalid
   124  the lock was not acquired, with --no-wait or --timeout; -E sets another code
-  125  `znode` has failed, or the command has returned 0 but the lock was lost or not released
+  125  `znode` has failed, or the command has returned 0 but the lock was lost or not released, or
+       the run was not recorded for --cooldown
   126  the command cannot be run
   127  the command was not found
 
 Examples:
   znode lock /locks/backup -- backup.sh --full
-  znode lock --no-wait -E 0 /locks/backup -- backup.sh   # for cron: silent if it runs elsewhere
+  znode lock --cooldown 12h --timeout 2h /locks/backup -- backup.sh   # daily cron job on many hosts
+  znode lock --no-wait -E 0 /locks/sync -- sync.sh                    # silent if it runs elsewhere
   znode lock --permits 3 /locks/downloads -- wget https://example.com/file")]
 pub(crate) struct Lock {
-    /// The node of the lock; it is created if it does not exist
+    /// The lock's node; it is created if it does not exist
     path: String,
     /// Lets N commands run at the same time. All of them must be started with the same N
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     permits: Option<u32>,
+    /// Skips the command, and exits with 0, if a successful run began within this time
+    #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "permits")]
+    cooldown: Option<Duration>,
     #[command(flatten)]
     run: RunArgs,
 }
@@ -85,15 +96,15 @@ pub(crate) struct Lock {
 /// The arguments of `znode elect`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-The candidates become leader in the order in which they came. Programs that use Curator's
-LeaderLatch can be candidates in the same election. Signals, exit codes and the
-environment of the command are those of `znode lock`.
+The candidates become leader in the order in which they joined. Applications that use Curator's
+LeaderLatch can be candidates in the same election. Signals, exit codes and the command's
+environment are those of `znode lock`.
 
 Examples:
   znode elect /leaders/scheduler -- scheduler
   znode elect --id host-1 /leaders/scheduler -- scheduler")]
 pub(crate) struct Elect {
-    /// The node of the election; it is created if it does not exist
+    /// The election's node; it is created if it does not exist
     path: String,
     #[command(flatten)]
     run: RunArgs,
@@ -111,16 +122,15 @@ struct RunArgs {
     /// After giving up, exits with this code instead of 124, and prints nothing
     #[arg(short = 'E', long, value_name = "CODE", requires = "limit")]
     conflict_exit_code: Option<u8>,
-    /// How long the command may take to end after SIGTERM
+    /// The grace period: how long the command may take to exit after SIGTERM
     #[arg(long, value_name = "TIME", default_value = "3s", value_parser = duration)]
     grace: Duration,
     /// The session timeout: how long others wait for the lock after this machine has crashed. The
-    /// lock survives interruptions of the connection that are several times shorter; default: the
-    /// setting session_timeout, or 30s
+    /// lock survives disconnections that are several times shorter; default: the session_timeout
+    /// setting, or 30s
     #[arg(long, value_name = "TIME", value_parser = duration)]
     session_timeout: Option<Duration>,
-    /// A text in the node of the lock that identifies this process; default: its host and process
-    /// number
+    /// Identifies this process in its lock node; default: its host name and process id
     #[arg(long, value_name = "TEXT")]
     id: Option<String>,
     /// The command and its arguments
@@ -132,6 +142,8 @@ struct RunArgs {
 struct Job<'a> {
     path: &'a str,
     kind: Kind,
+    /// The length of the cooldown. Only a mutex has one.
+    cooldown: Option<Duration>,
     run: &'a RunArgs,
 }
 
@@ -158,8 +170,16 @@ impl Lock {
         arguments: &[OsString],
         is_holder: bool,
     ) -> Result<u8, Failure> {
+        if self.cooldown.is_some() && self.path == "/" {
+            return Err(Failure::usage(
+                "--cooldown keeps its record beside the lock, so the lock cannot be \"/\"; use a \
+                 path such as /locks/backup",
+            ));
+        }
+
         let kind = self.permits.map_or(Kind::Mutex, Kind::Semaphore);
-        Job { path: &self.path, kind, run: &self.run }.run(settings, arguments, is_holder).await
+        let job = Job { path: &self.path, kind, cooldown: self.cooldown, run: &self.run };
+        job.run(settings, arguments, is_holder).await
     }
 }
 
@@ -174,7 +194,7 @@ impl Elect {
         arguments: &[OsString],
         is_holder: bool,
     ) -> Result<u8, Failure> {
-        let job = Job { path: &self.path, kind: Kind::Election, run: &self.run };
+        let job = Job { path: &self.path, kind: Kind::Election, cooldown: None, run: &self.run };
         job.run(settings, arguments, is_holder).await
     }
 }
