@@ -1,6 +1,9 @@
 //! Paths of nodes: the [`Path`] type, which is always valid, and functions for paths in strings.
 
-use std::fmt;
+use std::fmt::{self, Write};
+
+/// The name of the empty key, because a node's name cannot be empty.
+const EMPTY_KEY: &str = "%";
 
 /// A valid absolute path of a node. It starts with `/`, and has no empty component, no component
 /// `.` or `..`, no slash at the end, no control or private-use character, and no character from
@@ -44,6 +47,8 @@ enum Reason {
     RelativeComponent,
     #[error("it has the character {0:?}, which ZooKeeper does not allow")]
     Character(char),
+    #[error("it is not the name of a key, as `path::encode_key` writes it")]
+    NotAKey,
 }
 
 impl InvalidPath {
@@ -237,6 +242,67 @@ pub fn parent(path: &str) -> Option<&str> {
     }
 }
 
+/// Returns a valid node name for any key, such as a customer's name or a URL. Different keys get
+/// different names, and [`decode_key`] returns the key of a name.
+///
+/// ```
+/// use znode::path;
+///
+/// let lock = path::join("/locks/pages", &path::encode_key("example.com/a b"));
+/// assert_eq!(lock, "/locks/pages/example%2Ecom%2Fa%20b");
+/// assert_eq!(path::encode_key(".."), "%2E%2E");
+/// assert_eq!(path::encode_key(""), "%");
+/// ```
+///
+/// ASCII letters and digits stay as they are. Each other byte of the key's UTF-8 becomes `%XX`, with
+/// two hexadecimal digits in capitals. The empty key becomes `%`. So a name is up to three times as
+/// long as its key, and never ends with a suffix that recipes add, such as `-locks`.
+///
+/// This rule will not change. An application in another language that shares the nodes must follow
+/// it exactly: the usual URL encoders keep characters such as `-` and `.`, and two names for one key
+/// would be two locks. Keys are not normalized, so `A` and `a` are different keys.
+#[doc(alias("escape", "percent_encode", "sanitize"))]
+pub fn encode_key(key: &str) -> String {
+    if key.is_empty() {
+        return EMPTY_KEY.to_owned();
+    }
+
+    let mut name = String::with_capacity(key.len());
+    for byte in key.bytes() {
+        if byte.is_ascii_alphanumeric() {
+            name.push(char::from(byte));
+        } else {
+            write!(name, "%{byte:02X}").expect("writing to a string cannot fail");
+        }
+    }
+    name
+}
+
+/// Returns the key for which [`encode_key`] returns `name`.
+///
+/// ```
+/// use znode::path;
+///
+/// assert_eq!(path::decode_key("example%2Ecom")?, "example.com");
+/// assert!(path::decode_key("example.com").is_err());
+/// # Ok::<(), znode::InvalidPath>(())
+/// ```
+///
+/// # Errors
+/// [`InvalidPath`] if `encode_key` returns this name for no key. That includes other spellings of a
+/// key, such as `%2e` for `%2E`, or `%41` for `A`.
+#[doc(alias("unescape", "percent_decode"))]
+pub fn decode_key(name: &str) -> Result<String, InvalidPath> {
+    if name == EMPTY_KEY {
+        return Ok(String::new());
+    }
+
+    match percent_decode(name) {
+        Some(key) if encode_key(&key) == name => Ok(key),
+        _ => Err(InvalidPath { path: name.to_owned(), reason: Reason::NotAKey }),
+    }
+}
+
 /// Checks a path as ZooKeeper's `PathUtils.validatePath` does.
 ///
 /// ```
@@ -276,6 +342,18 @@ pub fn validate_sequential(path: &str) -> Result<(), InvalidPath> {
         }
     };
     checked.map_err(|reason| InvalidPath { path: path.to_owned(), reason })
+}
+
+/// Replaces each `%XX` with its byte. Returns `None` if one is incomplete, or the result is not UTF-8.
+fn percent_decode(name: &str) -> Option<String> {
+    let mut parts = name.split('%');
+    let mut bytes = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, plain) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend_from_slice(plain.as_bytes());
+    }
+    String::from_utf8(bytes).ok()
 }
 
 fn check(path: &str) -> Result<(), Reason> {

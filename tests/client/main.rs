@@ -21,6 +21,7 @@
 //! | `missing_operations` | servers that do not know an operation |
 //! | `older_replies` | replies that only Apache's servers send, most of them before 3.9 |
 //! | `paths`, `tree` | whole paths and subtrees, quotas |
+//! | `keys` | node names for arbitrary keys |
 //! | `proven` | writes that are proven after a lost reply |
 //! | `transact` | transactions that are repeated after a conflict |
 //! | `features` | compressed data, and values of the user's own types |
@@ -56,6 +57,7 @@ mod follow;
 mod hostile;
 mod hosts;
 mod identities;
+mod keys;
 mod missing_operations;
 mod multi;
 mod multi_read;
