@@ -156,6 +156,8 @@
 //!   mechanisms need no feature, and Kerberos is in the `znode-gssapi` package;
 //! - `serde`: `Client::typed`, values of your own types as JSON; serde's traits for
 //!   [`ConnectConfig`] and [`Zxid`];
+//! - `session-file`: `ConnectOptions::session_file`, with which a crashed process gets its locks
+//!   again as soon as it is restarted;
 //! - `tls`: `tls://` servers, by rustls and ring;
 //! - `tls-system-roots`: `tls`, and trust in the authorities that the operating system trusts;
 //! - `tls-installed-provider`: instead of these two, for applications that

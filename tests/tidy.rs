@@ -15,6 +15,7 @@ const SANS_IO: &[&str] = &[
     "src/error/refusals.rs",
     "src/framework/transact/attempt.rs",
     "src/framework/witness/proof.rs",
+    "src/io/session_file/record.rs",
     "src/types/backoff.rs",
     "src/types/random.rs",
     "src/sasl/",

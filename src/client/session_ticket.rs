@@ -48,18 +48,20 @@ impl SessionTicket {
     /// process uses it: when a supervisor has lost a session, it opens a new session and closes the
     /// old one.
     ///
+    /// For a restart after a crash, use `ConnectOptions::session_file`, which makes sure of that.
+    ///
+    /// Until a server has confirmed the session, as right after
+    /// [`Supervisor::start`](crate::Supervisor::start), the ticket has the id 0 and names no session.
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
-    /// use znode::{ConnectOptions, SessionId, SessionTicket, Zxid};
+    /// use znode::{ConnectOptions, SessionTicket};
     ///
-    /// // Store these three values, and keep the password secret.
-    /// let ticket = SessionTicket::of(&client);
-    /// let (id, password) = (ticket.session_id().0, ticket.password().to_vec());
-    /// let seen = ticket.last_zxid().0;
-    ///
-    /// // If this program crashes, its next run reads them, and closes the old session.
-    /// let crashed = SessionTicket::from_parts(SessionId(id), password, Zxid(seen));
-    /// let client = ConnectOptions::new().replace(crashed).connect("zk1:2181").await?;
+    /// // The client has given up its session, but the servers may still keep it.
+    /// if client.state() == znode::State::Expired {
+    ///     let options = ConnectOptions::new().replace(SessionTicket::of(&client));
+    ///     let client = options.connect("zk1:2181").await?;
+    /// }
     /// # Ok(())
     /// # }
     /// ```

@@ -51,7 +51,7 @@ pub enum ErrorKind {
     /// The connect string is invalid.
     InvalidConnectString,
     /// A setting of a [`ConnectConfig`](crate::ConnectConfig) is missing or refused, or does not
-    /// fit the session.
+    /// fit the session. Or the session file cannot be used.
     InvalidConfig,
     /// The time to live of the new node is too short or too long. Nothing was sent.
     InvalidTtl,

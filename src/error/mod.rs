@@ -375,6 +375,11 @@ impl Error {
         Self::refused("connect", ErrorKind::InvalidConfig).caused_by(io::Error::other(message))
     }
 
+    /// Creates the error of a `detach` whose session file cannot be emptied.
+    pub(crate) fn detach_failed(cause: io::Error) -> Self {
+        Self::refused("detach", ErrorKind::InvalidConfig).caused_by(cause)
+    }
+
     /// Creates the error of a client whose own thread cannot be started.
     pub(crate) fn no_thread(error: &io::Error) -> Self {
         let message = format!("cannot start the client's thread: {error}");

@@ -32,6 +32,7 @@ pub(crate) mod probe;
 pub(crate) mod reconnect_jitter;
 pub(crate) mod runtime;
 pub(crate) mod send_task;
+pub(crate) mod session_file;
 pub(crate) mod shared;
 pub(crate) mod staggered;
 mod state_log;

@@ -20,6 +20,7 @@ use super::last_step::{LastStep, SessionHold};
 use super::lifetime::Lifetime;
 use super::locals::Locals;
 use super::own_thread::Owner;
+use super::session_file::StoredTicket;
 use super::stats::SharedStats;
 use super::submissions::Submissions;
 use super::transport::{Connecting, Connector, Resolving};
@@ -82,6 +83,7 @@ pub(crate) struct Shared {
     pub(crate) contender_name: String,
     pub(crate) purpose: Purpose,
     pub(crate) handover: Handover,
+    pub(crate) stored_ticket: StoredTicket,
     /// Whether `transact` has logged its warning about a missing witness.
     pub(crate) has_warned_of_witness: AtomicBool,
     /// Whether a session with the same options has logged the warning about ClickHouse Keeper.
@@ -156,6 +158,7 @@ impl Shared {
             contender_name: String::new(),
             purpose: Purpose::Standalone,
             handover: Handover::default(),
+            stored_ticket: StoredTicket::default(),
             has_warned_of_witness: AtomicBool::new(false),
             has_warned_of_keeper: Arc::default(),
             has_containers: OnceLock::new(),

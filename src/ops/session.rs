@@ -109,14 +109,22 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The reason why the session has ended, if it ended before the client was detached.
+    /// - The reason why the session has ended, if it ended before the client was detached;
+    /// - `InvalidConfig` if the client has a session file, and cannot empty it. The client is then
+    ///   not detached.
     ///
     /// # Cancel safety
     /// The request is queued when this method is called; dropping the future does not cancel it.
     pub fn detach(&self) -> impl Future<Output = Result<SessionTicket, Error>> + Send + use<> {
-        self.shared().submissions.detach();
+        // First, or this program's next start could close the session under its new owner.
+        let withdrawn = self.shared().stored_ticket.withdraw();
+        if withdrawn.is_ok() {
+            self.shared().submissions.detach();
+        }
+
         let shared = Arc::clone(&self.handle.shared);
         async move {
+            withdrawn.map_err(Error::detach_failed)?;
             shared.ended().await;
             match shared.ending() {
                 Some(Ending::Detached) | None => {

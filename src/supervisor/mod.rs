@@ -155,8 +155,7 @@ impl Supervisor {
     pub async fn connect(mut options: ConnectOptions, connect_string: &str) -> Result<Self, Error> {
         options.purpose = Purpose::Supervised;
         let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
-        options.link_if_simulated(&ensemble);
-        let client = options.clone().connect_to(&ensemble).await?;
+        let client = options.connect_to(&ensemble).await?;
 
         let (supervisor, task) = Self::new(&client, options, ensemble);
         client.runtime().spawn(task.run(client.for_background()));

@@ -188,6 +188,8 @@ impl Task {
 
         let options = self.next.options().create_chroot(false);
         let ensemble = self.next.ensemble();
+        options.store_ticket(&client);
+
         let session_id = client.session_id();
         report(&self.shared, |generation| SupervisorEvent::SessionOpened {
             generation,
@@ -449,6 +451,7 @@ impl Task {
         self.next.record_success();
         self.is_authenticated = true;
         let Some(shared) = self.shared.upgrade() else { return Err(Stop { closer: None }) };
+        self.next.options().store_ticket(&client);
 
         // Under the lock, so that `Supervisor::replace_auth` reaches one of the two clients.
         let mut current = shared.current();

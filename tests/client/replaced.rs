@@ -12,6 +12,7 @@ use znode::{
     Supervisor, Zxid,
 };
 use znode_testing::{MemoryConnector, TestingServer};
+use znode_tests::support::{Capture, Wire};
 
 use crate::fixture::reach;
 use crate::paused::now;
@@ -99,6 +100,20 @@ async fn replacing_an_expired_session_causes_no_delay() {
     let replacing = options(&server).replace(SessionTicket::of(&earlier));
     replacing.connect("a").await.unwrap();
     assert!(now() - began < SECOND);
+}
+
+#[tokio::test(start_paused = true)]
+async fn replacing_a_ticket_without_a_session_logs_a_warning() {
+    let server = TestingServer::start().await.unwrap();
+    let starting = Supervisor::start(options(&server), "dead").unwrap();
+    let (log, _guard) = Capture::start();
+
+    let wire = Wire::over(server.connector());
+    let replacing = ConnectOptions::new().replace(SessionTicket::of(&starting.client()));
+    replacing.connector(wire.clone()).connect("a").await.unwrap();
+
+    assert_eq!(log.text().matches("has the session id 0").count(), 1, "{}", log.text());
+    assert_eq!(wire.handshakes().len(), 1);
 }
 
 /// Tests servers that were restored from a backup, so that the session has seen newer transactions.

@@ -32,6 +32,20 @@ fn connect_string_reaches_the_simulated_servers_repeatably() {
 }
 
 #[test]
+fn simulated_client_ignores_its_session_file() {
+    let directory = tempfile::TempDir::new().unwrap();
+    let file = directory.path().join("session");
+    let options = ConnectOptions::new().session_file(&file);
+
+    Simulation::new(1).run(async |world| {
+        options.clone().connect(&servers(&world)).await.unwrap();
+        world.connect_with(options.clone()).await.unwrap();
+        Supervisor::start(options.clone(), &servers(&world)).unwrap();
+    });
+    assert!(!file.exists());
+}
+
+#[test]
 fn supervisor_keeps_its_client_number_in_all_sessions() {
     Simulation::new(1).run(async |world| {
         let options = ConnectOptions::new().own_thread(true);

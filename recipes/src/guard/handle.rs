@@ -398,6 +398,9 @@ impl Guard {
     /// [`renew`](Self::renew) extends the deadline, and a [strict](LockOptions::strict) guard
     /// extends it regularly.
     ///
+    /// The deadline ends with the process if that has a session file
+    /// (`ConnectOptions::session_file`): after a crash, its next start frees the lock at once.
+    ///
     /// After a machine was suspended, the deadline may be wrong, since the monotonic clock can stop
     /// during the suspension. Fencing tokens and guarded writes do not depend on any clock.
     #[doc(alias("lease", "valid_until"))]

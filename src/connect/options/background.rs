@@ -54,8 +54,8 @@ impl ConnectOptions {
     /// sessions: they resume none, and do not fail early.
     ///
     /// # Errors
-    /// `Tls` if the TLS options are missing or cannot be used, `Unreachable` if a thread is needed
-    /// and cannot be started.
+    /// `Tls` if the TLS options are missing or cannot be used, `InvalidConfig` if the session file
+    /// is refused, `Unreachable` if a thread is needed and cannot be started.
     pub(crate) fn start_in_background(
         &mut self,
         ensemble: &ConnectString,
@@ -64,6 +64,7 @@ impl ConnectOptions {
         self.link_if_simulated(ensemble);
         let mut connector = self.secured_connector_blocking().map_err(Error::tls)?;
         check_schemes(ensemble, &*connector)?;
+        self.acquire_session_file()?;
 
         // Only the first session connects without a timeout, and only it may resume another.
         self.fail_fast = false;
@@ -82,7 +83,7 @@ impl ConnectOptions {
         // the chroot.
         let creates_chroot = self.create_chroot && !ensemble.chroot().is_root();
         let mut gate = None;
-        if self.replaced.is_some() || creates_chroot {
+        if self.replaced.is_some() || self.has_predecessor() || creates_chroot {
             let (sender, receiver) = watch::channel(());
             connector = Arc::new(GatedConnector { inner: connector, gate: receiver });
             gate = Some(Gate { _closed: sender });

@@ -50,7 +50,7 @@ impl ConnectOptions {
     /// # Errors
     /// - `InvalidConnectString`, before anything is sent;
     /// - `InvalidConfig` if [`ConnectConfig::options`](crate::ConnectConfig::options) could not
-    ///   read a file with a secret, before anything is sent;
+    ///   read a file with a secret, or the session file is refused, before anything is sent;
     /// - `Tls(NotConfigured)`, or another error of the TLS options, before anything is sent;
     /// - `ConnectTimeout` if no server has confirmed the session in time. If the newest attempt has
     ///   failed because of TLS, the error is `Tls` instead. For each server, the message says why
@@ -71,16 +71,20 @@ impl ConnectOptions {
     ///
     /// # Panics
     /// In a tokio runtime without time or IO, unless the client has its own thread.
-    pub async fn connect(self, connect_string: &str) -> Result<Client, Error> {
+    pub async fn connect(mut self, connect_string: &str) -> Result<Client, Error> {
         let ensemble = connect_string.parse().map_err(Error::invalid_connect_string)?;
         self.connect_to(&ensemble).await
     }
 
     /// Does what [`connect`](Self::connect) does, with a connect string that was parsed before.
-    pub(crate) async fn connect_to(mut self, ensemble: &ConnectString) -> Result<Client, Error> {
+    /// Afterwards, these options have the simulated link and the session file for later sessions.
+    pub(crate) async fn connect_to(&mut self, ensemble: &ConnectString) -> Result<Client, Error> {
         self.link_if_simulated(ensemble);
+        self.acquire_session_file()?;
+
         let client = self.begin(ensemble).await?;
         self.complete(ensemble, &client).await?;
+        self.store_ticket(&client);
         Ok(client)
     }
 
@@ -104,12 +108,13 @@ impl ConnectOptions {
         self.prepare(ensemble, client).await
     }
 
-    /// Closes the replaced session and prepares the chroot, once `client` is authenticated.
+    /// Closes the replaced sessions and prepares the chroot, once `client` is authenticated.
     pub(crate) async fn prepare(
         &self,
         ensemble: &ConnectString,
         client: &Client,
     ) -> Result<(), Error> {
+        self.close_predecessor(ensemble, client).await;
         self.close_replaced(ensemble, client).await;
         if !ensemble.chroot().is_root() {
             self.prepare_chroot(client).await?;
@@ -201,15 +206,16 @@ impl ConnectOptions {
 
     /// Lets the simulation of this thread connect the client, if `ensemble` names its servers. All
     /// sessions with these options then share one simulated link.
-    pub(crate) fn link_if_simulated(&mut self, ensemble: &ConnectString) {
+    pub(super) fn link_if_simulated(&mut self, ensemble: &ConnectString) {
         let Some(hooks) = HOOKS.get() else { return };
-        if self.connector.is_some() {
-            return;
-        }
-
         let simulated_host =
             ensemble.hosts().iter().find(|host| host.host().ends_with(SIMULATED_DOMAIN));
-        if let Some(host) = simulated_host {
+        let Some(host) = simulated_host else { return };
+
+        // A real file would carry a ticket from one run into another, whose sessions have the same
+        // ids.
+        self.session_file_path = None;
+        if self.connector.is_none() {
             // Another thread would not follow the virtual time.
             *self = (hooks.link)(self.clone().own_thread(false), host);
         }

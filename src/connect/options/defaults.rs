@@ -48,6 +48,8 @@ impl ConnectOptions {
             resume: None,
             replaced: None,
             is_replaced_explicitly: false,
+            session_file_path: None,
+            session_file: None,
             auth: Vec::new(),
             limits: LIMITS,
             hosts: Hosts::Shuffled,

@@ -9,6 +9,8 @@ mod connect;
 
 mod session;
 
+mod session_file;
+
 mod security;
 
 mod servers;
@@ -18,6 +20,7 @@ mod requests;
 pub(crate) mod background;
 mod replace;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -27,6 +30,7 @@ use crate::connect::config::Origin;
 use crate::hosts::HostProvider;
 use crate::hosts::connect_string::HostPort;
 use crate::io::runtime::Runtime;
+use crate::io::session_file::SessionFile;
 #[cfg(feature = "__tls")]
 use crate::io::tls::TlsOptions;
 use crate::io::transport::Connector;
@@ -100,6 +104,10 @@ pub struct ConnectOptions {
     replaced: Option<SessionTicket>,
     /// Whether the application has named the replaced session. Otherwise a supervisor has.
     is_replaced_explicitly: bool,
+    /// The session file that the application has named, until a client or supervisor acquires it.
+    session_file_path: Option<PathBuf>,
+    /// The session file of the client or supervisor that owns this copy of the options.
+    session_file: Option<Arc<SessionFile>>,
     pub(crate) auth: Vec<(String, Secret)>,
     limits: Limits,
     hosts: Hosts,

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::ConnectOptions;
 use crate::client::Client;
 use crate::client::session_ticket::SessionTicket;
+use crate::proto::SessionId;
 use crate::session::Ending;
 use crate::types::random::Random;
 
@@ -129,9 +130,16 @@ impl ConnectOptions {
     /// earlier session before it returns.
     ///
     /// Without this option, the locks and ephemeral nodes of the earlier session can block the new
-    /// session for up to a session timeout. This happens when a process crashes and is started
-    /// again. It also happens after an outage of all servers: the client has given up its session,
-    /// but the restarted servers still keep this session, and its timeout begins again.
+    /// session for up to a session timeout. This happens after an outage of all servers: the client
+    /// has given up its session, but the restarted servers still keep this session, and its timeout
+    /// begins again.
+    ///
+    /// The earlier session is closed even if a living process uses it. So do not store tickets for
+    /// a restart after a crash: a second instance would read them, too. Use `session_file`, of the
+    /// `session-file` feature, which first proves that the earlier process is dead.
+    ///
+    /// A ticket that was taken before its client had a session has the id 0. This method logs a
+    /// warning for such a ticket, and no session is closed.
     ///
     /// `connect` waits for at most 5 seconds until the earlier session is closed, and logs a
     /// warning if that has failed. A [`Supervisor`](crate::Supervisor) replaces its sessions by
@@ -149,6 +157,15 @@ impl ConnectOptions {
     /// # }
     /// ```
     pub fn replace(mut self, earlier: SessionTicket) -> Self {
+        if earlier.session_id() == SessionId::NONE {
+            tracing::warn!(
+                "the ticket for ConnectOptions::replace has the session id 0, so no session is \
+                 closed; take the ticket after the client has connected"
+            );
+            self.replaced = None;
+            return self;
+        }
+
         self.replaced = Some(earlier);
         self.is_replaced_explicitly = true;
         self

@@ -150,6 +150,13 @@ fn enter_state(
             shared.set_unresolved(lookups.running());
         }
         shared.handover.record(session);
+
+        // A ticket that stays is harmless, but costs the next start further connections.
+        if session.is_end_confirmed()
+            && let Err(error) = shared.stored_ticket.withdraw()
+        {
+            tracing::warn!(%error, "the session file keeps the ticket of a session that has ended");
+        }
     }
 
     log_state(state, ending, shared, session.host());

@@ -1,9 +1,10 @@
 //! A process that holds a lock, for tests that stop it, continue it and kill it:
-//! `lock-holder-under-test CONNECT TIMEOUT_MS hold|count`.
+//! `lock-holder-under-test CONNECT TIMEOUT_MS hold|supervise|count [SESSION_FILE]`.
 //!
 //! `hold` takes the lock, reports that, and writes under the lock when it reads a line of input.
+//! `supervise` does the same with a supervisor.
 //! `count` adds one to a counter under the lock, again and again, and opens a new session whenever
-//! the previous one has ended. Both print a line for each result.
+//! the previous one has ended. All print a line for each result.
 
 use std::env;
 use std::error::Error;
@@ -11,7 +12,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
-use znode::{Client, ConnectOptions, Outcome, Version};
+use znode::{Client, ConnectOptions, Outcome, Supervisor, Version};
 use znode_recipes::{LockError, LockErrorKind, Mutex};
 
 const LOCK: &str = "/locks/one";
@@ -22,19 +23,29 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let args: Vec<String> = env::args().skip(1).collect();
-    let [connect, timeout_ms, what] = &args[..] else {
-        return Err("usage: lock-holder-under-test CONNECT TIMEOUT_MS hold|count".into());
+    let [connect, timeout_ms, what, ..] = &args[..] else {
+        return Err("usage: lock-holder-under-test CONNECT TIMEOUT_MS MODE [SESSION_FILE]".into());
     };
-    let options = ConnectOptions::new().session_timeout(Duration::from_millis(timeout_ms.parse()?));
+
+    let timeout = Duration::from_millis(timeout_ms.parse()?);
+    let mut options = ConnectOptions::new().session_timeout(timeout);
+    if let Some(file) = args.get(3) {
+        options = options.session_file(file);
+    }
+
     match &what[..] {
         "hold" => hold(&options.connect(connect).await?).await,
+        "supervise" => {
+            let supervisor = Supervisor::start(options, connect)?;
+            hold(&supervisor.client()).await
+        }
         "count" => loop {
             // The process may be stopped while it connects.
             if let Ok(client) = options.clone().connect(connect).await {
                 count(&client).await?;
             }
         },
-        other => Err(format!("{other}: must be hold or count").into()),
+        other => Err(format!("{other}: must be hold, supervise or count").into()),
     }
 }
 

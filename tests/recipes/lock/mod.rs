@@ -14,6 +14,8 @@ mod paused;
 mod processes;
 mod progress;
 mod read_write;
+#[cfg(target_os = "linux")]
+mod restart;
 mod semaphore;
 mod timeout;
 mod watches;
