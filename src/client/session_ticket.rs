@@ -51,7 +51,8 @@ impl SessionTicket {
     /// For a restart after a crash, use `ConnectOptions::session_file`, which makes sure of that.
     ///
     /// Until a server has confirmed the session, as right after
-    /// [`Supervisor::start`](crate::Supervisor::start), the ticket has the id 0 and names no session.
+    /// [`Supervisor::start`](crate::Supervisor::start), the ticket has the id 0 and names no
+    /// session.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

@@ -254,13 +254,13 @@ pub fn parent(path: &str) -> Option<&str> {
 /// assert_eq!(path::encode_key(""), "%");
 /// ```
 ///
-/// ASCII letters and digits stay as they are. Each other byte of the key's UTF-8 becomes `%XX`, with
-/// two hexadecimal digits in capitals. The empty key becomes `%`. So a name is up to three times as
-/// long as its key, and never ends with a suffix that recipes add, such as `-locks`.
+/// ASCII letters and digits stay as they are. Each other byte of the key's UTF-8 becomes `%XX`,
+/// with two hexadecimal digits in capitals. The empty key becomes `%`. So a name is up to three
+/// times as long as its key, and never ends with a suffix that recipes add, such as `-locks`.
 ///
 /// This rule will not change. An application in another language that shares the nodes must follow
-/// it exactly: the usual URL encoders keep characters such as `-` and `.`, and two names for one key
-/// would be two locks. Keys are not normalized, so `A` and `a` are different keys.
+/// it exactly: the usual URL encoders keep characters such as `-` and `.`, and two names for one
+/// key would be two locks. Keys are not normalized, so `A` and `a` are different keys.
 #[doc(alias("escape", "percent_encode", "sanitize"))]
 pub fn encode_key(key: &str) -> String {
     if key.is_empty() {
@@ -344,7 +344,8 @@ pub fn validate_sequential(path: &str) -> Result<(), InvalidPath> {
     checked.map_err(|reason| InvalidPath { path: path.to_owned(), reason })
 }
 
-/// Replaces each `%XX` with its byte. Returns `None` if one is incomplete, or the result is not UTF-8.
+/// Replaces each `%XX` with its byte. Returns `None` if one is incomplete, or the result is not
+/// UTF-8.
 fn percent_decode(name: &str) -> Option<String> {
     let mut parts = name.split('%');
     let mut bytes = parts.next()?.as_bytes().to_vec();

@@ -125,8 +125,8 @@ async fn run_with_quorum(successor: &Client, closing: impl Future<Output = ()> +
     });
 }
 
-/// Closes a session within [`CLOSE_TIMEOUT`], and returns whether it has done so. Otherwise logs why
-/// not.
+/// Closes a session within [`CLOSE_TIMEOUT`], and returns whether it has done so. Otherwise logs
+/// why not.
 async fn close_session(
     options: ConnectOptions,
     ensemble: ConnectString,

@@ -11,10 +11,10 @@ use crate::io::session_file::{Record, SessionFile};
 use crate::session::Established;
 
 impl ConnectOptions {
-    /// Stores the ticket of each session in the file at `path`. After a crash, the next start closes
-    /// the dead process's session, as [`replace`](Self::replace) does. So its locks and ephemeral
-    /// nodes are deleted at once, instead of after the session timeout. This method needs the
-    /// `session-file` feature.
+    /// Stores the ticket of each session in the file at `path`. After a crash, the next start
+    /// closes the dead process's session, as [`replace`](Self::replace) does. So its locks and
+    /// ephemeral nodes are deleted at once, instead of after the session timeout. This method needs
+    /// the `session-file` feature.
     ///
     /// ```no_run
     /// # fn example() -> Result<(), znode::Error> {
@@ -36,7 +36,8 @@ impl ConnectOptions {
     /// Give each instance its own file, on a local file system, in a directory that exists and
     /// outlasts the process: an `emptyDir` volume in Kubernetes, or a `RuntimeDirectory` with
     /// `RuntimeDirectoryPreserve=restart` in systemd. The client creates the file, sets its mode to
-    /// 0600, and overwrites whatever it contains. A confirmed close and [`Client::detach`] empty it.
+    /// 0600, and overwrites whatever it contains. A confirmed close and [`Client::detach`] empty
+    /// it.
     ///
     /// Connecting fails with `InvalidConfig` if the file cannot be opened, is a symbolic or hard
     /// link, is not a regular file, or belongs to another user.
@@ -47,8 +48,9 @@ impl ConnectOptions {
     /// (`flock`) until the process ends, even if it is closed before. A ticket is used only if this
     /// lock is free, and the ticket was written to the same inode since the machine's last boot. So
     /// a copied or damaged file has no effect, and the option does not help after a reboot or on
-    /// another machine. One case cannot be detected: after a `detach`, do not write an older content
-    /// back into the file, because the next start would close the session that was handed over.
+    /// another machine. One case cannot be detected: after a `detach`, do not write an older
+    /// content back into the file, because the next start would close the session that was handed
+    /// over.
     ///
     /// The client logs a warning, and continues without the file:
     ///

@@ -17,8 +17,8 @@ const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// Only the owner may read the file, because a ticket contains the session's password.
 const MODE: u32 = 0o600;
 
-/// Opens or creates the file, locks it, and returns it with its identity. Logs a warning and returns
-/// `None` if the cause of a failure is not the path.
+/// Opens or creates the file, locks it, and returns it with its identity. Logs a warning and
+/// returns `None` if the cause of a failure is not the path.
 pub(super) fn open_locked(path: &Path) -> Result<Option<(File, String)>, Error> {
     let refuse = |reason: &str| {
         Error::invalid_config(format!(

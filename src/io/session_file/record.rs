@@ -9,7 +9,8 @@
 use crate::proto::SessionId;
 use crate::types::secret::Secret;
 
-/// How many bytes of a file are read. With a password of the usual 16 bytes, a record has about 150.
+/// How many bytes of a file are read. With a password of the usual 16 bytes, a record has about
+/// 150.
 pub(super) const LEN_MAX: u64 = 4096;
 
 const FORMAT: &str = "znode-session-1";
