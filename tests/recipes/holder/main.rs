@@ -1,10 +1,11 @@
 //! A process that holds a lock, for tests that stop it, continue it and kill it:
-//! `lock-holder-under-test CONNECT TIMEOUT_MS hold|count|job|failing-job`.
+//! `lock-holder-under-test CONNECT TIMEOUT_MS hold|supervise|count|job|failing-job [SESSION_FILE]`.
 //!
 //! `hold` takes the lock, reports that, and writes under the lock when it reads a line of input.
+//! `supervise` does the same with a supervisor.
 //! `count` adds one to a counter under the lock, again and again, and opens a new session whenever
-//! the previous one has ended. Both print a line for each result. The other two are replicas of
-//! a [periodic job](job).
+//! the previous one has ended. All three print a line for each result. The other two are replicas
+//! of a [periodic job](job).
 
 mod job;
 
@@ -25,12 +26,22 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
     let args: Vec<String> = env::args().skip(1).collect();
-    let [connect, timeout_ms, what] = &args[..] else {
-        return Err("usage: lock-holder-under-test CONNECT TIMEOUT_MS WHAT".into());
+    let [connect, timeout_ms, what, ..] = &args[..] else {
+        return Err("usage: lock-holder-under-test CONNECT TIMEOUT_MS MODE [SESSION_FILE]".into());
     };
-    let options = ConnectOptions::new().session_timeout(Duration::from_millis(timeout_ms.parse()?));
+
+    let timeout = Duration::from_millis(timeout_ms.parse()?);
+    let mut options = ConnectOptions::new().session_timeout(timeout);
+    if let Some(file) = args.get(3) {
+        options = options.session_file(file);
+    }
+
     match &what[..] {
         "hold" => hold(&options.connect(connect).await?).await,
+        "supervise" => {
+            let supervisor = Supervisor::start(options, connect)?;
+            hold(&supervisor.client()).await
+        }
         "count" => loop {
             // The process may be stopped while it connects.
             if let Ok(client) = options.clone().connect(connect).await {
@@ -39,7 +50,7 @@ async fn main() -> Result<()> {
         },
         "job" => job::run(&Supervisor::start(options, connect)?, false).await,
         "failing-job" => job::run(&Supervisor::start(options, connect)?, true).await,
-        other => Err(format!("{other}: must be hold, count, job or failing-job").into()),
+        other => Err(format!("{other}: must be hold, supervise, count, job or failing-job").into()),
     }
 }
 
