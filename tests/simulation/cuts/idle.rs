@@ -33,7 +33,7 @@ async fn carry_out(
     path: &'static str,
     checks: &[Check],
 ) -> Result<(), Box<dyn Error>> {
-    let ended = world.program(|servers| program(servers, used, path)).await;
+    let ended = world.program(|servers| program(servers, world.clone(), used, path)).await;
     let (_client, fate) = ended.ok_or("no extra fault is a crash")?;
 
     // Dropped handles clean up in the background.
@@ -44,10 +44,10 @@ async fn carry_out(
 }
 
 /// Returns the last client, and what has happened to the first one.
-async fn program(servers: String, used: Use, path: &str) -> (Client, Fate) {
+async fn program(servers: String, world: World, used: Use, path: &str) -> (Client, Fate) {
     let client = connect(&servers).await;
     let rest = used.begin(&client, path).await.unwrap();
-    // Long enough for the servers to end the session, if the network fails at the first ping.
+    // Long enough for the session to end, if the network fails at the first ping.
     sleep(7 * SECOND).await; // virtual: the clock is paused
     let result = rest.await;
     if !client.state().is_terminal() {
@@ -56,6 +56,12 @@ async fn program(servers: String, used: Use, path: &str) -> (Client, Fate) {
     }
     if let Err(failure) = result {
         assert!(is_end_of_session(&failure), "{failure:?}");
+    }
+
+    // A use expects that its locks are free, and the servers end a session later than its client.
+    let leader = world.cluster().server(world.cluster().leader().await);
+    while leader.ephemerals().await.contains_key(&client.session_id()) {
+        sleep(SECOND).await; // virtual: the clock is paused
     }
 
     let client = connect(&servers).await;

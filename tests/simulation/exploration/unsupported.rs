@@ -40,16 +40,25 @@ fn timeout_of_a_test_mentions_threads() {
     assert!(failure.said.contains("another thread"), "{failure}");
 }
 
-/// Runs itself in another process, to see what the test harness lets through.
+/// Runs a test again in another process, and checks that the harness lets its warning through.
+/// Returns `false` in that process. So the warning does not show in the output of this suite.
+fn has_warned_in_child(test: &str, warning: &str) -> bool {
+    const VARIABLE: &str = "ZNODE_TEST_CHILD";
+    if std::env::var_os(VARIABLE).is_some() {
+        return false;
+    }
+
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    let output = command.arg(test).env(VARIABLE, "1").output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    let printed = String::from_utf8(output.stderr).unwrap();
+    assert!(printed.contains(&format!("warning: {warning}")), "{printed}");
+    true
+}
+
 #[test]
 fn programs_that_only_connect_pass_with_a_visible_warning() {
-    const VARIABLE: &str = "ZNODE_TEST_CHILD";
-    if std::env::var_os(VARIABLE).is_none() {
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        let output = command.arg("programs_that_only_connect").env(VARIABLE, "1").output().unwrap();
-        let printed = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.success(), "{printed}");
-        assert!(printed.contains("warning: the programs only opened and closed"), "{printed}");
+    if has_warned_in_child("programs_that_only_connect", "the programs only opened and closed") {
         return;
     }
 
@@ -86,6 +95,10 @@ async fn await_thread(world: World) -> Checked {
 #[test]
 fn program_that_awaits_a_thread_is_named_in_a_pass_and_in_a_failure() {
     let named = "a program has awaited another thread";
+    if has_warned_in_child("program_that_awaits_a_thread", named) {
+        return;
+    }
+
     let Explored { warnings, .. } = only_baseline().explore(await_thread);
     assert!(matches!(&warnings[..], [only] if only.contains(named)), "{warnings:?}");
 
