@@ -39,7 +39,8 @@ impl<T> Future for RunningProgram<T> {
 
 impl World {
     /// Starts a program under test, and passes it a connect string. [`explore`](crate::explore)
-    /// injects faults at the requests of the clients that use this string, and at no others.
+    /// injects faults at the requests of the program's clients. The test's own clients, such as
+    /// those of [`connect`](Self::connect), get none, even if the program uses a clone of one.
     ///
     /// A pause or a crash reaches the program's future, the tasks of its clients and recipes, and
     /// its tasks of [`spawn`](Self::spawn). Tasks of `tokio::spawn` continue, but their clients do
