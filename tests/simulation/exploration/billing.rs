@@ -37,6 +37,14 @@ enum Fence {
     SeparateComparison,
 }
 
+const BROKEN_FENCES: [Fence; 5] = [
+    Fence::Missing,
+    Fence::ReadStoresNothing,
+    Fence::ReadComparesNothing,
+    Fence::WriteComparesNothing,
+    Fence::SeparateComparison,
+];
+
 #[derive(Default)]
 struct Account {
     balance: u32,
@@ -160,25 +168,15 @@ async fn each_charge_is_booked(world: World, fence: Fence) -> Checked {
     Ok(())
 }
 
+/// A full exploration of this service takes minutes. So the small form only samples the fenced
+/// service, and `statements.rs` has small programs that lack a part of their fence.
 #[test]
-fn fenced_service_books_each_charge() {
+fn service_books_each_charge_only_with_its_whole_fence() {
     for seed in 1..=size(1, 5) {
         let simulation = size(sampled(Simulation::new(seed), 2), Simulation::new(seed));
         simulation.explore(|world| each_charge_is_booked(world, Fence::Complete));
-    }
-}
 
-#[test]
-#[ignore = "takes minutes; `.ci/long extras` runs it"]
-fn each_missing_part_of_the_fence_is_found() {
-    for fence in [
-        Fence::Missing,
-        Fence::ReadStoresNothing,
-        Fence::ReadComparesNothing,
-        Fence::WriteComparesNothing,
-        Fence::SeparateComparison,
-    ] {
-        for seed in 1..=5 {
+        for &fence in size(&[][..], &BROKEN_FENCES) {
             let explored =
                 Simulation::new(seed).try_explore(|world| each_charge_is_booked(world, fence));
             let Err(failure) = explored else { panic!("{fence:?} passes with seed {seed}") };
