@@ -157,8 +157,8 @@ impl fmt::Display for ErrorKind {
             Self::NodeExists => "node already exists",
             Self::BadVersion => "the node's version is not the expected one",
             Self::NotEmpty => "node has children",
-            Self::NoAuth => "permission denied by an access control list",
-            Self::InvalidAcl => "invalid access control list",
+            Self::NoAuth => "permission denied by an ACL",
+            Self::InvalidAcl => "invalid ACL",
             Self::NoChildrenForEphemerals => "the parent is ephemeral and cannot have children",
             Self::EphemeralOnLocalSession => {
                 "this session cannot have ephemeral nodes, because the servers have \
@@ -174,13 +174,13 @@ impl fmt::Display for ErrorKind {
             Self::Overloaded => {
                 "too many requests are waiting in this client or at the server; retry later"
             }
-            Self::ConnectionLoss => "connection lost before the answer arrived",
+            Self::ConnectionLoss => "connection lost before the reply arrived",
             Self::AnswerTooLarge => {
-                "the answer is probably too large: each time, the connection broke while the \
+                "the reply is probably too large: each time, the connection broke while the \
                  answer arrived; store less data or fewer children in the node, or use a faster \
                  connection"
             }
-            Self::Timeout => "no answer before the deadline",
+            Self::Timeout => "no reply before the deadline",
             Self::ConnectTimeout => "no server confirmed the session within the connect timeout",
             Self::Unreachable => "no server can be used",
             Self::Tls(fault) => return write!(f, "TLS: {fault}"),
@@ -199,7 +199,7 @@ impl fmt::Display for ErrorKind {
                 "the node's data cannot be decoded, or the new value cannot be encoded"
             }
             Self::Marshalling => "the server cannot parse the request or one of its values",
-            Self::Protocol => "the server, or a proxy, has sent an invalid answer",
+            Self::Protocol => "the server, or a proxy, has sent an invalid reply",
             Self::Other(code) => return fmt::Display::fmt(code, f),
         })
     }

@@ -93,7 +93,7 @@ impl Error {
                 _ => "the server refuses the arguments as invalid; its log may say why",
             }),
             (ErrorKind::InvalidAcl, Outcome::Rejected) => Some(
-                "the server refuses the access control list; check its schemes and ids; the scheme \
+                "the server refuses the ACL; check its schemes and ids; the scheme \
                  `auth` works only after this client has authenticated",
             ),
             (ErrorKind::ConnectionLoss, Outcome::NotSent) => {
@@ -139,9 +139,9 @@ impl Error {
 
         Some(match self.action()? {
             Action::Create | Action::CreateEphemeral | Action::Delete => {
-                "permission denied by the access control list of the parent"
+                "permission denied by the ACL of the parent"
             }
-            _ => "permission denied by the access control list of this node",
+            _ => "permission denied by the ACL of this node",
         })
     }
 }

@@ -465,14 +465,14 @@ mod tests {
         let error = Error::failed("set_data", lost).with_path(Some("/a"));
         assert_eq!(
             error.to_string(),
-            "set_data \"/a\": connection lost before the answer arrived; \
+            "set_data \"/a\": connection lost before the reply arrived; \
              the operation may have taken effect"
         );
         let refused = Error::rejected("delete", ErrorCode::NotEmpty).with_path(Some("/a"));
         assert_eq!(refused.to_string(), "delete \"/a\": node has children");
         assert_eq!(refused.outcome(), Outcome::Rejected);
         let denied = Error::rejected("delete", ErrorCode::NoAuth).with_path(Some("/a"));
-        assert!(denied.to_string().ends_with("denied by the access control list of the parent"));
+        assert!(denied.to_string().ends_with("denied by the ACL of the parent"));
         for (outcome, text) in [
             (Outcome::NotSent, "the request was not sent"),
             (Outcome::Rejected, "a server refused the request"),
@@ -486,7 +486,7 @@ mod tests {
     fn read_error_does_not_warn_of_a_possible_change() {
         let lost = Failure { cause: Cause::ConnectionLoss, sent: true };
         let error = Error::failed("get_data", lost);
-        assert_eq!(error.to_string(), "get_data: connection lost before the answer arrived");
+        assert_eq!(error.to_string(), "get_data: connection lost before the reply arrived");
     }
 
     #[test]

@@ -87,7 +87,7 @@ impl Client {
         match self.multi(ops).await?.first() {
             Some(OpResult::DataSet(stat)) => Ok(*stat),
             _ => {
-                let message = "a result in the answer has the wrong type";
+                let message = "a result in the reply has the wrong type";
                 Err(Error::unexpected("update", message.into()))
             }
         }

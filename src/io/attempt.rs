@@ -103,10 +103,10 @@ impl From<Unconfirmed> for io::Error {
             Unconfirmed::NotZooKeeper => {
                 (io::ErrorKind::InvalidData, "the server does not speak ZooKeeper's protocol")
             }
-            Unconfirmed::Silent => (io::ErrorKind::TimedOut, "the server did not answer in time"),
+            Unconfirmed::Silent => (io::ErrorKind::TimedOut, "the server did not reply in time"),
             Unconfirmed::OutOfOrder => (
                 io::ErrorKind::InvalidData,
-                "the server, or a proxy, answered requests in a wrong order",
+                "the server, or a proxy, replied to requests in the wrong order",
             ),
         };
         Self::new(kind, message)

@@ -292,7 +292,7 @@ fn decode_results(call: &Call, reply: &Answer) -> Result<Vec<OpResult>, Error> {
 
     if results.len() != call.op_paths.len() {
         let message =
-            format!("the answer has {} results instead of {}", results.len(), call.op_paths.len());
+            format!("the reply has {} results instead of {}", results.len(), call.op_paths.len());
         return Err(call.name(Error::unexpected(call.op, message.into())));
     }
     results.into_iter().map(|result| op_result(call, result)).collect()
@@ -328,7 +328,7 @@ fn op_result(call: &Call, result: MultiResult<'_>) -> Result<OpResult, Error> {
         MultiResult::SetData(stat) => OpResult::DataSet(stat),
         MultiResult::Check => OpResult::Checked,
         _ => {
-            let message = "a result in the answer has the wrong type";
+            let message = "a result in the reply has the wrong type";
             return Err(call.name(Error::unexpected(call.op, message.into())));
         }
     })

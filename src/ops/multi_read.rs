@@ -147,7 +147,7 @@ fn decode_results(call: &Call, reply: &Answer) -> Result<Vec<Result<ReadResult, 
     let MultiResponse { results } = call.read(reply)?;
     if results.len() != call.op_paths.len() {
         let message =
-            format!("the answer has {} results instead of {}", results.len(), call.op_paths.len());
+            format!("the reply has {} results instead of {}", results.len(), call.op_paths.len());
         return Err(call.name(Error::unexpected(NAME, message.into())));
     }
 
@@ -164,7 +164,7 @@ fn decode_results(call: &Call, reply: &Answer) -> Result<Vec<Result<ReadResult, 
             }
             MultiResult::Error(code) => Err(Error::rejected(NAME, code)),
             _ => {
-                let message = "a result in the answer has the wrong type";
+                let message = "a result in the reply has the wrong type";
                 return Err(call.name(Error::unexpected(NAME, message.into())));
             }
         };

@@ -100,7 +100,7 @@ error_codes! {
         "error -113 (invalid callback); ZooKeeper servers never send this error, so \
          check the server, and any proxy in front of it",
     /// The ACL is empty, malformed, or names no identity.
-    InvalidAcl = -114 "invalid access control list",
+    InvalidAcl = -114 "invalid ACL",
     /// Authentication failed.
     AuthFailed = -115 "authentication failed",
     /// The session has moved to another connection.

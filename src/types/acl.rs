@@ -35,7 +35,7 @@ pub struct Acl {
 pub enum InvalidAcl {
     /// The ACL has no entries. Servers refuse such an ACL, because it gives no client any
     /// permission.
-    #[error("an access control list needs at least one entry")]
+    #[error("an ACL needs at least one entry")]
     EmptyList,
     /// The scheme is empty.
     #[error("an access control entry has an empty scheme; use a scheme such as \"digest\"")]

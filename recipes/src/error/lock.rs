@@ -335,7 +335,7 @@ impl fmt::Display for LockErrorKind {
             Self::Timeout => "not acquired in time",
             Self::Client => "a request to a server failed",
             Self::Protocol => {
-                "the server, or a proxy, has sent an invalid answer; the operation may have taken \
+                "the server, or a proxy, has sent an invalid reply; the operation may have taken \
                  effect"
             }
         })

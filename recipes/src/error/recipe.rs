@@ -313,7 +313,7 @@ impl fmt::Display for RecipeErrorKind {
             Self::Lost => "this client no longer has what the operation needs, for example a lock",
             Self::Timeout => "a lock was not acquired in time",
             Self::Client => "a request to a server failed",
-            Self::Protocol => "the server, or a proxy, has sent an invalid answer",
+            Self::Protocol => "the server, or a proxy, has sent an invalid reply",
         })
     }
 }
