@@ -1,5 +1,6 @@
 //! Three replicas of a job under faults. One always fails, and the clock of another may be wrong.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
@@ -54,6 +55,8 @@ fn replicas(clock: fn(SystemTime) -> SystemTime) -> [Replica; 3] {
 
 impl Ledger {
     fn new(world: &World) -> Self {
+        // The first call starts the recording.
+        world.take_writes();
         let began = wall_clock() - world.elapsed();
         Self { world: world.clone(), began, finished: Arc::default(), attempts: Arc::default() }
     }
@@ -108,13 +111,28 @@ impl Ledger {
         finished.len()
     }
 
+    /// Returns each state of the checkpoint, with the epoch of the lock's holder when it was written.
+    fn checkpoints(&self) -> Vec<(Zxid, String)> {
+        let mut contenders = BTreeMap::new();
+        let mut states = Vec::new();
+        for write in self.world.take_writes() {
+            if write.path == CHECKPOINT {
+                let holder = *contenders.values().min().expect("a write needs the lock");
+                let data = write.node.unwrap().data.unwrap();
+                states.push((holder, String::from_utf8(data.to_vec()).unwrap()));
+            } else if write.path.starts_with("/job/instances/") {
+                match write.node {
+                    Some(node) => contenders.insert(write.path, node.stat.czxid),
+                    None => contenders.remove(&write.path),
+                };
+            }
+        }
+        states
+    }
+
     /// Checks the attempts against each state that the checkpoint has had.
     fn audit(&self) {
-        let writes = self.world.take_writes().into_iter().filter(|write| write.path == CHECKPOINT);
-        let states: Vec<_> = writes
-            .map(|write| (write.zxid, write.node.unwrap().data.unwrap().to_vec()))
-            .map(|(zxid, data)| (zxid, String::from_utf8(data).unwrap()))
-            .collect();
+        let states = self.checkpoints();
         let first = &states[0].1;
         assert!((iso(self.began)..iso(wall_clock())).contains(first), "it begins at {first}");
 
@@ -131,8 +149,7 @@ impl Ledger {
             assert!(!is_early, "{period} has run before its end");
             let begun = states.iter().position(|(_, state)| state == period);
             let begun = begun.unwrap_or_else(|| panic!("an attempt was not stored: {period}"));
-            // An attempt that joined the queue after the period was done must have seen that.
-            let is_repeated = states.get(begun + 1).is_some_and(|(done, _)| done < epoch);
+            let is_repeated = states.get(begun + 1).is_some_and(|(writer, _)| writer < epoch);
             assert!(!is_repeated, "{period} has run after it was recorded as done");
         }
     }

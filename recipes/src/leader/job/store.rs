@@ -104,7 +104,7 @@ impl Store {
             biased;
             written = self.client.retry_idempotent_write(|| self.client.multi(ops.clone())) => written,
             // Without this, a client of a read-only server would wait for ever.
-            reason = guard.until_lost() => return Err(LockError::lost(lock, reason).into()),
+            reason = guard.lost() => return Err(LockError::lost(lock, reason).into()),
         };
 
         let error = match written {
