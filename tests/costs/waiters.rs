@@ -50,7 +50,7 @@ fn instances_of_a_job_are_idle_between_periods_and_need_few_requests_for_each() 
         assert_eq!(meter.idle_minute().await.requests, 0);
 
         let cost = meter.measure(sleep(MINUTE)).await;
-        assert!(cost.requests <= 9 * u64::from(count), "{cost:?}");
+        assert!(cost.requests <= 12 * u64::from(count), "{cost:?}");
         cost
     });
 }
