@@ -87,3 +87,38 @@ with_apache() (
     address=$(tests/interop/zookeeper.sh start "$directory" forceSync=no)
     ZNODE_TEST_CONNECT=$address "$@"
 )
+
+# Runs a command while PostgreSQL runs on loopback. The command gets the connection string in
+# ZNODE_TEST_POSTGRES.
+with_postgres() (
+    # Debian keeps the server's programs out of the PATH.
+    compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || apt_install PostgreSQL postgresql
+    programs=$(printf '%s\n' /usr/lib/postgresql/*/bin/initdb | sort -V | tail -n 1)
+    programs=${programs%/initdb}
+
+    directory=$(mktemp -d)
+    as_owner=(env --chdir="$directory")
+    pg_ctl() { "${as_owner[@]}" "$programs/pg_ctl" --silent --pgdata=data "$@"; }
+    trap '[ ! -e "$directory/data/postmaster.pid" ] || pg_ctl --mode=immediate stop; rm -rf "$directory"' EXIT
+    # Other users of the machine can reach the port.
+    password=$(od -An -N16 -tx1 /dev/urandom | tr -d ' ')
+    echo "$password" >"$directory/password"
+    # PostgreSQL refuses to run as root.
+    if [ "$EUID" = 0 ]; then
+        chown -R nobody: "$directory"
+        as_owner+=(setpriv --reuid=nobody --regid=nogroup --clear-groups)
+    fi
+    "${as_owner[@]}" "$programs/initdb" --pgdata=data --username=postgres --auth=password \
+        --pwfile=password --encoding=UTF8 --no-locale --no-sync >/dev/null
+
+    # PostgreSQL cannot choose a free port itself.
+    for _ in {1..5}; do
+        port=$((20000 + RANDOM % 10000))
+        if pg_ctl --log=log --options="-h 127.0.0.1 -p $port -k '' -c fsync=off" start; then
+            ZNODE_TEST_POSTGRES="host=127.0.0.1 port=$port user=postgres password=$password" "$@"
+            exit
+        fi
+    done
+    cat "$directory/log" >&2
+    exit 1
+)

@@ -1,0 +1,141 @@
+//! A billing service with any number of replicas. Once per period, one replica writes the invoices
+//! and queues them. All replicas charge them, each under a fenced lock of its customer.
+
+pub mod database;
+
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, Result, ensure};
+use chrono::{DateTime, Utc};
+use croner::Cron;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+use znode::Supervisor;
+use znode_recipes::{Delivery, Mutex, PeriodicJob, Queue};
+
+use crate::database::{BILL, CHARGE, CLAIM, CREATE_TABLES, Database, UNCHARGED};
+
+/// The queue of invoices. An item is `CUSTOMER/INVOICE`, with the two ids.
+pub const QUEUE: &str = "/billing/uncharged";
+
+/// The timeout of each attempt to bill a period.
+const BILL_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// The items of one `put_all`, which must fit into about a megabyte.
+const BATCH_LEN: usize = 500;
+/// The longest delay of a replica that has started while the database was down.
+const START_BACKOFF_MAX: Duration = Duration::from_secs(30);
+
+/// Runs one replica. After `stop`, it finishes the work that it has begun.
+///
+/// # Errors
+/// If the schedule has no further due time, or the job's checkpoint has foreign data. An outage of
+/// ZooKeeper or of the database only delays the work.
+pub async fn serve(
+    supervisor: &Supervisor,
+    db: &impl Database,
+    schedule: Cron,
+    stop: &CancellationToken,
+) -> Result<()> {
+    if stop.run_until_cancelled(create_tables(db)).await.is_none() {
+        return Ok(());
+    }
+
+    let queue = Queue::supervised(supervisor, QUEUE);
+    let schedule = move |after| next_due(&schedule, after);
+    let job = PeriodicJob::supervised(supervisor, "/billing/job", schedule, BILL_TIMEOUT);
+    // Fees are paid in advance: when a period ends, the fee for the next one is due.
+    let billing = job.run_until(stop.cancelled(), |period, _term| bill(db, &queue, period.end));
+    let charging = async {
+        work(supervisor, db, stop).await;
+        Ok(())
+    };
+    tokio::try_join!(billing, charging)?;
+    Ok(())
+}
+
+async fn create_tables(db: &impl Database) {
+    let mut backoff = Duration::from_secs(1);
+    while let Err(error) = db.query(CREATE_TABLES, &[]).await {
+        warn!("cannot create the tables; trying again in {backoff:?}: {error:#}");
+        sleep(backoff).await;
+        backoff = START_BACKOFF_MAX.min(backoff * 2);
+    }
+}
+
+/// Returns the first due time after `after`, in UTC. If there is none, it returns `after`, which
+/// makes the job fail.
+fn next_due(schedule: &Cron, after: SystemTime) -> SystemTime {
+    let due = schedule.find_next_occurrence(&DateTime::<Utc>::from(after), false);
+    due.map_or(after, SystemTime::from)
+}
+
+/// Writes an invoice for each customer, and queues all that are not charged.
+///
+/// This runs at least once per period. It needs no fence, because a repeated or late run is
+/// harmless: it writes no second invoice, and [`CHARGE`] ignores a second item.
+async fn bill(db: &impl Database, queue: &Queue, due: SystemTime) -> Result<()> {
+    db.query(BILL, &[DateTime::<Utc>::from(due).timestamp()]).await?;
+
+    let mut items = Vec::new();
+    for row in db.query(UNCHARGED, &[]).await? {
+        let customer: i64 = row.try_get("customer_id")?;
+        let invoice: i64 = row.try_get("id")?;
+        items.push(format!("{customer}/{invoice}"));
+    }
+    for batch in items.chunks(BATCH_LEN) {
+        queue.put_all(batch).await?;
+    }
+    Ok(())
+}
+
+/// Charges invoices from the queue, one at a time, until `stop`.
+pub async fn work(supervisor: &Supervisor, db: &impl Database, stop: &CancellationToken) {
+    let mut deliveries = Queue::supervised(supervisor, QUEUE).deliveries();
+    while let Some(taken) = stop.run_until_cancelled(deliveries.recv()).await.flatten() {
+        let item = match taken {
+            Ok(item) => item,
+            Err(error) => {
+                warn!("cannot take an invoice; trying again after a backoff: {error}");
+                continue;
+            }
+        };
+
+        let settled = match charge(supervisor, db, &item).await {
+            Ok(()) => item.ack().await,
+            // The item returns after a backoff of up to a minute. Its attempts are not limited, so
+            // no outage of the database is too long.
+            Err(error) => {
+                warn!(item = item.path(), "cannot charge an invoice for now: {error:#}");
+                item.nack().await
+            }
+        };
+        if let Err(error) = settled {
+            warn!("an invoice may be delivered again: {error}");
+        }
+    }
+}
+
+/// Pays an invoice from its customer's credit, as far as the credit covers it.
+async fn charge(supervisor: &Supervisor, db: &impl Database, item: &Delivery) -> Result<()> {
+    let ids = str::from_utf8(item.data())?.split_once('/');
+    let (customer, invoice) = ids.context("the item is not CUSTOMER/INVOICE")?;
+    let customer: i64 = customer.parse()?;
+    let invoice: i64 = invoice.parse()?;
+
+    // Without the lock, two invoices of one customer could spend the same credit.
+    let guard = Mutex::supervised(supervisor, format!("/billing/locks/{customer}")).lock().await?;
+    let token = i64::from(guard.token());
+    let claimed = db.query(CLAIM, &[customer, token, invoice]).await?;
+    let row = claimed.first().context("the lock has a later holder, or the invoice is unknown")?;
+
+    // Your own rules go here. The process may pause at any point, and lose its lock unawares.
+    let credit: i64 = row.try_get("credit")?;
+    let amount: i64 = row.try_get("amount")?;
+    let from_credit = amount.min(credit);
+
+    let holder = db.query(CHARGE, &[customer, token, invoice, from_credit]).await?;
+    ensure!(!holder.is_empty(), "the lock has a later holder");
+    info!(customer, invoice, "the invoice is charged");
+    Ok(())
+}

@@ -1,0 +1,7 @@
+//! Tests of the billing service on a real PostgreSQL, which `.ci/long postgres` starts.
+
+mod exploration;
+mod process;
+mod simulation;
+mod statements;
+mod support;
