@@ -86,7 +86,7 @@ pub(crate) struct Lock {
     /// Lets N commands run at the same time. All of them must be started with the same N
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     permits: Option<u32>,
-    /// Skips the command, and exits with 0, if a successful run began within this time
+    /// Skips the command, and exits with 0, if a successful run asked for the lock within this time
     #[arg(long, value_name = "TIME", value_parser = duration, conflicts_with = "permits")]
     cooldown: Option<Duration>,
     #[command(flatten)]

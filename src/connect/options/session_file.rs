@@ -39,6 +39,9 @@ impl ConnectOptions {
     /// 0600, and overwrites whatever it contains. A confirmed close and [`Client::detach`] empty
     /// it.
     ///
+    /// A ticket is used once, because each use renews the dead session. If the restarted process
+    /// is killed before it has closed that session, the session expires as without this option.
+    ///
     /// Connecting fails with `InvalidConfig` if the file cannot be opened, is a symbolic or hard
     /// link, is not a regular file, or belongs to another user.
     ///

@@ -170,7 +170,7 @@ impl PeriodicJob {
     ///
     /// # Cancel safety
     /// If the future is dropped, a running attempt ends as at its timeout, and another instance
-    /// repeats the period.
+    /// repeats the period. A future that is not polled keeps the lock, even beyond the timeout.
     ///
     /// # Panics
     /// If the schedule panics.
@@ -191,7 +191,8 @@ impl PeriodicJob {
     }
 
     /// Calls `work` as [`run`](Self::run) does, until `stop` resolves. A running attempt is not
-    /// interrupted: the method returns after its result was recorded.
+    /// interrupted: the method returns after its result was recorded. During an outage, that can
+    /// take until the session ends, and then another instance repeats the period.
     ///
     /// Long work can check whether it should [stop](Term::is_stopping). If it stops early, it must
     /// return an error, so that another instance repeats the period.
