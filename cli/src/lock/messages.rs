@@ -26,8 +26,7 @@ pub(super) enum Instruction {
     /// The command was started. This is the number of its process or, if negative, of its process
     /// group.
     Started(i32),
-    /// The command has ended. It has succeeded if it has exited with 0, and was not asked to end
-    /// because of the lock.
+    /// The command has ended. It has succeeded if it has exited with 0, and was not asked to end.
     Release { has_succeeded: bool },
 }
 

@@ -145,6 +145,16 @@ async fn another_host_runs_a_command_that_has_failed() {
 }
 
 #[tokio::test]
+async fn command_that_was_asked_to_stop_starts_no_cooldown() {
+    let hosts = Hosts::new().await;
+    let script = "trap 'exit 0' TERM; kill -TERM $ZNODE_LOCK_PID; \
+                  for _ in $(seq 300); do sleep 0.1; done; exit 1";
+    assert_eq!(hosts.run(script).await.code, 0);
+
+    assert_eq!(hosts.run(BACKUP).await.text(), "ran\n");
+}
+
+#[tokio::test]
 async fn record_has_the_creation_time_of_the_lock_node() {
     let hosts = Hosts::new().await;
     // The manual's example, from long ago.
