@@ -17,7 +17,8 @@ use crate::types::secret::Secret;
 /// lags behind or is overloaded. The other fields of such a response have no meaning.
 const REFUSED_BY_KEEPER: i32 = 42;
 
-/// The session's id and password, as far as they are known.
+/// The session's id and password, as far as they are known. Elsewhere, "identities" are the
+/// credentials of `auth` requests, which are in `auth.rs`.
 #[derive(Debug)]
 pub(super) struct Identity {
     pub(super) session_id: SessionId,

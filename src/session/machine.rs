@@ -162,6 +162,10 @@ impl<R> Session<R> {
     }
 
     /// Handles one input at the time `now`, and appends the resulting actions to `out`.
+    ///
+    /// The session does no IO. So an operation such as a reconnect takes several steps: an output
+    /// requests the IO, and a later input reports its result. "A reconnect" in the documentation of
+    /// the `session` module lists those steps and their requests.
     // Inlined, so that requests and replies are not copied into an `Input` first.
     #[inline]
     pub fn step(&mut self, now: Moment, input: Input<'_, R>, out: &mut Outbox<R>) {

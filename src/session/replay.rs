@@ -63,7 +63,8 @@ impl<R> Session<R> {
         }
     }
 
-    /// Sends the requests that restore all watches of these kinds.
+    /// Sends the requests that restore all watches of these kinds. Then sends one more `setWatches`
+    /// for each child watch that a recursive watch may have replaced on a server from 3.6 to 3.8.
     pub(super) fn replay_watches(&mut self, now: Moment, kinds: &[WatchKind], out: &mut Outbox<R>) {
         for (op, body) in set_watches_requests(&self.watches, self.last_zxid, kinds, &self.limits) {
             self.send(now, op, &body, WatchEffect::None, None, out);

@@ -231,8 +231,9 @@ impl LockQueue {
                 }
                 Step::Watch(timeout) => {
                     let place = Place { position, ahead: node.sibling(predecessor) };
-                    // The list can be long, and so can the wait. The reply to the second list is
-                    // short, but keeps the buffer into which both were read.
+                    // Free the list, because it can be long, and so can the wait. Only a semaphore
+                    // has a second list, that of its leases. That reply is short, but keeps the
+                    // buffer into which both were read.
                     drop(children);
                     drop(node.take_second_list());
 
@@ -347,6 +348,7 @@ impl LockQueue {
     /// the process may have been paused since, or the caller may not have polled its future.
     pub(super) async fn check_session(&self) -> Result<(), LockError> {
         if self.client.state().is_terminal() {
+            // This sends nothing: the request fails with the reason for the end of the session.
             self.client.sync("/").await.map_err(|error| self.client_error(error))?;
         }
         Ok(())

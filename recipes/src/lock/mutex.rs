@@ -225,6 +225,8 @@ impl Mutex {
                 }
             };
             let acquired = queue.wait_until(None, acquire).await?;
+            // The outer `None` means no session at the deadline, and the inner one that the request
+            // gave up in the queue. Neither can happen without a deadline.
             Ok(granted(acquired.flatten()))
         }
     }

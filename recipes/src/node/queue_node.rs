@@ -9,6 +9,7 @@
 //! | [`QueueNode::siblings`] | `child_names` of the parent |
 //! | [`QueueNode::remove`], or the drop | `delete`, or a `multi` if there is a tombstone |
 //!
+//! `child_names` is the client's method for a `getChildren` without a watch.
 //! `recovery` takes over if the `create` fails: after a lost reply, or without the parent.
 
 mod recovery;
@@ -181,6 +182,7 @@ impl QueueNode {
     /// node.
     pub(crate) async fn enter(&mut self, data: &[u8]) -> Result<ChildNames, Error> {
         let node = &mut *self.node;
+        // Counts the node against the session's limit for ephemeral nodes. This sends nothing.
         node.reservation = Reservation::sequential(&node.client, &node.prefix, 1)?;
 
         // Both requests are sent together. The server executes them in this order, so the list
@@ -330,7 +332,7 @@ impl Node {
         self.state = State::Creating(reply);
     }
 
-    /// Sends the request for the contenders, and then that for the second list.
+    /// Sends the request for the contenders. For a semaphore, then sends that for the second list.
     fn send_list(&self) -> Reply<ChildNames> {
         let contenders = self.client.child_names(self.parent());
         if let Some(second) = &self.second_list {
@@ -347,6 +349,7 @@ impl Node {
 
         match reply.await {
             Ok(Created { path, stat }) => {
+                // This only logs a warning if the parent's sequence numbers are running out.
                 exhaustion::check(&self.client, &path);
                 self.state = State::Exists { path, token: stat.czxid };
                 Ok(())

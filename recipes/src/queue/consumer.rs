@@ -186,6 +186,9 @@ impl Consumer {
     /// | `ReadDelays` | [`delays::read`] | for each delay, `getData` and usually a `multi` |
     /// | `UseWaitQueue` | [`Call::use_wait_queue`] | as for a lock, below `<path>-waiting` |
     ///
+    /// Joining the wait queue begins with one more `create`, of its parent. `Wait` and `Sleep` send
+    /// nothing: the watches were set by `List`.
+    ///
     /// Each function also names the requests of its rare cases. Dropping [`Watches`] that have not
     /// fired costs a request, too.
     async fn search(

@@ -38,6 +38,8 @@ impl SessionQueue {
     /// Takes an item, and waits for one as long as it takes.
     pub(super) async fn take(self: Arc<Self>) -> Result<Delivery, RecipeError> {
         let taking = async {
+            // This loop does not repeat: with this role and no deadline, the result is never
+            // `None`. `search_and_claim` has the loop that tries again after a miss.
             loop {
                 if let Some(item) = self.search_and_claim(Role::Unqueued, None).await? {
                     return Ok(item);
