@@ -235,8 +235,11 @@ pub(super) fn audit(run: &Run, history: &History) {
     // The first state is that of the backup. Each later one with a node is a closing.
     let closings =
         history.states_since(&server_path(GATE), history.restored).skip(1).flatten().count();
+    // The witnesses of `close` are siblings of the barrier's node.
+    let witnesses = server_path("/_c_*-witness");
     assert!(
-        closings <= observed.close_calls,
+        closings <= observed.close_calls
+            || run.is_exempt(Exemption::Witness, &witnesses, history.restored..),
         "a barrier was closed more often than processes asked for"
     );
 
