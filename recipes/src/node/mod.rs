@@ -18,13 +18,15 @@ pub use layout::Layout;
 pub(crate) use layout::NameOptions;
 pub use mode::Mode;
 use znode::__private::OrphanNode;
-use znode::{Client, Error};
+use znode::{Client, Error, ErrorKind};
 
 use crate::support::telemetry::log_limited;
 
 /// Warns that a server has refused to delete a node, and retries the deletion in the background.
 pub(crate) fn sweep_refused(client: &Client, node: OrphanNode, error: &Error) {
-    if !client.state().is_terminal() {
+    // A client that is being closed can refuse a request before its state shows that.
+    let is_session_over = client.state().is_terminal() || error.kind() == ErrorKind::Closed;
+    if !is_session_over {
         let message =
             "cannot delete this client's node; retrying, because other clients may wait for it";
         log_limited!(warn, client, message, node.path(), %error);
