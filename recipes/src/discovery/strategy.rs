@@ -213,7 +213,8 @@ mod tests {
 
     #[test]
     fn round_robin_continues_when_instances_change() {
-        let (strategy, mut state) = (Strategy::round_robin(), StrategyState::default());
+        let strategy = Strategy::round_robin();
+        let mut state = StrategyState::default();
         let mut next = |ids: &[&str]| choose(&strategy, &mut state, ids, 0);
         assert_eq!(["a", "b", "c", "a"].map(|_| next(&["a", "b", "c"])), ["a", "b", "c", "a"]);
         assert_eq!(next(&["a", "c"]), "c");
@@ -231,14 +232,16 @@ mod tests {
         let read = |node| Arc::new(ServiceInstance::from_node(node, json, Zxid(1)).unwrap());
         let instances = nodes.map(read);
         let all: Vec<_> = instances.iter().map(|instance| (instance, 1)).collect();
-        let (strategy, mut state) = (Strategy::round_robin(), StrategyState::default());
+        let strategy = Strategy::round_robin();
+        let mut state = StrategyState::default();
         let chosen = [(); 3].map(|()| strategy.choose(&mut state, &all, 0).unwrap());
         assert_eq!(chosen.map(|instance| &*instance.origin.node), [nodes[0], nodes[1], nodes[0]]);
     }
 
     #[test]
     fn sticky_choice_lasts_until_the_instance_is_unregistered() {
-        let (strategy, mut state) = (Strategy::sticky(), StrategyState::default());
+        let strategy = Strategy::sticky();
+        let mut state = StrategyState::default();
         let mut next = |ids: &[&str], random| choose(&strategy, &mut state, ids, random);
         assert_eq!(next(&["a", "b", "c"], u64::MAX), "c");
         assert_eq!(next(&["a", "b", "c", "d"], 0), "c");

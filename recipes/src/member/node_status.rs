@@ -478,7 +478,8 @@ mod tests {
     fn each_request_to_change_the_data_gets_its_own_result() {
         let status = NodeStatus::new(b"first");
         status.report_existing(Zxid(7), status.requested());
-        let (mut superseded, mut written) = (status.submit(b"second"), status.submit(b"third"));
+        let mut superseded = status.submit(b"second");
+        let mut written = status.submit(b"third");
         let third = status.requested();
         let mut later = status.submit(b"fourth");
         status.report_written(third);

@@ -272,7 +272,8 @@ mod tests {
         let ids: Vec<String> = (0..=count).map(|i| format!("host-{i}")).collect();
         // The names are chosen so that the new member is the last one.
         let first_members = |count: usize| members(ids.iter().take(count).map(|id| &**id));
-        let (few, many) = (first_members(count), first_members(count + 1));
+        let few = first_members(count);
+        let many = first_members(count + 1);
         let named = |members: &Members| -> Vec<String> {
             let owners = owners(division, &parts, members);
             owners.into_iter().map(|owner| members.0[owner].id.clone()).collect()
