@@ -17,11 +17,13 @@
 //! | `identities`, sans-IO | which identities are replaced, or dropped after refusals |
 //! | `keep` | a keeper's retry loop, for one registration in one session |
 //! | `ephemeral`, `watch` | ephemeral nodes and watches that are registered in every session |
+//! | `deletions` | the running deletions of nodes whose handles were dropped |
 //! | `watched` | the data and the children of a node, followed through all sessions |
 //! | `ancestors` | parents that are recreated with their former ACLs |
 //! | `view` | the chroot and other settings that apply in every session |
 
 mod ancestors;
+mod deletions;
 mod ephemeral;
 mod events;
 mod identities;

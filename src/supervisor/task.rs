@@ -7,11 +7,12 @@ use std::pin::pin;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, Shared as SharedFuture, try_join_all};
-use futures::{FutureExt, StreamExt};
+use futures::StreamExt;
+use futures::future::try_join_all;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::task::JoinHandle;
 
+use super::deletions::Deletions;
 use super::ephemeral::{EphemeralDeletion, EphemeralKeeper, EphemeralSpec};
 use super::keep::keep_registered;
 use super::next_session::NextSession;
@@ -23,7 +24,6 @@ use crate::error::Error;
 use crate::error::refusals::Refusals;
 use crate::framework::retry::{Retries, RetryPolicy};
 use crate::session::Ending;
-use crate::types::path::Path;
 use crate::types::state::State;
 
 /// The shortest time between two checks of why the first session is not open yet.
@@ -69,9 +69,7 @@ pub(super) struct Task {
     specs: BTreeMap<u64, Spec>,
     /// The task that keeps each of them registered in the current session.
     keepers: BTreeMap<u64, JoinHandle<()>>,
-    /// Running deletions of nodes whose handles were dropped. If a node is registered again at the
-    /// same path, it is created after its deletion has ended.
-    deletions: BTreeMap<Path, SharedFuture<BoxFuture<'static, ()>>>,
+    deletions: Deletions,
 }
 
 impl Task {
@@ -89,7 +87,7 @@ impl Task {
             is_authenticated: true,
             specs: BTreeMap::new(),
             keepers: BTreeMap::new(),
-            deletions: BTreeMap::new(),
+            deletions: Deletions::default(),
         }
     }
 
@@ -269,7 +267,7 @@ impl Task {
         let handle = match spec {
             Spec::Ephemeral(spec) => {
                 let client = spec.client(client);
-                let deletion = self.deletions.get(&spec.path).cloned();
+                let deletion = self.deletions.at(&spec.path);
                 runtime.spawn(async move {
                     // Otherwise the deletion of an earlier node at this path could hit the new one.
                     if let Some(deletion) = deletion {
@@ -307,10 +305,7 @@ impl Task {
         // A watch needs no more: its keeper owns the watcher, and dropping that removes the watch.
         let Some(Spec::Ephemeral(spec)) = self.specs.remove(&id) else { return };
 
-        // Forget the deletions that are known to have ended.
-        self.deletions.retain(|_, deletion| deletion.peek().is_none());
-        let earlier_deletion = self.deletions.remove(&spec.path);
-
+        let earlier_deletion = self.deletions.at(&spec.path);
         let runtime = client.runtime();
         let client = spec.client(client);
         let shared = Weak::clone(&self.shared);
@@ -325,9 +320,7 @@ impl Task {
             }
             keep_registered(&client, &shared, EphemeralDeletion(spec)).await;
         });
-
-        let deletion = handle.map(|_| ()).boxed();
-        self.deletions.insert(path, deletion.shared());
+        self.deletions.insert(path, handle);
     }
 
     /// Opens the next session, however long this takes, and makes it the current one. Closes the
