@@ -162,7 +162,7 @@ impl Client {
 
         loop {
             let mark = SendMark::new(self);
-            let connection_loss = match self.set_data(path, data, read.version).await {
+            let connection_loss = match self.set_data_at(path, data, read.version).await {
                 Ok(stat) => return Ok(stat),
                 Err(error) if Resends::needs_check(&error) => error,
                 Err(error) => {

@@ -73,7 +73,7 @@ impl Client {
 
     /// Writes a node if it has the version that was read. This can be -1 after an overflow, which
     /// in a request means any version. Then a transaction checks the version after the write.
-    async fn set_data_at(
+    pub(super) async fn set_data_at(
         &self,
         path: &str,
         data: impl AsRef<[u8]>,
@@ -88,7 +88,7 @@ impl Client {
             Some(OpResult::DataSet(stat)) => Ok(*stat),
             _ => {
                 let message = "a result in the reply has the wrong type";
-                Err(Error::unexpected("update", message.into()))
+                Err(Error::unexpected("multi", message.into()))
             }
         }
     }

@@ -225,6 +225,20 @@ async fn set_data_proven_has_an_unknown_outcome_if_the_node_was_recreated() {
     assert_eq!(error.outcome(), Outcome::Unknown);
 }
 
+/// A node's version is -1 once after an overflow. In a request, -1 means any version.
+#[tokio::test]
+async fn set_data_proven_is_conditional_at_version_minus_one() {
+    let fixture = Fixture::start().await;
+    let client = fixture.connect().await;
+    let mut read = soon(client.create("/a", "theirs", PERSISTENT)).await.unwrap().stat;
+    read.version = Version(-1);
+
+    let error = soon(client.set_data_proven("/a", "ours", &read)).await.unwrap_err();
+
+    assert_eq!(error.kind(), ErrorKind::BadVersion);
+    assert_eq!(soon(client.get_data("/a")).await.unwrap().0, "theirs");
+}
+
 #[tokio::test]
 async fn multi_proven_takes_effect_once_although_the_connection_breaks() {
     let fixture = Fixture::start().await;
