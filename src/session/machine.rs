@@ -279,6 +279,12 @@ impl<R> Session<R> {
         matches!(self.phase, Phase::Authenticating(_))
     }
 
+    /// Returns the same as [`stats`](Self::stats).
+    #[deprecated(since = "0.1.3", note = "use `stats`")]
+    pub fn figures(&self) -> SessionStats {
+        self.stats()
+    }
+
     /// Returns the session's current stats.
     #[doc(alias = "metrics")]
     pub fn stats(&self) -> SessionStats {
