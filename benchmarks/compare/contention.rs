@@ -34,8 +34,6 @@ pub(crate) enum Measure {
 
 impl Contest {
     pub(crate) const HOT_COUNTER: Self = Self { prize: Prize::Counter, tasks: TASKS[1] };
-    pub(crate) const HOT_LOCK: Self =
-        Self { prize: Prize::Lock { is_timed: false, is_local: false }, tasks: TASKS[1] };
 
     /// Returns the workloads of all rows.
     pub(crate) fn workloads() -> Vec<Workload> {
@@ -62,7 +60,7 @@ impl Contest {
         let (prize, operations) = match self.prize {
             Prize::Counter => ("counter".to_owned(), "additions"),
             Prize::Lock { is_timed, is_local } => {
-                let limit = if is_timed { ", time limit" } else { "" };
+                let limit = if is_timed { ", timeout" } else { "" };
                 let queue = if is_local { ", local queue" } else { "" };
                 (format!("lock{limit}{queue}"), "grants")
             }

@@ -6,13 +6,13 @@ use znode_benchmarks::Error;
 
 use crate::Options;
 use crate::contention::{Contest, Measure};
-use crate::fleets::trials::SIZES;
+use crate::fleets::trials::{self, SIZES, Trial};
 use crate::plan::{DELAYS, Fault, Holders, Program, Row, Section, Setup, Workload};
-use crate::range::{Range, short};
+use crate::range::Range;
 use crate::run::{Results, WARM_UP_ROUNDS};
 
-/// The heading of the README's section that has figures.
-const FIGURES: &str = "\n## Figures\n";
+/// The head of the README's table of results.
+const README_TABLE: &str = "| what is measured | znode | the best other |\n|---|---|---|\n";
 
 /// The text of a section that no run has measured.
 const NOT_MEASURED: &str = "\nNo run has measured this table.\n";
@@ -143,40 +143,63 @@ pub(crate) fn table(results: &Results, section: Section) -> String {
     lines.join("\n")
 }
 
-/// Returns the README with some figures of the page in place of those that it had.
+/// Returns the README with the results of this run in its table. Rows that the run has not measured
+/// stay as they are.
 pub(crate) fn readme(old: &str, results: &Results) -> Result<String, Error> {
-    let (before, rest) = old.split_once(FIGURES).ok_or("README.md has no section Figures")?;
-    let after = rest.find("\n## ").map_or("", |next| &rest[next..]);
-    let mut text = format!(
-        "{before}{FIGURES}\n[BENCHMARKS.md](BENCHMARKS.md) has all figures with their ranges, and \
-         the revision and machine of each. Clients and servers\nshare that machine, so only the \
-         rows that name a delay have one. The reads go to `znode-server`; locks, counters and \
-         faults\nrun on Apache ZooKeeper. By default, servers write to tmpfs.\n\n\
-         | workload | znode | the best other |\n|---|---|---|\n"
-    );
-    let (fault, holders) = (Fault::FrozenLeader, Holders::Writing);
-    for row in [
-        Row { workload: Workload::FreeLock, delay: Some(DELAYS[1]) },
-        Row { workload: Workload::HandOver, delay: Some(DELAYS[1]) },
-        Row::direct(Workload::Contention(Contest::HOT_LOCK, Measure::Rate)),
-        Row::direct(Workload::Contention(Contest::HOT_COUNTER, Measure::Rate)),
-        Row::direct(Workload::Reads { tasks: 64 }),
-        Row::direct(Workload::Start),
-        Row::direct(Workload::WritePause { fault: Fault::FrozenFollower, setup: Setup::Service }),
-        Row::direct(Workload::LocksKept { fault, setup: Setup::Default, holders }),
-        Row::direct(Workload::LocksKept { fault, setup: Setup::Service, holders }),
-    ] {
-        if let Some((ours, other, best)) = contest(results, row) {
-            let (title, unit, name) = (row.title(), row.workload.unit().0, other.name());
-            let equal = if ours.overlaps(best) { ", equal within the ranges" } else { "" };
-            let (ours, best) = (short(ours.median), short(best.median));
-            text += &format!("| {title} | {ours} {unit} | {name}: {best} {unit}{equal} |\n");
-        } else {
-            let start = format!("| {} |", row.title());
-            text.extend(rest.split_inclusive('\n').find(|line| line.starts_with(&start)));
-        }
+    let (before, rest) = old.split_once(README_TABLE).ok_or("README.md has no table of results")?;
+    let lines = rest.split_inclusive('\n');
+    let old_rows: Vec<&str> = lines.clone().take_while(|line| line.starts_with('|')).collect();
+
+    let mut text = format!("{before}{README_TABLE}");
+    for (title, row) in readme_rows() {
+        let start = format!("| {title} |");
+        let Some((ours, other, best)) = contest(results, row) else {
+            text.extend(old_rows.iter().copied().find(|line| line.starts_with(&start)));
+            continue;
+        };
+
+        let unit = row.workload.unit().0;
+        let verdict = if ours.overlaps(best) { ", equal within the ranges" } else { "" };
+        let our_cell = ours.median_text(unit);
+        let other_cell = format!("{}: {}{verdict}", other.name(), best.median_text(unit));
+        text += &format!("{start} {our_cell} | {other_cell} |\n");
     }
-    Ok(text + after)
+    text.extend(lines.skip(old_rows.len()));
+    Ok(text)
+}
+
+/// Returns the rows of the README, with titles that need no explanation. They include our losses.
+fn readme_rows() -> [(&'static str, Row); 8] {
+    let distant = |workload| Row { workload, delay: Some(DELAYS[1]) };
+    let recovery =
+        |fault, setup| Trial { clients: 400, fault, setup }.row(trials::Measure::Recovery);
+    let locks_kept = Workload::LocksKept {
+        fault: Fault::FrozenLeader,
+        setup: Setup::Default,
+        holders: Holders::Writing,
+    };
+    [
+        ("Taking a free lock, with a network round trip of 20 ms", distant(Workload::FreeLock)),
+        ("Handing a lock to the next waiter, on that network", distant(Workload::HandOver)),
+        (
+            "Additions to one counter by 100 tasks in five sessions",
+            Row::direct(Workload::Contention(Contest::HOT_COUNTER, Measure::Rate)),
+        ),
+        ("Reads by 64 tasks in one session", Row::direct(Workload::Reads { tasks: 64 })),
+        ("Starting a test server", Row::direct(Workload::Start)),
+        (
+            "Recovery of 400 TLS clients from a killed ZooKeeper leader (30 s session timeout)",
+            recovery(Fault::KilledLeader, Setup::Service),
+        ),
+        (
+            "Recovery of 400 TLS clients from a frozen ZooKeeper leader (10 s session timeout)",
+            recovery(Fault::FrozenLeader, Setup::Default),
+        ),
+        (
+            "Locks of busy holders that survive a frozen ZooKeeper leader (10 s session timeout)",
+            Row::direct(locks_kept),
+        ),
+    ]
 }
 
 /// Reads the figures in the tables of a page.
@@ -259,7 +282,6 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::fleets::trials;
 
     /// Returns results in which the first column has about 20, the second one 40, and so on.
     fn results() -> Results {
@@ -343,9 +365,11 @@ mod tests {
 
     #[test]
     fn readme_gets_the_figures_of_the_page_and_keeps_its_other_sections() {
-        let new = readme("# znode\n\n## Figures\n\nstale\n\n## Manual\n", &results()).unwrap();
-        assert!(new.starts_with("# znode\n\n## Figures\n\n[") && new.ends_with("|\n\n## Manual\n"));
-        assert!(new.contains("| start of a test server | 20 ms | Curator: 40 ms |"), "{new}");
+        let old = format!("# znode\n\n{README_TABLE}| stale | 1 | 2 |\n\n## Manual\n");
+        let new = readme(&old, &results()).unwrap();
+        assert!(new.starts_with("# znode\n\n| what") && new.ends_with("|\n\n## Manual\n"));
+        assert!(new.contains("| Starting a test server | 20 ms | Curator: 40 ms |"), "{new}");
+        assert_eq!(new.matches(" | Curator: ").count(), readme_rows().len() - 1, "{new}");
         assert!(!new.contains("stale"));
         assert_eq!(readme(&new, &results()).unwrap(), new);
         assert_eq!(readme(&new, &Results::default()).unwrap(), new);

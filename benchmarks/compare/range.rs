@@ -46,6 +46,14 @@ impl Range {
         format!("{} {unit} ({}–{})", short(self.median), short(self.low), short(self.high))
     }
 
+    /// Returns the text of the median alone.
+    pub(crate) fn median_text(self, unit: &str) -> String {
+        if self.median.is_infinite() {
+            return NO_RECOVERY.to_owned();
+        }
+        format!("{} {unit}", short(self.median))
+    }
+
     pub(crate) fn overlaps(self, other: Self) -> bool {
         self.low <= other.high && other.low <= self.high
     }

@@ -9,7 +9,7 @@ use znode_recipes::{Counter, LockErrorKind, Mutex};
 
 use crate::workloads::{Outcome, Round, now};
 
-/// The number of sessions, and the time limit of a request for a lock. `compare/page.md` names both.
+/// The number of sessions, and the timeout of a request for a lock. `compare/page.md` names both.
 const SESSIONS: usize = 5;
 const LIMIT: Duration = Duration::from_millis(100);
 
@@ -75,7 +75,7 @@ impl Handle {
         })
     }
 
-    /// Adds one, or takes and releases the lock. Returns `false` if the time limit has passed.
+    /// Adds one, or takes and releases the lock. Returns `false` if the request has timed out.
     async fn operate(&self) -> Outcome<bool> {
         match self {
             Self::Counter(counter) => _ = counter.add(1).await?,

@@ -52,7 +52,7 @@ record Contention(Callable<CuratorFramework> open, String path, int threads, dou
     }
 
     double lock(boolean isTimed, boolean isLocal) throws Exception {
-        // Without a time limit, a thread waits longer than any round lasts.
+        // Without a timeout, a thread waits longer than any round lasts.
         long limit = isTimed ? TimeUnit.MILLISECONDS.toNanos(LIMIT_MS) : TimeUnit.DAYS.toNanos(1);
         return measure((client, shared) -> {
             // Threads that share a mutex are all woken by each of its events, and each lists the queue.
@@ -81,7 +81,7 @@ record Contention(Callable<CuratorFramework> open, String path, int threads, dou
         List<Lock> locals = new ArrayList<>();
         for (int session = 0; session < SESSIONS; session++) {
             clients.add(open.call());
-            // A fair lock would be slower: with a time limit, it gives each thread its turn too late.
+            // A fair lock would be slower: with a timeout, it gives each thread its turn too late.
             locals.add(new ReentrantLock());
             COMPLETED.set(session, 0);
         }
