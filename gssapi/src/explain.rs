@@ -119,8 +119,8 @@ impl Report {
                  the sections [domain_realm] and [realms] of krb5.conf"
             ),
             KerberosFault::Unreachable => format!(
-                "no Kerberos server answers: {detail}; check the network, and the section \
-                 [realms] of krb5.conf"
+                "no Kerberos server replies: {detail}; check the network, and the [realms] \
+                 section of krb5.conf"
             ),
             _ => format!("the Kerberos library reports: {detail}"),
         };

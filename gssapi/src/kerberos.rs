@@ -198,7 +198,7 @@ impl SaslConversation for Conversation {
     fn answer(&mut self, token: Option<&[u8]>) -> Result<SaslStep, SaslError> {
         match &mut self.login {
             Some(login) => Ok(login.exchange.answer(token)?),
-            None => Err(SaslError::new("the server answered before the client had sent a token")),
+            None => Err(SaslError::new("the server replied before the client had sent a token")),
         }
     }
 

@@ -536,7 +536,7 @@ fn add_listener<T>(listeners: &mut Vec<T>, listener: T, is_closed: impl Fn(&T) -
 /// Returns the error of lookups that were still running at their deadline.
 fn lookup_timeout<'a>(hosts: impl IntoIterator<Item = &'a HostPort>) -> io::Error {
     let hosts: Vec<_> = hosts.into_iter().map(HostPort::host).collect();
-    let message = format!("cannot resolve {}: no name server answered in time", hosts.join(", "));
+    let message = format!("cannot resolve {}: no name server replied in time", hosts.join(", "));
     io::Error::new(io::ErrorKind::TimedOut, message)
 }
 

@@ -26,7 +26,7 @@ pub(super) async fn resolve(host: &HostPort) -> io::Result<Vec<SocketAddr>> {
     if name.ends_with(SIMULATED_DOMAIN) {
         let message = format!(
             "{name} is a simulated server: a client reaches it only on the thread of its \
-             simulation, and without a connector of its own"
+             simulation, and without a custom connector"
         );
         return Err(io::Error::new(io::ErrorKind::NotFound, message));
     }

@@ -166,7 +166,7 @@ impl Settings {
         }
         if !values.contains(CONNECT) {
             return Err(wrong(format!(
-                "the section [{name}] names no servers; add the setting `connect`"
+                "the section [{name}] names no servers; add the `connect` setting"
             )));
         }
         let config = ConnectConfig::from_values(values).map_err(wrong)?;

@@ -208,7 +208,7 @@ impl LockError {
     pub(crate) fn not_a_tombstone(path: &str, tombstone_path: &str) -> Self {
         let what = format!(
             "this lock records its previous holder in the node {tombstone_path:?}, but that node \
-             contains data of another program; use another path for the lock"
+             contains another application's data; use another path for the lock"
         );
         Self::with_text(LockErrorKind::OtherRecipe, path, what)
     }

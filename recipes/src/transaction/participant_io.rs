@@ -381,8 +381,8 @@ pub(super) fn decode_record(path: &str, data: &[u8], stat: &Stat) -> Result<Reco
     if record.decision.is_none() && stat.version != UNDECIDED {
         return Err(RecipeError::foreign(
             path,
-            "another program has written to this node, so the transaction can neither be \
-             committed nor aborted",
+            "another application has written to this node, so the transaction can neither \
+             be committed nor aborted",
         ));
     }
     Ok(record)

@@ -107,7 +107,7 @@ fn uses_tls(ensemble: &ConnectString) -> bool {
 }
 
 fn missing_feature(need: &str, feature: &str) -> String {
-    format!("{need}, but this program was built without the feature `{feature}` of znode")
+    format!("{need}, but this application was built without znode's `{feature}` feature")
 }
 
 #[cfg(feature = "__tls")]

@@ -10,7 +10,7 @@ use rustls::crypto::CryptoProvider;
 /// The error if the application has not installed a provider, and ring is not linked.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 #[error(
-    "no provider of cryptography is installed for rustls; at the start of the program, call \
+    "no crypto provider is installed for rustls; when the application starts, call \
      install_default() on one, such as rustls::crypto::aws_lc_rs::default_provider()"
 )]
 pub struct NoProvider;

@@ -46,8 +46,8 @@ fn check_encoding(path: &str) -> Result<(), String> {
     let latin_1: String = path.bytes().map(char::from).collect();
     if latin_1 != path && !Path::new(path).exists() && Path::new(&latin_1).exists() {
         return Err(format!(
-            "this folder does not exist; Apache ZooKeeper reads this line as Latin-1 and stores \
-             its data in {latin_1}; rename that folder to {path}"
+            "this directory does not exist; Apache ZooKeeper reads this line as Latin-1 and \
+             stores its data in {latin_1}; rename that directory to {path}"
         ));
     }
     Ok(())

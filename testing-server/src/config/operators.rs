@@ -123,7 +123,7 @@ impl Operators {
             (_, Some(true)) => "metricsProvider.className",
             _ => return Ok(spec),
         };
-        Err(format!("{key}: this server was built without the Cargo feature `admin`"))
+        Err(format!("{key}: this server was built without the `admin` Cargo feature"))
     }
 
     /// Applies the values to a specification. Settings that no key sets stay as they are.
@@ -270,7 +270,7 @@ mod tests {
         let config = parse("admin.serverPort=81").unwrap();
         assert!(config.notes()[0].contains("built without the Cargo feature `admin`"));
         let error = parse("admin.enableServer=true").unwrap_err().to_string();
-        assert!(error.contains("built without the Cargo feature `admin`"), "{error}");
+        assert!(error.contains("built without the `admin` Cargo feature"), "{error}");
     }
 
     #[test]

@@ -130,7 +130,7 @@ impl PeerTlsKeys {
             (false, true) => "portUnification",
             (false, false) => return Ok(spec),
         };
-        Err(format!("{key}=true: this server was built without the Cargo feature `tls`"))
+        Err(format!("{key}=true: this server was built without the `tls` Cargo feature"))
     }
 }
 

@@ -283,7 +283,7 @@ impl Security {
     fn secure(&self, spec: InstanceSpec, _: bool) -> Result<InstanceSpec, String> {
         match self.secure_port {
             Some(port) => Err(format!(
-                "secureClientPort={port}: this server was built without the Cargo feature `tls`"
+                "secureClientPort={port}: this server was built without the `tls` Cargo feature"
             )),
             None => Ok(spec),
         }

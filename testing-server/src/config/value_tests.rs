@@ -227,7 +227,7 @@ fn empty_values_mean_the_default() {
     assert!(read("DigestAuthenticationProvider.superDigest=").0.rules.super_digest.is_none());
     let tls = error("secureClientPort=1\nssl.keyStore.location=");
     assert!(
-        tls.contains("requires ssl.keyStore.location") || tls.contains("feature `tls`"),
+        tls.contains("requires ssl.keyStore.location") || tls.contains("`tls` Cargo feature"),
         "{tls}"
     );
 }

@@ -220,7 +220,7 @@ fn pid_file_of_a_killed_server_does_not_prevent_a_start() {
     drop(Server::start(command().arg(&config)));
     fs::write(&pid_file, "nobody").unwrap();
     let wrong = run("stop", &config);
-    assert!(wrong.err.contains("does not contain a process number"), "{}", wrong.err);
+    assert!(wrong.err.contains("does not contain a process id"), "{}", wrong.err);
 }
 
 /// When a machine with several servers restarts after a power failure, each server can get the

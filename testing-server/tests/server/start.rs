@@ -73,7 +73,7 @@ fn commands_find_the_zoo_cfg_in_the_usual_places() {
 
     let text = reason(command_in(&dir).arg("start").output().unwrap());
     assert!(text.contains("cannot find the configuration file; looked for "), "{text}");
-    assert!(text.contains("set its folder with --config or ZOOCFGDIR"), "{text}");
+    assert!(text.contains("set its directory with --config or ZOOCFGDIR"), "{text}");
 }
 
 #[test]

@@ -68,7 +68,7 @@ impl fmt::Display for StoreError {
                  -deststoretype PKCS12`"
             ),
             Self::FeatureNeeded => f.write_str(
-                "PKCS #12, JKS and encrypted keys need the feature `tls-key-stores` of znode; \
+                "PKCS #12, JKS and encrypted keys need znode's `tls-key-stores` feature; \
                  enable it, or use PEM without encryption",
             ),
             Self::Damaged(reason) => write!(f, "it cannot be parsed: {reason}"),

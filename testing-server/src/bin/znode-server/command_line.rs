@@ -118,7 +118,7 @@ fn take_folder(words: &mut Vec<OsString>) -> Result<Option<OsString>, String> {
     let Some(at) = words.iter().position(|word| word == "--config") else { return Ok(None) };
     words.remove(at);
     if at == words.len() {
-        return Err("--config: must be followed by the folder of the zoo.cfg".to_owned());
+        return Err("--config: must be followed by the directory of zoo.cfg".to_owned());
     }
     Ok(Some(words.remove(at)))
 }
@@ -205,7 +205,7 @@ mod tests {
             ("", "a command or a zoo.cfg is missing"),
             ("start a b", "unexpected argument: b"),
             ("--version now", "unexpected argument: now"),
-            ("start --config", "--config: must be followed by the folder"),
+            ("start --config", "--config: must be followed by the directory"),
             ("--config conf zoo.cfg", "--config: requires a command"),
             ("--ephemeral many", "--ephemeral many: the count of servers must be a whole number"),
             ("print-classpath", "does not run on Java"),

@@ -30,7 +30,7 @@ impl Search {
         let places: Vec<String> = places.iter().map(|place| place.display().to_string()).collect();
         let why = format!(
             "cannot find the configuration file; looked for {}. Write the path of the file after \
-             the command, or set its folder with --config or ZOOCFGDIR",
+             the command, or set its directory with --config or ZOOCFGDIR",
             places.join(", ")
         );
         Err(io::Error::new(io::ErrorKind::InvalidInput, why))

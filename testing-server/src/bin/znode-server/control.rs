@@ -130,13 +130,12 @@ pub(super) fn status(address: Option<SocketAddr>) -> io::Result<()> {
         let mut answer = String::new();
         stream.read_to_string(&mut answer).map(|_| answer)
     };
-    let answer: String = ask().map_err(|error| {
-        io::Error::other(format!("{address}: no answer from a server: {error}"))
-    })?;
+    let answer: String = ask()
+        .map_err(|error| io::Error::other(format!("{address}: no reply from a server: {error}")))?;
     if let Some(mode) = answer.lines().find(|line| line.starts_with("Mode:")) {
         return print(&format!("{mode}\n"));
     }
-    let why = "the server answers, but serves no clients; it may have no quorum, or be the leader \
+    let why = "the server replies, but serves no clients; it may have no quorum, or be the leader \
                with leaderServes=no";
     Err(io::Error::other(format!("{address}: {why}")))
 }

@@ -146,7 +146,7 @@ fn report_notes(file: &Path, config: &Config) {
 fn pid_file(file: &Path) -> io::Result<PidFile> {
     let data_dir = RunningServer::read(file).and_then(|server| server.data_dir());
     let data_dir = data_dir.map_err(|error| {
-        let what = "cannot find the process number of the server";
+        let what = "cannot find the server's process id";
         let help = "correct this, or set ZOOPIDFILE to the path of its file zookeeper_server.pid";
         invalid_input(format!("{what}: {error}\n{help}"))
     })?;

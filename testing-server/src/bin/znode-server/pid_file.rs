@@ -133,7 +133,7 @@ impl PidFile {
             Err(error) => return Err(self.wrong(&format!("cannot read it: {error}"))),
         };
         let pid = text.trim().parse::<u32>();
-        let pid = pid.map_err(|_| self.wrong(&"does not contain a process number"))?;
+        let pid = pid.map_err(|_| self.wrong(&"does not contain a process id"))?;
         Ok(Some(pid).filter(|pid| *pid != std::process::id()))
     }
 
@@ -261,9 +261,7 @@ pub(super) fn terminate(pid: u32) -> io::Result<bool> {
         if cfg!(windows) { ("taskkill", &["/F", "/PID"][..]) } else { ("kill", &["-TERM"][..]) };
     let sent = Command::new(program).args(options).arg(pid.to_string()).output();
     let sent = sent.map_err(|error| {
-        io::Error::other(format!(
-            "cannot run the program `{program}` to end process {pid}: {error}"
-        ))
+        io::Error::other(format!("cannot run `{program}` to end process {pid}: {error}"))
     })?;
     Ok(sent.status.success())
 }

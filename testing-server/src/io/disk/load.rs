@@ -25,8 +25,8 @@ use crate::ensemble::zab::history::{CommittedLog, Entry, can_follow};
 const SNAPSHOTS_TRIED_MAX: usize = 100;
 
 /// What an operator can do if the server does not start because its data is damaged.
-pub(super) const REPLACE_DATA: &str = "restore a backup or, in an ensemble, move the folders \
-                                       version-2 away to get the leader's data";
+pub(super) const REPLACE_DATA: &str = "restore a backup or, in an ensemble, move the version-2 \
+                                       directories away to get the leader's data";
 
 /// The data that was loaded from the files.
 #[derive(Debug)]

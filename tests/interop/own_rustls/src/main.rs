@@ -48,7 +48,7 @@ async fn main() -> Outcome {
 
     for store in key_stores() {
         let error = TlsConnector::new(&store).expect_err("the feature is off");
-        assert!(error.to_string().contains("the feature `tls-key-stores`"), "{error}");
+        assert!(error.to_string().contains("`tls-key-stores` feature"), "{error}");
     }
     Ok(())
 }
