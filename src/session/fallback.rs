@@ -1,6 +1,6 @@
 //! Falls back to older forms of the operations that a server does not support.
 //!
-//! A client cannot ask a server for its version. A server that does not support an operation
+//! The handshake does not name the server's version. A server that does not support an operation
 //! replies `Unimplemented`, and then closes the connection. So the session gives up the connection,
 //! and sends the refused request in its older form on the next connection, before all other queued
 //! requests. `overtaking.rs` handles a refusal that arrives before the replies to earlier requests.

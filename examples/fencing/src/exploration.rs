@@ -31,7 +31,7 @@ fn explore_two_deposits(is_fenced: bool) {
     znode_testing::explore(async |world| {
         let sqlite = Arc::new(Mutex::new(open()?));
         let sums = [10, 50];
-        let rivals = sums.map(|sum| {
+        let contenders = sums.map(|sum| {
             let (for_program, sqlite) = (world.clone(), Arc::clone(&sqlite));
             world.program(move |servers| async move {
                 let client = Client::connect(&servers).await?;
@@ -40,9 +40,9 @@ fn explore_two_deposits(is_fenced: bool) {
             })
         });
         let mut possible = vec![100];
-        for (rival, sum) in rivals.into_iter().zip(sums) {
+        for (contender, sum) in contenders.into_iter().zip(sums) {
             let deposited: Vec<i64> = possible.iter().map(|balance| balance + sum).collect();
-            match rival.await {
+            match contender.await {
                 Some(Ok(())) => possible = deposited,
                 _ if world.has_fault() => possible.extend(deposited),
                 failed => panic!("{failed:?}"),

@@ -116,7 +116,7 @@ impl Queue {
     }
 
     /// Creates a handle for the queue at `path`, whose items have [ids](crate::Item::with_id) and
-    /// can be removed by id.
+    /// can be removed by id. Ids do not deduplicate: two puts with one id make two items.
     #[doc(alias = "DistributedIdQueue")]
     pub fn by_id(client: &Client, path: impl Into<String>) -> Self {
         Self::with_order(client, path.into(), Order::Id)

@@ -57,6 +57,9 @@ impl ConnectOptions {
     /// much as a few hundred requests, and a short pause of the leader makes all clients probe at
     /// once. The same holds for plain connections to a port that also serves TLS.
     ///
+    /// **Turn this off if the servers have `localSessionsEnabled`**, because a local session cannot
+    /// move.
+    ///
     /// The list of servers must name each server, including the leader. With a single name or
     /// address, the option has no effect.
     pub fn leave_silent_server(mut self, enabled: bool) -> Self {
