@@ -99,7 +99,7 @@ async fn largest_batch_of_items_with_two_identities_can_be_read() {
         assert_eq!(error.kind(), RecipeErrorKind::InvalidArgument, "{error}");
         count -= 10;
     }
-    // Each item has 184 bytes in the transaction, so servers can read 11,397 of them.
-    assert_eq!(count, 11_390);
+    // Each item has 183 bytes in the transaction, so servers can read about 11,460 of them.
+    assert_eq!(count, 11_450);
     ensemble.survives_the_end_of(&client).await;
 }
