@@ -96,6 +96,14 @@ pub(crate) async fn build(sections: &[Section]) -> Result<(), Error> {
     let profile = if cfg!(debug_assertions) { "dev" } else { "release" };
     let build = async |programs: [&str; 6]| {
         let mut command = Command::new(&cargo);
+        // `cargo run` has set these. ring's build script watches them, so Cargo would build ring and
+        // all our packages again, here and for the next `cargo run`.
+        for (name, _) in env::vars_os() {
+            let text = name.to_string_lossy();
+            if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+                command.env_remove(&name);
+            }
+        }
         output_of(command.args(["build", "--locked", "--profile", profile]).args(programs)).await
     };
     // One command for both would give the client features that its users do not have by default.
