@@ -9,6 +9,7 @@
 //! | answers `auth` and `sasl` as soon as it has read them | moves such a reply behind the reply to the previous request |
 //! | applies a new identity to earlier `whoAmI` requests, and to the events of earlier requests | waits before an `auth` whose credentials are new to the connection |
 //! | checks writes with the old list until a `setACL` is applied | waits before the first write behind a `setACL` |
+//! | does not roll back a `multi` that fails at a null in an ACL, until that failure is applied | waits before the first write behind a `multi` with such a null |
 //! | drops replies when it closes the connection for a refused `auth` or an unknown operation | waits before that request |
 //! | deletes the ephemeral nodes of a session in any order | sorts the events of that transaction, for both servers |
 //!
@@ -21,7 +22,8 @@
 
 use std::collections::BTreeSet;
 
-use znode::proto::OpCode;
+use znode::proto::multi::{MultiOp, MultiRequest};
+use znode::proto::{Decoder, OpCode};
 
 use super::plan::{End, Pipeline, Request};
 
@@ -36,16 +38,35 @@ pub(crate) fn parts<'a>(pipeline: &'a Pipeline, sent: &mut Credentials) -> Vec<&
     let mut start = 0;
     for (at, request) in requests.iter().enumerate() {
         let is_new_identity = request.is(OpCode::Auth) && sent.insert(request.body.clone());
-        let is_behind_acl =
-            request.is_write() && requests[start..at].iter().any(|one| one.is(OpCode::SetAcl));
+        let must_wait = request.is_write() && requests[start..at].iter().any(misleads_later_writes);
         let is_refused = pipeline.end == End::Refusal && at + 1 == requests.len();
-        if at > start && (is_new_identity || is_behind_acl || is_refused) {
+        if at > start && (is_new_identity || must_wait || is_refused) {
             parts.push(&requests[start..at]);
             start = at;
         }
     }
     parts.push(&requests[start..]);
     parts
+}
+
+/// Returns whether Apache's server checks later writes against a wrong state while this request is
+/// pending.
+fn misleads_later_writes(request: &Request) -> bool {
+    if !request.is(OpCode::Multi) {
+        return request.is(OpCode::SetAcl);
+    }
+
+    let multi = Decoder::new(&request.body).read::<MultiRequest<'_>>();
+    multi.is_ok_and(|multi| multi.ops.iter().any(has_null_in_acl))
+}
+
+fn has_null_in_acl(op: &MultiOp<'_>) -> bool {
+    let acl = match op {
+        MultiOp::Create(_, create) => &create.acl,
+        MultiOp::CreateTtl(create) => &create.acl,
+        _ => return false,
+    };
+    acl.iter().flatten().any(|entry| entry.id.scheme.is_none() || entry.id.id.is_none())
 }
 
 /// Returns whether Apache's server may answer this operation before earlier requests.
