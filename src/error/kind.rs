@@ -176,8 +176,8 @@ impl fmt::Display for ErrorKind {
             }
             Self::ConnectionLoss => "connection lost before the reply arrived",
             Self::AnswerTooLarge => {
-                "the reply is probably too large: each time, the connection broke while it \
-                 arrived; store less data or fewer children in the node, or use a faster \
+                "the reply is probably too large: the connection broke each time in the middle of \
+                 it; store less data or fewer children in the node, or use a faster \
                  connection"
             }
             Self::Timeout => "no reply before the deadline",
