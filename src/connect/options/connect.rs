@@ -82,10 +82,18 @@ impl ConnectOptions {
         self.link_if_simulated(ensemble);
         self.acquire_session_file()?;
 
-        let client = self.begin(ensemble).await?;
-        self.complete(ensemble, &client).await?;
-        self.store_ticket(&client);
-        Ok(client)
+        let connected = async {
+            let client = self.begin(ensemble).await?;
+            self.complete(ensemble, &client).await?;
+            Ok(client)
+        }
+        .await;
+
+        match &connected {
+            Ok(client) => self.store_ticket(client),
+            Err(_) => self.release_session_file(),
+        }
+        connected
     }
 
     /// Takes the first step of [`connect`](Self::connect): returns a client that begins to connect.
@@ -281,7 +289,8 @@ impl ConnectOptions {
         let tap = self.tap.as_ref().map(|tap| FrameDecoder::new(Arc::clone(&tap.0)));
         let jitter = ReconnectJitter::new(self.reconnect_jitter, seed.rotate_left(16));
         let pacer = Pacer::new(self.history.clone(), self.connect_timeout, seed.rotate_left(48));
-        let mut task = SendTask::new(config, pacer, Arc::clone(&shared), tap, jitter);
+        let mut task =
+            SendTask::new(config, pacer, Arc::clone(&shared), tap, jitter);
 
         // With TLS, the liveness probes of a fleet would overload the servers.
         if self.leave_silent_server.unwrap_or(self.is_service && !is_secure) {

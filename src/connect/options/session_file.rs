@@ -35,9 +35,10 @@ impl ConnectOptions {
     ///
     /// Give each instance its own file, on a local file system, in a directory that exists and
     /// outlasts the process: an `emptyDir` volume in Kubernetes, or a `RuntimeDirectory` with
-    /// `RuntimeDirectoryPreserve=restart` in systemd. The client creates the file, sets its mode to
-    /// 0600, and overwrites whatever it contains. A confirmed close and [`Client::detach`] empty
-    /// it.
+    /// `RuntimeDirectoryPreserve=restart` in systemd. A file in a container's own file system has
+    /// no effect, because the restarted container gets a new one. The client creates the file, sets
+    /// its mode to 0600, and overwrites whatever it contains. A confirmed close and
+    /// [`Client::detach`] empty it.
     ///
     /// A ticket is used once, because each use renews the dead session. If the restarted process
     /// is killed before it has closed that session, the session expires as without this option.
@@ -48,19 +49,22 @@ impl ConnectOptions {
     /// # A living process keeps its session
     ///
     /// The first client or supervisor that opens a session with this file keeps a lock on it
-    /// (`flock`) until the process ends, even if it is closed before. A ticket is used only if this
-    /// lock is free, and the ticket was written to the same inode since the machine's last boot. So
-    /// a copied or damaged file has no effect, and the option does not help after a reboot or on
-    /// another machine. One case cannot be detected: after a `detach`, do not write an older
-    /// content back into the file, because the next start would close the session that was handed
-    /// over.
+    /// (`flock`) until the process ends, even if it is closed before. After a `fork`, the lock
+    /// lasts until both processes have ended. A ticket is used only if this lock is free, and the
+    /// ticket was written to the same inode since the machine's last boot. So a copied or damaged
+    /// file has no effect, and the option does not help after a reboot or on another machine. One
+    /// case cannot be detected: after a `detach`, do not write an older content back into the file,
+    /// because the next start would close the session that was handed over.
     ///
     /// The client logs a warning, and continues without the file:
     ///
     /// - if it is locked, by a second instance or by another client of this process. So use a
     ///   [`Supervisor`](crate::Supervisor), which keeps the file for all its sessions. A `connect`
     ///   that has failed leaves the file to the next one;
-    /// - if the disk is full, the file system has no locks, or `/proc/sys` is hidden;
+    /// - if the killed process has not exited yet. It keeps its lock while the kernel frees its
+    ///   memory, so wait for the exit before you start the next one, as systemd and Kubernetes do;
+    /// - if the disk is full, read-only or broken, the file system has no locks, or `/proc/sys` is
+    ///   hidden;
     /// - on other systems than Linux.
     ///
     /// A simulation of `znode-testing` ignores this option.
@@ -85,6 +89,13 @@ impl ConnectOptions {
         }
         self.session_file = Some(file);
         Ok(())
+    }
+
+    /// Leaves the session file to the next `connect`, after one that has failed.
+    pub(super) fn release_session_file(&mut self) {
+        if let Some(file) = self.session_file.take() {
+            file.release();
+        }
     }
 
     /// Returns whether the session of a dead process still has to be closed.

@@ -38,9 +38,8 @@ pub(super) fn open_locked(path: &Path) -> Result<Option<(File, String)>, Error> 
         | OFlags::CLOEXEC;
     let file = match rustix::fs::open(path, flags, Mode::from_raw_mode(MODE)) {
         Ok(descriptor) => File::from(descriptor),
-        // A full disk must not keep a service from starting.
-        Err(error @ (Errno::NOSPC | Errno::DQUOT)) => {
-            warn_of_unused_file(path, &format!("cannot create it: {error}"));
+        Err(error) if is_fault_of_disk(error) => {
+            warn_of_unused_file(path, &format!("cannot open it for writing: {error}"));
             return Ok(None);
         }
         Err(Errno::LOOP) => return Err(refuse("it is a symbolic link")),
@@ -68,6 +67,12 @@ pub(super) fn unlock(file: &File) {
     let _ = flock(file, FlockOperation::Unlock);
 }
 
+/// Returns whether the disk is full, read-only or broken. That can happen to a service whose
+/// settings are right, and must not keep it from starting.
+fn is_fault_of_disk(error: Errno) -> bool {
+    matches!(error, Errno::NOSPC | Errno::DQUOT | Errno::ROFS | Errno::IO)
+}
+
 /// Returns why `user` must not write a password to this file, if there is a reason.
 fn check(metadata: &Metadata, user: u32) -> Result<(), &'static str> {
     if !metadata.is_file() {
@@ -90,8 +95,12 @@ fn identify_and_lock(file: &File, metadata: &Metadata) -> Result<String, String>
     match flock(file, FlockOperation::NonBlockingLockExclusive) {
         // No other file can get this inode while the file is open, even if it is deleted.
         Ok(()) => Ok(format!("{boot_id} {} {}", metadata.dev(), metadata.ino())),
+        // There is no retry: by the time the lock is free, this process may have resumed the session
+        // whose ticket is in the file.
         Err(Errno::WOULDBLOCK) => {
-            Err("another process, or another client of this process, has locked it".to_owned())
+            let reason = "another process, or another client of this process, has locked it; if \
+                          that is a killed process, wait for its exit before you start the next one";
+            Err(reason.to_owned())
         }
         Err(error) => Err(format!("cannot lock it: {error}")),
     }
@@ -109,6 +118,12 @@ fn read_boot_id() -> io::Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn read_only_disk_is_no_mistake_in_the_path() {
+        assert!(is_fault_of_disk(Errno::ROFS));
+        assert!(!is_fault_of_disk(Errno::ACCESS) && !is_fault_of_disk(Errno::NOENT));
+    }
 
     #[test]
     fn file_of_another_user_is_refused() {

@@ -80,6 +80,18 @@ impl SessionFile {
         Ok(Some(Arc::new(Self { path: path.to_owned(), identity, inner })))
     }
 
+    /// Releases the lock after a `connect` that has failed, so that the next one gets it. Closing
+    /// the file would not do that while another thread starts a child process.
+    ///
+    /// Nothing else unlocks the file, not even a drop: after a `fork`, the lock is also that of the
+    /// other process, which may go on and write its ticket.
+    pub(crate) fn release(self: Arc<Self>) {
+        // A file to which a ticket was written always has another reference.
+        if let Some(unused) = Arc::into_inner(self) {
+            platform::unlock(&unused.lock().file);
+        }
+    }
+
     /// Returns the session of the dead process, unless its ticket has been used.
     pub(crate) fn predecessor(&self) -> Option<SessionId> {
         self.lock().predecessor.as_ref().map(|record| record.session_id)
@@ -132,14 +144,6 @@ impl SessionFile {
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.inner.lock().expect("nothing panics while it holds this lock")
-    }
-}
-
-/// Releases the lock of a file to which no ticket was written, so that a `connect` that has failed
-/// can be retried. Closing the file would not do that while another thread starts a child process.
-impl Drop for SessionFile {
-    fn drop(&mut self) {
-        platform::unlock(&self.lock().file);
     }
 }
 
@@ -208,4 +212,34 @@ fn warn_of_unused_file(path: &Path, reason: &str) {
         "continuing without the session file; after a crash, the next start waits until this \
          session has expired"
     );
+}
+
+#[cfg(all(test, feature = "session-file", target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    /// After a `fork`, both processes have a descriptor of the same open file, which has one lock.
+    #[test]
+    fn process_that_ends_leaves_the_lock_to_its_fork() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("session");
+        let ending = SessionFile::acquire(&path).unwrap().unwrap();
+        let _inherited = ending.lock().file.try_clone().unwrap();
+
+        drop(ending);
+
+        assert!(SessionFile::acquire(&path).unwrap().is_none());
+    }
+
+    #[test]
+    fn released_file_is_free_although_a_starting_child_still_has_it_open() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("session");
+        let failed = SessionFile::acquire(&path).unwrap().unwrap();
+        let _inherited = failed.lock().file.try_clone().unwrap();
+
+        failed.release();
+
+        assert!(SessionFile::acquire(&path).unwrap().is_some());
+    }
 }

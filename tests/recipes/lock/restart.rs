@@ -128,6 +128,7 @@ async fn second_instance_leaves_the_session_and_the_file_to_the_first() {
 
     assert_eq!(setup.stored(), stored);
     assert!(log.text().contains(UNUSED) && log.text().contains("has locked it"), "{}", log.text());
+    assert!(log.text().contains("wait for its exit"), "{}", log.text());
 }
 
 #[tokio::test]
