@@ -1,8 +1,11 @@
 //! Updates the data of a node: reads it, lets the caller change it, and writes it. Starts again if
 //! another client has written in the meantime.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
+use super::retry::RetryPolicy;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::ops::{Op, OpResult};
@@ -10,12 +13,18 @@ use crate::proto::{Stat, Version};
 
 /// The maximum number of attempts of one update. An attempt fails only if another client has
 /// written, so the clients together always make progress.
-const ATTEMPTS_MAX: usize = 100;
+const ATTEMPTS_MAX: u32 = 100;
+
+/// The backoff from the second conflict on. Without it, all clients of a crowd would read and write
+/// again for each one that succeeds.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// # Changing data that was read
 impl Client {
     /// Reads the data of a node, and writes what `change` returns for it. If another client has
-    /// written the node in the meantime, reads it again and calls `change` again.
+    /// written the node in the meantime, reads it again and calls `change` again. From the second
+    /// conflict on, it backs off for up to a second before each attempt.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
@@ -54,14 +63,15 @@ impl Client {
         mut change: impl FnMut(&Bytes) -> Result<D, Error>,
     ) -> Result<Stat, Error> {
         let (mut data, mut stat) = self.retry_idempotent(|| self.get_data(path)).await?;
-        let mut attempt = 1;
+        let policy = RetryPolicy::exponential(BACKOFF_MIN, BACKOFF_MAX);
+        let mut conflicts = policy.attempts_max(ATTEMPTS_MAX).at_once(1).retries();
 
         loop {
             let new_data = change(&data)?;
             match self.set_data_at(path, new_data, stat.version).await {
                 // Another client has written first.
-                Err(error) if error.kind() == ErrorKind::BadVersion && attempt < ATTEMPTS_MAX => {
-                    attempt += 1;
+                Err(error) if error.kind() == ErrorKind::BadVersion => {
+                    conflicts.pause(self, error).await?;
                 }
                 result => return result,
             }

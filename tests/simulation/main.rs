@@ -24,6 +24,7 @@ mod shrinking;
 mod silent_servers;
 mod supervised;
 mod timeline;
+mod updates;
 
 use std::process::Command;
 use std::time::Duration;
