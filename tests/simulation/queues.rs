@@ -1,7 +1,11 @@
 //! What queues cost, and which clock recipes read in a simulation.
 
+use std::pin::pin;
+
 use futures::future::join_all;
+use tokio::time::sleep;
 use znode_recipes::{Item, Queue, ServiceInstance, SimpleQueue, UniqueIds};
+use znode_tests::support::is_pending;
 
 use crate::{SECOND, with_short_tick};
 
@@ -42,6 +46,41 @@ fn delayed_item_is_due_in_simulated_time() {
         assert!(queue.take_timeout(SECOND * 40).await.unwrap().is_some());
         assert_eq!((world.elapsed() - since + SECOND / 2).as_secs(), 30);
     });
+}
+
+/// The clones of a handle share what they know, and the reply of a `try_take` can be old.
+#[test]
+fn list_that_is_polled_late_hides_no_item_from_a_waiting_worker() {
+    for is_returned in [false, true] {
+        with_short_tick(1).run(|world| async move {
+            let open = if is_returned { Queue::new } else { Queue::delayed };
+            let queue = open(&world.connect().await.unwrap(), QUEUE);
+            let other = open(&world.connect().await.unwrap(), QUEUE);
+            other.put("first").await.unwrap();
+            let first = other.take().await.unwrap();
+            let worker = tokio::spawn({
+                let queue = queue.clone();
+                async move { queue.take_timeout(SECOND * 60).await.unwrap() }
+            });
+            sleep(SECOND * 5).await; // virtual: the clock is paused
+
+            let mut trying = pin!(queue.try_take());
+            assert!(is_pending(&mut trying));
+            sleep(SECOND).await; // virtual: the clock is paused
+
+            let since = world.elapsed();
+            if is_returned {
+                first.nack_after(SECOND * 3).await.unwrap();
+            } else {
+                other.put(Item::new("second").with_delay(SECOND * 3)).await.unwrap();
+            }
+            sleep(SECOND).await; // virtual: the clock is paused
+            assert!(trying.await.unwrap().is_none());
+
+            assert!(worker.await.unwrap().is_some(), "returned: {is_returned}");
+            assert!(world.elapsed() - since < SECOND * 4);
+        });
+    }
 }
 
 /// A time of the real clock would differ between the runs.

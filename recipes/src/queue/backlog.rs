@@ -47,6 +47,8 @@ pub(super) struct Search {
     /// When the call got its most recent step. It sent the request for that step no earlier.
     requested_at: Duration,
     freshness: Freshness,
+    /// The versions of the list that the call has read last.
+    versions: Versions,
     /// Whether an event or a timer has woken this call. It has woken all other waiting calls, too.
     is_woken: bool,
     /// Whether other consumers probably wait for the same item.
@@ -86,6 +88,7 @@ impl Backlog {
             began_at,
             requested_at: began_at,
             freshness: Freshness::Unchecked,
+            versions: Versions::default(),
             is_woken: false,
             expects_contenders: role == Role::Unqueued && self.contention.take_other_waiters(),
             has_skipped: false,
@@ -182,6 +185,7 @@ impl Backlog {
             Input::Begin => search.freshness.min(Freshness::Complete),
             Input::Listed(listing) => {
                 search.restart_at_first_item();
+                search.versions = listing.versions;
                 self.list = Some(ListAge::new(&listing, self.list, search.requested_at, now));
                 let (queue_czxid, _) = listing.puts;
                 self.items.replace(queue_czxid, listing.items, &listing.claims);
@@ -203,6 +207,7 @@ impl Backlog {
                 {
                     // A new list would be the same.
                     search.restart_at_first_item();
+                    search.versions = versions;
                     Freshness::New
                 } else {
                     self.note_change();
@@ -246,6 +251,14 @@ impl Backlog {
                 Freshness::Outdated
             }
         };
+
+        // Another call may have replaced the list that this call has read, even by an older one
+        // whose reply was polled late. This call's watches and its proof that no item is free hold
+        // only for its own list.
+        let is_replaced = self.list.is_some_and(|list| list.versions() != search.versions);
+        if is_replaced && search.freshness >= Freshness::New {
+            search.freshness = Freshness::Unchecked;
+        }
     }
 
     fn note_change(&mut self) {

@@ -26,8 +26,9 @@ pub(super) struct ListAge {
     names: usize,
     puts: Puts,
     has_new_items: bool,
-    /// `None` once the list is known to have changed, or one of its items was tried or skipped.
-    versions: Option<Versions>,
+    versions: Versions,
+    /// Whether the list is known to have changed, or one of its items was tried or skipped.
+    has_changed: bool,
 }
 
 impl ListAge {
@@ -47,8 +48,13 @@ impl ListAge {
             names: listing.items.len() + listing.claims.len(),
             puts: listing.puts,
             has_new_items: previous.is_none_or(|previous| previous.puts != listing.puts),
-            versions: Some(listing.versions),
+            versions: listing.versions,
+            has_changed: false,
         }
+    }
+
+    pub(super) fn versions(self) -> Versions {
+        self.versions
     }
 
     /// Returns whether items were put between the previous list and this one.
@@ -99,12 +105,12 @@ impl ListAge {
 
     /// Returns whether a read of the versions may save a new list, and is cheaper than that.
     pub(super) fn may_be_renewed(self) -> bool {
-        self.versions.is_some() && self.costs_more_than(1)
+        !self.has_changed && self.costs_more_than(1)
     }
 
     /// Makes the list count as new if the queue still has its versions. Returns whether it has.
     pub(super) fn renew(&mut self, versions: Versions, now: Duration) -> bool {
-        let is_unchanged = self.versions == Some(versions);
+        let is_unchanged = !self.has_changed && self.versions == versions;
         if is_unchanged {
             self.read_at = now;
         }
@@ -113,7 +119,7 @@ impl ListAge {
 
     /// Records that the known items differ from a new list, so that this one is never renewed.
     pub(super) fn note_change(&mut self) {
-        self.versions = None;
+        self.has_changed = true;
     }
 
     fn lifetime(self) -> Duration {
