@@ -1,4 +1,4 @@
-//! Waits for the lock as the command line says, and tells the user who holds it.
+//! One attempt to acquire the lock: waits as the command line says, and tells the user who holds it.
 
 use std::future::pending;
 use std::io::{self, IsTerminal as _};
@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use futures::future::OptionFuture;
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
-use znode::{Client, ErrorKind};
+use tokio::time::{Sleep, sleep};
+use znode::{Client, ErrorKind, Moment, State};
 use znode_recipes::{Guard, LeaderLatch, LockError, LockOptions, Mutex, Semaphore};
 
+use super::clock::now;
+use super::cooldown::{Cooldown, Decision};
 use super::{Job, Kind};
 use crate::ensembles::Settings;
-use crate::failure::{Failure, report};
+use crate::failure::{Failure, exit_code, report};
 
 /// The longest time in which a session must be opened, unless the user has set another one with
 /// `--connect-timeout`. It is the default of the client.
@@ -24,7 +26,7 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A shorter `--timeout` limits only the wait for other holders. It may be over before a free lock
 /// is acquired.
-const ATTEMPT_MIN: Duration = Duration::from_secs(1);
+pub(super) const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 
 /// How long `znode` waits before it names the holders of the lock, at first and after a change.
 const NOTICE: Duration = Duration::from_millis(300);
@@ -33,35 +35,95 @@ const NOTICE: Duration = Duration::from_millis(300);
 const HOLDERS_SHOWN: usize = 5;
 const NAME_LEN_SHOWN: usize = 200;
 
+/// A lock that was acquired, with its session.
+pub(super) struct Acquired {
+    pub(super) client: Client,
+    pub(super) guard: Guard,
+    /// Whether the command has to run. `None` if the job has no cooldown.
+    pub(super) decision: Option<Decision>,
+}
+
 impl Job<'_> {
-    /// Opens a session, and waits for the lock. Returns `None` if the lock was not acquired.
+    /// Opens a session, waits for the lock, and checks the cooldown. Returns `None` if the lock was
+    /// not acquired within `timeout`. `first_attempt_at` is when a job that outlasts outages has
+    /// first tried this.
     ///
     /// # Errors
     /// Returns an error if no server can be used in time: it is then unknown whether the lock is
-    /// free.
-    pub(super) async fn acquire(
+    /// free. That error, and that of a lost session, has the code [`exit_code::NO_CONNECTION`].
+    /// Also returns an error if the cooldown record cannot be used.
+    pub(super) async fn attempt(
         &self,
         settings: &Settings,
-    ) -> Result<Option<(Client, Guard)>, Failure> {
-        let limit = if self.run.no_wait { Some(Duration::ZERO) } else { self.run.timeout };
-        let is_over = OptionFuture::from(limit.map(sleep));
-        let is_short = limit.is_some_and(|limit| limit < ATTEMPT_MIN);
-        let connect_max = settings.connect_timeout().unwrap_or(CONNECT_MAX);
-        let connect_timeout = limit.filter(|_| !is_short).unwrap_or(connect_max).min(connect_max);
-        let options = settings.options().fail_fast(false).connect_timeout(connect_timeout);
-        let timeout = self.run.session_timeout.or(settings.session_timeout());
-        let options = options.session_timeout(timeout.unwrap_or(SESSION_TIMEOUT));
-        let client = settings.connect(options).await?;
-        let mut guard = if is_short { self.contend(&client, false).await? } else { None };
-        if guard.is_none() && limit != Some(Duration::ZERO) {
-            tokio::select! {
-                biased;
-                acquired = self.contend(&client, true) => guard = acquired?,
-                Some(()) = is_over => {}
-                () = self.name_holders(&client), if io::stderr().is_terminal() => {}
+        timeout: Option<Duration>,
+        first_attempt_at: Option<Moment>,
+    ) -> Result<Option<Acquired>, Failure> {
+        let timer = OptionFuture::from(timeout.map(sleep));
+        let client = self.connect(settings, timeout).await?;
+
+        let late_by = match first_attempt_at {
+            Some(first_attempt_at) => now()?.since(first_attempt_at),
+            None => Duration::ZERO,
+        };
+        let waited = self.wait_for_lock(&client, timeout, timer).await;
+        let guard = match waited {
+            Ok(Some(guard)) => guard,
+            Ok(None) => return Ok(None),
+            Err(error) => return Err(blame_outage(error.into(), is_cut_off(&client))),
+        };
+
+        let Some(length) = self.cooldown else {
+            return Ok(Some(Acquired { client, guard, decision: None }));
+        };
+        match Cooldown::new(&client, &guard).decide(length, late_by).await {
+            Ok(decision) => Ok(Some(Acquired { client, guard, decision: Some(decision) })),
+            Err(failure) => {
+                Err(blame_outage(failure, is_cut_off(&client) || guard.state().is_lost()))
             }
         }
-        Ok(guard.map(|guard| (client, guard)))
+    }
+
+    async fn connect(
+        &self,
+        settings: &Settings,
+        timeout: Option<Duration>,
+    ) -> Result<Client, Failure> {
+        let connect_max = settings.connect_timeout().unwrap_or(CONNECT_MAX);
+        let connect_timeout = match timeout {
+            Some(timeout) if timeout >= ATTEMPT_MIN => timeout.min(connect_max),
+            // A short timeout could pass during the handshake, although the lock is free.
+            Some(_) | None => connect_max,
+        };
+        let session_timeout =
+            self.run.session_timeout.or(settings.session_timeout()).unwrap_or(SESSION_TIMEOUT);
+
+        let options = settings.options().fail_fast(false).connect_timeout(connect_timeout);
+        settings.connect(options.session_timeout(session_timeout)).await
+    }
+
+    /// Waits for the lock until `timer` fires. It was started with `timeout`, if there is one.
+    async fn wait_for_lock(
+        &self,
+        client: &Client,
+        timeout: Option<Duration>,
+        timer: OptionFuture<Sleep>,
+    ) -> Result<Option<Guard>, LockError> {
+        // A short timeout may have passed already, so a free lock is tried first, without a timer.
+        if let Some(timeout) = timeout
+            && timeout < ATTEMPT_MIN
+        {
+            let guard = self.contend(client, false).await?;
+            if guard.is_some() || timeout.is_zero() {
+                return Ok(guard);
+            }
+        }
+
+        tokio::select! {
+            biased;
+            acquired = self.contend(client, true) => acquired,
+            Some(()) = timer => Ok(None),
+            () = self.name_holders(client), if io::stderr().is_terminal() => Ok(None),
+        }
     }
 
     async fn contend(&self, client: &Client, is_patient: bool) -> Result<Option<Guard>, LockError> {
@@ -134,6 +196,19 @@ impl Job<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns whether `client` has lost its connection or its session.
+fn is_cut_off(client: &Client) -> bool {
+    matches!(client.state(), State::Suspect | State::Expired)
+}
+
+/// Gives a failure the exit code of an outage if there is one, whichever step has noticed it.
+fn blame_outage(mut failure: Failure, is_outage: bool) -> Failure {
+    if is_outage {
+        failure.code = exit_code::NO_CONNECTION;
+    }
+    failure
 }
 
 /// Waits until a client of another session is the leader.

@@ -13,6 +13,9 @@
 //! clock counts, and neither the wait nor the run shifts the cooldown. The time is in the data
 //! because an import does not keep a node's `mtime`. Other fields are ignored. An empty node means
 //! that no run has succeeded yet.
+//!
+//! A host that an outage has kept from creating its node subtracts that delay. Otherwise a cooldown
+//! that is shorter than the outage would be over, and the host would repeat a recorded success.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -36,6 +39,9 @@ const VERSION: u64 = 1;
 /// operator or one of this session's own writes, whose reply was lost, can change it.
 const ATTEMPTS_MAX: u32 = 3;
 
+/// A shorter delay before the lock node is created is just the time to connect, and is ignored.
+const DELAY_MIN: Duration = Duration::from_secs(1);
+
 /// The cooldown of a lock that this process holds.
 pub(super) struct Cooldown<'a> {
     client: &'a Client,
@@ -55,7 +61,7 @@ pub(super) enum Decision {
 /// A successful run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Record {
-    /// When the run's lock node was created, in milliseconds since 1970 by ZooKeeper's clock.
+    /// When the run has first asked for the lock, in milliseconds since 1970 by ZooKeeper's clock.
     requested_ms: i64,
 }
 
@@ -72,13 +78,18 @@ impl<'a> Cooldown<'a> {
         Self { client, guard, path: format!("{}{SUFFIX}", guard.lock_path()) }
     }
 
-    /// Decides whether the command has to run, with a cooldown of this length.
+    /// Decides whether the command has to run, with a cooldown of this length. `late_by` is the
+    /// time from this process's first attempt to connect until it asked for its current lock node.
     ///
     /// # Errors
     /// Returns an error if the record cannot be read, or if the command has to run and the record
     /// cannot be written.
-    pub(super) async fn decide(&self, length: Duration) -> Result<Decision, Failure> {
-        let this_run = self.this_run().await?;
+    pub(super) async fn decide(
+        &self,
+        length: Duration,
+        late_by: Duration,
+    ) -> Result<Decision, Failure> {
+        let this_run = self.this_run(late_by).await?;
         let last_run = self.read().await?.and_then(|stored| stored.record);
         if last_run.is_some_and(|last_run| last_run.is_within(length, this_run)) {
             return Ok(Decision::Skip);
@@ -98,13 +109,16 @@ impl<'a> Cooldown<'a> {
         self.write(Some(run.encode())).await
     }
 
-    async fn this_run(&self) -> Result<Record, Failure> {
+    async fn this_run(&self, late_by: Duration) -> Result<Record, Failure> {
         let read = self.client.retry_idempotent(|| self.client.get_data(self.guard.path())).await;
         let (_, stat) = read.map_err(|error| {
             let lock = self.guard.lock_path();
             Failure::new(FAILED, format!("cannot read this holder's node of {lock:?}: {error}"))
         })?;
-        Ok(Record { requested_ms: stat.ctime })
+
+        let late_by = if late_by < DELAY_MIN { Duration::ZERO } else { late_by };
+        let late_ms = i64::try_from(late_by.as_millis()).unwrap_or(i64::MAX);
+        Ok(Record { requested_ms: stat.ctime.saturating_sub(late_ms) })
     }
 
     /// Reads the record's node. Returns `None` if it does not exist.

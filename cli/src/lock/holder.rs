@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use znode::{Client, Moment};
 use znode_recipes::Guard;
 
+use super::acquire::Acquired;
 use super::clock::{Deadlines, now};
 use super::cooldown::{Cooldown, Decision, Record};
 use super::family::Orphans;
@@ -94,7 +95,7 @@ pub(super) async fn run(job: &Job<'_>, settings: &Settings) -> Result<u8, Failur
         acquired = job.acquire(settings) => acquired?,
         _ = pipes.orders.next_line() => return Ok(FAILED),
     };
-    let Some((client, guard)) = acquired else {
+    let Some(Acquired { client, guard, decision }) = acquired else {
         if job.run.conflict_exit_code.is_some() {
             return Ok(NOT_ACQUIRED);
         }
@@ -107,10 +108,6 @@ pub(super) async fn run(job: &Job<'_>, settings: &Settings) -> Result<u8, Failur
     };
     let mut held = HeldLock { client, guard, grace: job.run.grace, deadlines, supervisor };
 
-    let decision = tokio::select! {
-        decision = held.check_cooldown(job) => decision?,
-        _ = pipes.orders.next_line() => return Ok(FAILED),
-    };
     let outcome = if decision == Some(Decision::Skip) {
         report_skip(job.path).await;
         pipes.send(&Report::Skipped).await;
@@ -184,12 +181,6 @@ impl Pipes {
 }
 
 impl HeldLock {
-    /// Decides whether the command has to run. Returns `None` if the job has no cooldown.
-    async fn check_cooldown(&self, job: &Job<'_>) -> Result<Option<Decision>, Failure> {
-        let Some(length) = job.cooldown else { return Ok(None) };
-        Cooldown::new(&self.client, &self.guard).decide(length).await.map(Some)
-    }
-
     /// Writes the cooldown record if there is one, releases the lock, and closes the session.
     /// Returns the exit code of this process. If no server replies, this takes until the session is
     /// over.

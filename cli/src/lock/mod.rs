@@ -14,6 +14,7 @@ mod holder;
 mod interruption;
 mod messages;
 mod process;
+mod retry;
 mod supervision;
 mod supervisor;
 
@@ -64,6 +65,7 @@ then free when the session ends, at the latest.
 With --cooldown, a command that exits with 0 is recorded in the node PATH-cooldown. A later call
 waits for the lock as usual. It then skips the command if the two calls asked for the lock less than
 TIME apart, by ZooKeeper's clock. --cooldown 0 always runs the command, and records its success.
+With --timeout, too, a call that has not started the command tries again after an outage.
 
 Exit codes:
   that of the command, or 128+N if signal N has ended the command or `znode`

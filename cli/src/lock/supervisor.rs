@@ -142,7 +142,7 @@ async fn run_locked(
         None => status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(FAILED),
     };
     // A command that shuts down gracefully often exits with 0, although its work is not finished.
-    let stop_signals = [SIGTERM, Signal::SIGINT, Signal::SIGQUIT];
+    let stop_signals = [SIGTERM, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP];
     let was_stopped = stop_signals.into_iter().any(|signal| signals.has_received(signal as i32));
     let has_succeeded = code == 0 && running.lost.is_none() && !was_stopped;
     holder.send_instruction(Instruction::Release { has_succeeded }).await;

@@ -6,8 +6,11 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use futures::future::join_all;
+use serde_json::Value;
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines, copy, copy_bidirectional, sink,
+};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 use znode::proto::OpCode;
@@ -146,12 +149,75 @@ async fn another_host_runs_a_command_that_has_failed() {
 
 #[tokio::test]
 async fn command_that_was_asked_to_stop_starts_no_cooldown() {
-    let hosts = Hosts::new().await;
-    let script = "trap 'exit 0' TERM; kill -TERM $ZNODE_LOCK_PID; \
-                  for _ in $(seq 300); do sleep 0.1; done; exit 1";
-    assert_eq!(hosts.run(script).await.code, 0);
+    for signal in ["TERM", "HUP"] {
+        let hosts = Hosts::new().await;
+        let script = format!(
+            "trap 'exit 0' {signal}; kill -{signal} $ZNODE_LOCK_PID; \
+             for _ in $(seq 300); do sleep 0.1; done; exit 1"
+        );
+        assert_eq!(hosts.run(&script).await.code, 0, "{signal}");
 
-    assert_eq!(hosts.run(BACKUP).await.text(), "ran\n");
+        assert_eq!(hosts.run(BACKUP).await.text(), "ran\n", "{signal}");
+    }
+}
+
+#[tokio::test]
+async fn waiting_host_queues_again_after_it_has_lost_its_session() {
+    let hosts = Hosts::on(Fixture::with_own_server().await).await;
+    let guard = soon(Mutex::new(&hosts.client, LOCK).lock()).await.unwrap();
+    let expire_waiter = async {
+        let nodes = hosts.contenders(2).await;
+        let (_, stat) = hosts.client.get_data(&nodes[1]).await.unwrap();
+        assert!(hosts.fixture.server().expire(stat.ephemeral_owner).await);
+        guard.release().await.unwrap();
+    };
+
+    let (ran, ()) = tokio::join!(hosts.run(BACKUP), soon(expire_waiter));
+    assert_eq!(ran.text(), "ran\n");
+    assert_eq!(hosts.run(BACKUP).await.text(), "");
+}
+
+#[tokio::test]
+async fn request_of_a_host_that_connects_again_keeps_the_time_of_its_first_attempt() {
+    let hosts = Hosts::new().await;
+    let before = hosts.client.set_data("/", "", Version::ANY).await.unwrap();
+    let (server, chroot) = hosts.fixture.connect_string().split_once('/').unwrap();
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let serve_after_outage = async {
+        // The first attempt gets no reply, and lasts for the whole connect timeout.
+        let (mut unanswered, _) = proxy.accept().await.unwrap();
+        let _ = copy(&mut unanswered, &mut sink()).await;
+        loop {
+            let (mut host, _) = proxy.accept().await.unwrap();
+            let mut server = TcpStream::connect(server).await.unwrap();
+            let _ = copy_bidirectional(&mut host, &mut server).await;
+        }
+    };
+
+    let script = format!("$ZNODE stat --json {LOCK}/$($ZNODE ls {LOCK})");
+    let script = format!("ZNODE_CONNECT={}; {script}", hosts.fixture.connect_string());
+    let line = r#"$ZNODE lock --connect-timeout 1s --cooldown 1h --timeout 1h $0 -- sh -c "$1""#;
+    let mut host = hosts.fixture.other("sh", &["-c", line, LOCK, &script]);
+    host.env("ZNODE_CONNECT", format!("{}/{chroot}", proxy.local_addr().unwrap()));
+    let ran = tokio::select! {
+        ran = run(host, b"") => ran,
+        () = serve_after_outage => unreachable!("the proxy serves until it is dropped"),
+    };
+
+    assert_eq!(ran.code, 0, "{ran:?}");
+    let queued_ms = ran.json()[0]["ctime"].as_i64().unwrap();
+    let record: Value = serde_json::from_str(&hosts.record().await).unwrap();
+    let requested_ms = record["requested_ms"].as_i64().unwrap();
+    assert!((before.mtime..=queued_ms - 1000).contains(&requested_ms), "{record}, {ran:?}");
+}
+
+#[tokio::test]
+async fn host_without_a_session_at_its_timeout_fails() {
+    let fixture = Fixture::with_own_server().await;
+    fixture.server().stop().await;
+    let line = ["lock", "--connect-timeout=100ms", "--cooldown=1h", "--timeout=2s", "-E0", LOCK];
+    let ran = fixture.run(&[&line[..], &["--", "true"]].concat()).await;
+    ran.failed(125, "127.0.0.1");
 }
 
 #[tokio::test]
