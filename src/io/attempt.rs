@@ -47,8 +47,9 @@ fn explain_unconfirmed(error: io::Error, scheme: Scheme, is_new_session: bool) -
         (false, Scheme::Tls) => "lack data that this client has seen, or refuse its certificate",
     };
     let message = format!(
-        "the server closed the connection without confirming the session; it may have no quorum, \
-         have too many connections from this host (maxClientCnxns), {other_reasons}"
+        "the server closed the connection without confirming the session; it may be a proxy whose \
+         servers are down, have no quorum, have too many connections from this host \
+         (maxClientCnxns), {other_reasons}"
     );
     io::Error::new(error.kind(), message)
 }
@@ -83,7 +84,8 @@ impl From<Unconfirmed> for io::Error {
             }
             Unconfirmed::NoAnswer => (
                 io::ErrorKind::TimedOut,
-                "the server accepted the connection, but did not confirm the session in time",
+                "the server accepted the connection, but did not confirm the session in time; it \
+                 may be frozen, overloaded, or a proxy whose servers are down",
             ),
             Unconfirmed::NoToken => (
                 io::ErrorKind::TimedOut,

@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use tokio::sync::Notify;
 
+use super::lookups::UsedAddresses;
 use crate::session::{History, Session};
 use crate::types::secret::Secret;
 
@@ -33,6 +34,7 @@ struct Inner {
     replacements: BTreeMap<String, Replacement>,
     is_end_confirmed: bool,
     history: History,
+    used_addresses: UsedAddresses,
 }
 
 impl Handover {
@@ -81,8 +83,15 @@ impl Handover {
         self.lock().history.clone()
     }
 
-    pub(super) fn set_history(&self, history: History) {
-        self.lock().history = history;
+    /// Returns the addresses that the session had tried when its state last changed.
+    pub(crate) fn used_addresses(&self) -> UsedAddresses {
+        self.lock().used_addresses.clone()
+    }
+
+    pub(super) fn set_history(&self, history: History, used_addresses: UsedAddresses) {
+        let mut inner = self.lock();
+        inner.history = history;
+        inner.used_addresses = used_addresses;
     }
 
     /// Records the identities of a session that has ended, and whether a server has confirmed its

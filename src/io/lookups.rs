@@ -21,12 +21,17 @@ const USED_MAX: usize = 64;
 
 /// The running lookups of a session, at most one for each server, and the addresses that they have
 /// found. The session limits how many lookups run at once.
-#[derive(Default)]
 pub(super) struct Lookups {
     list: Vec<Lookup>,
-    /// The addresses with which attempts to connect have begun, the newest last.
-    used: Vec<SocketAddr>,
+    used: UsedAddresses,
 }
+
+/// The addresses with which attempts to connect have begun, the newest last.
+///
+/// A supervisor carries them into its next session. One attempt can fill the whole connect timeout,
+/// so each session would otherwise try only the first address of a name.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct UsedAddresses(Vec<SocketAddr>);
 
 struct Lookup {
     host: HostPort,
@@ -46,6 +51,14 @@ struct Found {
 }
 
 impl Lookups {
+    pub(super) fn new(used: UsedAddresses) -> Self {
+        Self { list: Vec::new(), used }
+    }
+
+    pub(super) fn used(&self) -> &UsedAddresses {
+        &self.used
+    }
+
     /// Starts to look up the addresses of a server. If they were found a short time ago,
     /// [`next`](Self::next) returns that result again instead.
     pub(super) fn start(
@@ -95,15 +108,7 @@ impl Lookups {
             Some(State::Running(_)) | None => Vec::new(),
         };
 
-        // An address that was never used has the position `None`, which sorts first.
-        addresses.sort_by_key(|address| self.used.iter().position(|used| used == address));
-        if let Some(first) = addresses.first() {
-            self.used.retain(|used| used != first);
-            if self.used.len() == USED_MAX {
-                self.used.remove(0);
-            }
-            self.used.push(*first);
-        }
+        self.used.begin_attempt(&mut addresses);
         addresses
     }
 
@@ -162,6 +167,26 @@ impl Lookups {
     }
 }
 
+impl UsedAddresses {
+    /// Forgets the newest attempt, so that its address comes before all that were tried earlier.
+    pub(crate) fn forget_newest(&mut self) {
+        self.0.pop();
+    }
+
+    /// Sorts `addresses` by their last use, and records the first one as used.
+    fn begin_attempt(&mut self, addresses: &mut [SocketAddr]) {
+        // An address that was never used has the position `None`, which sorts first.
+        addresses.sort_by_key(|address| self.0.iter().position(|used| used == address));
+        let Some(first) = addresses.first() else { return };
+
+        self.0.retain(|used| used != first);
+        if self.0.len() == USED_MAX {
+            self.0.remove(0);
+        }
+        self.0.push(*first);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -169,7 +194,8 @@ mod tests {
     /// Many name servers return the same addresses in another order each time.
     #[test]
     fn each_attempt_begins_with_another_address() {
-        let (mut lookups, host) = (Lookups::default(), HostPort::new("zk", 2181));
+        let mut lookups = Lookups::new(UsedAddresses::default());
+        let host = HostPort::new("zk", 2181);
         let mut addresses: Vec<_> =
             (1..4).map(|port| SocketAddr::from(([127, 0, 0, 1], port))).collect();
         let mut first_port = || {

@@ -21,7 +21,7 @@ mod link;
 mod liveness_probes;
 mod locals;
 mod logins;
-mod lookups;
+pub(crate) mod lookups;
 #[cfg(feature = "metrics")]
 mod meters;
 pub(crate) mod metric;

@@ -18,12 +18,13 @@ use super::last_step::LastStep;
 use super::link::{Link, LinkEvent};
 use super::liveness_probes::LivenessProbes;
 use super::logins::Logins;
-use super::lookups::Lookups;
+use super::lookups::{Lookups, UsedAddresses};
 use super::observer::{Observer, PendingRequest};
 use super::peak_usage::PeakUsage;
 use super::probe::ProbeResult;
 use super::reconnect_jitter::ReconnectJitter;
 use super::shared::Shared;
+use super::state_log::log_backoff;
 use super::submissions::{Batch, Submission};
 use super::watchers::Watchers;
 use crate::hosts::connect_string::HostPort;
@@ -92,6 +93,7 @@ impl SendTask {
     pub(crate) fn new(
         config: Config,
         pacer: Pacer,
+        used_addresses: UsedAddresses,
         shared: Arc<Shared>,
         tap: Option<FrameDecoder>,
         reconnect_jitter: ReconnectJitter,
@@ -109,7 +111,7 @@ impl SendTask {
             tap,
             link: Link::Down,
             reconnect_jitter,
-            lookups: Lookups::default(),
+            lookups: Lookups::new(used_addresses),
             logins: Logins::default(),
             watchers: Watchers::default(),
             batch: Batch::default(),
@@ -217,6 +219,10 @@ impl SendTask {
         }
 
         let replies = self.execute_outputs(now);
+        if let Some(backoff) = self.session.take_long_backoff() {
+            log_backoff(backoff, &self.shared, self.session.host());
+        }
+
         self.arm_timer(deadline);
         replies
     }

@@ -392,6 +392,17 @@ impl Shared {
         inner.last_error = Some(inner.record_attempt(host, error));
     }
 
+    /// Records an attempt that was still running when the connect timeout passed. It may have had
+    /// little time, so an earlier failure says more, and is kept.
+    pub(super) fn attempt_cut_short(&self, host: &HostPort, error: io::Error) {
+        let mut inner = self.lock();
+        let has_failed_before = inner.attempts.iter().flatten().any(|other| other.host() == host);
+        if !has_failed_before {
+            let failure = inner.record_attempt(host, error);
+            inner.last_error.get_or_insert(failure);
+        }
+    }
+
     /// Records that the lookups of these hosts were still running when the connect timeout passed.
     /// If the newest error of the session is not a timeout, it is kept, because it says more.
     pub(super) fn set_unresolved<'a>(&self, hosts: impl Iterator<Item = &'a HostPort>) {
@@ -525,7 +536,7 @@ impl Inner {
 /// Adds a listener to the list. If the list is full, first removes the listeners that were dropped,
 /// and makes room for twice as many as are left. So the average time for a subscription does not
 /// depend on the number of listeners.
-fn add_listener<T>(listeners: &mut Vec<T>, listener: T, is_closed: impl Fn(&T) -> bool) {
+pub fn add_listener<T>(listeners: &mut Vec<T>, listener: T, is_closed: impl Fn(&T) -> bool) {
     if listeners.len() == listeners.capacity() {
         listeners.retain(|listener| !is_closed(listener));
         listeners.reserve(listeners.len() + 1);

@@ -1,6 +1,7 @@
-//! Writes one log line for each state that a session enters.
+//! Writes one log line for each state that a session enters, and for each long backoff.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::shared::Shared;
 use crate::hosts::connect_string::HostPort;
@@ -90,4 +91,20 @@ pub(super) fn log_state(state: State, ending: Option<Ending>, shared: &Shared, s
             );
         }
     }
+}
+
+/// Logs that the client waits for a long time, after an attempt to connect to `server`.
+#[cold]
+pub(super) fn log_backoff(backoff: Duration, shared: &Shared, server: &HostPort) {
+    // Only a supervisor continues a backoff after the connect timeout.
+    if shared.ending().is_some() && shared.purpose != Purpose::Supervised {
+        return;
+    }
+
+    tracing::warn!(
+        %server,
+        retry_after = ?backoff,
+        "TLS connections get no reply; backing off; the servers are overloaded or frozen, or a \
+         proxy without health checks accepts connections while they are down"
+    );
 }

@@ -172,16 +172,25 @@ impl<R> Session<R> {
 
     /// Gives up an attempt to connect whose server has not replied in time.
     pub(super) fn give_up_attempt(&mut self, now: Moment, out: &mut Outbox<R>) {
-        let reason = match &self.phase {
-            Phase::Connecting(_) => Unconfirmed::NoConnection,
-            Phase::Authenticating(login) if login.asked.is_none() => Unconfirmed::NoToken,
-            _ => Unconfirmed::NoAnswer,
-        };
+        self.report_unfinished_attempt(out);
         self.record_attempt_timeout(now);
 
-        out.push(Output::Unconfirmed(reason));
         out.push(Output::Disconnect);
         self.schedule_next_attempt(now, out);
+    }
+
+    /// Reports what the current attempt to connect is waiting for, if there is one.
+    fn report_unfinished_attempt(&self, out: &mut Outbox<R>) {
+        let reason = match &self.phase {
+            Phase::Preparing => Unconfirmed::NoToken,
+            Phase::Connecting(_) => Unconfirmed::NoConnection,
+            Phase::Authenticating(login) if login.asked.is_none() => Unconfirmed::NoToken,
+            Phase::Handshaking(_) | Phase::Authenticating(_) => Unconfirmed::NoAnswer,
+            Phase::Waiting(_) | Phase::Resolving(_) | Phase::Connected(_) | Phase::Over(_) => {
+                return;
+            }
+        };
+        out.push(Output::Unconfirmed(reason));
     }
 
     /// Records that the current attempt to connect has had no reply in time.
@@ -216,10 +225,8 @@ impl<R> Session<R> {
             return;
         }
         if now >= self.timers.give_up_at() {
-            // The error must show that the SASL mechanism was too slow, and not a server.
-            if matches!(self.phase, Phase::Preparing) {
-                out.push(Output::Unconfirmed(Unconfirmed::NoToken));
-            }
+            // One attempt can fill the whole connect timeout, and the error must name it.
+            self.report_unfinished_attempt(out);
             self.end_on_timeout(now, Ending::ConnectTimeout, out);
             return;
         }

@@ -263,6 +263,12 @@ impl<R> Session<R> {
         self.pacer.history(now)
     }
 
+    /// Returns the length of a long backoff that has begun since the last call, for the log.
+    #[inline]
+    pub(crate) fn take_long_backoff(&mut self) -> Option<Duration> {
+        self.pacer.take_long_backoff()
+    }
+
     /// Returns when a connection or a handshake last ended while its server was silent.
     pub(crate) fn last_silence(&self) -> Moment {
         self.silent_at

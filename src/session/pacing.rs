@@ -1,13 +1,16 @@
 //! Decides when a client connects, how long an attempt lasts, and whether it may probe.
 //!
-//! A connection costs a server much more than a request. With TLS, Apache ZooKeeper 3.9 spends 12
-//! ms or more on each, on the threads that send replies, and even if the client has left. So
-//! connections make a server silent, and clients that react to silence with more connections keep
-//! it silent forever.
+//! A TLS connection costs a server much more than a request. Apache ZooKeeper 3.9 spends 12 ms or
+//! more on each, on the threads that send replies, and even if the client has left. So connections
+//! make a server silent, and clients that react to silence with more connections keep it silent
+//! forever.
 //!
 //! The pacer breaks this loop with one number: how long the client has waited in vain for servers
-//! that had accepted its connections. Refusals and unfinished TCP handshakes cost a server nothing
-//! and do not count, so a client returns promptly after a restart or a dead network.
+//! that had accepted its TLS connections. Refusals and unfinished TCP handshakes cost a server
+//! nothing and do not count, so a client returns promptly after a restart or a dead network.
+//!
+//! Plain connections cost almost nothing, and do not count either. If they did, an ordinary restart
+//! would look like an overload behind a proxy, which accepts connections while its servers are down.
 //!
 //! | the client has waited | consequence |
 //! |---|---|
@@ -40,6 +43,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(45);
 
 /// The backoff, as a multiple of the waiting beyond [`OVERLOAD`].
 const BACKOFF_FACTOR: u32 = 4;
+
+/// The shortest backoff that is logged. So a client logs at most one in this time.
+const LONG_BACKOFF: Duration = Duration::from_secs(5);
 
 /// The number of timeouts after which attempts grow. Until then they shrink with the remaining
 /// time, so that a session can try three servers before it expires.
@@ -80,7 +86,9 @@ pub(crate) struct Pacer {
     stage: Stage,
     /// The end of the newest attempt, if a server accepts its connection.
     deadline: Moment,
-    /// How long attempts have waited in vain, since the last stable connection.
+    /// Whether the newest attempt uses TLS.
+    is_tls: bool,
+    /// How long TLS attempts have waited in vain, since the last stable connection.
     waited: Duration,
     /// The number of attempts that have timed out since the last connection.
     timeouts: u32,
@@ -91,6 +99,8 @@ pub(crate) struct Pacer {
     postponed: Postponed,
     /// The end of the backoff after a timeout.
     backoff_until: Moment,
+    /// The length of that backoff, if it is long and has not been logged yet.
+    unlogged_backoff: Option<Duration>,
     /// The end of the jitter that spreads the clients of a server that has died.
     jitter_until: Moment,
     /// The newest list of servers, if it was ever replaced.
@@ -151,12 +161,14 @@ impl Pacer {
         Self {
             stage: Stage::Idle,
             deadline: Moment::START,
+            is_tls: false,
             waited: history.waited,
             timeouts: 0,
             has_met_silence: false,
             futile_connections: 0,
             postponed: history.postponed,
             backoff_until: Moment::START,
+            unlogged_backoff: None,
             jitter_until: Moment::START,
             updated_hosts: Vec::new(),
             // A long connect timeout says that the application expects a slow connector.
@@ -253,6 +265,7 @@ impl Pacer {
         }
 
         self.stage = Stage::Dialing;
+        self.is_tls = limits.is_tls;
         self.deadline = now + timeout;
         accept_by
     }
@@ -276,9 +289,12 @@ impl Pacer {
     pub(super) fn record_timeout(&mut self, now: Moment, has_session: bool) {
         self.timeouts = self.timeouts.saturating_add(1);
 
-        // An unfinished TCP handshake has cost the server nothing.
+        // An unfinished TCP handshake has cost the server nothing, and a plain connection little.
         let Stage::Accepted { since } = self.stage else { return };
         self.stage = Stage::Idle;
+        if !self.is_tls {
+            return;
+        }
 
         // The time after the deadline is a pause of this process, and says nothing about a server.
         let waited = now.min(self.deadline).since(since);
@@ -287,8 +303,16 @@ impl Pacer {
         if !has_session {
             let excess = self.waited.saturating_sub(OVERLOAD);
             let backoff = excess.saturating_mul(BACKOFF_FACTOR).min(BACKOFF_MAX);
-            self.backoff_until = now + jittered(backoff, self.random.next_u64());
+            let backoff = jittered(backoff, self.random.next_u64());
+            self.backoff_until = now + backoff;
+            self.unlogged_backoff = (backoff >= LONG_BACKOFF).then_some(backoff);
         }
+    }
+
+    /// Returns the length of a long backoff that has begun since the last call.
+    #[inline]
+    pub(super) fn take_long_backoff(&mut self) -> Option<Duration> {
+        self.unlogged_backoff.take()
     }
 
     /// Records that one of `host_count` servers was silent, so that all others are tried first.
@@ -398,18 +422,27 @@ mod tests {
     }
 
     #[test]
+    fn plain_attempts_never_grow_and_cause_no_backoff() {
+        let plain = AttemptLimits { is_tls: false, ..LIMITS };
+        let mut paced = Paced::new(History::default());
+        assert_eq!([(); 20].map(|()| paced.time_out(plain, false)), [3; 20]);
+        assert_eq!(paced.backoff(), Duration::ZERO);
+        assert_eq!(paced.pacer.probes_allowed_at(), Moment::START);
+    }
+
+    #[test]
     fn attempts_of_an_urgent_session_stay_short_until_the_servers_count_as_overloaded() {
         let urgent = AttemptLimits { session_timeout: 30 * SECOND, is_urgent: true, ..LIMITS };
         let mut paced = Paced::new(History::default());
         let lengths =
             [(); 5].map(|()| paced.time_out(AttemptLimits { is_tls: false, ..urgent }, true));
-        assert_eq!(lengths, [2, 3, 4, 5, 14]);
+        assert_eq!(lengths, [2, 3, 4, 5, 6]);
 
         let mut paced = Paced::new(History::default());
         assert_eq!(paced.time_out(urgent, true), 10, "with TLS, and no server has been silent");
         let mut paced = Paced::new(History::default());
         paced.pacer.postpone(&HostPort::new("zk", 1), 3);
-        assert_eq!(paced.time_out(urgent, true), 2);
+        assert_eq!([(); 5].map(|()| paced.time_out(urgent, true)), [2, 3, 4, 5, 14]);
     }
 
     #[test]

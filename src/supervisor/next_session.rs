@@ -51,6 +51,7 @@ impl NextSession {
     /// that it asks for.
     pub(super) fn inherit_history(&mut self, client: &Client) -> Duration {
         self.options.history = client.shared().handover.history();
+        self.options.used_addresses = client.shared().handover.used_addresses();
         self.options.history.backoff
     }
 

@@ -289,8 +289,9 @@ impl ConnectOptions {
         let tap = self.tap.as_ref().map(|tap| FrameDecoder::new(Arc::clone(&tap.0)));
         let jitter = ReconnectJitter::new(self.reconnect_jitter, seed.rotate_left(16));
         let pacer = Pacer::new(self.history.clone(), self.connect_timeout, seed.rotate_left(48));
+        let used_addresses = self.used_addresses.clone();
         let mut task =
-            SendTask::new(config, pacer, Arc::clone(&shared), tap, jitter);
+            SendTask::new(config, pacer, used_addresses, Arc::clone(&shared), tap, jitter);
 
         // With TLS, the liveness probes of a fleet would overload the servers.
         if self.leave_silent_server.unwrap_or(self.is_service && !is_secure) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{ConnectOptions, Hosts};
 use crate::connect::config::Origin;
+use crate::io::lookups::UsedAddresses;
 use crate::proto::FRAME_LEN_MAX;
 use crate::session::{History, Limits};
 use crate::types::purpose::Purpose;
@@ -40,6 +41,7 @@ impl ConnectOptions {
             connect_timeout: CONNECT_TIMEOUT,
             gives_up: true,
             history: History::default(),
+            used_addresses: UsedAddresses::default(),
             connector: None,
             #[cfg(feature = "__tls")]
             tls: None,

@@ -29,6 +29,7 @@ use crate::client::session_ticket::SessionTicket;
 use crate::connect::config::Origin;
 use crate::hosts::HostProvider;
 use crate::hosts::connect_string::HostPort;
+use crate::io::lookups::UsedAddresses;
 use crate::io::runtime::Runtime;
 use crate::io::session_file::SessionFile;
 #[cfg(feature = "__tls")]
@@ -94,6 +95,7 @@ pub struct ConnectOptions {
     gives_up: bool,
     /// What the previous session of a supervisor has learned about the servers.
     pub(crate) history: History,
+    pub(crate) used_addresses: UsedAddresses,
     /// `None` means TCP, or the link to a simulated server.
     connector: Option<Arc<dyn Connector>>,
     #[cfg(feature = "__tls")]

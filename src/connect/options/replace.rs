@@ -98,7 +98,10 @@ impl ConnectOptions {
         options.read_only = false;
         options.purpose = Purpose::Closing;
         options.runtime = Some(successor.runtime().clone());
-        // This server certainly can be reached; others may be down.
+
+        // The successor's server and address certainly can be reached; others may be down.
+        options.used_addresses = successor.shared().handover.used_addresses();
+        options.used_addresses.forget_newest();
         if let Some(server) = successor.shared().connected_server() {
             options.hosts = Hosts::NearestFirst(vec![server]);
         }

@@ -14,7 +14,7 @@ use crate::io::probe::probe;
 use crate::io::shared::Shared;
 use crate::io::state_log::log_state;
 use crate::sasl::SaslError;
-use crate::session::{Ending, Output, Session};
+use crate::session::{Ending, Output, Session, Unconfirmed};
 use crate::types::moment::Moment;
 use crate::types::state::State;
 
@@ -76,6 +76,11 @@ impl SendTask {
                     self.last_step.take_over(Leaving { link, session_id, close, awaits_replies });
                 }
                 Output::Disconnect => self.link = Link::Down,
+                Output::Unconfirmed(
+                    reason @ (Unconfirmed::NoConnection | Unconfirmed::NoAnswer),
+                ) if ending == Some(Ending::ConnectTimeout) => {
+                    self.shared.attempt_cut_short(self.session.host(), reason.into());
+                }
                 Output::Unconfirmed(reason) => {
                     self.shared.attempt_failed(self.session.host(), reason);
                 }
@@ -90,7 +95,8 @@ impl SendTask {
                 Output::RunSasl(work) => self.logins.start(work),
                 Output::State(state) => {
                     self.observer.entered(state);
-                    self.shared.handover.set_history(self.session.history(now));
+                    let history = self.session.history(now);
+                    self.shared.handover.set_history(history, self.lookups.used().clone());
                     enter_state(state, ending, &self.shared, &self.session, &self.lookups);
                 }
                 Output::Reply(request, outcome) => {

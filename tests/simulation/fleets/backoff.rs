@@ -8,10 +8,11 @@ use futures::StreamExt;
 use tokio::io::{DuplexStream, duplex};
 use tokio::time::{Instant, sleep, timeout};
 use znode::{
-    ConnectOptions, Connecting, Connector, ErrorKind, HostPort, Supervisor, SupervisorEvent,
-    TlsOptions, Transport,
+    ConnectOptions, Connecting, Connector, ErrorKind, HostPort, Scheme, Supervisor,
+    SupervisorEvent, TlsOptions, Transport,
 };
 use znode_testing::{ClusterConnector, TestingCluster};
+use znode_tests::support::Capture;
 use znode_tests::support::pki::Authority;
 
 use crate::{SECOND, now};
@@ -69,10 +70,17 @@ impl Network {
         std::mem::take(&mut self.state.lock().unwrap().attempts)
     }
 
+    /// Returns the longest time without a new attempt, from the first one until now.
+    fn longest_gap(&self) -> Duration {
+        let mut attempts = self.take_attempts();
+        attempts.push(now());
+        attempts.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap()
+    }
+
     /// Returns a supervisor that has just begun a long backoff, before its first session or after it.
     async fn backing_off(&self, cluster: &TestingCluster, has_had_session: bool) -> Supervisor {
         self.set(if has_had_session { Condition::Working } else { Condition::Stalled });
-        let supervisor = Supervisor::start(self.options(), "a,b,c").unwrap();
+        let supervisor = Supervisor::start(self.options(), "tls://a,b,c").unwrap();
         if has_had_session {
             supervisor.client().sync("/").await.unwrap();
             self.set(Condition::Stalled);
@@ -104,6 +112,10 @@ impl Connector for Network {
                 Box::pin(async { Ok(Box::new(near) as Box<dyn Transport>) })
             }
         }
+    }
+
+    fn supports(&self, _: Scheme) -> bool {
+        true
     }
 }
 
@@ -143,6 +155,60 @@ async fn stalled_tls_handshakes_cause_a_backoff() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn plain_client_never_backs_off_from_stalled_servers() {
+    let (network, _cluster) = Network::start(Condition::Stalled).await;
+    let _supervisor = Supervisor::start(network.options(), "a,b,c").unwrap();
+    sleep(10 * MINUTE).await; // virtual: the clock is paused
+    assert!(network.longest_gap() <= 5 * SECOND);
+}
+
+/// The servers keep the session, so only the client's attempts decide whether it survives.
+#[tokio::test(start_paused = true)]
+async fn plain_client_keeps_time_for_another_attempt_until_its_session_expires() {
+    let (network, cluster) = Network::start(Condition::Working).await;
+    let client = network.options().for_service().connect("a,b,c").await.unwrap();
+    network.set(Condition::Stalled);
+    cluster.server(1).drop_connections().await;
+
+    sleep(26 * SECOND).await; // virtual: the clock is paused
+    network.set(Condition::Working);
+    sleep(10 * SECOND).await; // virtual: the clock is paused
+    assert!(client.state().is_connected(), "{:?}", client.state());
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_long_backoff_is_logged_with_its_server() {
+    for has_had_session in [false, true] {
+        let (network, cluster) = Network::start(Condition::Working).await;
+        let _supervisor = network.backing_off(&cluster, has_had_session).await;
+        let (log, _guard) = Capture::start();
+        sleep(10 * MINUTE).await; // virtual: the clock is paused
+
+        let log = log.text();
+        let warnings: Vec<_> = log.lines().filter(|line| line.starts_with("WARN")).collect();
+        let attempts = network.take_attempts().len();
+        assert!(warnings.len().abs_diff(attempts) <= 1, "{attempts} attempts: {warnings:#?}");
+        for part in ["backing off", "proxy", "server=tls://", "retry_after="] {
+            assert!(warnings.iter().all(|line| line.contains(part)), "{part}: {warnings:#?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn error_names_an_attempt_that_has_filled_the_connect_timeout() {
+    for (condition, reason) in [(Condition::Stalled, "proxy"), (Condition::Dead, "not established")]
+    {
+        let (network, _cluster) = Network::start(condition).await;
+        let options = network.options().for_service().connect_timeout(SECOND);
+        let error = options.connect("balancer:1").await.unwrap_err();
+
+        assert_eq!(network.take_attempts().len(), 1);
+        let message = error.to_string();
+        assert!(message.contains("balancer:1") && message.contains(reason), "{message}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn attempts_stay_frequent_while_the_network_drops_all_packets() {
     for servers in ["a", "a,b,c", "tls://a", "tls://a,b,c"] {
         let (network, _cluster) = Network::start(Condition::Dead).await;
@@ -150,9 +216,7 @@ async fn attempts_stay_frequent_while_the_network_drops_all_packets() {
         let _supervisor = Supervisor::start(options, servers).unwrap();
         sleep(10 * MINUTE).await; // virtual: the clock is paused
 
-        let mut attempts = network.take_attempts();
-        attempts.push(now());
-        let longest_gap = attempts.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
+        let longest_gap = network.longest_gap();
         assert!(longest_gap <= 5 * SECOND, "{servers}: {longest_gap:?}");
     }
 }
@@ -162,7 +226,8 @@ async fn connect_to_stalled_servers_fails_at_its_timeout() {
     for limit in [3 * SECOND, 10 * SECOND, 2 * MINUTE] {
         let (network, _cluster) = Network::start(Condition::Stalled).await;
         let started_at = now();
-        let error = network.options().connect_timeout(limit).connect("a,b,c").await.unwrap_err();
+        let error =
+            network.options().connect_timeout(limit).connect("tls://a,b,c").await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::ConnectTimeout);
         assert!((now() - started_at).abs_diff(limit) < SECOND / 10, "{limit:?}");
     }
@@ -171,7 +236,7 @@ async fn connect_to_stalled_servers_fails_at_its_timeout() {
 #[tokio::test(start_paused = true)]
 async fn supervisor_reports_stalled_servers_at_the_connect_timeout() {
     let (network, cluster) = Network::start(Condition::Working).await;
-    let supervisor = Supervisor::connect(network.options(), "a,b,c").await.unwrap();
+    let supervisor = Supervisor::connect(network.options(), "tls://a,b,c").await.unwrap();
     let mut events = supervisor.events();
     network.set(Condition::Stalled);
     cluster.expire(supervisor.client().session_id()).await;
