@@ -295,6 +295,7 @@ pub mod __private {
     pub use crate::framework::witness::node::{MakeParent, Witness};
     pub use crate::framework::witness::proof::{Finding, Proof, ProofStep, Proved, write};
     pub use crate::io::metric::{Counted, Labels, Metric, PATHS_MAX, path_label};
+    pub use crate::io::shared::add_listener;
     pub use crate::ops::{check_transaction, op_len};
     pub use crate::types::backoff::Backoff;
 

@@ -293,6 +293,12 @@ fn a_cached_node_needs_little_extra_memory() {
         assert_eq!(*cache.get(&path(NODES - 1)).unwrap().data, DATA);
         let payload = i64::try_from(path(0).len() + DATA.len()).unwrap();
         assert!(each <= payload + 130, "{each} bytes");
+
+        PEAK_BYTES.set(LIVE_BYTES.get());
+        let before = PEAK_BYTES.get();
+        let _changes = cache.changes();
+        let peak = PEAK_BYTES.get() - before;
+        assert!(peak < NODES, "a stream of changes needs {peak} bytes, so it copies the nodes");
     });
 }
 

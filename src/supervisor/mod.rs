@@ -48,6 +48,7 @@ use crate::error::Error;
 use crate::hosts::connect_string::ConnectString;
 use crate::io::event_queue::{EventSender, Keep, event_queue};
 use crate::io::own_thread::Owner;
+use crate::io::shared::add_listener;
 use crate::ops::AddWatchMode;
 use crate::types::path::Path;
 use crate::types::purpose::Purpose;
@@ -223,14 +224,13 @@ impl Supervisor {
     pub fn events(&self) -> SupervisorEvents {
         let (sender, events) = event_queue(Keep::Newest, SupervisorEvent::Lagged);
         let mut current = self.shared.current();
-        current.listeners.retain(|listener| !listener.is_closed());
 
         // Dropping the sender ends the stream: a closed supervisor reports nothing.
         if !self.shared.commands.is_closed() {
             if let Some(Missed(Some(event))) = current.missed.take() {
                 sender.send(event);
             }
-            current.listeners.push(sender);
+            add_listener(&mut current.listeners, sender, EventSender::is_closed);
         }
         SupervisorEvents(events)
     }

@@ -310,7 +310,7 @@ impl Task {
         let client = spec.client(client);
         let shared = Weak::clone(&self.shared);
         let path = spec.path.clone();
-        let handle = runtime.spawn(async move {
+        self.deletions.spawn(runtime, id, path, async move {
             // The keeper may queue another `create` until it has stopped.
             if let Some(keeper) = keeper {
                 let _ = keeper.await;
@@ -320,7 +320,6 @@ impl Task {
             }
             keep_registered(&client, &shared, EphemeralDeletion(spec)).await;
         });
-        self.deletions.insert(path, handle);
     }
 
     /// Opens the next session, however long this takes, and makes it the current one. Closes the

@@ -276,8 +276,7 @@ impl Cache {
     /// Returns a stream of all changes of the cache after this call.
     #[doc(alias = "listenable", alias = "getListenable")]
     pub fn changes(&self) -> CacheChanges {
-        let (_, changes) = self.nodes_and_changes();
-        changes
+        self.shared.lock().subscribe()
     }
 
     /// Returns all nodes that the cache contains now, and a stream of all later changes.
@@ -296,18 +295,10 @@ impl Cache {
     /// # }
     /// ```
     pub fn nodes_and_changes(&self) -> (Vec<Arc<CachedNode>>, CacheChanges) {
-        let (subscriber, changes) = CacheChanges::new();
-
         // One lock covers both steps, so that no change falls between the nodes and the stream.
         let mut state = self.shared.lock();
         let nodes = state.mirror.nodes().collect();
-        if let Some(failure) = &state.failure {
-            subscriber.end_with(Err(failure.clone()));
-        } else {
-            state.subscribers.retain(|other| !other.is_closed());
-            state.subscribers.push(subscriber);
-        }
-        (nodes, changes)
+        (nodes, state.subscribe())
     }
 
     /// Returns whether the cache is up to date with the server that the client is connected to.

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use tokio::sync::Notify;
+use znode::__private::add_listener;
 use znode::{PersistentWatcher, WatchUpdate};
 
-use super::changes::{CacheChange, Subscriber};
+use super::changes::{CacheChange, CacheChanges, Subscriber};
 use super::mirror::{Cause, Connection, Interruption, Mirror, Reach};
 use super::session::Session;
 use crate::error::RecipeError;
@@ -238,6 +239,16 @@ impl Shared {
 }
 
 impl SharedState {
+    /// Returns a stream of all later changes, or of the error that has ended the cache.
+    pub(super) fn subscribe(&mut self) -> CacheChanges {
+        let (subscriber, changes) = CacheChanges::new();
+        match &self.failure {
+            Some(failure) => subscriber.end_with(Err(failure.clone())),
+            None => add_listener(&mut self.subscribers, subscriber, Subscriber::is_closed),
+        }
+        changes
+    }
+
     /// Passes an input to the mirror, and reports the resulting changes to all readers.
     pub(super) fn step<T>(
         &mut self,
