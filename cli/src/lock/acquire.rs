@@ -1,4 +1,4 @@
-//! One attempt to acquire the lock: waits as the command line says, and tells the user who holds it.
+//! One attempt to acquire the lock, during which a user at a terminal is told who holds it.
 
 use std::future::pending;
 use std::io::{self, IsTerminal as _};
@@ -126,26 +126,31 @@ impl Job<'_> {
         }
     }
 
-    async fn contend(&self, client: &Client, is_patient: bool) -> Result<Option<Guard>, LockError> {
+    /// Asks for the lock. Unless the call `waits`, returns `None` if another client has it.
+    async fn contend(&self, client: &Client, waits: bool) -> Result<Option<Guard>, LockError> {
         let id = self.run.id.clone().unwrap_or_else(default_id);
+        // An overdue guard keeps its node, because the command may still be ending.
         let options = LockOptions::new().strict().keep_overdue_node().data(&id);
+
         match self.kind {
             Kind::Mutex => {
                 let mutex = Mutex::new(client, self.path).with_options(options);
-                if is_patient { mutex.lock().await.map(Some) } else { mutex.try_lock().await }
+                if waits { mutex.lock().await.map(Some) } else { mutex.try_lock().await }
             }
             Kind::Semaphore(permits) => {
                 let semaphore = Semaphore::new(client, self.path, permits).with_options(options);
-                match is_patient {
-                    true => semaphore.acquire().await.map(Some),
-                    false => semaphore.try_acquire().await,
+                if waits {
+                    semaphore.acquire().await.map(Some)
+                } else {
+                    semaphore.try_acquire().await
                 }
             }
+            // An election cannot be only tried, so the candidate leaves if another one leads.
             Kind::Election => {
                 let latch = LeaderLatch::new(client, self.path).with_id(&id).with_options(options);
                 tokio::select! {
                     leads = latch.lead() => leads.map(Some),
-                    other = another_leads(&latch, client), if !is_patient => other.map(|()| None),
+                    other = another_leads(&latch, client), if !waits => other.map(|()| None),
                 }
             }
         }
@@ -154,25 +159,19 @@ impl Job<'_> {
     /// Tells the user who holds the lock, and again when the first holder has changed. Never
     /// returns. After an error it stops telling; the wait for the lock reports what matters to it.
     async fn name_holders(&self, client: &Client) {
-        while self.name_present_holders(client).await.is_ok() {}
+        while self.name_current_holders(client).await.is_ok() {}
         pending::<()>().await;
     }
 
-    async fn name_present_holders(&self, client: &Client) -> Result<(), Failure> {
+    /// Names the holders, and waits until the first one's node has changed. Returns without a
+    /// message if the holders are just changing, or if this process is one of them.
+    async fn name_current_holders(&self, client: &Client) -> Result<(), Failure> {
         sleep(NOTICE).await;
-        let (nodes, count) = match self.kind {
-            Kind::Mutex => (Mutex::new(client, self.path).participants().await?, 1),
-            Kind::Semaphore(permits) => {
-                let nodes = Semaphore::new(client, self.path, permits).participants().await?;
-                (nodes, usize::try_from(permits).unwrap_or(usize::MAX))
-            }
-            Kind::Election => {
-                let leader = LeaderLatch::new(client, self.path).leader().await?;
-                (leader.into_iter().map(|leader| leader.path).collect(), 1)
-            }
-        };
+        let (nodes, holders_max) = self.contenders(client).await?;
+        let Some(first) = nodes.first() else { return Ok(()) };
+
         let mut names = Vec::new();
-        for node in nodes.iter().take(count.min(HOLDERS_SHOWN)) {
+        for node in nodes.iter().take(holders_max.min(HOLDERS_SHOWN)) {
             let name = match client.retry_idempotent(|| client.get_data(node)).await {
                 Ok((_, stat)) if stat.ephemeral_owner == client.session_id() => return Ok(()),
                 Err(error) if error.kind() == ErrorKind::NoNode => return Ok(()),
@@ -180,21 +179,40 @@ impl Job<'_> {
                 // The holder has no id, or this client may not read it.
                 _ => node.clone(),
             };
-            names.push(format!("{:?}", name.chars().take(NAME_LEN_SHOWN).collect::<String>()));
+            let shown: String = name.chars().take(NAME_LEN_SHOWN).collect();
+            names.push(format!("{shown:?}"));
         }
-        let Some(first) = nodes.first() else { return Ok(()) };
-        let more = if count > HOLDERS_SHOWN { " and others" } else { "" };
-        let (path, names) = (self.path, names.join(", "));
+
+        let path = self.path;
+        let names = names.join(", ");
+        let more = if holders_max > HOLDERS_SHOWN { " and others" } else { "" };
         let message = match self.kind {
             Kind::Election => format!("waiting to lead {path:?}; the leader is {names}"),
             _ => format!("waiting for the lock {path:?}, which is held by {names}{more}"),
         };
         // The terminal may be stopped, and the client must continue nevertheless.
         let _ = spawn_blocking(move || report(&message)).await;
+
         if let (Some(_), changed) = client.exists_watched(first).await? {
             changed.await?;
         }
         Ok(())
+    }
+
+    /// Returns the nodes of the contenders in their order, and how many of them can be holders. Of
+    /// an election, returns only the leader.
+    async fn contenders(&self, client: &Client) -> Result<(Vec<String>, usize), LockError> {
+        match self.kind {
+            Kind::Mutex => Ok((Mutex::new(client, self.path).participants().await?, 1)),
+            Kind::Semaphore(permits) => {
+                let nodes = Semaphore::new(client, self.path, permits).participants().await?;
+                Ok((nodes, usize::try_from(permits).unwrap_or(usize::MAX)))
+            }
+            Kind::Election => {
+                let leader = LeaderLatch::new(client, self.path).leader().await?;
+                Ok((leader.into_iter().map(|leader| leader.path).collect(), 1))
+            }
+        }
     }
 }
 
@@ -222,7 +240,7 @@ async fn another_leads(latch: &LeaderLatch, client: &Client) -> Result<(), LockE
     pending().await
 }
 
-/// Returns the default text that identifies the holder of the lock: the host name, and the number
+/// Returns the default text that identifies the holder of the lock: the host name, and the id
 /// of the process that the user has started.
 fn default_id() -> String {
     let host = nix::unistd::gethostname().unwrap_or_default();

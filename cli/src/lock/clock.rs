@@ -80,7 +80,9 @@ mod tests {
     fn suspension_does_not_extend_the_deadline_of_an_earlier_request() {
         let seconds = Duration::from_secs;
         let mut deadlines = Deadlines::new().unwrap();
-        let (start, shared, timeout) = (deadlines.start, deadlines.offset, seconds(30));
+        let start = deadlines.start;
+        let shared = deadlines.offset;
+        let timeout = seconds(30);
         assert_eq!(deadlines.convert(start + seconds(35), timeout), shared + seconds(35));
         // After 10 seconds, the machine is suspended for 600.
         deadlines.compare(shared + seconds(610), seconds(10));

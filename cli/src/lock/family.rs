@@ -16,9 +16,9 @@ use std::process::Command;
 
 use nix::unistd::{Pid, getpgid, getpgrp, getpid};
 
-/// The environment variable with the number of the process that runs the command.
+/// The environment variable with the id of the process that runs the command.
 pub(super) const SUPERVISOR: &str = "ZNODE_LOCK_PID";
-/// The environment variable with the token of the lock.
+/// The environment variable with the fencing token of the lock.
 pub(super) const TOKEN: &str = "ZNODE_LOCK_TOKEN";
 
 /// A command, and the processes that it has started. Those in a process group of their own do not
@@ -94,12 +94,15 @@ impl Family {
         let mut known = self.known.borrow_mut();
         let (mut members, mut others): (Vec<Process>, Vec<Process>) =
             all.into_iter().partition(|one| known.contains(&one.id) || self.orphans.contain(one));
+
+        // Add the children of each member, and then theirs.
         let mut next = 0;
         while let Some(parent) = members.get(next).map(|member| member.id) {
             members.extend(others.extract_if(.., |other| other.parent == parent));
             next += 1;
         }
         *known = members.iter().map(|member| member.id).collect();
+
         // The command counts even if the table of processes cannot be read.
         if getpgid(Some(self.command)).is_ok() && known.insert(self.command) {
             members.push(Process { id: self.command, parent: self.group, is_zombie: false });
@@ -113,9 +116,10 @@ impl Family {
 pub(super) async fn reap_orphans(mut ended: tokio::signal::unix::Signal, own: [Option<Pid>; 2]) {
     use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 
-    let look = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
+    // `WNOWAIT` only finds a child that has ended, and leaves it to be reaped.
+    let peek = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
     while ended.recv().await.is_some() {
-        while let Some(child) = waitid(Id::All, look).ok().and_then(|status| status.pid())
+        while let Some(child) = waitid(Id::All, peek).ok().and_then(|status| status.pid())
             && !own.contains(&Some(child))
             && waitpid(child, None).is_ok()
         {}
@@ -128,6 +132,7 @@ pub(super) fn processes(groups: &[Pid]) -> Vec<Process> {
     if !Path::new("/proc/self/stat").exists() {
         return from_ps().into_iter().filter(|process| is_member(process.id)).collect();
     }
+
     let entries = fs::read_dir("/proc").into_iter().flatten();
     let ids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
     ids.map(Pid::from_raw).filter(|id| is_member(*id)).filter_map(from_proc).collect()
@@ -140,7 +145,10 @@ fn from_proc(id: Pid) -> Option<Process> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     let state = fields.next()?;
     let parent = Pid::from_raw(fields.next()?.parse().ok()?);
-    Some(Process { id, parent, is_zombie: state == "Z" && fields.nth(15)? == "1" })
+
+    // The state is that of the main thread, and other threads may still run.
+    let is_zombie = state == "Z" && fields.nth(15)? == "1";
+    Some(Process { id, parent, is_zombie })
 }
 
 /// Returns all processes, on a system without Linux's `/proc`.
@@ -148,10 +156,11 @@ fn from_ps() -> Vec<Process> {
     let table =
         Command::new("ps").args(["-A", "-o", "pid=", "-o", "ppid=", "-o", "stat="]).output();
     let table = table.map(|table| table.stdout).unwrap_or_default();
+
     let process = |line: &str| {
         let mut fields = line.split_whitespace();
-        let mut number = || fields.next()?.parse().ok().map(Pid::from_raw);
-        let (id, parent) = (number()?, number()?);
+        let id = Pid::from_raw(fields.next()?.parse().ok()?);
+        let parent = Pid::from_raw(fields.next()?.parse().ok()?);
         Some(Process { id, parent, is_zombie: fields.next()?.starts_with('Z') })
     };
     String::from_utf8_lossy(&table).lines().filter_map(process).collect()

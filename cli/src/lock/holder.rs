@@ -35,7 +35,7 @@ use crate::failure::{Failure, report};
 use crate::signals::Signals;
 
 /// How many times in a session timeout the process that holds the lock reads the lock's deadline.
-const LOOKS_PER_TIMEOUT: u32 = 40;
+const CHECKS_PER_TIMEOUT: u32 = 40;
 
 /// The time between two checks whether the command has ended. The command is not a child of the
 /// process that holds the lock, so the operating system does not report its end.
@@ -47,11 +47,11 @@ const POLLS_AFTER_KILL_MAX: u32 = 100;
 
 /// How long this process waits until a message is written. Standard error may be stuck, for example
 /// if a terminal was stopped, and this process must end nevertheless.
-const MESSAGE: Duration = Duration::from_secs(1);
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pipes to the process that runs the command.
 struct Pipes {
-    orders: Lines<BufReader<Receiver>>,
+    instructions: Lines<BufReader<Receiver>>,
     reports: Sender,
 }
 
@@ -61,8 +61,9 @@ struct HeldLock {
     guard: Guard,
     grace: Duration,
     deadlines: Deadlines,
-    /// The process that runs the command, and its process group.
-    supervisor: (Pid, Pid),
+    /// The process that runs the command.
+    supervisor: Pid,
+    supervisor_group: Pid,
 }
 
 /// Why the lock is released.
@@ -87,27 +88,24 @@ pub(super) async fn run(job: &Job<'_>, settings: &Settings) -> Result<u8, Failur
     let mut signals = Signals::of(&PASSED_ON)?;
     // This process is in the background. After `stty tostop`, a message would otherwise stop it.
     SigSet::from(Signal::SIGTTOU).thread_block().map_err(io::Error::from)?;
+
     let mut pipes = Pipes::open()?;
-    let parent = getppid();
-    let supervisor = (parent, getpgid(Some(parent)).map_err(io::Error::from)?);
+    let supervisor = getppid();
+    let supervisor_group = getpgid(Some(supervisor)).map_err(io::Error::from)?;
     let deadlines = Deadlines::new()?;
+
     let acquired = tokio::select! {
         acquired = job.acquire(settings) => acquired?,
-        _ = pipes.orders.next_line() => return Ok(FAILED),
+        // No instruction is sent before the first report, so the other process has closed the pipe.
+        _ = pipes.instructions.next_line() => return Ok(FAILED),
     };
     let Some(Acquired { client, guard, decision }) = acquired else {
-        if job.run.conflict_exit_code.is_some() {
-            return Ok(NOT_ACQUIRED);
-        }
-        report_in_time(match job.run.timeout.filter(|limit| !limit.is_zero()) {
-            Some(limit) => format!("the lock {:?} was not acquired within {limit:?}", job.path),
-            None => format!("the lock {:?} is not free", job.path),
-        })
-        .await;
+        report_not_acquired(job).await;
         return Ok(NOT_ACQUIRED);
     };
-    let mut held = HeldLock { client, guard, grace: job.run.grace, deadlines, supervisor };
 
+    let grace = job.run.grace;
+    let mut held = HeldLock { client, guard, grace, deadlines, supervisor, supervisor_group };
     let outcome = if decision == Some(Decision::Skip) {
         report_skip(job.path).await;
         pipes.send(&Report::Skipped).await;
@@ -130,6 +128,22 @@ pub(super) async fn run(job: &Job<'_>, settings: &Settings) -> Result<u8, Failur
     })
 }
 
+/// Reports that other clients have the lock, unless the user has chosen an exit code for that.
+async fn report_not_acquired(job: &Job<'_>) {
+    if job.run.conflict_exit_code.is_some() {
+        return;
+    }
+
+    let path = job.path;
+    let message = match job.run.timeout {
+        Some(timeout) if !timeout.is_zero() => {
+            format!("the lock {path:?} was not acquired within {timeout:?}")
+        }
+        Some(_) | None => format!("the lock {path:?} is not free"),
+    };
+    report_in_time(message).await;
+}
+
 /// Tells a user at a terminal why the command does not run. Cron would mail the message each day.
 async fn report_skip(lock: &str) {
     if io::stderr().is_terminal() {
@@ -146,20 +160,20 @@ fn report_late_command(lock: &str) {
     spawn_blocking(move || report(&message));
 }
 
-/// Writes a message to standard error, and waits until it is written, or until [`MESSAGE`] is over.
+/// Writes a message to standard error, and waits for that for at most [`MESSAGE_TIMEOUT`].
 async fn report_in_time(message: String) {
-    let _ = timeout(MESSAGE, spawn_blocking(move || report(&message))).await;
+    let _ = timeout(MESSAGE_TIMEOUT, spawn_blocking(move || report(&message))).await;
 }
 
 impl Pipes {
     fn open() -> io::Result<Self> {
-        let orders = Receiver::from_owned_fd(stdin().as_fd().try_clone_to_owned()?)?;
+        let instructions = Receiver::from_owned_fd(stdin().as_fd().try_clone_to_owned()?)?;
         let reports = Sender::from_owned_fd(stdout().as_fd().try_clone_to_owned()?)?;
-        Ok(Self { orders: BufReader::new(orders).lines(), reports })
+        Ok(Self { instructions: BufReader::new(instructions).lines(), reports })
     }
 
     /// Sends a report to the process that runs the command. An error is ignored: if that process
-    /// has died, the caller notices it when no more orders arrive.
+    /// has died, the caller notices it when no more instructions arrive.
     async fn send(&mut self, report: &Report) {
         let _ = self.reports.write_all(format!("{report}\n").as_bytes()).await;
     }
@@ -174,7 +188,7 @@ impl Pipes {
     /// Waits until the process that runs the command has died, and then for a signal. Returns the
     /// signal after the time that this process may still take to end.
     async fn interruption(&mut self, signals: &mut Signals) -> i32 {
-        let has_died = async { while let Ok(Some(_)) = self.orders.next_line().await {} };
+        let has_died = async { while let Ok(Some(_)) = self.instructions.next_line().await {} };
         signals.ignored_during(has_died).await;
         interruption(signals).await
     }
@@ -214,50 +228,54 @@ impl HeldLock {
     /// Signals have no effect before the process that runs the command has died. Later ones wait in
     /// `signals`.
     async fn keep(&mut self, pipes: &mut Pipes, signals: &mut Signals) -> io::Result<Outcome> {
-        let mut deadline = self.guard.deadline();
-        let (token, session_timeout) = (self.guard.token().0, self.client.session_timeout());
+        let token = self.guard.token().0;
+        let session_timeout = self.client.session_timeout();
+        let mut reported_deadline = self.guard.deadline();
         let mut safe_until = self.safe_until()?;
         pipes.send(&Report::Acquired { token, session_timeout, safe_until }).await;
+
         let mut lost = self.guard.lost();
         let mut lost_at = None;
         let mut command = None;
         let has_succeeded = loop {
             self.deadlines.detect_suspend()?;
-            let end_at = match command {
+            let kill_at = match command {
                 Some(_) => fallback_kill_time(self.grace, session_timeout, safe_until, lost_at),
                 None => Moment::NEVER,
             };
-            let is_late = now()? >= end_at;
+            let is_late = now()? >= kill_at;
             if is_late {
-                // If this process was stopped, orders may be waiting that the runtime does not know
-                // of yet.
+                // If this process was stopped, instructions may be waiting that the runtime does
+                // not know of yet.
                 yield_now().await;
             }
-            let pause = end_at.since(now()?).min(session_timeout / LOOKS_PER_TIMEOUT);
+
+            let delay = kill_at.since(now()?).min(session_timeout / CHECKS_PER_TIMEOUT);
             tokio::select! {
                 biased;
                 reason = &mut lost, if lost_at.is_none() => {
                     lost_at = Some(now()?);
                     pipes.send_if_read(&Report::Lost(reason.to_string())).await;
                 }
-                line = signals.ignored_during(pipes.orders.next_line()) => {
+                line = signals.ignored_during(pipes.instructions.next_line()) => {
                     match line.ok().flatten().as_deref().and_then(Instruction::parse) {
                         Some(Instruction::Started(process)) => {
-                            let (supervisor, group) = self.supervisor;
-                            let orphans = Orphans::marked(supervisor, token);
-                            command = Target::new(process, group, orphans);
+                            let orphans = Orphans::marked(self.supervisor, token);
+                            command = Target::new(process, self.supervisor_group, orphans);
                         }
                         Some(Instruction::Release { has_succeeded }) => break has_succeeded,
+                        // The other process has died, so nothing else ends the command.
                         None => {
                             self.end(command).await?;
                             break false;
                         }
                     }
                 }
-                () = sleep(pause) => {
-                    let newest = self.guard.deadline();
-                    if newest.is_some() && newest != deadline {
-                        deadline = newest;
+                () = sleep(delay) => {
+                    // A renewed deadline comes first, because it postpones `kill_at`.
+                    let deadline = self.guard.deadline();
+                    if deadline.is_some() && deadline != reported_deadline {
+                        reported_deadline = deadline;
                         safe_until = self.safe_until()?;
                         pipes.send_if_read(&Report::SafeUntil(safe_until)).await;
                     } else if is_late {
@@ -286,13 +304,15 @@ impl HeldLock {
     /// Ends the command if the process that has started it has died or was stopped.
     async fn end(&mut self, command: Option<Target>) -> io::Result<()> {
         let Some(command) = command else { return Ok(()) };
-        let timeout = self.client.session_timeout();
-        let mut supervision = Supervision::new(self.grace, timeout, self.safe_until()?);
+
+        let session_timeout = self.client.session_timeout();
+        let mut supervision = Supervision::new(self.grace, session_timeout, self.safe_until()?);
         let mut actions = Vec::new();
         supervision.step(now()?, Input::Lost, &mut actions);
-        let mut polls = 0;
+
         let mut is_killed = false;
-        while command.is_running() && polls < POLLS_AFTER_KILL_MAX {
+        let mut polls_after_kill = 0;
+        while command.is_running() && polls_after_kill < POLLS_AFTER_KILL_MAX {
             for action in actions.drain(..) {
                 // A command of another user cannot be ended. Then this process holds the lock as
                 // long as the command runs.
@@ -301,10 +321,13 @@ impl HeldLock {
                     _ => drop(command.send(Signal::SIGTERM)),
                 }
             }
+
             sleep(POLL).await;
             supervision.step(now()?, Input::SafeUntil(self.safe_until()?), &mut actions);
             supervision.step(now()?, Input::Timer, &mut actions);
-            polls += u32::from(is_killed);
+            if is_killed {
+                polls_after_kill += 1;
+            }
         }
         Ok(())
     }

@@ -9,17 +9,17 @@ use crate::failure::exit_code;
 use crate::signals::Signals;
 
 /// How long the process that holds the lock may still take to end after a signal. Servers that
-/// answer need only a small part of this time to release the lock.
+/// reply need only a small part of this time to release the lock.
 const AFTER_SIGNAL: Duration = Duration::from_secs(1);
 
-/// Waits for a signal, and then as [`limit_after`] does. Returns the signal.
+/// Waits for a signal, and then as [`grace_after`] does. Returns the signal.
 pub(super) async fn interruption(signals: &mut Signals) -> i32 {
-    limit_after(signals.recv().await).await
+    grace_after(signals.recv().await).await
 }
 
 /// Waits until the process that holds the lock has had enough time to end after this signal, and
 /// returns the signal.
-pub(super) async fn limit_after(signal: i32) -> i32 {
+pub(super) async fn grace_after(signal: i32) -> i32 {
     sleep(AFTER_SIGNAL).await;
     signal
 }

@@ -23,7 +23,7 @@ pub(super) enum Report {
 /// A message from the process that runs the command to the process that holds the lock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Instruction {
-    /// The command was started. This is the number of its process or, if negative, of its process
+    /// The command was started. This is the id of its process or, if negative, of its process
     /// group.
     Started(i32),
     /// The command has ended. It has succeeded if it has exited with 0, and was not asked to end.
@@ -59,7 +59,7 @@ impl Report {
 }
 
 impl Instruction {
-    /// Parses a line. Returns `None` if the line is not a valid order.
+    /// Parses a line. Returns `None` if the line is not a valid instruction.
     pub(super) fn parse(line: &str) -> Option<Self> {
         match line.split_once(' ') {
             Some(("started", process)) => process.parse().ok().map(Self::Started),
@@ -74,8 +74,9 @@ impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Acquired { token, session_timeout, safe_until } => {
-                let (timeout, until) = (session_timeout.as_nanos(), safe_until.as_nanos());
-                write!(f, "acquired {token} {timeout} {until}")
+                let timeout_ns = session_timeout.as_nanos();
+                let until_ns = safe_until.as_nanos();
+                write!(f, "acquired {token} {timeout_ns} {until_ns}")
             }
             Self::SafeUntil(moment) => write!(f, "safe-until {}", moment.as_nanos()),
             Self::Lost(reason) => write!(f, "lost {reason}"),
@@ -110,12 +111,12 @@ mod tests {
         ] {
             assert_eq!(Report::parse(&report.to_string()), Some(report));
         }
-        for order in [
+        for instruction in [
             Instruction::Started(-4711),
             Instruction::Release { has_succeeded: true },
             Instruction::Release { has_succeeded: false },
         ] {
-            assert_eq!(Instruction::parse(&order.to_string()), Some(order));
+            assert_eq!(Instruction::parse(&instruction.to_string()), Some(instruction));
         }
         for line in ["", "acquired 1 2", "safe-until soon", "lost", "released", "started"] {
             assert_eq!((Report::parse(line), Instruction::parse(line)), (None, None), "{line}");

@@ -46,7 +46,7 @@ const NOT_FOUND: u8 = 127;
 pub(crate) const HOLD: &str = "--hold-lock";
 
 /// The first argument of a process that replaces itself by the command of the user. After it come
-/// the process number of the parent, the number of a pipe from it, and then the command. `znode`
+/// the process id of the parent, the descriptor of a pipe from it, and then the command. `znode`
 /// starts this process itself.
 pub(crate) const RUN: &str = "--run-command";
 
@@ -208,10 +208,13 @@ impl Job<'_> {
         arguments: &[OsString],
         is_holder: bool,
     ) -> Result<u8, Failure> {
-        let ended = match is_holder {
-            true => holder::run(self, settings).await,
-            false => supervisor::run(self, settings, arguments).await,
+        let ended = if is_holder {
+            holder::run(self, settings).await
+        } else {
+            supervisor::run(self, settings, arguments).await
         };
+
+        // The usual exit codes of `znode` could be mistaken for those of the command.
         ended.map_err(|failure| match failure.code {
             exit_code::USAGE | exit_code::SIGNAL.. => failure,
             _ => Failure::new(FAILED, failure.to_string()),
@@ -228,6 +231,7 @@ pub(crate) fn receive_settings() -> io::Result<Secret> {
     let mut input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     let mut len = [0; 8];
     input.read_exact(&mut len)?;
+
     let mut file = Vec::new();
     input.take(u64::from_be_bytes(len)).read_to_end(&mut file)?;
     Ok(Secret::new(file))
@@ -240,7 +244,9 @@ pub(crate) fn become_command(arguments: &[OsString]) -> Option<u8> {
     if first != RUN {
         return None;
     }
+
     let ([parent, gate], command) = rest.split_first_chunk()?;
-    let (parent, gate) = (parent.to_str()?.parse().ok()?, gate.to_str()?.parse().ok()?);
+    let parent = parent.to_str()?.parse().ok()?;
+    let gate = gate.to_str()?.parse().ok()?;
     Some(process::become_command(parent, gate, command))
 }

@@ -58,14 +58,18 @@ impl Target {
             Self::Group(group) => return send(group_id(*group), Some(signal)).map(drop),
             Self::Family(family) => family,
         };
+
+        // Other signals than SIGKILL are sent once: a process may start another one to clean up.
+        let rounds = if signal == Signal::SIGKILL { KILL_ROUNDS_MAX } else { 1 };
         let mut signalled = BTreeSet::new();
         let mut result = Ok(());
-        // Other signals are sent once: a process may start another one in order to clean up.
-        for _ in 0..if signal == Signal::SIGKILL { KILL_ROUNDS_MAX } else { 1 } {
+        for _ in 0..rounds {
             let new = &family.running() - &signalled;
             if new.is_empty() {
                 break;
             }
+
+            // An error must not spare the other members.
             for member in &new {
                 result = result.and(send(*member, Some(signal)).map(drop));
             }
@@ -132,6 +136,8 @@ pub(super) fn become_command(parent: u32, gate: RawFd, command: &[OsString]) -> 
             return FAILED;
         }
     }
+
+    // `exec` returns only if it has failed.
     let error = Command::new(program).args(arguments).exec();
     report(&format!("cannot run {}: {error}", program.display()));
     if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN }
@@ -142,6 +148,7 @@ pub(super) fn become_command(parent: u32, gate: RawFd, command: &[OsString]) -> 
 fn may_start(parent: u32, gate: RawFd) -> io::Result<bool> {
     #[cfg(target_os = "linux")]
     nix::sys::prctl::set_pdeathsig(Signal::SIGTERM)?;
+
     // Without unsafe code, an inherited file can only be used through its name.
     let is_open = match File::open(format!("/dev/fd/{gate}")) {
         Ok(mut gate) => gate.read(&mut [0])? > 0,
@@ -150,6 +157,7 @@ fn may_start(parent: u32, gate: RawFd) -> io::Result<bool> {
         Err(error) => return Err(error),
     };
     close(gate)?;
+
     // The parent may have died before the operating system was asked to watch it.
     Ok(is_open && parent_id() == parent)
 }

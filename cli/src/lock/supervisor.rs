@@ -24,7 +24,7 @@ use tokio::time::{sleep, timeout};
 
 use super::clock::now;
 use super::family::{Orphans, SUPERVISOR, TOKEN};
-use super::interruption::{code_of_signal, interruption, limit_after, release_interrupted};
+use super::interruption::{code_of_signal, grace_after, interruption, release_interrupted};
 use super::messages::{Instruction, Report, settings_message};
 use super::process::{PASSED_ON, Target};
 use super::supervision::{Action, Input, Supervision};
@@ -33,24 +33,27 @@ use crate::ensembles::Settings;
 use crate::failure::{Failure, exit_code, report};
 use crate::signals::Signals;
 
-/// The first pause between two checks whether the process group of the command has ended. Its
+/// The first delay between two checks whether the process group of the command has ended. Its
 /// processes are not children of this process, so the operating system does not report their end.
 const GROUP_POLL_MIN: Duration = Duration::from_millis(2);
 
-/// The longest pause between these checks, and so the longest delay of the release.
+/// The longest delay between these checks, and so the longest delay of the release.
 const GROUP_POLL_MAX: Duration = Duration::from_millis(100);
 
 /// After this time, `znode` tells the user that it waits for the process group.
 const GROUP_NOTICE: Duration = Duration::from_secs(1);
 
-/// The longest time between two looks at the clock. Timers stand still while the machine is
+/// The longest time between two readings of the clock. Timers stand still while the machine is
 /// suspended, so this is how long the command may run after that.
 const CLOCK_POLL: Duration = Duration::from_millis(100);
+
+/// The signals that ask a command to end.
+const STOP_SIGNALS: [Signal; 4] = [SIGTERM, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP];
 
 /// The process that holds the lock, and the pipes to it.
 struct Holder {
     process: Child,
-    orders: ChildStdin,
+    instructions: ChildStdin,
     reports: Lines<BufReader<ChildStdout>>,
 }
 
@@ -91,6 +94,8 @@ pub(super) async fn run(
 ) -> Result<u8, Failure> {
     let mut signals = Signals::of(&PASSED_ON)?;
     let code = run_locked(job, settings, arguments, &mut signals).await?;
+
+    // A shell stops its script only if this process dies of the signal, too.
     match code.checked_sub(exit_code::SIGNAL).map(i32::from) {
         Some(signal) if signals.has_received(signal) => Err(Failure::signal(signal)),
         _ => Ok(code),
@@ -110,58 +115,37 @@ async fn run_locked(
     // The path of this program is needed later. It is unknown once the program was replaced, for
     // example by an update while this process waits.
     let program = env::current_exe()?;
+
     let mut holder = Holder::start(&program, arguments)?;
-    holder.orders.write_all(&settings_message(settings.file())).await?;
+    holder.instructions.write_all(&settings_message(settings.file())).await?;
     let acquired = tokio::select! {
         acquired = holder.acquired(job.run.grace) => acquired?,
         signal = signals.recv() => {
             // The process that waits for the lock leaves the queue when its input ends.
-            holder.end(limit_after(signal)).await?;
+            holder.end(grace_after(signal)).await?;
             return Ok(code_of_signal(signal));
         }
     };
+
     let (token, mut supervision) = match acquired {
         Acquisition::Acquired { token, supervision } => (token, supervision),
         Acquisition::Skipped => return holder.end(interruption(signals)).await,
         Acquisition::Failed => {
-            let code = holder.end(interruption(signals)).await?;
-            return Ok(match code {
+            return Ok(match holder.end(interruption(signals)).await? {
+                // The holder has released its lock without an error, but the command has not run.
                 0 => FAILED,
-                NOT_ACQUIRED => job.run.conflict_exit_code.unwrap_or(code),
-                _ => code,
+                NOT_ACQUIRED => job.run.conflict_exit_code.unwrap_or(NOT_ACQUIRED),
+                code => code,
             });
         }
     };
-    let started = Running::start(job, &program, token, &mut holder, signals);
-    let (mut running, process) = started.await?;
+
+    let (mut running, process) = Running::start(job, &program, token, &mut holder, signals).await?;
     #[cfg(target_os = "linux")]
     tokio::spawn(super::family::reap_orphans(child_ended, [&process, &holder.process].map(id_of)));
     let status = running.supervise(process, &mut supervision, &mut holder, signals).await?;
-    let code = match status.signal() {
-        Some(signal) => code_of_signal(signal),
-        None => status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(FAILED),
-    };
-    // A command that shuts down gracefully often exits with 0, although its work is not finished.
-    let stop_signals = [SIGTERM, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGHUP];
-    let was_stopped = stop_signals.into_iter().any(|signal| signals.has_received(signal as i32));
-    let has_succeeded = code == 0 && running.lost.is_none() && !was_stopped;
-    holder.send_instruction(Instruction::Release { has_succeeded }).await;
-    let released = tokio::select! {
-        () = running.read_last_reports(&mut holder) => {
-            holder.end(interruption(signals)).await?
-        }
-        signal = interruption(signals) => {
-            let code = holder.end(ready(signal)).await?;
-            report(&release_interrupted(job.path));
-            code
-        }
-    };
-    Ok(match code {
-        // The command did not run to its end under the lock, even if it says that it has succeeded.
-        0 if running.lost.is_some() => FAILED,
-        0 => released,
-        code => code,
-    })
+
+    running.release(holder, code_of_status(status), signals).await
 }
 
 impl Holder {
@@ -170,10 +154,11 @@ impl Holder {
         command.arg(HOLD).args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped());
         // In its own process group, this process does not get the signals that a terminal sends.
         let mut process = command.process_group(0).spawn()?;
+
         let pipes = process.stdin.take().zip(process.stdout.take());
-        let (orders, reports) = pipes
+        let (instructions, reports) = pipes
             .ok_or_else(|| io::Error::other("cannot open a pipe to znode's background process"))?;
-        Ok(Self { process, orders, reports: BufReader::new(reports).lines() })
+        Ok(Self { process, instructions, reports: BufReader::new(reports).lines() })
     }
 
     /// Waits until the command may start, or until it is clear that it will not.
@@ -185,6 +170,7 @@ impl Holder {
         let Some(Report::Acquired { token, session_timeout, safe_until }) = first else {
             return Ok(Acquisition::Failed);
         };
+
         let mut supervision = Supervision::new(grace, session_timeout, safe_until);
         // If one of the two processes was stopped in the meantime, this report is too old, and only
         // a newer one counts.
@@ -210,18 +196,19 @@ impl Holder {
         Report::parse(&line)
     }
 
-    /// Sends an order to the process that holds the lock. An error is ignored: if that process has
-    /// died, the caller notices it when no more reports arrive.
-    async fn send_instruction(&mut self, order: Instruction) {
-        let _ = self.orders.write_all(format!("{order}\n").as_bytes()).await;
+    /// Sends an instruction to the process that holds the lock. An error is ignored: if that
+    /// process has died, the caller notices it when no more reports arrive.
+    async fn send_instruction(&mut self, instruction: Instruction) {
+        let _ = self.instructions.write_all(format!("{instruction}\n").as_bytes()).await;
     }
 
     /// Closes the pipe to the process that holds the lock, waits for the end of that process, and
     /// returns its exit code. If `interrupted` returns a signal first, kills that process, and
     /// returns the exit code for the signal. The end of the session then releases the lock.
     async fn end(self, interrupted: impl Future<Output = i32>) -> Result<u8, Failure> {
-        let Self { mut process, orders, reports } = self;
-        drop(orders);
+        let Self { mut process, instructions, reports } = self;
+        drop(instructions);
+
         let code = tokio::select! {
             biased;
             status = process.wait() => status?.code().and_then(|code| u8::try_from(code).ok()),
@@ -246,14 +233,18 @@ impl<'a> Running<'a> {
         signals: &mut Signals,
     ) -> io::Result<(Self, Child)> {
         let (reader, gate) = io::pipe()?;
+        // Unlike the original, the duplicate stays open in the new process.
         let inherited = dup(reader)?;
+
         let parent = std::process::id();
         let mut command = Command::new(program);
         command.args([RUN, &parent.to_string(), &inherited.as_raw_fd().to_string()]);
         command.args(&job.run.command);
         command.env("ZNODE_LOCK_PATH", job.path).env(TOKEN, token.to_string());
         command.env(SUPERVISOR, parent.to_string());
-        // Programs open the terminal by this name, whatever their standard input is.
+
+        // Programs open the terminal by this name, whatever their standard input is. Only one
+        // process group can use it, so the command gets its own group only without a terminal.
         let has_terminal = File::open("/dev/tty").is_ok();
         let orphans = if has_terminal {
             Orphans::adopt()?
@@ -261,19 +252,22 @@ impl<'a> Running<'a> {
             command.process_group(0);
             Orphans::marked(Pid::this(), token)
         };
+
         let process = command.spawn()?;
         drop(inherited);
         // The terminal could not send earlier signals to the command.
         signals.forget_origins();
-        let id = id_of(&process).map_or(0, Pid::as_raw);
-        let number = if has_terminal { id } else { -id };
-        let target = Target::new(number, getpgrp(), orphans)
+
+        // As for `kill`, a negative id names a process group.
+        let process_id = id_of(&process).map_or(0, Pid::as_raw);
+        let target_id = if has_terminal { process_id } else { -process_id };
+        let target = Target::new(target_id, getpgrp(), orphans)
             .ok_or_else(|| io::Error::other("cannot determine the command's process id"))?;
-        holder.send_instruction(Instruction::Started(number)).await;
-        Ok((
-            Self { job, target: Rc::new(target), gate: Some(gate), lost: None, has_holder: true },
-            process,
-        ))
+        holder.send_instruction(Instruction::Started(target_id)).await;
+
+        let target = Rc::new(target);
+        let running = Self { job, target, gate: Some(gate), lost: None, has_holder: true };
+        Ok((running, process))
     }
 
     /// Waits until the command has ended, and after a signal also until its process group has
@@ -286,6 +280,7 @@ impl<'a> Running<'a> {
         signals: &mut Signals,
     ) -> io::Result<ExitStatus> {
         let status = self.supervise_until(process.wait(), supervision, holder, signals).await??;
+
         // A service manager signals all processes at once, so the command may end before this
         // process has handled its own. If the group has ended, the signal is for the release.
         if self.target.is_running()
@@ -293,6 +288,7 @@ impl<'a> Running<'a> {
         {
             self.step(supervision, Input::Signal(signal), signals)?;
         }
+
         if supervision.waits_for_group(status.signal().is_some()) {
             let target = Rc::clone(&self.target);
             let group_end = wait_for_group(&target, self.job.path);
@@ -310,14 +306,23 @@ impl<'a> Running<'a> {
         signals: &mut Signals,
     ) -> io::Result<T> {
         let mut end = pin!(end);
-        let mut has_looked_again = false;
+        let mut has_yielded = false;
         loop {
-            let pause = supervision.timer().since(now()?).min(CLOCK_POLL);
-            has_looked_again &= pause.is_zero();
-            if let Some(mut gate) = self.gate.take_if(|_| !pause.is_zero() && self.lost.is_none()) {
+            let delay = supervision.timer().since(now()?).min(CLOCK_POLL);
+            let is_due = delay.is_zero();
+            if !is_due {
+                has_yielded = false;
+            }
+
+            // The command starts only while the lock is safe.
+            if !is_due
+                && self.lost.is_none()
+                && let Some(mut gate) = self.gate.take()
+            {
                 // If the process has died already, `end` reports that.
                 let _ = gate.write_all(b"\n");
             }
+
             let input = tokio::select! {
                 biased;
                 output = &mut end => return Ok(output),
@@ -335,20 +340,51 @@ impl<'a> Running<'a> {
                     }
                 },
                 signal = signals.recv() => Input::Signal(signal),
-                () = sleep(pause) => {
+                () = sleep(delay) => {
                     // If this process was stopped, newer reports may be waiting that the runtime
                     // does not know of yet.
-                    if !has_looked_again {
-                        has_looked_again = true;
+                    if !has_yielded {
+                        has_yielded = true;
                         yield_now().await;
                         continue;
                     }
                     Input::Timer
                 }
             };
-            has_looked_again = false;
+
+            has_yielded = false;
             self.step(supervision, input, signals)?;
         }
+    }
+
+    /// Has the lock released after the command has ended with `code`. Returns the exit code of this
+    /// process.
+    async fn release(
+        &mut self,
+        mut holder: Holder,
+        code: u8,
+        signals: &mut Signals,
+    ) -> Result<u8, Failure> {
+        // A graceful shutdown often exits with 0, although the work is not finished.
+        let was_stopped = STOP_SIGNALS.iter().any(|signal| signals.has_received(*signal as i32));
+        let has_succeeded = code == 0 && self.lost.is_none() && !was_stopped;
+        holder.send_instruction(Instruction::Release { has_succeeded }).await;
+
+        let holder_code = tokio::select! {
+            () = self.read_last_reports(&mut holder) => holder.end(interruption(signals)).await?,
+            signal = interruption(signals) => {
+                let code = holder.end(ready(signal)).await?;
+                report(&release_interrupted(self.job.path));
+                code
+            }
+        };
+
+        Ok(match code {
+            // The command did not run to its end under the lock, whatever its exit code says.
+            0 if self.lost.is_some() => FAILED,
+            0 => holder_code,
+            code => code,
+        })
     }
 
     /// Reads what the process that holds the lock reports until it ends. The lock may have been
@@ -390,16 +426,20 @@ impl<'a> Running<'a> {
                 Err(_) => return,
             },
         };
+
         // The signal is sent first, because writing the message may take any time: a terminal may
         // be stopped, or the reader of a pipe paused.
-        let sent = match signals.was_typed(signal as i32) {
-            true => self.target.send_outside_group(signal),
-            false => self.target.send(signal),
+        let sent = if signals.was_typed(signal as i32) {
+            // The terminal has already sent it to the processes in its group.
+            self.target.send_outside_group(signal)
+        } else {
+            self.target.send(signal)
         };
         // A stopped process handles the request to end only when it continues.
         if !matches!(signal, SIGKILL | SIGUSR1 | SIGUSR2) {
             let _ = self.target.send(SIGCONT);
         }
+
         if action == Action::Terminate {
             let unconfirmed = || "no server has confirmed the session in time".to_owned();
             let why = self.lost.get_or_insert_with(unconfirmed);
@@ -414,7 +454,15 @@ impl<'a> Running<'a> {
     }
 }
 
-/// Returns the number of a process that was not reaped yet.
+/// Returns the exit code that a shell would report for a process that has ended.
+fn code_of_status(status: ExitStatus) -> u8 {
+    match status.signal() {
+        Some(signal) => code_of_signal(signal),
+        None => status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(FAILED),
+    }
+}
+
+/// Returns the id of a process that was not reaped yet.
 fn id_of(process: &Child) -> Option<Pid> {
     process.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw)
 }
@@ -422,12 +470,13 @@ fn id_of(process: &Child) -> Option<Pid> {
 /// Waits until no process of the command runs any more.
 async fn wait_for_group(group: &Target, lock: &str) {
     let mut end = pin!(async {
-        let mut pause = GROUP_POLL_MIN;
+        let mut delay = GROUP_POLL_MIN;
         while group.is_running() {
-            sleep(pause).await;
-            pause = GROUP_POLL_MAX.min(pause * 2);
+            sleep(delay).await;
+            delay = GROUP_POLL_MAX.min(delay * 2);
         }
     });
+
     if timeout(GROUP_NOTICE, &mut end).await.is_err() {
         let message = format!(
             "the command has ended; waiting for the other processes that it has started before \
