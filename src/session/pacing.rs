@@ -10,7 +10,7 @@
 //! nothing and do not count, so a client returns promptly after a restart or a dead network.
 //!
 //! Plain connections cost almost nothing, and do not count either. If they did, an ordinary restart
-//! would look like an overload behind a proxy, which accepts connections while its servers are down.
+//! would look like an overload behind a proxy that accepts connections while its servers are down.
 //!
 //! | the client has waited | consequence |
 //! |---|---|

@@ -95,8 +95,8 @@ fn identify_and_lock(file: &File, metadata: &Metadata) -> Result<String, String>
     match flock(file, FlockOperation::NonBlockingLockExclusive) {
         // No other file can get this inode while the file is open, even if it is deleted.
         Ok(()) => Ok(format!("{boot_id} {} {}", metadata.dev(), metadata.ino())),
-        // There is no retry: by the time the lock is free, this process may have resumed the session
-        // whose ticket is in the file.
+        // There is no retry: a ticket that is read later could be that of a session which has
+        // been resumed meanwhile.
         Err(Errno::WOULDBLOCK) => {
             let reason = "another process, or another client of this process, has locked it; if \
                           that is a killed process, wait for its exit before you start the next one";
