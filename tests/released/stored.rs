@@ -4,18 +4,21 @@
 //! Each folder in `stored/` is a data directory that `writer/` has written with one revision.
 //! `programs.sh write` creates such a directory. The tests of `cli/` read the other files there.
 
+use std::convert::Infallible;
 use std::fs;
+use std::future::pending;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use tempfile::TempDir;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
+use znode::path::{decode_key, encode_key};
 use znode::proto::OpCode;
 use znode::{Acl, Client, ConnectOptions, Quota, TappedFrame, TappedKind, Version, WireTap};
 use znode_recipes::{
-    AtomicValue, Configuration, Counter, HotStandby, Queue, Semaphore, ShardedQueue, SimpleQueue,
-    TwoPhaseCommit, UniqueIds,
+    AtomicValue, Configuration, Counter, HotStandby, PeriodicJob, Queue, Semaphore, ShardedQueue,
+    SimpleQueue, TwoPhaseCommit, UniqueIds,
 };
 use znode_testing::{InstanceSpec, TestingServer};
 use znode_tests::support::soon;
@@ -64,6 +67,18 @@ async fn data_stored_by_bd513e01_can_still_be_used() {
         check_format_3(client).await;
         check_anchors(client).await;
         check_values_with_turns(client).await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn data_stored_by_10b30d1b_can_still_be_used() {
+    open("10b30d1b", async |client| {
+        check_format_3(client).await;
+        check_anchors(client).await;
+        check_values_with_turns(client).await;
+        check_checkpoints(client).await;
+        check_keys(client).await;
     })
     .await;
 }
@@ -163,6 +178,39 @@ async fn check_values_with_turns(client: &Client) {
     assert_eq!(value.get().await.unwrap().as_deref(), Some(&b"kept"[..]));
     value.set("changed").await.unwrap();
     assert_eq!(value.get().await.unwrap().as_deref(), Some(&b"changed"[..]));
+}
+
+/// Checks that a job continues after its done period, and repeats the one that has begun.
+async fn check_checkpoints(client: &Client) {
+    const HOUR: Duration = Duration::from_secs(60 * 60);
+    // From 2020-03-01T00:00:00.000Z to 2020-03-02T00:00:00.250Z.
+    let start = UNIX_EPOCH + Duration::from_secs(1_583_020_800);
+    let end = start + 24 * HOUR + Duration::from_millis(250);
+
+    for (path, expected) in [("/jobs/done", end..end + HOUR), ("/jobs/begun", start..end)] {
+        let job = PeriodicJob::new(client, path, |after| after + HOUR, HOUR);
+        let (sender, mut periods) = mpsc::unbounded_channel();
+        let work = move |period, _| {
+            sender.send(period).unwrap();
+            pending::<Result<(), Infallible>>()
+        };
+        tokio::select! {
+            result = job.run(work) => panic!("{path}: {result:?}"),
+            period = soon(periods.recv()) => assert_eq!(period, Some(expected), "{path}"),
+        }
+    }
+}
+
+/// Checks that keys still have the same names. The data of each node is its key.
+async fn check_keys(client: &Client) {
+    let names = client.get_children("/keys").await.unwrap();
+    assert_eq!(names.len(), 5);
+    for name in names {
+        let (data, _) = client.get_data(&format!("/keys/{name}")).await.unwrap();
+        let key = str::from_utf8(&data).unwrap();
+        assert_eq!(encode_key(key), name);
+        assert_eq!(decode_key(&name).unwrap(), key);
+    }
 }
 
 /// Returns the path of the only turn below `path`.

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use tempfile::TempDir;
 use znode::Acl;
 use znode_testing::{ClientAuth, InstanceSpec, ServerTls, TestingServer};
 use znode_tests::support::pki::{Authority, Validity};
@@ -25,6 +26,8 @@ async fn exports_of_released_revisions_can_be_imported_and_compared() {
         ("0a5a0450/export-no-acl", Acl::open()),
         ("bd513e01/export", Acl::read_only()),
         ("bd513e01/export-no-acl", Acl::open()),
+        ("10b30d1b/export", Acl::read_only()),
+        ("10b30d1b/export-no-acl", Acl::open()),
     ] {
         let file = test_file(&format!("released/stored/{name}.jsonl"));
         let exported = fs::read(file).unwrap();
@@ -48,7 +51,7 @@ async fn exports_of_released_revisions_can_be_imported_and_compared() {
 
 #[tokio::test]
 async fn null_data_and_the_counter_in_exports_of_released_revisions_are_restored() {
-    for revision in ["53683d97", "0a5a0450", "bd513e01"] {
+    for revision in ["53683d97", "0a5a0450", "bd513e01", "10b30d1b"] {
         let file = test_file(&format!("released/stored/{revision}/export-numbered.jsonl"));
         let fixture = Fixture::start().await;
         fixture.run_with(&["import", "/copy"], &fs::read(file).unwrap()).await.text();
@@ -72,17 +75,42 @@ async fn imports_that_bd513e01_has_left_unfinished_are_completed() {
     complete_imports("bd513e01", "~ /a (acl)\n~ /c (acl)\n").await;
 }
 
-/// `unfinished` is what `diff` prints for the interrupted imports.
-async fn complete_imports(revision: &str, unfinished: &str) {
+#[tokio::test]
+async fn imports_that_10b30d1b_has_left_unfinished_are_completed() {
+    complete_imports("10b30d1b", "~ /a (acl)\n~ /c (acl)\n").await;
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn cooldown_that_10b30d1b_has_recorded_still_counts() {
+    let (server, _copy) = start_with_data_of("10b30d1b").await;
+    // The run was less than a hundred years ago, and more than a millisecond.
+    for (cooldown, output) in [("876000h", ""), ("1ms", "ran\n")] {
+        let mut lock =
+            program(&["lock", "--cooldown", cooldown, "/locks/backup", "--", "echo", "ran"]);
+        lock.env("ZNODE_CONNECT", server.connect_string());
+        assert_eq!(run(lock, b"").await.text(), output);
+    }
+}
+
+/// Starts a server with a copy of the data that a revision has stored, and returns both.
+async fn start_with_data_of(revision: &str) -> (TestingServer, TempDir) {
     let stored = test_file(&format!("released/stored/{revision}"));
     let copy = tempfile::tempdir().unwrap();
     fs::create_dir(copy.path().join("version-2")).unwrap();
     for file in ["version-2/log.1", "version-2/snapshot.0"] {
         fs::copy(stored.join(file), copy.path().join(file)).unwrap();
     }
+
     let spec = InstanceSpec::new().data_dir(copy.path()).super_digest(SUPER);
-    let server = soon(TestingServer::start_with(spec)).await.unwrap();
-    let input = fs::read(stored.join("interrupted.jsonl")).unwrap();
+    (soon(TestingServer::start_with(spec)).await.unwrap(), copy)
+}
+
+/// `unfinished` is what `diff` prints for the interrupted imports.
+async fn complete_imports(revision: &str, unfinished: &str) {
+    let (server, _copy) = start_with_data_of(revision).await;
+    let input = test_file(&format!("released/stored/{revision}/interrupted.jsonl"));
+    let input = fs::read(input).unwrap();
     let znode = async |arguments: &[&str], user: Option<&str>| {
         let mut command = program(arguments);
         command.env("ZNODE_CONNECT", format!("{}/interrupted", server.connect_string()));

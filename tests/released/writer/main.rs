@@ -5,6 +5,8 @@
 mod since_0a5a0450;
 #[cfg(feature = "since-0d719cc9")]
 mod since_0d719cc9;
+#[cfg(feature = "since-10b30d1b")]
+mod since_10b30d1b;
 #[cfg(feature = "since-53683d97")]
 mod since_53683d97;
 #[cfg(feature = "since-bd513e01")]
@@ -39,6 +41,12 @@ async fn main() -> Result<(), Error> {
             since_53683d97::write_recipes(&client, &server).await?;
             since_53683d97::write_export(&client, &servers, &znode, directory.as_ref()).await?;
             since_53683d97::interrupt_imports(&client, &server, &znode, directory.as_ref()).await?;
+        }
+        #[cfg(feature = "since-10b30d1b")]
+        {
+            since_10b30d1b::write_checkpoints(&client).await?;
+            since_10b30d1b::write_cooldown(&servers, &znode).await?;
+            since_10b30d1b::write_keys(&client).await?;
         }
     }
     #[cfg(feature = "since-0a5a0450")]
