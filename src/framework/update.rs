@@ -16,15 +16,15 @@ use crate::proto::{Stat, Version};
 const ATTEMPTS_MAX: u32 = 100;
 
 /// The backoff from the second conflict on. Without it, all clients of a crowd would read and write
-/// again for each one that succeeds.
+/// again for each one that succeeds. The maximum keeps all attempts together below 20 s.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
 /// # Changing data that was read
 impl Client {
     /// Reads the data of a node, and writes what `change` returns for it. If another client has
     /// written the node in the meantime, reads it again and calls `change` again. From the second
-    /// conflict on, it backs off for up to a second before each attempt.
+    /// conflict on, it backs off before each attempt, for a fraction of a second.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

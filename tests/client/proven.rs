@@ -365,21 +365,6 @@ async fn concurrent_updates_of_one_node_lose_no_change() {
 }
 
 #[tokio::test]
-async fn an_update_gives_up_after_too_many_conflicts() {
-    let fixture = Fixture::start().await;
-    let (client, wire) = fixture.connect_wired().await;
-    soon(client.create("/n", "", PERSISTENT)).await.unwrap();
-    // In each attempt, another write is sent before the write of the update.
-    let late = client.update("/n", |_| {
-        drop(client.set_data("/n", "", Version::ANY));
-        ""
-    });
-    let error = soon(late).await.unwrap_err();
-    assert_eq!((error.kind(), error.outcome()), (ErrorKind::BadVersion, Outcome::Rejected));
-    assert_eq!(wire.count(OpCode::SetData), 200);
-}
-
-#[tokio::test]
 async fn updates_and_proven_writes_can_be_dropped_at_every_await() {
     let fixture = Fixture::start().await;
     let client = fixture.connect().await;

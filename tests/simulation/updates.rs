@@ -1,7 +1,7 @@
-//! Many clients that change one node with `Client::update`.
+//! Conflicts of `Client::update`, and its backoff.
 
 use futures::future::join_all;
-use znode::CreateMode;
+use znode::{CreateMode, ErrorKind, Outcome, Version};
 use znode_testing::{Fault, Simulation};
 
 use crate::SECOND;
@@ -28,5 +28,25 @@ fn crowd_of_updates_succeeds_because_it_backs_off() {
         assert_eq!(clients[0].get_data("/marks").await.unwrap().0.len(), CLIENTS);
         let requests: u64 = (0..CLIENTS).map(|link| world.requests(link)).sum();
         assert!(requests <= 30 * CLIENTS as u64, "{requests} requests");
+    });
+}
+
+#[test]
+fn update_gives_up_after_a_hundred_conflicts_and_within_twenty_seconds() {
+    Simulation::new(1).without_sockets().run(|world| async move {
+        let client = world.connect().await.unwrap();
+        client.create("/n", "", CreateMode::Persistent).await.unwrap();
+        let since = world.elapsed();
+
+        // In each attempt, another write is sent before the write of the update.
+        let overtaken = client.update("/n", |_| {
+            drop(client.set_data("/n", "", Version::ANY));
+            ""
+        });
+        let error = overtaken.await.unwrap_err();
+
+        assert_eq!((error.kind(), error.outcome()), (ErrorKind::BadVersion, Outcome::Rejected));
+        assert_eq!(client.get_data("/n").await.unwrap().1.version, Version(100));
+        assert!(world.elapsed() - since < 20 * SECOND);
     });
 }
