@@ -47,9 +47,9 @@ fn explain_unconfirmed(error: io::Error, scheme: Scheme, is_new_session: bool) -
         (false, Scheme::Tls) => "lack data that this client has seen, or refuse its certificate",
     };
     let message = format!(
-        "the server closed the connection without confirming the session; it may be a proxy whose \
-         servers are down, have no quorum, have too many connections from this host \
-         (maxClientCnxns), {other_reasons}"
+        "the server closed the connection without confirming the session; it may have no quorum, \
+         have too many connections from this host (maxClientCnxns), {other_reasons}; a proxy also \
+         closes it while its servers are down"
     );
     io::Error::new(error.kind(), message)
 }
