@@ -3,6 +3,7 @@
 //! more.
 
 mod backoff;
+mod outages;
 mod servers;
 
 use std::sync::{Arc, Mutex};
