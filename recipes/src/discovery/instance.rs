@@ -17,13 +17,16 @@ use crate::support::runtime::wall_clock;
 ///
 /// ```
 /// # fn main() -> Result<(), znode_recipes::RecipeError> {
+/// use serde_json::{Value, json};
 /// use znode_recipes::ServiceInstance;
 ///
+/// // Only Java clients need the class: see `with_payload`.
+/// let details = json!({ "@class": "com.example.Details", "zone": "eu", "weight": 3 });
 /// let instance = ServiceInstance::new("billing", "host-1")
 ///     .with_address("10.0.0.7")
 ///     .with_port(8080)
-///     .with_payload(&["eu", "gold"])?;
-/// assert_eq!(instance.payload_as::<Vec<String>>()?, ["eu", "gold"]);
+///     .with_payload(&details)?;
+/// assert_eq!(instance.payload_as::<Value>()?["zone"], "eu");
 /// # Ok(())
 /// # }
 /// ```
@@ -197,8 +200,11 @@ impl ServiceInstance {
         self
     }
 
-    /// Sets other data of the instance, which is stored as JSON. (If the payload is not a string,
-    /// Curator reads it as an object of the class that is named by the key `@class`.)
+    /// Sets other data of the instance, which is stored as JSON.
+    ///
+    /// If Java clients use the service, set no payload, or an object whose key `@class` names their
+    /// payload class. One payload that Curator cannot convert, such as an array of strings, makes
+    /// its `queryForInstances` throw for the whole service.
     ///
     /// # Errors
     /// `InvalidArgument` if the payload cannot be written as JSON.

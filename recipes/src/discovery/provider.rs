@@ -38,7 +38,7 @@ use crate::support::telemetry::Freshness;
 /// ```
 ///
 /// A background task follows the instances of the service. The task ends when all clones of the
-/// provider are dropped. The provider returns only [enabled](ServiceInstance::enabled) instances.
+/// provider are dropped. The provider chooses only [enabled](ServiceInstance::enabled) instances.
 /// If the application [reports](Self::note_error) two errors of an instance within 30 seconds, the
 /// instance is skipped for 30 seconds, unless [another policy](Self::with_down_instance_policy) is
 /// set. When an instance registers again, for example after a restart, its earlier errors are
@@ -199,9 +199,9 @@ impl Provider {
         Ok(strategy.choose(strategy_state, &candidates, random).cloned())
     }
 
-    /// Returns all instances of the service, including those that are skipped because of errors.
-    /// Waits only until the provider has read its first list of instances. After that, returns at
-    /// once.
+    /// Returns all instances of the service, including those that are disabled, or are skipped
+    /// because of errors. Waits only until the provider has read its first list of instances. After
+    /// that, returns at once.
     ///
     /// # Errors
     /// As [`instance`](Self::instance).

@@ -142,7 +142,7 @@ impl GuardedClient {
     /// # async fn example(guard: znode_recipes::Guard) -> Result<(), znode_recipes::LockError> {
     /// use std::time::Duration;
     ///
-    /// let writer = guard.client().with_grace(Duration::from_secs(45));
+    /// let writer = guard.client().with_grace(Duration::from_secs(5));
     /// writer.set_data("/invoices/last", "4711", znode::Version::ANY).await?;
     /// # Ok(())
     /// # }

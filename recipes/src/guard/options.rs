@@ -20,7 +20,7 @@ const DRIFT_PPM: u32 = 10_000;
 /// use std::time::Duration;
 /// use znode_recipes::{LockOptions, Mutex};
 ///
-/// let options = LockOptions::new().strict().grace(Duration::from_secs(45));
+/// let options = LockOptions::new().strict().grace(Duration::from_secs(5));
 /// let guard = Mutex::new(&client, "/locks/invoice-run").with_options(options).lock().await?;
 /// # guard.release().await
 /// # }
@@ -114,7 +114,8 @@ impl LockOptions {
 
     /// Defers guarded writes for up to `limit` while the connection is down. Without this option, a
     /// write fails if it was not yet sent when the connection was lost; see
-    /// [`GuardedClient::with_grace`](crate::GuardedClient::with_grace).
+    /// [`GuardedClient::with_grace`](crate::GuardedClient::with_grace). The wait also ends when
+    /// the lock is lost, so a `limit` beyond the session timeout has no effect.
     pub fn grace(mut self, limit: Duration) -> Self {
         self.grace = Some(limit);
         self
