@@ -41,6 +41,7 @@ impl Delivery<'_> {
         if self.receivers.is_empty() {
             return;
         }
+
         let range = self.out.event(event, path, zxid);
         for slot in self.receivers.drain(..) {
             let Some(connection) = self.connections.at(slot) else {
@@ -59,7 +60,7 @@ impl Delivery<'_> {
 pub(crate) enum Outcome {
     /// A node was created. The operation determines the format of the reply.
     Created(OpCode, NodeId),
-    /// The data or the access control list of a node was replaced.
+    /// The data or the ACL of a node was replaced.
     Written(NodeId),
     /// The configuration of the ensemble was written to its node. The reply contains the new data.
     Reconfigured(NodeId),
@@ -119,18 +120,19 @@ impl Applier<'_> {
                 Outcome::Written(id.expect("a write is checked against its node"))
             }
             Change::Reconfig { image, .. } => {
+                // As in Apache ZooKeeper, the node of the configuration always has the version -1.
                 let id = self.set_data(image, -1);
                 Outcome::Reconfigured(id.expect("the configuration has a node"))
             }
-            Change::SetAcl { path, acl, version } => Outcome::Written(
-                self.tree
-                    .set_acl(&path, acl, version)
-                    .expect("a write is checked against its node"),
-            ),
+            Change::SetAcl { path, acl, version } => {
+                let id = self.tree.set_acl(&path, acl, version);
+                Outcome::Written(id.expect("a write is checked against its node"))
+            }
             Change::CloseSession(paths) => {
                 self.close_session(&paths);
                 Outcome::SessionClosed
             }
+            // Only a `check` is left: the caller handles multis, errors and new sessions.
             _ => Outcome::Done(OpCode::Check),
         }
     }
@@ -138,12 +140,13 @@ impl Applier<'_> {
     /// Replaces the data of a node. Returns `None` if the node does not exist.
     pub(super) fn set_data(&mut self, image: Image, version: i32) -> Option<NodeId> {
         let id = self.tree.set_data(image, version, self.zxid, self.time_ms)?;
+
         let node = self.tree.at(id);
-        let (path, acl) = (node.image.path(), node.acl);
+        let path = node.image.path();
         let acls = &self.tree.acls;
         #[cfg(feature = "simulation")]
         self.delivery.out.writes.note(self.tree, path, self.zxid);
-        self.delivery.notify(acls, EventType::NodeDataChanged, path, acl, self.zxid);
+        self.delivery.notify(acls, EventType::NodeDataChanged, path, node.acl, self.zxid);
         Some(id)
     }
 
@@ -177,40 +180,50 @@ impl Applier<'_> {
         #[cfg(feature = "simulation")]
         self.delivery.out.writes.note(self.tree, path, self.zxid);
         self.delivery.notify(acls, EventType::NodeCreated, path, node.acl, self.zxid);
-        let above = self.tree.at(node.parent);
-        let path = above.image.path();
-        self.delivery.notify(acls, EventType::NodeChildrenChanged, path, above.acl, self.zxid);
+
+        let parent = self.tree.at(node.parent);
+        let path = parent.image.path();
+        self.delivery.notify(acls, EventType::NodeChildrenChanged, path, parent.acl, self.zxid);
     }
 
     pub(super) fn delete(&mut self, path: &[u8]) {
         let Some(node) = self.tree.delete(path, self.zxid) else {
             return;
         };
+
         let acls = &self.tree.acls;
         #[cfg(feature = "simulation")]
         self.delivery.out.writes.note(self.tree, path, self.zxid);
         self.delivery.notify(acls, EventType::NodeDeleted, path, node.acl, self.zxid);
-        let above = self.tree.at(node.parent);
-        let path = above.image.path();
-        self.delivery.notify(acls, EventType::NodeChildrenChanged, path, above.acl, self.zxid);
+
+        let parent = self.tree.at(node.parent);
+        let path = parent.image.path();
+        self.delivery.notify(acls, EventType::NodeChildrenChanged, path, parent.acl, self.zxid);
+
+        // The event has needed the ACL of the deleted node until now.
         self.tree.acls.release(node.acl);
     }
 
+    /// Appends the result of one operation of a multi.
     pub(super) fn put_result(&self, outcome: Outcome, results: &mut Vec<u8>) {
         let (op, id) = match outcome {
             Outcome::Created(OpCode::Create, id) => (OpCode::Create, Some(id)),
+            // A container and a node with a time to live have the result of `create2`.
             Outcome::Created(_, id) => (OpCode::Create2, Some(id)),
             Outcome::Written(id) | Outcome::Reconfigured(id) => (OpCode::SetData, Some(id)),
             Outcome::Done(op) => (op, None),
             Outcome::SessionClosed => (OpCode::CloseSession, None),
             Outcome::Failed(error) => return MultiResult::Error(error).encode(results),
         };
+
         results.put(&MultiHeader { op: op.code(), done: false, error: 0 });
+
         let Some(id) = id else { return };
         let node = self.tree.at(id);
         if matches!(outcome, Outcome::Created(..)) {
             results.put_buffer(Some(node.image.path()));
         }
+        // Only a plain `create` has no stat in its result.
         if op != OpCode::Create {
             results.put(&node.stat());
         }

@@ -34,57 +34,80 @@ impl Replica {
             }
         };
         let header = logged.header;
+
+        // The requests before this write must not see it, so they get their replies first.
         let to = self.request_of(&logged);
         let write = to.and_then(|to| self.take_write(to.conn, injected, out));
+
         self.last_processed = zxid;
         self.applied_count += 1;
         match &logged.body {
             Body::CreateSession(timeout_ms) => {
                 self.restore_session(header.session, *timeout_ms);
-                if let (Some(slot), Some(to)) = (self.sessions.find(header.session), to) {
+                if let Some(slot) = self.sessions.find(header.session)
+                    && let Some(to) = to
+                {
                     self.sessions.touch(self.now, slot);
                     self.send_connect_response(to.conn, Some(slot), out);
                 }
             }
-            Body::CloseSession(paths) => {
-                let left = self.tree.ephemerals().of(header.session);
-                let left: Vec<Box<[u8]>> =
-                    left.map(|id| self.tree.at(id).image.path().into()).collect();
-                let paths = paths.iter().map(|path| Box::from(*path));
-                let paths: Vec<Box<[u8]>> = paths.chain(left).collect();
+            Body::CloseSession(logged_paths) => {
+                let paths = self.ephemerals_to_delete(header.session, logged_paths);
                 self.applier(zxid, header.time_ms, out).close_session(&paths);
                 if let Some(to) = to {
                     out.reply(to, zxid, ErrorCode::Ok);
                 }
                 self.session_closed(header.session, to, out);
             }
-            body => {
-                let mut results = std::mem::take(&mut self.results);
-                results.clear();
-                let outcome =
-                    self.applier(zxid, header.time_ms, out).apply_body(body, &mut results);
-                let outcome = outcome.map(|outcome| outcome.of_kind(header.kind));
-                let error = outcome.map_or(ErrorCode::Ok, Outcome::error);
-                if let Some(to) = to
-                    && (error == ErrorCode::SessionMoved || is_moved_multi(body))
-                {
-                    // The client has connected to another server, so this connection gets no reply.
-                    self.close(to.conn, out);
-                } else if let Some(to) = to {
-                    out.reply_with(to, zxid, error, |body| match outcome {
-                        Some(outcome) => put_body(&self.tree, outcome, body),
-                        None => body.extend_from_slice(&results),
-                    });
-                }
-                self.results = results;
-            }
+            _ => self.apply_logged_write(zxid, &logged, to, out),
         }
-        let expected = logged.digest.map(|logged| logged.digest.cast_unsigned());
-        self.digest_applied(zxid, expected);
-        if let (Some(to), Some(write)) = (to, write) {
+
+        let expected_digest = logged.digest.map(|logged| logged.digest.cast_unsigned());
+        self.digest_applied(zxid, expected_digest);
+
+        if let Some(to) = to
+            && let Some(write) = write
+        {
             self.finish_write(to.conn, &write, out);
         }
         matches!(logged.body, Body::CreateSession(_)).then_some(header.session)
+    }
+
+    /// Returns the paths that the end of a session deletes: those in its transaction, and those
+    /// that the session has in the tree. Older leaders log no paths.
+    fn ephemerals_to_delete(&self, session: SessionId, logged_paths: &[&[u8]]) -> Vec<Box<[u8]>> {
+        let owned = self.tree.ephemerals().of(session).map(|id| self.tree.at(id).image.path());
+        logged_paths.iter().copied().chain(owned).map(Box::from).collect()
+    }
+
+    /// Applies a transaction that neither opens nor closes a session, and replies to `to`.
+    fn apply_logged_write(
+        &mut self,
+        zxid: Zxid,
+        logged: &Logged<'_>,
+        to: Option<ReplyTo>,
+        out: &mut Outbox,
+    ) {
+        let Logged { header, body, .. } = logged;
+        let mut results = std::mem::take(&mut self.results);
+        results.clear();
+
+        let outcome = self.applier(zxid, header.time_ms, out).apply_body(body, &mut results);
+        let outcome = outcome.map(|outcome| outcome.of_kind(header.kind));
+        let error = outcome.map_or(ErrorCode::Ok, Outcome::error);
+
+        match to {
+            // The client has connected to another server, so this connection gets no reply.
+            Some(to) if error == ErrorCode::SessionMoved || is_moved_multi(body) => {
+                self.close(to.conn, out);
+            }
+            Some(to) => out.reply_with(to, zxid, error, |reply| match outcome {
+                Some(outcome) => put_body(&self.tree, outcome, reply),
+                None => reply.extend_from_slice(&results),
+            }),
+            None => {}
+        }
+        self.results = results;
     }
 
     /// Returns the request of a client of this server that waits for this transaction, if there is
@@ -93,12 +116,13 @@ impl Replica {
         let slot = self.sessions.find(logged.header.session)?;
         let conn = self.sessions.get(slot)?.conn?;
         let write = self.connections.get(conn)?.requests.first_write()?;
+
         // A client that resumed its session here before the session was created on this server
         // already has its connect response, and must not get a second one.
-        let opens = matches!(logged.body, Body::CreateSession(_));
-        let is_same =
-            write.xid == logged.header.cxid && (write.op == OpCode::CreateSession) == opens;
-        is_same.then_some(ReplyTo { conn, xid: write.xid })
+        let opens_session = matches!(logged.body, Body::CreateSession(_));
+        let is_same_request =
+            write.xid == logged.header.cxid && (write.op == OpCode::CreateSession) == opens_session;
+        is_same_request.then_some(ReplyTo { conn, xid: write.xid })
     }
 }
 
@@ -117,7 +141,7 @@ impl Applier<'_> {
             }
             Body::FailedMulti(errors) => {
                 for error in errors {
-                    MultiResult::Error(code(*error)).encode(results);
+                    MultiResult::Error(ErrorCode::from(*error)).encode(results);
                 }
                 results.put(&MultiHeader::DONE);
                 None
@@ -141,6 +165,7 @@ impl Applier<'_> {
                 if self.tree.node(path).is_some_and(|node| node.children().is_empty()) {
                     self.delete(path);
                 } else {
+                    // A fuzzy snapshot already lacks the node, or has a later one with children.
                     self.tree.replay_delete(path, self.zxid);
                 }
                 Outcome::Done(OpCode::Delete)
@@ -161,7 +186,7 @@ impl Applier<'_> {
                 }
             }
             Body::Check => Outcome::Done(OpCode::Check),
-            Body::Error(error) => Outcome::Failed(code(*error)),
+            Body::Error(error) => Outcome::Failed(ErrorCode::from(*error)),
             // These are never part of a multi, and do not change the tree by themselves.
             Body::Multi(_) | Body::FailedMulti(_) | Body::CreateSession(_) => {
                 Outcome::Failed(ErrorCode::MarshallingError)
@@ -172,22 +197,21 @@ impl Applier<'_> {
 
     fn create(&mut self, new: NewNode, plain: bool) -> Outcome {
         let path = new.image.path();
-        let above = parent(path).and_then(|above| self.tree.lookup(above));
+        let parent_id = parent(path).and_then(|parent| self.tree.lookup(parent));
         let exists = self.tree.lookup(path).is_some();
-        if above.is_none() || exists {
+
+        // A fuzzy snapshot already has the node, or lacks a parent that is deleted later.
+        if parent_id.is_none() || exists {
             self.tree.replay_create(new, plain, self.zxid, self.time_ms);
             let error = if exists { ErrorCode::NodeExists } else { ErrorCode::NoNode };
             return Outcome::Failed(error);
         }
+
         let op = if plain { OpCode::Create } else { OpCode::Create2 };
         let id = self.tree.create(new, self.zxid, self.time_ms);
         self.notify_created(id);
         Outcome::Created(op, id)
     }
-}
-
-fn code(error: i32) -> ErrorCode {
-    ErrorCode::from(error)
 }
 
 /// Returns whether a multi was refused because its client has connected to another server. Apache's

@@ -17,6 +17,7 @@ impl ServerCore {
             self.replica.apply_prepared(InjectedBug::default(), out);
             self.replica.advance_readers(out);
         }
+
         if !self.replica.sessions.closing.is_empty() {
             let outcome = Sequencer::standalone(&mut self.replica).continue_closing(out);
             self.step_down_if_exhausted(outcome, out);
@@ -50,9 +51,15 @@ impl Replica {
     /// next one that must wait. If the client has disconnected, it gets no reply.
     pub(crate) fn apply_prepared(&mut self, injected: InjectedBug, out: &mut Outbox) {
         let Some(Prepared { to, txn }) = self.prepared.pop_front() else { return };
-        let write = to.and_then(|to| Some((to, self.take_write(to.conn, injected, out)?)));
-        self.apply(txn, write.as_ref().map(|(to, _)| *to), out);
-        if let Some((to, write)) = write {
+
+        // The requests before this write must not see it, so they get their replies first.
+        let write = to.and_then(|to| self.take_write(to.conn, injected, out));
+        let to = to.filter(|_| write.is_some());
+        self.apply(txn, to, out);
+
+        if let Some(to) = to
+            && let Some(write) = write
+        {
             self.finish_write(to.conn, &write, out);
         }
     }
@@ -60,11 +67,12 @@ impl Replica {
     /// Applies a transaction. Then sends the watch events that it causes, and after them the reply
     /// to the client.
     fn apply(&mut self, txn: Txn, to: Option<ReplyTo>, out: &mut Outbox) {
-        let (zxid, session, predicted) = (txn.zxid, txn.session, txn.digest);
+        let Txn { zxid, session, digest: predicted_digest, .. } = txn;
         let error = header_error(&txn);
-        let mut opens = false;
+        let opens_session = matches!(txn.change, Change::CreateSession(_));
         self.last_processed = zxid;
         self.applied_count += 1;
+
         let mut results = std::mem::take(&mut self.results);
         results.clear();
         let mut applier = self.applier(zxid, txn.time_ms, out);
@@ -77,16 +85,14 @@ impl Replica {
                 put_failed(&errors, &mut results);
                 None
             }
-            Change::CreateSession(_) => {
-                opens = true;
-                None
-            }
-            Change::Error(_) => None,
+            Change::CreateSession(_) | Change::Error(_) => None,
             change => Some(applier.apply(change)),
         };
+
         self.outstanding.applied(&mut self.tree.acls, zxid);
-        self.digest_applied(zxid, predicted);
-        if opens {
+        self.digest_applied(zxid, predicted_digest);
+
+        if opens_session {
             self.session_opened(session, to, out);
         } else if let Some(to) = to {
             out.reply_with(to, zxid, error, |body| match outcome {
@@ -95,6 +101,7 @@ impl Replica {
             });
         }
         self.results = results;
+
         if let Some(Outcome::SessionClosed) = outcome {
             self.session_closed(session, to, out);
         }
@@ -107,6 +114,8 @@ impl Replica {
         if let Some(session) = self.sessions.get_mut(slot) {
             session.scope = SessionScope::Global;
         }
+
+        // Nobody waits here for the session of a learner's client, or for an upgraded local one.
         if let Some(to) = to {
             let client = self.client_address(to.conn).map(tracing::field::display);
             tracing::debug!(session_id = %session, client, "session established");

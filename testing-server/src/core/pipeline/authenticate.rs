@@ -2,6 +2,7 @@
 //! requests, or by SASL. Refuses requests of clients that have not authenticated with a required
 //! scheme.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use znode::proto::requests::{AuthRequest, SaslRequest};
@@ -53,6 +54,8 @@ impl Replica {
             return;
         };
         connection.tls = TlsState::Secure;
+
+        // A client need not have a certificate.
         let Some(subject) = subject else {
             return;
         };
@@ -60,8 +63,9 @@ impl Replica {
             self.stats.auth_failed += 1;
             return self.refuse(conn, Refusal::NO_SUBJECT, out);
         };
+
         let identities = x509::identities(subject, self.settings.rules.x509_super_user.as_deref());
-        if !self.identify(conn, identities) {
+        if !self.add_identities(conn, identities) {
             self.stats.auth_failed += 1;
             self.close(conn, out);
         }
@@ -75,22 +79,40 @@ impl Replica {
         let Some(connection) = self.connections.get(to.conn) else {
             return;
         };
+
         // The identity from the certificate is already known, so this request changes nothing.
-        let shown = |identity: &Identity| &*identity.scheme == "x509";
-        if request.scheme == "x509" && connection.identities.iter().any(shown) {
+        let is_x509 = |identity: &Identity| &*identity.scheme == "x509";
+        if request.scheme == "x509" && connection.identities.iter().any(is_x509) {
             return out.reply(to, Zxid::ZERO, ErrorCode::Ok);
         }
+
         let client = connection.peer;
         let scheme = self.schemes.find(&request.scheme);
         let error = match scheme {
             Some(_) => "the scheme does not accept the client's credentials",
             None => "this server has no such scheme",
         };
-        let proved = scheme.and_then(|scheme| scheme.authenticate(client.ip(), request.auth));
-        if proved.is_none()
-            && let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Authentication)
-        {
-            let scheme: String = request.scheme.chars().take(SCHEME_LOGGED_MAX).collect();
+        let identities = scheme.and_then(|scheme| scheme.authenticate(client.ip(), request.auth));
+
+        let is_authenticated = match identities {
+            Some(identities) => self.add_identities(to.conn, identities),
+            None => {
+                self.log_failed_auth(client, &request.scheme, error);
+                false
+            }
+        };
+        if is_authenticated {
+            out.reply(to, Zxid::ZERO, ErrorCode::Ok);
+        } else {
+            self.stats.auth_failed += 1;
+            out.reply(to, Zxid::ZERO, ErrorCode::AuthFailed);
+            self.close(to.conn, out);
+        }
+    }
+
+    fn log_failed_auth(&mut self, client: SocketAddr, scheme: &str, error: &str) {
+        if let Some(Admitted { suppressed }) = self.admit_log(LogTopic::Authentication) {
+            let scheme: String = scheme.chars().take(SCHEME_LOGGED_MAX).collect();
             tracing::warn!(
                 %client,
                 scheme,
@@ -99,32 +121,27 @@ impl Replica {
                 "authentication failed for a client"
             );
         }
-        if !proved.is_some_and(|proved| self.identify(to.conn, proved)) {
-            self.stats.auth_failed += 1;
-            out.reply(to, Zxid::ZERO, ErrorCode::AuthFailed);
-            return self.close(to.conn, out);
-        }
-        out.reply(to, Zxid::ZERO, ErrorCode::Ok);
     }
 
     /// Processes a `sasl` request. If no SASL users are configured, the reply contains no error and
     /// no token, as in Apache ZooKeeper.
     pub(super) fn sasl(&mut self, to: ReplyTo, mut from: Decoder<'_>, out: &mut Outbox) {
-        let Ok(SaslRequest { token: Some(said) }) = from.read::<SaslRequest<'_>>() else {
+        let Ok(SaslRequest { token: Some(token) }) = from.read::<SaslRequest<'_>>() else {
             return self.refuse(to.conn, Refusal::INVALID_REQUEST, out);
         };
         let logins = &self.settings.rules.logins;
-        let (Some(connection), false) =
-            (self.connections.get_mut(to.conn), logins.users.is_empty())
-        else {
-            return token(to, ErrorCode::Ok, None, out);
+        let connection = match self.connections.get_mut(to.conn) {
+            Some(connection) if !logins.users.is_empty() => connection,
+            _ => return reply_with_token(to, ErrorCode::Ok, None, out),
         };
+
         self.nonces += 1;
         let nonce = nonce(self.settings.nonce_seed, self.nonces);
-        match connection.sasl.answer(logins, said, nonce) {
+        match connection.sasl.answer(logins, token, nonce) {
             Step::Challenge(challenge) => {
-                // A client of another mechanism gives up when it reads the challenge.
-                if !said.is_empty()
+                // DIGEST-MD5 begins without a token. A client of another mechanism gives up when it
+                // reads the challenge.
+                if !token.is_empty()
                     && let Some(Admitted { suppressed }) =
                         self.log_limits.admit(LogTopic::Authentication, self.now)
                 {
@@ -135,15 +152,15 @@ impl Replica {
                          server supports only DIGEST-MD5"
                     );
                 }
-                token(to, ErrorCode::Ok, Some(&challenge), out);
+                reply_with_token(to, ErrorCode::Ok, Some(&challenge), out);
             }
             Step::Authenticated { user, proof } => {
-                let proved = logins.identities(&user);
-                if !self.identify(to.conn, proved) {
-                    token(to, ErrorCode::AuthFailed, None, out);
+                let identities = logins.identities(&user);
+                if !self.add_identities(to.conn, identities) {
+                    reply_with_token(to, ErrorCode::AuthFailed, None, out);
                     return self.close(to.conn, out);
                 }
-                token(to, ErrorCode::Ok, Some(&proof), out);
+                reply_with_token(to, ErrorCode::Ok, Some(&proof), out);
             }
             Step::Failed(error) => {
                 let client = connection.peer;
@@ -156,14 +173,18 @@ impl Replica {
                         "SASL authentication failed for a client"
                     );
                 }
+
+                // The client then continues without a SASL identity.
                 if logins.allow_failed && !logins.is_required() {
-                    return token(to, ErrorCode::Ok, None, out);
+                    return reply_with_token(to, ErrorCode::Ok, None, out);
                 }
-                let error = match logins.is_required() {
-                    true => ErrorCode::SessionClosedRequireSaslAuth,
-                    false => ErrorCode::AuthFailed,
+
+                let error = if logins.is_required() {
+                    ErrorCode::SessionClosedRequireSaslAuth
+                } else {
+                    ErrorCode::AuthFailed
                 };
-                token(to, error, None, out);
+                reply_with_token(to, error, None, out);
                 self.close(to.conn, out);
             }
         }
@@ -172,7 +193,7 @@ impl Replica {
     /// Returns whether a connection has authenticated as required and may send requests. If not,
     /// the client gets an error, and the connection is closed.
     #[inline]
-    pub(super) fn enforce(&mut self, to: ReplyTo, out: &mut Outbox) -> bool {
+    pub(super) fn enforce_authentication(&mut self, to: ReplyTo, out: &mut Outbox) -> bool {
         self.settings.rules.logins.enforced.is_empty() || self.check_enforced_schemes(to, out)
     }
 
@@ -180,23 +201,26 @@ impl Replica {
         let Some(connection) = self.connections.get(to.conn) else {
             return false;
         };
-        let may = self.settings.rules.logins.admit(&connection.identities);
-        if !may {
+
+        let is_admitted = self.settings.rules.logins.admit(&connection.identities);
+        if !is_admitted {
             out.reply(to, Zxid::ZERO, ErrorCode::SessionClosedRequireSaslAuth);
             self.close(to.conn, out);
         }
-        may
+        is_admitted
     }
 
     /// Adds identities to a connection. They apply to all later requests. Returns `false` and adds
     /// none of them if the client would have too many identities.
-    fn identify(&mut self, conn: ConnId, proved: Vec<Identity>) -> bool {
+    fn add_identities(&mut self, conn: ConnId, proved: Vec<Identity>) -> bool {
         let Some(connection) = self.connections.get_mut(conn) else {
             return false;
         };
         let known = connection.identities.to_vec();
-        let fresh = proved.into_iter().filter(|identity| !known.contains(identity));
-        let identities: Arc<[Identity]> = known.iter().cloned().chain(fresh).collect();
+        let added = proved.into_iter().filter(|identity| !known.contains(identity));
+        let identities: Arc<[Identity]> = known.iter().cloned().chain(added).collect();
+
+        // In a packet, the scheme and the id each have a length prefix of four bytes.
         let lens = identities.iter().map(|identity| 8 + identity.scheme.len() + identity.id.len());
         if identities.len() > IDENTITIES_MAX || lens.sum::<usize>() > IDENTITIES_LEN_MAX {
             let client = connection.peer;
@@ -209,11 +233,12 @@ impl Replica {
             }
             return false;
         }
+
         connection.identities = identities;
         true
     }
 }
 
-fn token(to: ReplyTo, error: ErrorCode, token: Option<&str>, out: &mut Outbox) {
+fn reply_with_token(to: ReplyTo, error: ErrorCode, token: Option<&str>, out: &mut Outbox) {
     out.reply_with(to, Zxid::ZERO, error, |body| body.put_buffer(token.map(str::as_bytes)));
 }

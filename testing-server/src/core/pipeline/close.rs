@@ -15,7 +15,7 @@ use super::sequence::{EpochExhausted, Sequencer};
 use crate::core::ServerCore;
 use crate::core::log_limit::{Admitted, LogTopic};
 use crate::core::outbox::{Outbox, ReplyTo};
-use crate::core::pipeline::txn::{Change, Txn};
+use crate::core::pipeline::txn::Change;
 use crate::core::role::Route;
 use crate::core::session::SessionSlot;
 use crate::core::session::closing::Closing;
@@ -44,9 +44,12 @@ impl ServerCore {
                 "session expired; deleting the session and its ephemeral nodes"
             );
         }
+
+        // A local session has no ephemeral nodes, and no other server knows it.
         if self.replica.is_local(slot) {
             return self.replica.session_closed(session, None, out);
         }
+
         match self.route() {
             Route::Sequence(mut sequencer) if sequencer.is_ordering_writes() => {
                 let outcome = sequencer.begin_close(slot, None, Xid(0), is_urgent, out);
@@ -71,8 +74,13 @@ impl Sequencer<'_> {
         cxid: Xid,
         out: &mut Outbox,
     ) -> Result<(), EpochExhausted> {
-        let slot = self.replica.sessions.find(session).filter(|slot| !self.replica.is_local(*slot));
-        slot.map_or(Ok(()), |slot| self.begin_close(slot, None, cxid, false, out))
+        match self.replica.sessions.find(session) {
+            Some(slot) if !self.replica.is_local(slot) => {
+                self.begin_close(slot, None, cxid, false, out)
+            }
+            // The session has ended, or is a local one of this server, which no learner can close.
+            _ => Ok(()),
+        }
     }
 
     /// Closes a session, unless it is already closing.
@@ -88,6 +96,7 @@ impl Sequencer<'_> {
         else {
             return Ok(());
         };
+
         session.closing = true;
         let session = session.id;
         self.prepare_close(Closing { session, to, cxid, after: Zxid::ZERO, is_urgent }, out)
@@ -108,13 +117,14 @@ impl Sequencer<'_> {
     /// for one transaction, prepares a transaction that only deletes some of the nodes.
     fn prepare_close(&mut self, closing: Closing, out: &mut Outbox) -> Result<(), EpochExhausted> {
         let Closing { session, to, cxid, .. } = closing;
-        let (zxid, time_ms) = (self.replica.next_zxid(), self.replica.wall_ms(self.replica.now));
+        let zxid = self.replica.next_zxid();
         let change = self.preparer(session, zxid, &[]).close_session();
-        let txn = Txn { zxid, time_ms, session, change, digest: None };
-        if matches!(txn.change, Change::CloseSession(_)) {
+
+        if matches!(change, Change::CloseSession(_)) {
+            let txn = self.transaction(zxid, session, change);
             self.append(to, cxid, txn, out)?;
             if let Some(proposer) = &mut self.proposer {
-                proposer.answer_revalidations(session, out);
+                proposer.reply_to_revalidations(session, out);
             }
             return Ok(());
         }
@@ -122,7 +132,7 @@ impl Sequencer<'_> {
         self.replica.sessions.closing.push(self.replica.now, Closing { after: zxid, ..closing });
         // The transaction has no session id. Otherwise, a server might take it for the reply to the
         // client's request.
-        let txn = Txn { session: SessionId::NONE, ..txn };
+        let txn = self.transaction(zxid, SessionId::NONE, change);
         self.append(None, Xid(0), txn, out)
     }
 }

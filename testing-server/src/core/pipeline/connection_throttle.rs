@@ -74,29 +74,32 @@ pub(crate) enum Opening {
 pub(crate) struct ConnectionThrottle {
     settings: ConnectionThrottleSettings,
     tokens: u64,
-    filled: Moment,
+    last_fill: Moment,
     /// The fraction of connections that are closed although there are tokens, in millionths.
     drop_share: u32,
     /// The sum of `drop_share` over all connections since the last one that was closed for this
     /// reason. When the sum reaches one million, the next connection is closed.
     drop_due: u32,
-    adjusted: Moment,
+    last_adjustment: Moment,
 }
 
 impl ConnectionThrottle {
     pub(crate) fn new(mut settings: ConnectionThrottleSettings) -> Self {
+        // As in Apache's server, no session costs less than a local one, and the settings count
+        // global sessions.
         if settings.is_weighted {
             settings.global_weight = settings.global_weight.max(settings.local_weight);
             settings.renew_weight = settings.renew_weight.max(settings.local_weight);
             settings.tokens_max = settings.tokens_max.saturating_mul(settings.global_weight);
             settings.fill_count = settings.fill_count.saturating_mul(settings.global_weight);
         }
+
         Self {
             tokens: settings.tokens_max,
-            filled: Moment::START,
+            last_fill: Moment::START,
             drop_share: 0,
             drop_due: 0,
-            adjusted: Moment::START,
+            last_adjustment: Moment::START,
             settings,
         }
     }
@@ -111,28 +114,30 @@ impl ConnectionThrottle {
         if self.settings.tokens_max == 0 {
             return true;
         }
+
         self.fill(now);
         if self.drops_one(now) {
             return false;
         }
+
         let needed = match opening {
             _ if !self.settings.is_weighted => 1,
             Opening::Global => self.settings.global_weight,
             Opening::Local => self.settings.local_weight,
             Opening::Renewal => self.settings.renew_weight,
         };
-        let left = self.tokens.checked_sub(needed);
-        self.tokens = left.unwrap_or(self.tokens);
-        left.is_some()
+        let Some(left) = self.tokens.checked_sub(needed) else { return false };
+        self.tokens = left;
+        true
     }
 
     fn fill(&mut self, now: Moment) {
-        let elapsed_ms = ms_between(self.filled, now);
+        let elapsed_ms = ms_between(self.last_fill, now);
         if elapsed_ms > self.settings.fill_time_ms {
-            let new = elapsed_ms.saturating_mul(self.settings.fill_count);
-            let new = new / self.settings.fill_time_ms.max(1);
-            self.tokens = self.tokens.saturating_add(new).min(self.settings.tokens_max);
-            self.filled = now;
+            let added = elapsed_ms.saturating_mul(self.settings.fill_count)
+                / self.settings.fill_time_ms.max(1);
+            self.tokens = self.tokens.saturating_add(added).min(self.settings.tokens_max);
+            self.last_fill = now;
         }
     }
 
@@ -141,10 +146,11 @@ impl ConnectionThrottle {
     /// same result.
     fn drops_one(&mut self, now: Moment) -> bool {
         let Some(freeze_time_ms) = self.settings.freeze_time_ms else { return false };
-        if ms_between(self.adjusted, now) > freeze_time_ms {
-            self.adjusted = now;
-            self.adjust();
+        if ms_between(self.last_adjustment, now) > freeze_time_ms {
+            self.last_adjustment = now;
+            self.adjust_drop_share();
         }
+
         self.drop_due += self.drop_share;
         let drops = self.drop_due >= MILLION;
         if drops {
@@ -153,11 +159,12 @@ impl ConnectionThrottle {
         drops
     }
 
-    fn adjust(&mut self) {
+    fn adjust_drop_share(&mut self) {
         let ConnectionThrottleSettings { tokens_max, drop_increase, drop_decrease, .. } =
             self.settings;
         let missing = (tokens_max - self.tokens).saturating_mul(MILLION.into());
         let threshold = tokens_max.saturating_mul(self.settings.decrease_ratio.into());
+
         if self.tokens == 0 {
             self.drop_share = self.drop_share.saturating_add(drop_increase).min(MILLION);
         } else if missing <= threshold {

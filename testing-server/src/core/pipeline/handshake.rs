@@ -25,37 +25,48 @@ impl ServerCore {
         let Ok(request) = Decoder::new(bytes).read::<ConnectRequest<'_>>() else {
             return self.replica.refuse(conn, Refusal::INVALID_REQUEST, out);
         };
+
         // A read-only server accepts only clients that allow a read-only connection.
         let is_read_only_client = self.is_read_only() && request.read_only == Some(true);
         if !self.accepts_clients() && !is_read_only_client {
-            let why = match (self.is_read_only(), self.is_serving()) {
-                (true, _) => Refusal::READ_ONLY,
-                (false, true) => Refusal::LEADER,
-                (false, false) => Refusal::NO_QUORUM,
+            let why = if self.is_read_only() {
+                Refusal::READ_ONLY
+            } else if self.is_serving() {
+                // This is a leader with `leaderServes=no`.
+                Refusal::LEADER
+            } else {
+                Refusal::NO_QUORUM
             };
             return self.replica.refuse(conn, why, out);
         }
-        let opening = match request.session_id == SessionId::NONE {
-            true if self.opens_local_sessions() => Opening::Local,
-            true => Opening::Global,
-            false => Opening::Renewal,
+
+        let opening = if request.session_id != SessionId::NONE {
+            Opening::Renewal
+        } else if self.opens_local_sessions() {
+            Opening::Local
+        } else {
+            Opening::Global
         };
         if !self.replica.connection_throttle.admits(now, opening) {
             self.replica.stats.rejected += 1;
             return self.replica.refuse(conn, Refusal::FAST_CLIENTS, out);
         }
+
         // The client has seen a newer state than this server has, so it must connect to another
         // server.
         if request.last_zxid_seen > self.replica.last_processed {
             self.replica.log_newer_client(conn, &request);
             return self.replica.close(conn, out);
         }
+
         self.replica.stats.handshakes += 1;
+        // The response has this flag only if the request has it, because old clients lack it.
         let read_only = request.read_only.map(|_| self.is_read_only());
         if let Some(connection) = self.replica.connections.get_mut(conn) {
             connection.read_only = read_only;
         }
-        let timeout = self.replica.negotiate(request.timeout_ms);
+
+        let timeout = self.replica.negotiate_timeout(request.timeout_ms);
         match opening {
             Opening::Local => self.replica.open_local(now, conn, timeout, out),
             Opening::Global => self.open_session(now, conn, timeout, out),
@@ -71,6 +82,7 @@ impl ServerCore {
         if let Some(connection) = self.replica.connections.get_mut(conn) {
             connection.phase = Phase::Open(slot);
         }
+
         self.replica.enqueue_handshake(conn, Work::Commit, out);
         self.create_session(conn, Some(ReplyTo { conn, xid: Xid(0) }), session, timeout, out);
     }
@@ -95,6 +107,7 @@ impl ServerCore {
         }
     }
 
+    /// Resumes the session that a client names, or tells the client that it has expired.
     fn resume_session(
         &mut self,
         now: Moment,
@@ -103,52 +116,55 @@ impl ServerCore {
         request: &ConnectRequest<'_>,
         out: &mut Outbox,
     ) {
-        let here = self
-            .replica
-            .sessions
-            .find(request.session_id)
-            .filter(|slot| self.replica.is_local(*slot));
-        if self.is_read_only() && here.is_none() {
+        let session_id = request.session_id;
+        let slot = self.replica.sessions.find(session_id);
+        let is_local = slot.is_some_and(|slot| self.replica.is_local(slot));
+        if self.is_read_only() && !is_local {
             // The session may exist on another server, but this cannot be checked now.
             return self.replica.refuse(conn, Refusal::SESSION_OF_QUORUM, out);
         }
-        let is_admitted = admits(request.session_id, request.password);
-        if is_admitted
-            && here.is_none()
+
+        // Only the leader knows whether a global session still exists.
+        let has_password = admits(session_id, request.password);
+        if has_password
+            && !is_local
             && let Route::Forward(mut learner) = self.route()
         {
-            return learner.revalidate(conn, request.session_id, timeout, out);
+            return learner.revalidate(conn, session_id, timeout, out);
         }
-        let known =
-            is_admitted.then(|| self.replica.sessions.find(request.session_id)).flatten().filter(
-                |slot| self.replica.sessions.get(*slot).is_some_and(|session| !session.closing),
-            );
-        let Some(slot) = known else {
+
+        // A wrong password gets the same response as a session that has ended.
+        let is_open = |slot| self.replica.sessions.get(slot).is_some_and(|found| !found.closing);
+        let Some(slot) = slot.filter(|slot| has_password && is_open(*slot)) else {
             // The client connects again, and learns that its session has ended when all its nodes
             // are deleted.
-            if self.replica.sessions.closing.contains(request.session_id) {
+            if self.replica.sessions.closing.contains(session_id) {
                 return self.replica.refuse(conn, Refusal::SESSION_ENDS, out);
             }
             self.replica.send_connect_response(conn, None, out);
             return self.replica.close(conn, out);
         };
+
         if let Some(session) = self.replica.sessions.get_mut(slot) {
             session.timeout = timeout;
             session.owner = Some(Owner::Here);
             // Close the old connection only after the password has been checked. Apache closes it
             // before the check, so anyone who knows a session id can disconnect its client.
-            if let Some(before) = session.conn.replace(conn) {
-                self.replica.close(before, out);
+            if let Some(old_conn) = session.conn.replace(conn) {
+                self.replica.close(old_conn, out);
             }
         }
+
         self.replica.stats.revalidated += 1;
         let client = self.replica.client_address(conn).map(display);
-        tracing::debug!(session_id = %request.session_id, client, "session resumed");
+        tracing::debug!(%session_id, client, "session resumed");
+
         self.replica.sessions.touch(now, slot);
         if let Some(connection) = self.replica.connections.get_mut(conn) {
             connection.phase = Phase::Open(slot);
         }
         self.replica.send_connect_response(conn, Some(slot), out);
+
         // The reads of a standalone server wait for all earlier writes in any case.
         if let Some(peer) = self.peer.as_deref_mut() {
             peer.await_stray_writes(conn, slot, &mut self.replica, out);
@@ -175,10 +191,11 @@ impl Replica {
         self.connections.get(conn).map(|connection| connection.peer)
     }
 
-    fn negotiate(&self, asked_ms: i32) -> Duration {
-        let asked = Duration::from_millis(u64::try_from(asked_ms).unwrap_or(0));
-        let Self { settings, .. } = self;
-        asked.max(settings.rules.session_timeout_min).min(settings.rules.session_timeout_max)
+    /// Returns the session timeout that a client gets if it requests `requested_ms`.
+    fn negotiate_timeout(&self, requested_ms: i32) -> Duration {
+        let requested = Duration::from_millis(u64::try_from(requested_ms).unwrap_or(0));
+        let rules = &self.settings.rules;
+        requested.max(rules.session_timeout_min).min(rules.session_timeout_max)
     }
 
     /// Closes the connection of a session, if it has one.
@@ -200,11 +217,13 @@ impl Replica {
         let Some(connection) = self.connections.get(conn) else {
             return;
         };
+
         let session = slot.and_then(|slot| self.sessions.get(slot));
         let (session_id, timeout, password) = match session {
             Some(session) => (session.id, session.timeout, password(session.id)),
             None => (SessionId::NONE, Duration::ZERO, [0; PASSWORD_LEN]),
         };
+
         out.frame(conn, |buffer| {
             buffer.put(&ConnectResponse {
                 protocol_version: 0,

@@ -22,9 +22,11 @@ impl ServerCore {
             return;
         };
         connection.stats.received += 1;
+
         let phase = connection.phase;
         match phase {
             Phase::Handshake => self.handshake(self.replica.now, conn, bytes, out),
+            // Requests behind the end of the session are ignored.
             Phase::Closing(_) => {}
             _ if !self.replica.has_room_for(bytes.len()) => {
                 self.replica.stats.large += 1;
@@ -44,27 +46,37 @@ impl ServerCore {
         else {
             return;
         };
+
         let mut from = Decoder::new(bytes);
         let Ok(header) = from.read::<RequestHeader>() else {
             return self.replica.refuse(conn, Refusal::INVALID_REQUEST, out);
         };
+
         let to = ReplyTo { conn, xid: header.xid };
         let op = self.replica.known_op(header.op);
-        if let Some(op) = op.filter(|_| !out.losses.is_empty()) {
+        // A test may have asked for the reply to this request to be lost.
+        if let Some(op) = op
+            && !out.losses.is_empty()
+        {
             out.losses.note(to, op, &from);
         }
+
+        // These two are how a client authenticates, so they come before the check.
         match op {
             Some(OpCode::Auth) => return self.replica.auth(to, from, out),
             Some(OpCode::Sasl) => return self.replica.sasl(to, from, out),
             _ => {}
         }
-        if !self.replica.enforce(to, out) {
+
+        if !self.replica.enforce_authentication(to, out) {
             return;
         }
         if !self.touch_session(slot) {
             // The session is closing, and the connection closes with it.
             return self.replica.ignore_further_requests(conn, slot);
         }
+
+        // An unknown operation is refused as `Unimplemented`.
         let op = op.unwrap_or(OpCode::Error);
         let work = if is_late && (op.changes_nodes() || is_read(op)) && op != OpCode::Ping {
             self.replica.stats.throttled += 1;
@@ -72,6 +84,7 @@ impl ServerCore {
         } else {
             self.start_operation(to, slot, op, from, out)
         };
+
         if let Some(work) = work {
             let barrier = self.read_barrier();
             self.replica.enqueue(to, op, bytes.len(), work, barrier, out);
@@ -91,12 +104,15 @@ impl ServerCore {
         if self.is_read_only() && needs_leader() {
             return Some(Work::Refuse(ErrorCode::NotReadOnly));
         }
+
+        // On a standalone server, a `sync` is a read: it waits for all earlier writes anyway.
         if op == OpCode::Sync
             && let Some(peer) = self.peer.as_deref_mut()
         {
             peer.request_sync(to, slot, from.rest(), &mut self.replica, out);
             return Some(Work::Sync(from.rest().into()));
         }
+
         match op {
             _ if is_read(op) => return self.start_read(to, op, from.rest(), out),
             _ if op.changes_nodes() => return self.start_write(to, slot, op, from, out),
@@ -118,6 +134,7 @@ impl ServerCore {
                 self.replica.close(to.conn, out);
             }
         }
+
         self.replica.answered(to, op, self.replica.now);
         None
     }
@@ -133,6 +150,7 @@ impl ServerCore {
         if !self.is_idle(self.replica.connections.get(to.conn)?) {
             return Some(Work::Read(body.into()));
         }
+
         let connection = self.replica.connections.get_mut(to.conn)?;
         let identities = Arc::clone(&connection.identities);
         // Counted here because `answered` would have to look up the connection again.
@@ -145,12 +163,12 @@ impl ServerCore {
 
     fn start_close(&mut self, to: ReplyTo, slot: SessionSlot, out: &mut Outbox) {
         self.replica.ignore_further_requests(to.conn, slot);
-        let (Some(connection), Some(session)) =
-            (self.replica.connections.get(to.conn), self.replica.sessions.get(slot))
-        else {
-            return;
-        };
-        let (identities, session) = (Arc::clone(&connection.identities), session.id);
+
+        let Some(connection) = self.replica.connections.get(to.conn) else { return };
+        let Some(session) = self.replica.sessions.get(slot) else { return };
+        let identities = Arc::clone(&connection.identities);
+        let session = session.id;
+
         match self.route() {
             Route::Sequence(mut sequencer) => {
                 let outcome = sequencer.begin_close(slot, Some(to), to.xid, false, out);
@@ -175,6 +193,7 @@ impl ServerCore {
     /// Extends a session. Returns `false` if the session has ended or is closing.
     fn touch_session(&mut self, slot: SessionSlot) -> bool {
         let is_open = self.replica.sessions.touch(self.replica.now, slot);
+        // The leader expires sessions, so a learner must tell it.
         if is_open && let Route::Forward(mut learner) = self.route() {
             learner.touch_slot(slot);
         }
@@ -191,6 +210,7 @@ impl Replica {
         if !is_large(&len) {
             return true;
         }
+
         let queued = self.connections.iter().flat_map(|connection| connection.requests.lens());
         let waiting: usize = queued.chain(self.throttle.lens()).filter(is_large).sum();
         waiting + len <= rules.large_request_bytes_max
@@ -201,6 +221,7 @@ impl Replica {
     pub(super) fn can_overlap(&self, connection: &Connection, bytes: &[u8]) -> bool {
         let header = Decoder::new(bytes).read::<RequestHeader>();
         match header.ok().and_then(|header| self.known_op(header.op)) {
+            // A local session is closed without a transaction, and so at once.
             Some(OpCode::CloseSession) => {
                 connection.phase.session().is_some_and(|slot| !self.is_local(slot))
             }
@@ -208,6 +229,7 @@ impl Replica {
         }
     }
 
+    /// Returns the operation with this code, if the emulated version of ZooKeeper has it.
     fn known_op(&self, code: i32) -> Option<OpCode> {
         OpCode::try_from(code).ok().filter(|op| self.settings.rules.server_version.knows(*op))
     }

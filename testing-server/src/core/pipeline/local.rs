@@ -34,6 +34,7 @@ impl ServerCore {
         {
             let is_local =
                 self.replica.sessions.find(session).is_some_and(|slot| self.replica.is_local(slot));
+            // A learner leaves a global session to its leader: its client may be on another server.
             if is_local || self.is_ordering_writes() {
                 self.replica.stats.expired += 1;
                 self.expire(session, false, out);
@@ -57,6 +58,7 @@ impl ServerCore {
         if !self.upgrades_sessions() {
             return false;
         }
+
         if let Some(session) = self.replica.sessions.get_mut(slot) {
             session.scope = SessionScope::Creating;
             let (session, timeout) = (session.id, session.timeout);
@@ -85,6 +87,7 @@ impl Replica {
         if let Some(session) = self.sessions.get_mut(slot) {
             session.scope = SessionScope::Local;
         }
+
         if let Some(connection) = self.connections.get_mut(conn) {
             connection.phase = Phase::Open(slot);
         }
@@ -101,6 +104,7 @@ impl Replica {
 
 /// Returns whether a request would create an ephemeral node.
 pub(crate) fn wants_ephemeral(op: OpCode, mut from: Decoder<'_>) -> bool {
+    // These are the flags of `EPHEMERAL` and `EPHEMERAL_SEQUENTIAL`.
     let is_ephemeral = |flags| matches!(flags, 1 | 3);
     match op {
         OpCode::Create | OpCode::Create2 => {

@@ -16,9 +16,13 @@
 //! | [`sequence`] | assigns the zxid and requests the write to the disk |
 //! | [`outstanding`] | stores the future state of nodes until the transaction is applied |
 //! | [`apply`] | applies the transaction to the tree and notifies watchers |
-//! | [`apply_prepared`] | applies own transactions and replies to the client |
+//! | [`apply_prepared`] | applies this server's own transactions and replies to the client |
 //! | [`apply_logged`] | applies transactions from the leader |
-//! | [`read`], [`watching`] | answer requests that change no node |
+//! | [`read`], [`watching`] | reply to requests that change no node |
+//! | [`reconfig`] | prepares changes of the ensemble's configuration |
+//! | [`reaper`] | deletes empty containers, and nodes whose time to live has passed |
+//!
+//! In an ensemble, [`zab`](crate::ensemble::zab) lies between `sequence` and `apply`.
 
 pub(crate) mod apply;
 mod apply_logged;

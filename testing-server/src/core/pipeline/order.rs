@@ -16,6 +16,7 @@
 //! it, as Apache's server does.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use znode::proto::{OpCode, Xid, Zxid};
 
@@ -66,10 +67,13 @@ impl ServerCore {
         out: &mut Outbox,
     ) {
         let Some(connection) = self.replica.connections.get(conn) else { return };
+        // A request never overtakes those in the inbox.
         if connection.requests.inbox_count() == 0 && self.replica.may_start(connection, bytes, out)
         {
             return self.start(conn, bytes, is_late, out);
         }
+
+        // The client is alive, even though its request has to wait.
         self.touch_connection(conn);
         if let Some(requests) = self.replica.requests_mut(conn) {
             requests.push_received(Received { bytes: bytes.into(), is_late });
@@ -88,6 +92,8 @@ impl ServerCore {
             {
                 self.start(conn, &first.bytes, first.is_late, out);
             }
+
+            // A client that sends no more requests may still wait for its connect response.
             let is_done = self.replica.connections.get(conn).is_some_and(|connection| {
                 let requests = &connection.requests;
                 requests.is_ended
@@ -107,6 +113,7 @@ impl ServerCore {
 
     /// Returns the write of any client for which a new read waits, or zero.
     pub(super) fn read_barrier(&self) -> Zxid {
+        // Only a standalone server lets reads wait for other clients.
         let last = self.replica.prepared.back().filter(|_| self.peer.is_none());
         last.map_or(Zxid::ZERO, |last| last.txn.zxid)
     }
@@ -116,23 +123,33 @@ impl ServerCore {
         if self.replica.connections.get(conn).is_none() {
             return;
         }
+
         // The server cannot see the pings of a connection that it does not read.
         if unsent < out.unsent(conn) && self.replica.is_throttled(conn) {
             self.touch_connection(conn);
         }
+
         out.set_unsent(conn, unsent);
         self.replica.advance(conn, out);
     }
 }
 
 impl Replica {
+    /// Returns whether the request in `bytes` may start now: step 1 of the module's documentation.
     fn may_start(&self, connection: &Connection, bytes: &[u8], out: &Outbox) -> bool {
+        if connection.phase == Phase::Revalidating {
+            return false;
+        }
+
         let requests = &connection.requests;
-        connection.phase != Phase::Revalidating
-            && out.unsent(connection.id) + requests.reserved() <= REPLIES_LEN_MAX
-            && requests
-                .first_started()
-                .is_none_or(|first| !first.is_handshake() && self.can_overlap(connection, bytes))
+        if out.unsent(connection.id) + requests.reserved() > REPLIES_LEN_MAX {
+            return false;
+        }
+
+        match requests.first_started() {
+            Some(first) => !first.is_handshake() && self.can_overlap(connection, bytes),
+            None => true,
+        }
     }
 
     /// Adds a request that has started to the queue of its connection. `len` is its length in
@@ -151,15 +168,19 @@ impl Replica {
             Work::Read(body) => self.reply_len(op, body, connection.requests.longest_write()),
             _ => 0,
         };
+
         let is_write = matches!(work, Work::Commit);
         let after = if is_write { Zxid::ZERO } else { barrier };
         if after != Zxid::ZERO && self.order.readers.back() != Some(&(after, conn)) {
             self.order.readers.push_back((after, conn));
         }
+
         let started = Started { xid, op, since: self.now, len, reserved, after, work };
         let Some(requests) = self.requests_mut(conn) else { return };
         requests.push_started(started);
         self.order.in_progress += 1;
+
+        // A write waits for its transaction in any case.
         if !is_write {
             self.advance(conn, out);
         }
@@ -176,14 +197,16 @@ impl Replica {
         while let Some(connection) = self.connections.get(conn) {
             let requests = &connection.requests;
             if !requests.is_first_ready(self.last_processed) || out.is_congested(conn) {
+                // Requests in the inbox may be able to start now, or the connection to close.
                 let has_more = requests.inbox_count() > 0 || requests.is_ended;
                 if has_more && self.order.resumable.back() != Some(&conn) {
                     self.order.resumable.push_back(conn);
                 }
                 return;
             }
+
             let Some(first) = self.pop_started(conn) else { return };
-            self.answer_started(conn, &first, out);
+            self.reply_to_started(conn, &first, out);
         }
     }
 
@@ -204,7 +227,7 @@ impl Replica {
             if matches!(first.work, Work::Commit) || injected.is(Bug::WriteAssumedFirst) {
                 return Some(first);
             }
-            self.answer_started(conn, &first, out);
+            self.reply_to_started(conn, &first, out);
         }
     }
 
@@ -250,16 +273,17 @@ impl Replica {
         Some(first)
     }
 
-    fn answer_started(&mut self, conn: ConnId, started: &Started, out: &mut Outbox) {
+    fn reply_to_started(&mut self, conn: ConnId, started: &Started, out: &mut Outbox) {
         let to = ReplyTo { conn, xid: started.xid };
         match &started.work {
             Work::Read(body) | Work::Sync(body) => {
                 // No identity is added while a request is in progress.
                 let Some(connection) = self.connections.get(conn) else { return };
-                let identities = std::sync::Arc::clone(&connection.identities);
+                let identities = Arc::clone(&connection.identities);
                 self.read(to, started.op, body, &identities, out);
             }
             Work::Refuse(error) => out.reply(to, self.last_processed, *error),
+            // A write is answered with its transaction, and the server's own `sync` not at all.
             Work::Commit | Work::StrayWrites => return,
         }
         self.answered(to, started.op, started.since);

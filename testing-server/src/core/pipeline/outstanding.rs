@@ -53,12 +53,17 @@ struct ChangeRecord {
     state: Option<NodeState>,
     /// The number of the previous record for the same path. Its transaction may have been applied
     /// already.
-    hidden: Option<u32>,
+    previous: Option<u32>,
 }
 
 /// A position in the list of change records. Later records can be removed again.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Mark(u32, u64);
+pub(super) struct Mark {
+    /// The number of the next record.
+    number: u32,
+    /// The predicted digest before that record.
+    digest: u64,
+}
 
 /// The change records of all transactions that are prepared but not yet applied.
 #[derive(Debug)]
@@ -86,7 +91,7 @@ impl Outstanding {
             newest: PathIndex::new(),
             hasher: PathHasher::new(seed),
             digest: None,
-            begun: Mark(0, 0),
+            begun: Mark { number: 0, digest: 0 },
         }
     }
 
@@ -146,6 +151,7 @@ impl Outstanding {
         before: Option<&NodeState>,
         mut state: Option<NodeState>,
     ) {
+        // The digest is a sum, in which the node's new share replaces its old one.
         if let Some(digest) = &mut self.digest {
             if let Some(state) = &mut state {
                 state.share = share(path, state.crc, &state.meta);
@@ -154,37 +160,47 @@ impl Outstanding {
             let before = before.map_or(0, |before| before.share);
             *digest = digest.wrapping_sub(u64::from(before));
         }
+
         if let Some(state) = &state {
             acls.retain(state.acl);
         }
+
         let hash = self.hasher.hash(path);
-        let hidden = self.number_of(hash, path);
-        if let Some(hidden) = hidden {
-            self.newest.remove(hash, hidden);
+        let previous = self.number_of(hash, path);
+        if let Some(previous) = previous {
+            self.newest.remove(hash, previous);
         }
-        let number = self.next();
-        self.records.push_back(ChangeRecord { zxid, path: path.into(), hash, state, hidden });
+        let number = self.next_number();
+        self.records.push_back(ChangeRecord { zxid, path: path.into(), hash, state, previous });
         self.newest.insert(hash, number);
     }
 
     /// Returns the position after the newest record.
     pub(super) fn mark(&self) -> Mark {
-        Mark(self.next(), self.digest.unwrap_or_default())
+        Mark { number: self.next_number(), digest: self.digest.unwrap_or_default() }
     }
 
     /// Removes all records after `mark`. For each changed path, the previous record becomes valid
     /// again. This includes the parents of created nodes. Otherwise, the next sequential node would
     /// get a wrong number (ZOOKEEPER-1624).
     pub(super) fn roll_back(&mut self, acls: &mut AclCache, mark: Mark) {
-        self.digest = self.digest.map(|_| mark.1);
-        while self.next() != mark.0 {
+        if let Some(digest) = &mut self.digest {
+            *digest = mark.digest;
+        }
+
+        while self.next_number() != mark.number {
             let Some(record) = self.records.pop_back() else {
                 return;
             };
-            let number = self.next();
+
+            let number = self.next_number();
             self.newest.remove(record.hash, number);
-            if let Some(hidden) = record.hidden.filter(|hidden| self.record(*hidden).is_some()) {
-                self.newest.insert(record.hash, hidden);
+            // If the previous record is gone, its transaction is applied, and the tree has the
+            // node.
+            if let Some(previous) = record.previous
+                && self.record(previous).is_some()
+            {
+                self.newest.insert(record.hash, previous);
             }
             release(acls, &record);
         }
@@ -193,7 +209,7 @@ impl Outstanding {
     /// Removes all records, because their transactions will not be applied. `digest` is the digest
     /// of the tree without these transactions.
     pub(crate) fn clear(&mut self, acls: &mut AclCache, digest: u64) {
-        self.roll_back(acls, Mark(self.first, digest));
+        self.roll_back(acls, Mark { number: self.first, digest });
     }
 
     /// Removes the records of all transactions up to `zxid`, because they were applied.
@@ -207,7 +223,7 @@ impl Outstanding {
         }
     }
 
-    fn next(&self) -> u32 {
+    fn next_number(&self) -> u32 {
         let len = u32::try_from(self.records.len()).expect("waiting writes are bounded");
         self.first.wrapping_add(len)
     }

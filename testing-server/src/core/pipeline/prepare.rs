@@ -27,12 +27,12 @@ use crate::ensemble::quorum::text::print;
 mod multi;
 pub(crate) mod owned_nodes;
 
-pub(super) use multi::{Fault, read_multi};
+pub(super) use multi::{InvalidMulti, read_multi};
 
 /// Everything that is needed to prepare one transaction.
 #[derive(Debug)]
 pub(crate) struct Preparer<'a> {
-    /// The current tree. New access control lists are stored in it at once.
+    /// The current tree. New ACLs are stored in it at once.
     pub(crate) tree: &'a mut Tree,
     /// The changes of pending transactions.
     pub(crate) outstanding: &'a mut Outstanding,
@@ -45,7 +45,7 @@ pub(crate) struct Preparer<'a> {
     pub(crate) zxid: Zxid,
     /// The time of the transaction.
     pub(crate) time_ms: i64,
-    /// The number of bytes that further access control lists of this transaction may use.
+    /// The number of bytes that further ACLs of this transaction may use.
     pub(crate) acl_room: usize,
     /// Whether nodes may have a time to live.
     pub(crate) extended_types: bool,
@@ -91,7 +91,7 @@ impl Preparer<'_> {
     /// Prepares `create`, `create2` and `createContainer`.
     ///
     /// # Errors
-    /// The errors are checked in this order: flags, time to live, path, access control list,
+    /// The errors are checked in this order: flags, time to live, path, ACL,
     /// parent, permission, path with its sequence number, existence, ephemeral parent.
     pub(super) fn create(
         &mut self,
@@ -101,6 +101,7 @@ impl Preparer<'_> {
         let mode = Mode::of(request.flags).ok_or(ErrorCode::BadArguments)?;
         self.check_ttl(mode, -1)?;
         let acl = request.acl.as_deref();
+
         // Outside a multi, only `createContainer` creates a container. The container flag in other
         // operations has no effect.
         let owner = match (op, mode.kind) {
@@ -108,6 +109,7 @@ impl Preparer<'_> {
             (_, ModeKind::Ephemeral) => OwnerKind::Session(self.session),
             _ => OwnerKind::Nobody,
         };
+
         self.create_node(op, &request.path, request.data, acl, mode, owner)
     }
 
@@ -126,6 +128,7 @@ impl Preparer<'_> {
         if mode.kind != ModeKind::Ttl {
             return Err(ErrorCode::BadArguments);
         }
+
         let owner = OwnerKind::Ttl(request.ttl_ms);
         let acl = request.acl.as_deref();
         self.create_node(OpCode::CreateTtl, &request.path, request.data, acl, mode, owner)
@@ -144,39 +147,46 @@ impl Preparer<'_> {
     fn create_node(
         &mut self,
         op: OpCode,
-        asked: &str,
+        requested_path: &str,
         data: Option<&[u8]>,
         acl: Option<&[AclRecord<'_>]>,
         mode: Mode,
         owner: OwnerKind,
     ) -> Result<Change, ErrorCode> {
-        let above_path = parent_to_create(asked).ok_or(ErrorCode::BadArguments)?;
+        let parent_path = parent_to_create(requested_path).ok_or(ErrorCode::BadArguments)?;
         let acl = fixup_acl(self.schemes, self.identities, acl, &mut self.acl_room)?;
-        let above = self.state(above_path)?;
-        self.check_acl(above.acl, Perms::CREATE)?;
-        let path = match mode.sequential {
-            true => Cow::Owned(format!("{asked}{:010}", above.meta.cversion)),
-            false => Cow::Borrowed(asked),
+        let parent = self.state(parent_path)?;
+        self.check_acl(parent.acl, Perms::CREATE)?;
+
+        // The path is validated with its sequence number, so a requested path may end with a slash.
+        let path = if mode.sequential {
+            Cow::Owned(format!("{requested_path}{:010}", parent.meta.cversion))
+        } else {
+            Cow::Borrowed(requested_path)
         };
         path::validate(&path).map_err(|_| ErrorCode::BadArguments)?;
         if self.state(path.as_bytes()).is_ok() {
             return Err(ErrorCode::NodeExists);
         }
-        if OwnerKind::of(above.owner).is_ephemeral() {
+        if OwnerKind::of(parent.owner).is_ephemeral() {
             return Err(ErrorCode::NoChildrenForEphemerals);
         }
         self.check_quota(path.as_bytes(), 1, data_len(data))?;
-        let parent_cversion = above.meta.cversion.wrapping_add(1);
+
+        // All checks have passed. Record the change of the parent, and then the new node.
         let acl = self.tree.acls.intern(&acl);
-        let mut parent = NodeState { child_count: above.child_count + 1, ..above };
-        parent.meta.cversion = parent_cversion;
+        let parent_cversion = parent.meta.cversion.wrapping_add(1);
+        let mut new_parent = NodeState { child_count: parent.child_count + 1, ..parent };
+        new_parent.meta.cversion = parent_cversion;
         // When the number of created children has reached its maximum, the tree does not change it
         // any more.
-        if parent_cversion > above.meta.cversion {
-            parent.meta.pzxid = self.zxid;
+        if parent_cversion > parent.meta.cversion {
+            new_parent.meta.pzxid = self.zxid;
         }
-        self.record(above_path, Some(&above), Some(parent));
+        self.record(parent_path, Some(&parent), Some(new_parent));
+
         let owner = owner.encode();
+
         let image = self.image(path.as_bytes(), data);
         let state = NodeState {
             meta: self.new_meta(owner),
@@ -205,13 +215,13 @@ impl Preparer<'_> {
     }
 
     fn new_meta(&self, owner: i64) -> Meta {
-        let (zxid, time_ms) = (self.zxid, self.time_ms);
         Meta {
-            czxid: zxid,
-            mzxid: zxid,
-            pzxid: zxid,
-            ctime_ms: time_ms,
-            mtime_ms: time_ms,
+            czxid: self.zxid,
+            mzxid: self.zxid,
+            pzxid: self.zxid,
+            ctime_ms: self.time_ms,
+            mtime_ms: self.time_ms,
+
             version: 0,
             cversion: 0,
             aversion: 0,
@@ -226,17 +236,19 @@ impl Preparer<'_> {
     /// children.
     pub(super) fn delete(&mut self, request: &DeleteRequest<'_>) -> Result<Change, ErrorCode> {
         let path = request.path.as_bytes();
-        let above_path = parent_to_create(&request.path)
+        let parent_path = parent_to_create(&request.path)
             .filter(|_| !is_reserved(path))
             .ok_or(ErrorCode::BadArguments)?;
-        let above = self.state(above_path)?;
-        self.check_acl(above.acl, Perms::DELETE)?;
+
+        let parent = self.state(parent_path)?;
+        self.check_acl(parent.acl, Perms::DELETE)?;
         let node = self.state(path)?;
         check_version(request.version, node.meta.version)?;
         if node.child_count > 0 {
             return Err(ErrorCode::NotEmpty);
         }
-        self.record_deletion((path, &node), (above_path, &above));
+
+        self.record_deletion((path, &node), (parent_path, &parent));
         Ok(Change::Delete(path.into()))
     }
 
@@ -247,7 +259,7 @@ impl Preparer<'_> {
     /// The errors are checked in this order: the node does not exist, has children, or is
     /// ephemeral.
     pub(super) fn delete_container(&mut self, path: &[u8]) -> Result<Change, ErrorCode> {
-        let above_path = parent(path).ok_or(ErrorCode::BadArguments)?;
+        let parent_path = parent(path).ok_or(ErrorCode::BadArguments)?;
         let node = self.state(path)?;
         if node.child_count > 0 {
             return Err(ErrorCode::NotEmpty);
@@ -255,8 +267,9 @@ impl Preparer<'_> {
         if OwnerKind::of(node.owner).is_ephemeral() {
             return Err(ErrorCode::BadVersion);
         }
-        let above = self.state(above_path)?;
-        self.record_deletion((path, &node), (above_path, &above));
+
+        let parent = self.state(parent_path)?;
+        self.record_deletion((path, &node), (parent_path, &parent));
         Ok(Change::Delete(path.into()))
     }
 
@@ -266,12 +279,14 @@ impl Preparer<'_> {
     /// The node does not exist, or has children.
     #[cfg(feature = "simulation")]
     pub(super) fn delete_as_operator(&mut self, path: &[u8]) -> Result<Change, ErrorCode> {
-        let above_path = parent(path).ok_or(ErrorCode::BadArguments)?;
-        let (above, node) = (self.state(above_path)?, self.state(path)?);
+        let parent_path = parent(path).ok_or(ErrorCode::BadArguments)?;
+        let parent = self.state(parent_path)?;
+        let node = self.state(path)?;
         if node.child_count > 0 {
             return Err(ErrorCode::NotEmpty);
         }
-        self.record_deletion((path, &node), (above_path, &above));
+
+        self.record_deletion((path, &node), (parent_path, &parent));
         Ok(Change::Delete(path.into()))
     }
 
@@ -284,9 +299,11 @@ impl Preparer<'_> {
         path::validate(&request.path).map_err(|_| ErrorCode::BadArguments)?;
         let node = self.state(path)?;
         self.check_acl(node.acl, Perms::WRITE)?;
+
         let data_len = data_len(request.data);
         self.check_quota(path, 0, data_len - node.data_len)?;
         check_version(request.version, node.meta.version)?;
+
         let version = next_version(node.meta.version);
         let image = self.image(path, request.data);
         let mut written = NodeState { crc: self.crc(&image), data_len, ..node };
@@ -312,6 +329,7 @@ impl Preparer<'_> {
         if asks_permission {
             self.check_acl(node.acl, Perms::WRITE)?;
         }
+
         let text = print(&config);
         let image = self.image(CONFIG_PATH, Some(text.as_bytes()));
         let data_len = data_len(image.data());
@@ -326,17 +344,19 @@ impl Preparer<'_> {
     /// Prepares `setACL`.
     ///
     /// # Errors
-    /// The errors are checked in this order: path, access control list, node, permission, version
-    /// of the access control list.
+    /// The errors are checked in this order: path, ACL, node, permission, version
+    /// of the ACL.
     pub(super) fn set_acl(&mut self, request: &SetAclRequest<'_>) -> Result<Change, ErrorCode> {
         let path = request.path.as_bytes();
         path::validate(&request.path).map_err(|_| ErrorCode::BadArguments)?;
         let acl = request.acl.as_deref();
         let acl = fixup_acl(self.schemes, self.identities, acl, &mut self.acl_room)?;
         let node = self.state(path)?;
+
         self.check_acl(node.acl, Perms::ADMIN)?;
         check_version(request.version, node.meta.aversion)?;
         let version = next_version(node.meta.aversion);
+
         let acl = self.tree.acls.intern(&acl);
         let mut written = NodeState { acl, ..node };
         written.meta.aversion = version;
@@ -353,6 +373,8 @@ impl Preparer<'_> {
         let node = self.state(request.path.as_bytes())?;
         self.check_acl(node.acl, Perms::READ)?;
         check_version(request.version, node.meta.version)?;
+
+        // Nothing is written. The log still has the next version, as Apache's does.
         let version = next_version(node.meta.version);
         Ok(Change::Check { path: request.path.as_bytes().into(), version })
     }
@@ -361,14 +383,12 @@ impl Preparer<'_> {
     /// empty path means the root.
     fn state(&self, path: &[u8]) -> Result<NodeState, ErrorCode> {
         let path = if path.is_empty() { b"/" } else { path };
-        match self.outstanding.find(path) {
-            Some(state) => state,
-            None => {
-                let has_digest = self.outstanding.digest().is_some();
-                self.tree.node(path).map(|node| NodeState::of(node, has_digest))
-            }
+        if let Some(pending) = self.outstanding.find(path) {
+            return pending.ok_or(ErrorCode::NoNode);
         }
-        .ok_or(ErrorCode::NoNode)
+
+        let node = self.tree.node(path).ok_or(ErrorCode::NoNode)?;
+        Ok(NodeState::of(node, self.outstanding.digest().is_some()))
     }
 
     fn check_acl(&self, acl: AclId, wanted: Perms) -> Result<(), ErrorCode> {
@@ -381,22 +401,23 @@ impl Preparer<'_> {
         if !self.enforce_quota {
             return Ok(());
         }
-        let Some(of) = self.tree.quotas.deepest(path) else {
+
+        // Only the nearest quota above the node applies.
+        let Some(quota_path) = self.tree.quotas.deepest(path) else {
             return Ok(());
         };
         let amounts = |path: Vec<u8>| {
             let node = self.tree.node(&path)?;
             Some(Amounts::parse(node.image.data().unwrap_or_default()))
         };
-        let (Some(limits), Some(usage)) = (amounts(limits_path(of)), amounts(usage_path(of)))
-        else {
-            return Ok(());
-        };
+        let Some(limits) = amounts(limits_path(quota_path)) else { return Ok(()) };
+        let Some(usage) = amounts(usage_path(quota_path)) else { return Ok(()) };
+
         let Some(kind) = limits.exceeded(&usage, count, bytes) else { return Ok(()) };
         if let Some(Admitted { suppressed }) = self.log_limits.admit(LogTopic::Writes, self.now) {
             tracing::warn!(
                 session_id = %self.session,
-                path = ?shortened(&String::from_utf8_lossy(of)),
+                path = ?shortened(&String::from_utf8_lossy(quota_path)),
                 usage = usage.text(),
                 limits = limits.text(),
                 is_refused = kind == LimitKind::Hard,
@@ -404,6 +425,7 @@ impl Preparer<'_> {
                 "a write exceeds the quota of this path"
             );
         }
+
         match kind {
             LimitKind::Soft => Ok(()),
             LimitKind::Hard => Err(ErrorCode::QuotaExceeded),
@@ -418,11 +440,12 @@ impl Preparer<'_> {
     fn record_deletion(
         &mut self,
         (path, node): PendingNode<'_>,
-        (above_path, above): PendingNode<'_>,
+        (parent_path, parent): PendingNode<'_>,
     ) {
-        let mut left = NodeState { child_count: above.child_count - 1, ..*above };
-        left.meta.pzxid = left.meta.pzxid.max(self.zxid);
-        self.record(above_path, Some(above), Some(left));
+        let mut new_parent = NodeState { child_count: parent.child_count - 1, ..*parent };
+        new_parent.meta.pzxid = new_parent.meta.pzxid.max(self.zxid);
+
+        self.record(parent_path, Some(parent), Some(new_parent));
         self.record(path, Some(node), None);
     }
 }

@@ -141,6 +141,7 @@ impl RequestQueue {
     pub(super) fn pop_received(&mut self) -> Option<Received> {
         let first = self.inbox.pop_front()?;
         self.inbox_len -= first.memory();
+        // An inbox is rarely needed, so free its memory.
         if self.inbox.is_empty() {
             self.inbox = VecDeque::new();
         }
@@ -181,6 +182,7 @@ impl RequestQueue {
         let first = self.started.pop_front()?;
         self.reserved -= first.reserved;
         self.syncs_answered += u64::from(matches!(first.work, Work::Sync(_) | Work::StrayWrites));
+
         if self.started.is_empty() {
             self.longest_write = 0;
             // Many connections never write, and need no queue after their handshake.

@@ -51,11 +51,11 @@ impl Replica {
         identities: &[Identity],
         out: &mut Outbox,
     ) {
-        let answered = match op {
+        let outcome = match op {
             OpCode::Ping => {
                 // The reply to a ping always has this xid, regardless of the xid in the request.
                 let to = ReplyTo { xid: Xid::PING, ..to };
-                self.answer(to, out, |_| {});
+                self.reply_ok(to, out, |_| {});
                 Ok(())
             }
             OpCode::GetData => self.get_data(to, body, identities, out),
@@ -73,7 +73,8 @@ impl Replica {
             }
             _ => self.watching(to, op, body, identities, out),
         };
-        if let Err(error) = answered {
+
+        if let Err(error) = outcome {
             out.reply(to, self.last_processed, error);
         }
     }
@@ -81,42 +82,48 @@ impl Replica {
     /// Estimates the length of the reply to a read that is executed later, in bytes. Until then,
     /// the client's own writes may make each node longer by `growth`.
     pub(super) fn reply_len(&self, op: OpCode, body: &[u8], growth: usize) -> usize {
-        let of_node = |op: OpCode, path: &[u8]| {
-            let node = self.tree.node(path);
-            growth
-                + node.map_or(0, |node| match (op, node.children()) {
-                    (OpCode::GetAcl, _) => {
-                        let list = self.tree.acls.list(node.acl).iter();
-                        list.map(|acl| 12 + acl.scheme.len() + acl.id.len()).sum()
-                    }
-                    (OpCode::GetData, _) => node.image.data_len(),
-                    (_, []) => 0,
-                    (_, all @ [first, ..]) => all.len() * self.tree.at(*first).image.path().len(),
-                })
-        };
-        let of_part = |part: &MultiOp<'_>| match part {
-            MultiOp::GetData(request) | MultiOp::GetChildren(request) => {
-                of_node(part.op(), request.path.as_bytes())
-            }
-            _ => 0,
-        };
         let mut from = Decoder::new(body);
         match op {
             OpCode::GetData | OpCode::GetAcl | OpCode::GetChildren | OpCode::GetChildren2 => {
-                path(&mut from).map_or(0, |path| of_node(op, path))
+                path(&mut from).map_or(0, |path| growth + self.node_reply_len(op, path))
             }
-            OpCode::MultiRead => from
-                .read::<MultiRequest<'_>>()
-                .map_or(0, |request| request.ops.iter().map(of_part).fold(0, usize::saturating_add))
-                .min(MULTI_READ_LEN_MAX),
+            OpCode::MultiRead => {
+                let Ok(request) = from.read::<MultiRequest<'_>>() else { return 0 };
+                let mut len: usize = 0;
+                for part in &request.ops {
+                    if let MultiOp::GetData(read) | MultiOp::GetChildren(read) = part {
+                        let node_len = self.node_reply_len(part.op(), read.path.as_bytes());
+                        len = len.saturating_add(growth + node_len);
+                    }
+                }
+                len.min(MULTI_READ_LEN_MAX)
+            }
             // These are rare, and to find out, the server would have to execute them.
             OpCode::GetEphemerals | OpCode::WhoAmI => REPLIES_LEN_MAX,
             _ => body.len(),
         }
     }
 
+    /// Estimates the length of a node's ACL, data or list of children in a reply, in bytes.
+    fn node_reply_len(&self, op: OpCode, path: &[u8]) -> usize {
+        let Some(node) = self.tree.node(path) else { return 0 };
+        match op {
+            // An entry also has its permissions and two lengths, of four bytes each.
+            OpCode::GetAcl => {
+                let entries = self.tree.acls.list(node.acl).iter();
+                entries.map(|entry| 12 + entry.scheme.len() + entry.id.len()).sum()
+            }
+            OpCode::GetData => node.image.data_len(),
+            // One child stands for all, because there can be very many.
+            _ => match node.children() {
+                [] => 0,
+                children @ [first, ..] => children.len() * self.tree.at(*first).image.path().len(),
+            },
+        }
+    }
+
     /// Sends a reply without an error.
-    pub(super) fn answer(&self, to: ReplyTo, out: &mut Outbox, body: impl FnOnce(&mut Vec<u8>)) {
+    pub(super) fn reply_ok(&self, to: ReplyTo, out: &mut Outbox, body: impl FnOnce(&mut Vec<u8>)) {
         out.reply_with(to, self.last_processed, ErrorCode::Ok, body);
     }
 
@@ -145,7 +152,8 @@ impl Replica {
     ) -> Result<(), ErrorCode> {
         let WatchableRead { path, watch } = WatchableRead::read(body)?;
         let node = self.readable(path, identities)?;
-        self.answer(to, out, |body| {
+
+        self.reply_ok(to, out, |body| {
             body.put_buffer(node.image.data());
             body.put(&node.stat());
         });
@@ -163,13 +171,15 @@ impl Replica {
         out: &mut Outbox,
     ) -> Result<(), ErrorCode> {
         let WatchableRead { path, watch } = WatchableRead::read(body)?;
+        // Apache's server refuses a NUL character only in this read.
         if path.contains(&0) {
             return Err(ErrorCode::BadArguments);
         }
+
         match self.readable(path, identities) {
             Err(ErrorCode::NoAuth) => return Err(ErrorCode::NoAuth),
             Err(error) => out.reply(to, self.last_processed, error),
-            Ok(node) => self.answer(to, out, |body| body.put(&node.stat())),
+            Ok(node) => self.reply_ok(to, out, |body| body.put(&node.stat())),
         }
         self.set_watch(to, path, watch, Modes::DATA);
         Ok(())
@@ -185,7 +195,8 @@ impl Replica {
     ) -> Result<(), ErrorCode> {
         let WatchableRead { path, watch } = WatchableRead::read(body)?;
         let node = self.readable(path, identities)?;
-        self.answer(to, out, |body| {
+
+        self.reply_ok(to, out, |body| {
             self.put_names(node, body);
             if with_stat {
                 body.put(&node.stat());
@@ -203,16 +214,18 @@ impl Replica {
         }
     }
 
-    /// Returns the children in an order that shows a missing sort. Apache's order follows from hashes
-    /// and can be sorted by chance. Here the oldest of several children is never the first, and the
-    /// newest is never the last.
+    /// Returns the children in an order that shows a missing sort. Apache's order follows from
+    /// hashes and can be sorted by chance. Here the oldest of several children is never the first,
+    /// and the newest is never the last.
     #[cold]
     fn mixed_children(&self, node: &DataNode) -> Vec<NodeId> {
         let name = |id: &NodeId| self.tree.at(*id).name();
         let mut by_age = node.children().to_vec();
         by_age.sort_by_key(|id| (self.tree.at(*id).czxid, name(id)));
+
         let odd = by_age.iter().skip(1).step_by(2);
         let mut mixed: Vec<_> = odd.chain(by_age.iter().step_by(2).rev()).copied().collect();
+        // Names that are not sequential may have ended up sorted.
         if mixed.len() > 2 && mixed.is_sorted_by_key(name) {
             mixed.swap(0, 1);
         }
@@ -223,19 +236,20 @@ impl Replica {
         let mixed = self.settings.rules.like_apache.then(|| self.mixed_children(node));
         let children = mixed.as_deref().unwrap_or(node.children());
         body.put(&count(children.len()));
+
         // The path of a child consists of the node's path, a slash and the name. The root's path is
         // already the slash.
-        let above = node.image.path();
-        let behind = if above == b"/" { 1 } else { above.len() + 1 };
+        let parent_path = node.image.path();
+        let name_start = if parent_path == b"/" { 1 } else { parent_path.len() + 1 };
         for child in children {
-            body.put_buffer(Some(&self.tree.at(*child).image.path()[behind..]));
+            body.put_buffer(Some(&self.tree.at(*child).image.path()[name_start..]));
         }
     }
 
     /// Replies to a `sync` whose turn has come.
     fn sync(&mut self, to: ReplyTo, body: &[u8], out: &mut Outbox) -> Result<(), ErrorCode> {
         let path = Decoder::new(body).buffer().map_err(|_| ErrorCode::MarshallingError)?;
-        self.answer(to, out, |body| body.put_buffer(path));
+        self.reply_ok(to, out, |body| body.put_buffer(path));
         Ok(())
     }
 
@@ -249,14 +263,17 @@ impl Replica {
         let path = path(&mut Decoder::new(body))?;
         let node = self.tree.node(path).ok_or(ErrorCode::NoNode)?;
         self.check_acl(node, Perms::READ | Perms::ADMIN, identities)?;
-        let whole = self.check_acl(node, Perms::ADMIN, identities).is_ok();
-        let list = self.tree.acls.list(node.acl);
-        self.answer(to, out, |body| {
-            body.put(&count(list.len()));
-            for acl in list {
-                let id = if whole { Cow::Borrowed(&*acl.id) } else { redact(acl) };
-                body.put(&acl.perms);
-                body.put_string(&acl.scheme);
+
+        // A client that may only read does not see the hashes of passwords.
+        let is_admin = self.check_acl(node, Perms::ADMIN, identities).is_ok();
+        let entries = self.tree.acls.list(node.acl);
+
+        self.reply_ok(to, out, |body| {
+            body.put(&count(entries.len()));
+            for entry in entries {
+                let id = if is_admin { Cow::Borrowed(&*entry.id) } else { redact(entry) };
+                body.put(&entry.perms);
+                body.put_string(&entry.scheme);
                 body.put_string(&id);
             }
             body.put(&node.stat());
@@ -265,9 +282,8 @@ impl Replica {
     }
 
     /// Processes `multiRead`. Each read has its own result, and one failed read does not affect the
-    /// others. The whole request fails in two cases. If it contains an operation that is not
-    /// allowed here, the reply still contains the results before this operation. If the results are
-    /// too long, the reply contains none of them.
+    /// others. The whole request fails if it contains an operation that is no read, or if the
+    /// results are too long.
     fn multi_read(
         &mut self,
         to: ReplyTo,
@@ -275,27 +291,35 @@ impl Replica {
         identities: &[Identity],
         out: &mut Outbox,
     ) -> Result<(), ErrorCode> {
-        let unreadable = |_| ErrorCode::MarshallingError;
-        let request = Decoder::new(body).read::<MultiRequest<'_>>().map_err(unreadable)?;
+        let request = Decoder::new(body).read::<MultiRequest<'_>>();
+        let request = request.map_err(|_| ErrorCode::MarshallingError)?;
+
+        // Apache's server cannot decode a mixture of reads and writes. It does decode a request
+        // with writes alone, and then fails at the first one, with an empty list of results.
         let is_read = |op: &MultiOp<'_>| matches!(op.op(), OpCode::GetData | OpCode::GetChildren);
-        let reads = request.ops.iter().filter(|op| is_read(op)).count();
-        if reads > 0 && reads < request.ops.len() {
-            return Err(ErrorCode::MarshallingError);
+        if !request.ops.iter().all(is_read) {
+            if request.ops.iter().any(is_read) {
+                return Err(ErrorCode::MarshallingError);
+            }
+            let no_results = |body: &mut Vec<u8>| body.put(&MultiHeader::DONE);
+            out.reply_with(to, self.last_processed, ErrorCode::MarshallingError, no_results);
+            return Ok(());
         }
-        let legal = reads == request.ops.len();
-        let error = if legal { ErrorCode::Ok } else { ErrorCode::MarshallingError };
+
         let mut results = Vec::new();
-        for op in request.ops.iter().filter(|_| legal) {
+        for op in &request.ops {
             self.put_read(op, identities, &mut results);
             if results.len() > MULTI_READ_LEN_MAX {
                 return Err(ErrorCode::MarshallingError);
             }
         }
         results.put(&MultiHeader::DONE);
-        out.reply_with(to, self.last_processed, error, |body| body.extend_from_slice(&results));
+
+        self.reply_ok(to, out, |body| body.extend_from_slice(&results));
         Ok(())
     }
 
+    /// Appends the result of one read of a `multiRead`.
     fn put_read(&self, op: &MultiOp<'_>, identities: &[Identity], body: &mut Vec<u8>) {
         let (MultiOp::GetData(request) | MultiOp::GetChildren(request)) = op else {
             return;
@@ -308,6 +332,7 @@ impl Replica {
                 return body.put(&error);
             }
         };
+
         body.put(&MultiHeader { op: op.op().code(), done: false, error: 0 });
         if op.op() == OpCode::GetChildren {
             return self.put_names(node, body);
@@ -327,7 +352,8 @@ impl Replica {
         self.readable(path, identities)?;
         let id = self.tree.lookup(path).ok_or(ErrorCode::NoNode)?;
         let descendants = count(self.tree.descendants(id));
-        self.answer(to, out, |body| body.put(&descendants));
+
+        self.reply_ok(to, out, |body| body.put(&descendants));
         Ok(())
     }
 
@@ -341,25 +367,30 @@ impl Replica {
     ) -> Result<(), ErrorCode> {
         let request = Decoder::new(body).read::<PathRequest<'_>>();
         let prefix = request.map_err(|_| ErrorCode::MarshallingError)?.path;
+
+        // As in Apache's server, a blank prefix and the root match all nodes, also amid whitespace.
         let prefix = prefix.as_deref().filter(|prefix| !matches!(prefix.trim(), "" | "/"));
+        let prefix = prefix.unwrap_or_default().as_bytes();
+
         let connection = self.connections.get(to.conn);
         let slot = connection.and_then(|connection| connection.phase.session());
         let Some(session) = slot.and_then(|slot| self.sessions.get(slot)) else {
             return Ok(());
         };
-        let session = session.id;
-        let path = |id: NodeId| self.tree.at(id).image.path();
-        let matches = |id: &NodeId| path(*id).starts_with(prefix.unwrap_or_default().as_bytes());
-        let nodes: Vec<NodeId> = self.tree.ephemerals().of(session).filter(matches).collect();
-        self.answer(to, out, |body| {
-            body.put(&count(nodes.len()));
-            nodes.iter().for_each(|id| body.put_buffer(Some(path(*id))));
+
+        let owned = self.tree.ephemerals().of(session.id).map(|id| self.tree.at(id).image.path());
+        let paths: Vec<&[u8]> = owned.filter(|path| path.starts_with(prefix)).collect();
+        self.reply_ok(to, out, |body| {
+            body.put(&count(paths.len()));
+            for path in &paths {
+                body.put_buffer(Some(path));
+            }
         });
         Ok(())
     }
 
     fn who_am_i(&mut self, to: ReplyTo, identities: &[Identity], out: &mut Outbox) {
-        self.answer(to, out, |body| {
+        self.reply_ok(to, out, |body| {
             body.put(&count(identities.len()));
             for identity in identities {
                 body.put_string(&identity.scheme);

@@ -30,11 +30,11 @@ struct Jump {
 #[derive(Debug)]
 pub(crate) struct Reaper {
     /// The time of the next search for nodes to delete.
-    due: Moment,
+    next_search: Moment,
     /// The paths of the nodes that the previous search has found and that are not deleted yet.
     found: VecDeque<Box<[u8]>>,
     /// The earliest time at which the first of these nodes may be deleted.
-    next: Moment,
+    next_deletion: Moment,
     /// The last jump of the wall clock, if there was one.
     jump: Option<Jump>,
 }
@@ -42,8 +42,12 @@ pub(crate) struct Reaper {
 impl Reaper {
     /// Creates a reaper that searches for the first time when `interval` has passed.
     pub(crate) fn new(interval: Duration) -> Self {
-        let due = next_multiple(Moment::START, interval);
-        Self { due, found: VecDeque::new(), next: Moment::START, jump: None }
+        Self {
+            next_search: next_multiple(Moment::START, interval),
+            found: VecDeque::new(),
+            next_deletion: Moment::START,
+            jump: None,
+        }
     }
 
     /// Takes into account that the wall clock was corrected.
@@ -77,14 +81,14 @@ impl crate::core::ServerCore {
     ) -> bool {
         self.replica.now = now;
         let crate::core::role::Route::Sequence(mut sequencer) = self.route() else { return false };
-        let nobody = SessionId::NONE;
-        let mut proposed = None;
-        let outcome = sequencer.add_transaction(None, Xid(0), nobody, out, |sequencer, zxid| {
-            proposed = Some(zxid);
-            let deleted = sequencer.preparer(nobody, zxid, &[]).delete_as_operator(path);
-            deleted.unwrap_or_else(Change::Error)
-        });
-        out.writes.forced.extend(proposed);
+
+        let zxid = sequencer.replica.next_zxid();
+        let deleted = sequencer.preparer(SessionId::NONE, zxid, &[]).delete_as_operator(path);
+        let change = deleted.unwrap_or_else(Change::Error);
+        let txn = sequencer.transaction(zxid, SessionId::NONE, change);
+        let outcome = sequencer.append(None, Xid(0), txn, out);
+
+        out.writes.forced.push(zxid);
         self.step_down_if_exhausted(outcome, out);
         true
     }
@@ -97,18 +101,14 @@ impl Sequencer<'_> {
         if !self.is_ordering_writes() {
             return Ok(());
         }
-        if self.replica.reaper.found.is_empty() && now >= self.replica.reaper.due {
-            self.replica.reaper.due =
-                next_multiple(now, self.replica.settings.rules.container_check_interval);
-            self.replica.reaper.next = now;
-            let wall_ms = self.replica.wall_ms(now);
-            let nodes = self.replica.tree.reapable_nodes().map(|id| self.replica.tree.at(id));
-            let candidates = nodes.filter(|node| self.replica.is_candidate(node, wall_ms));
-            self.replica.reaper.found = candidates.map(|node| node.image.path().into()).collect();
+
+        if self.replica.reaper.found.is_empty() && now >= self.replica.reaper.next_search {
+            self.replica.search_for_reapable(now);
         }
-        let spacing =
-            Duration::from_secs(60) / self.replica.settings.rules.containers_per_minute_max.max(1);
-        while now >= self.replica.reaper.next
+
+        let per_minute_max = self.replica.settings.rules.containers_per_minute_max.max(1);
+        let spacing = Duration::from_secs(60) / per_minute_max;
+        while now >= self.replica.reaper.next_deletion
             && let Some(path) = self.replica.reaper.found.pop_front()
         {
             // Check again, since the node may be in use again or may have been replaced by another
@@ -116,7 +116,7 @@ impl Sequencer<'_> {
             let wall_ms = self.replica.wall_ms(now);
             let node = self.replica.tree.lookup(&path).map(|id| self.replica.tree.at(id));
             if node.is_some_and(|node| self.replica.is_candidate(node, wall_ms)) {
-                self.replica.reaper.next += spacing;
+                self.replica.reaper.next_deletion += spacing;
                 self.delete_container(&path, out)?;
             }
         }
@@ -126,25 +126,37 @@ impl Sequencer<'_> {
     /// Deletes a node with a transaction that belongs to no session. If a child was created in the
     /// meantime, the transaction fails and changes nothing.
     fn delete_container(&mut self, path: &[u8], out: &mut Outbox) -> Result<(), EpochExhausted> {
-        let nobody = SessionId::NONE;
-        self.add_transaction(None, Xid(0), nobody, out, |sequencer, zxid| {
-            let deleted = sequencer.preparer(nobody, zxid, &[]).delete_container(path);
-            deleted.unwrap_or_else(Change::Error)
-        })
+        let zxid = self.replica.next_zxid();
+        let deleted = self.preparer(SessionId::NONE, zxid, &[]).delete_container(path);
+        let change = deleted.unwrap_or_else(Change::Error);
+
+        let txn = self.transaction(zxid, SessionId::NONE, change);
+        self.append(None, Xid(0), txn, out)
     }
 }
 
 impl Replica {
-    /// Returns the time at which the server must call [`reap`](Sequencer::reap) again. This is never if
-    /// there are no containers and no nodes with a time to live.
+    /// Returns the time at which the server must call [`reap`](Sequencer::reap) again. This is
+    /// never if there are no containers and no nodes with a time to live.
     pub(crate) fn reaper_deadline(&self) -> Moment {
         if !self.reaper.found.is_empty() {
-            self.reaper.next
+            self.reaper.next_deletion
         } else if self.tree.reapable_nodes().next().is_some() {
-            self.reaper.due
+            self.reaper.next_search
         } else {
             Moment::NEVER
         }
+    }
+
+    /// Lists the nodes that can be deleted now, and schedules the next search.
+    fn search_for_reapable(&mut self, now: Moment) {
+        self.reaper.next_search = next_multiple(now, self.settings.rules.container_check_interval);
+        self.reaper.next_deletion = now;
+
+        let wall_ms = self.wall_ms(now);
+        let nodes = self.tree.reapable_nodes().map(|id| self.tree.at(id));
+        let candidates = nodes.filter(|node| self.is_candidate(node, wall_ms));
+        self.reaper.found = candidates.map(|node| node.image.path().into()).collect();
     }
 
     /// Returns whether the reaper may delete a node. A container is deleted only if it had a child,
@@ -152,18 +164,20 @@ impl Replica {
     /// a child. The time to live of a node starts with the last write to its data. Changes of its
     /// children do not extend it.
     fn is_candidate(&self, node: &DataNode, wall_ms: i64) -> bool {
+        if !node.children().is_empty() {
+            return false;
+        }
+
         let elapsed_ms = self.reaper.elapsed_ms(node.mtime_ms(), wall_ms);
-        node.children().is_empty()
-            && match OwnerKind::of(node.owner) {
-                OwnerKind::Container if node.cversion > 0 => true,
-                OwnerKind::Container => self
-                    .settings
-                    .rules
-                    .container_never_used_max
-                    .is_some_and(|max| i128::from(elapsed_ms) > max.as_millis().cast_signed()),
-                OwnerKind::Ttl(ttl_ms) => elapsed_ms > ttl_ms,
-                _ => false,
+        match OwnerKind::of(node.owner) {
+            OwnerKind::Container if node.cversion > 0 => true,
+            OwnerKind::Container => {
+                let unused_max = self.settings.rules.container_never_used_max;
+                unused_max.is_some_and(|max| i128::from(elapsed_ms) > max.as_millis().cast_signed())
             }
+            OwnerKind::Ttl(ttl_ms) => elapsed_ms > ttl_ms,
+            _ => false,
+        }
     }
 }
 

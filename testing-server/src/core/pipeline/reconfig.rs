@@ -7,7 +7,7 @@ use znode::proto::requests::ReconfigRequest;
 use znode::proto::{ErrorCode, SessionId, Xid, Zxid};
 
 use super::sequence::Sequencer;
-use super::txn::{Change, Txn};
+use super::txn::Change;
 use crate::core::auth::Identity;
 use crate::core::log_limit::{Admitted, LogTopic, shortened};
 use crate::core::outbox::Outbox;
@@ -27,14 +27,21 @@ impl ServerCore {
         out: &mut Outbox,
     ) -> Result<Zxid, ErrorCode> {
         self.replica.now = now;
-        let (time_ms, session) = (self.replica.wall_ms(now), SessionId::NONE);
         let Route::Sequence(mut sequencer) = self.route() else {
             return Err(ErrorCode::NewConfigNoQuorum);
         };
+
         let zxid = sequencer.replica.next_zxid();
-        let prepared = sequencer.prepare_reconfig(session, zxid, None, request);
-        let change = prepared.inspect_err(|_| sequencer.replica.release_zxid())?;
-        let txn = Txn { zxid, time_ms, session, change, digest: None };
+        let change = match sequencer.prepare_reconfig(SessionId::NONE, zxid, None, request) {
+            Ok(change) => change,
+            // No client waits for the error, so it needs no transaction.
+            Err(error) => {
+                sequencer.replica.release_zxid();
+                return Err(error);
+            }
+        };
+
+        let txn = sequencer.transaction(zxid, SessionId::NONE, change);
         let outcome = sequencer.append(None, Xid(0), txn, out);
         self.step_down_if_exhausted(outcome, out);
         Ok(zxid)
@@ -57,8 +64,10 @@ impl Sequencer<'_> {
         if !self.replica.settings.rules.reconfig_enabled {
             return Err(ErrorCode::ReconfigDisabled);
         }
+
         let proposer = self.proposer.as_ref().ok_or(ErrorCode::Unimplemented)?;
         let config = proposer.next_config(self.replica, session, zxid, request)?;
+
         let mut preparer = self.preparer(session, zxid, identities.unwrap_or_default());
         preparer.reconfig(config, identities.is_some())
     }

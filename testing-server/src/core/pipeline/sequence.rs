@@ -52,7 +52,8 @@ impl Sequencer<'_> {
         zxid: Zxid,
         identities: &'a [Identity],
     ) -> Preparer<'a> {
-        let (time_ms, acl_room) = (self.replica.wall_ms(self.replica.now), self.entry_len_max());
+        let time_ms = self.replica.wall_ms(self.replica.now);
+        let acl_room = self.entry_len_max();
         Preparer {
             tree: &mut self.replica.tree,
             outstanding: &mut self.replica.outstanding,
@@ -69,20 +70,11 @@ impl Sequencer<'_> {
         }
     }
 
-    /// Assigns the next zxid, prepares a transaction with `decide`, and requests that the
-    /// transaction is written to the disk.
-    pub(crate) fn add_transaction(
-        &mut self,
-        to: Option<ReplyTo>,
-        cxid: Xid,
-        session: SessionId,
-        out: &mut Outbox,
-        decide: impl FnOnce(&mut Self, Zxid) -> Change,
-    ) -> Result<(), EpochExhausted> {
-        let zxid = self.replica.next_zxid();
-        let change = decide(self, zxid);
+    /// Returns the transaction for a change, with the current time. `zxid` is from
+    /// [`next_zxid`](Replica::next_zxid), and the result goes to [`append`](Self::append).
+    pub(super) fn transaction(&self, zxid: Zxid, session: SessionId, change: Change) -> Txn {
         let time_ms = self.replica.wall_ms(self.replica.now);
-        self.append(to, cxid, Txn { zxid, time_ms, session, change, digest: None }, out)
+        Txn { zxid, time_ms, session, change, digest: None }
     }
 
     /// Makes the transaction that creates a session.
@@ -94,7 +86,9 @@ impl Sequencer<'_> {
         timeout: Duration,
         out: &mut Outbox,
     ) -> Result<(), EpochExhausted> {
-        self.add_transaction(to, cxid, session, out, |_, _| Change::CreateSession(timeout))
+        let zxid = self.replica.next_zxid();
+        let txn = self.transaction(zxid, session, Change::CreateSession(timeout));
+        self.append(to, cxid, txn, out)
     }
 
     /// Requests that a transaction is written to the disk. It is applied and answered when it is
@@ -109,11 +103,16 @@ impl Sequencer<'_> {
         if !matches!(txn.change, Change::Error(_)) {
             txn.digest = self.replica.outstanding.digest();
         }
+
+        // A standalone server without files needs no log record.
         let needs_record = self.proposer.is_some() || self.replica.settings.durable;
         let record = if needs_record { self.log_entry(cxid, &mut txn, out) } else { 0..0 };
+
         if let Some(proposer) = &mut self.proposer {
             return proposer.propose(self.replica, Prepared { to, txn }, record, out);
         }
+
+        // A standalone server continues in `ServerCore::persisted`.
         out.append(txn.zxid, record);
         self.replica.prepared.push_back(Prepared { to, txn });
         Ok(())
@@ -132,6 +131,7 @@ impl Sequencer<'_> {
         if range.len() <= self.entry_len_max() {
             return range;
         }
+
         if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Writes) {
             tracing::warn!(
                 session_id = %txn.session,
@@ -142,6 +142,7 @@ impl Sequencer<'_> {
                 "write refused: the transaction is too long for the log; both lengths are in bytes"
             );
         }
+
         out.discard_entry(&range);
         let refused = Change::Error(ErrorCode::MarshallingError);
         std::mem::replace(&mut txn.change, refused).discard(&mut self.replica.tree.acls);

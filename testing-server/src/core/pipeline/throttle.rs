@@ -81,30 +81,29 @@ impl ServerCore {
 
     /// Passes held requests on, until too many requests are in progress again.
     pub(crate) fn release_held(&mut self, out: &mut Outbox) {
-        while let Some(held) = self.replica.throttle.queue.front() {
-            if self.replica.connections.get(held.conn).is_some()
-                && self.replica.is_at_throttle_limit()
-            {
+        while let Some(first) = self.replica.throttle.queue.front() {
+            // A request of a closed connection is dropped even at the limit.
+            let is_connected = self.replica.connections.get(first.conn).is_some();
+            if is_connected && self.replica.is_at_throttle_limit() {
                 return;
             }
+
             let Some(held) = self.replica.throttle.queue.pop_front() else { return };
             let Some(connection) = self.replica.connections.get_mut(held.conn) else { continue };
             connection.held -= 1;
+
+            let ThrottleSettings { wait_max, drop_late, .. } = self.replica.settings.rules.throttle;
+            let waited = self.replica.now.since(held.since);
             let session =
                 connection.phase.session().and_then(|slot| self.replica.sessions.get(slot));
-            let waited = self.replica.now.since(held.since);
-            let ThrottleSettings { wait_max, drop_late, .. } = self.replica.settings.rules.throttle;
-            if drop_late
-                && session.is_some_and(|session| !session.closing && waited > session.timeout)
-            {
+            let is_stale =
+                session.is_some_and(|session| !session.closing && waited > session.timeout);
+
+            if drop_late && is_stale {
                 self.replica.refuse(held.conn, Refusal::LATE_REQUEST, out);
             } else {
-                self.start_in_turn(
-                    held.conn,
-                    &held.bytes,
-                    wait_max.is_some_and(|max| waited > max),
-                    out,
-                );
+                let is_late = wait_max.is_some_and(|max| waited > max);
+                self.start_in_turn(held.conn, &held.bytes, is_late, out);
             }
         }
     }

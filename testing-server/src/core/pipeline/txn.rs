@@ -33,7 +33,7 @@ pub(crate) struct Txn {
     pub(crate) digest: Option<u64>,
 }
 
-/// The changes of a transaction. They hold references to access control lists in the tree. When the
+/// The changes of a transaction. They hold references to ACLs in the tree. When the
 /// changes are applied, these references belong to the changed nodes.
 #[derive(Debug)]
 pub(crate) enum Change {
@@ -56,13 +56,13 @@ pub(crate) enum Change {
         /// The new configuration.
         config: Box<QuorumConfig>,
     },
-    /// Replaces the access control list of a node.
+    /// Replaces the ACL of a node.
     SetAcl {
         /// The path of the node.
         path: Box<[u8]>,
-        /// The new list.
+        /// The new ACL.
         acl: AclId,
-        /// The version of the access control list after this transaction.
+        /// The version of the ACL after this transaction.
         version: i32,
     },
     /// Compares a version. The comparison succeeded when the transaction was prepared.
@@ -87,12 +87,14 @@ pub(crate) enum Change {
 }
 
 impl Change {
-    /// Releases the references to access control lists, because the change will not be applied.
+    /// Releases the references to ACLs, because the change will not be applied.
     pub(crate) fn discard(self, acls: &mut AclCache) {
         match self {
             Self::Create(_, NewNode { acl, .. }) | Self::SetAcl { acl, .. } => acls.release(acl),
             Self::Multi(changes) => {
-                changes.into_iter().for_each(|change| change.discard(acls));
+                for change in changes {
+                    change.discard(acls);
+                }
             }
             _ => {}
         }

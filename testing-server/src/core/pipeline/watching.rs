@@ -31,25 +31,23 @@ impl Replica {
             OpCode::CheckWatches => self.check_watches(to, body)?,
             OpCode::RemoveWatches => self.remove_watches(to, body)?,
             OpCode::SetWatches => {
-                let request: SetWatchesRequest<'_> = read(body)?;
-                self.set_watches(
-                    to,
-                    &SetWatches2Request {
-                        relative_zxid: request.relative_zxid,
-                        data: request.data,
-                        exist: request.exist,
-                        child: request.child,
-                        persistent: Vec::new(),
-                        persistent_recursive: Vec::new(),
-                    },
-                    identities,
-                    out,
-                );
+                // This is the older form of `setWatches2`, without persistent watches.
+                let SetWatchesRequest { relative_zxid, data, exist, child } = read(body)?;
+                let request = SetWatches2Request {
+                    relative_zxid,
+                    data,
+                    exist,
+                    child,
+                    persistent: Vec::new(),
+                    persistent_recursive: Vec::new(),
+                };
+                self.set_watches(to, &request, identities, out);
             }
             OpCode::SetWatches2 => self.set_watches(to, &read(body)?, identities, out),
             _ => return Err(ErrorCode::Unimplemented),
         }
-        self.answer(to, out, |_| {});
+
+        self.reply_ok(to, out, |_| {});
         Ok(())
     }
 
@@ -64,8 +62,10 @@ impl Replica {
             1 => Modes::RECURSIVE,
             _ => return Err(ErrorCode::MarshallingError),
         };
+
         self.watches.add(path, to.conn.slot, modes);
-        self.answer(to, out, |body| body.put(&ErrorCode::Ok));
+        // Apache's server replies with an `ErrorResponse` that contains no error.
+        self.reply_ok(to, out, |body| body.put(&ErrorCode::Ok));
         Ok(())
     }
 
@@ -101,20 +101,18 @@ impl Replica {
             None => Some(EventType::NodeDeleted),
             Some(node) => (node.pzxid > seen).then_some(EventType::NodeChildrenChanged),
         };
+
         self.restore(to, &request.data, Modes::DATA, data, identities, out);
         self.restore(to, &request.exist, Modes::DATA, exist, identities, out);
         self.restore(to, &request.child, Modes::CHILD, child, identities, out);
-        self.restore(to, &request.persistent, Modes::PERSISTENT, |_| None, identities, out);
-        self.restore(
-            to,
-            &request.persistent_recursive,
-            Modes::RECURSIVE,
-            |_| None,
-            identities,
-            out,
-        );
+
+        let none = |_: Option<&DataNode>| None;
+        self.restore(to, &request.persistent, Modes::PERSISTENT, none, identities, out);
+        self.restore(to, &request.persistent_recursive, Modes::RECURSIVE, none, identities, out);
     }
 
+    /// Sets a watch at each path again. If `missed` returns an event for its node, the watch fires
+    /// instead.
     fn restore(
         &mut self,
         to: ReplyTo,
@@ -131,6 +129,7 @@ impl Replica {
                 self.watches.add(path, to.conn.slot, modes);
                 continue;
             };
+
             if node.is_none_or(|node| self.check_acl(node, Perms::READ, identities).is_ok()) {
                 let range = out.event(event, path, NO_ZXID);
                 out.send(to.conn, range);

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use znode::proto::requests::{
     CreateRequest, CreateTtlRequest, DeleteRequest, ReconfigRequest, SetAclRequest, SetDataRequest,
 };
-use znode::proto::{DecodeError, Decoder, ErrorCode, OpCode, SessionId, Zxid};
+use znode::proto::{DecodeError, Decoder, ErrorCode, OpCode, SessionId, Xid, Zxid};
 
-use super::prepare::{Fault, read_multi};
+use super::prepare::{InvalidMulti, read_multi};
 use super::queue::Work;
 use super::sequence::{EpochExhausted, Sequencer};
-use super::txn::{Change, Txn};
+use super::txn::Change;
 use crate::core::ServerCore;
 use crate::core::auth::Identity;
 use crate::core::outbox::{Outbox, ReplyTo};
@@ -57,16 +57,24 @@ impl ServerCore {
         if !self.upgrade(to.conn, slot, op, &from, out) {
             return Some(Work::Refuse(ErrorCode::EphemeralOnLocalSession));
         }
+
         let identities = Arc::clone(&self.replica.connections.get(to.conn)?.identities);
         let session = self.replica.sessions.get(slot)?.id;
+
         match self.route() {
             Route::Sequence(mut sequencer) => {
-                let outcome = sequencer.write(to, session, &identities, op, from, out);
-                outcome.map_err(|exhausted| self.step_down_if_exhausted(Err(exhausted), out)).ok()
+                match sequencer.write(to, session, &identities, op, from, out) {
+                    Ok(work) => Some(work),
+                    // The leader steps down, which closes the connection.
+                    Err(exhausted) => {
+                        self.step_down_if_exhausted(Err(exhausted), out);
+                        None
+                    }
+                }
             }
             Route::Forward(learner) => {
                 // The leader would not reply to a request that it cannot decode.
-                if let Err(Unprepared::Unreadable) = readable(op, from.clone()) {
+                if let Err(Unprepared::Unreadable) = check_decodable(op, from.clone()) {
                     return Some(Work::Refuse(ErrorCode::MarshallingError));
                 }
                 learner.forward(session, to.xid, op, from.rest(), &identities, out);
@@ -101,28 +109,48 @@ impl Sequencer<'_> {
                 return Ok(Work::Refuse(ErrorCode::MarshallingError));
             }
         };
-        let time_ms = self.replica.wall_ms(self.replica.now);
-        self.append(Some(to), to.xid, Txn { zxid, time_ms, session, change, digest: None }, out)?;
+
+        let txn = self.transaction(zxid, session, change);
+        self.append(Some(to), to.xid, txn, out)?;
         Ok(Work::Commit)
     }
 
-    /// Prepares a write that a client has sent to another server. Returns its changes, or an error
-    /// as a change without effects.
-    pub(crate) fn prepare_forwarded(
+    /// Makes a transaction of a write that a client has sent to a learner.
+    pub(crate) fn write_forwarded(
         &mut self,
         session: SessionId,
-        zxid: Zxid,
+        cxid: Xid,
         identities: &[Identity],
         op: OpCode,
         from: Decoder<'_>,
-    ) -> Change {
-        match self.prepare(session, zxid, identities, op, from) {
+        out: &mut Outbox,
+    ) -> Result<(), EpochExhausted> {
+        let zxid = self.replica.next_zxid();
+        let change = match self.prepare(session, zxid, identities, op, from) {
             Ok(change) => change,
             Err(Unprepared::Refused(error)) => Change::Error(error),
+            // The learner waits for a transaction in any case.
             Err(Unprepared::Unreadable) => Change::Error(ErrorCode::MarshallingError),
-        }
+        };
+
+        let txn = self.transaction(zxid, session, change);
+        self.append(None, cxid, txn, out)
     }
 
+    /// Makes the transaction that refuses a write which a client has sent to a learner.
+    pub(crate) fn refuse_forwarded(
+        &mut self,
+        session: SessionId,
+        cxid: Xid,
+        error: ErrorCode,
+        out: &mut Outbox,
+    ) -> Result<(), EpochExhausted> {
+        let zxid = self.replica.next_zxid();
+        let txn = self.transaction(zxid, session, Change::Error(error));
+        self.append(None, cxid, txn, out)
+    }
+
+    /// Decodes a write, and checks it against the tree and the pending transactions.
     fn prepare(
         &mut self,
         session: SessionId,
@@ -135,6 +163,7 @@ impl Sequencer<'_> {
             let request = from.read::<ReconfigRequest<'_>>()?;
             return Ok(self.prepare_reconfig(session, zxid, Some(identities), &request)?);
         }
+
         let version = self.replica.settings.rules.server_version;
         let mut preparer = self.preparer(session, zxid, identities);
         let change = match op {
@@ -146,12 +175,13 @@ impl Sequencer<'_> {
             OpCode::SetData => preparer.set_data(&from.read::<SetDataRequest<'_>>()?),
             OpCode::SetAcl => preparer.set_acl(&from.read::<SetAclRequest<'_>>()?),
             OpCode::Multi => match read_multi(&mut from) {
+                // The emulated version of ZooKeeper could not decode an operation that it lacks.
                 Ok(request) if !request.ops.iter().all(|op| version.knows(op.op())) => {
                     Err(ErrorCode::MarshallingError)
                 }
                 Ok(request) => preparer.multi(&version.as_executed(request)),
-                Err(Fault::NullAcl) => return Err(Unprepared::Unreadable),
-                Err(Fault::Nonsense) => Err(ErrorCode::MarshallingError),
+                Err(InvalidMulti::NullAcl) => return Err(Unprepared::Unreadable),
+                Err(InvalidMulti::Record) => Err(ErrorCode::MarshallingError),
             },
             _ => Err(ErrorCode::Unimplemented),
         };
@@ -160,7 +190,7 @@ impl Sequencer<'_> {
 }
 
 /// Checks that the record of a write can be decoded.
-fn readable(op: OpCode, mut from: Decoder<'_>) -> Result<(), Unprepared> {
+fn check_decodable(op: OpCode, mut from: Decoder<'_>) -> Result<(), Unprepared> {
     match op {
         OpCode::Create | OpCode::Create2 | OpCode::CreateContainer => {
             from.read::<CreateRequest<'_>>()?;
@@ -171,7 +201,7 @@ fn readable(op: OpCode, mut from: Decoder<'_>) -> Result<(), Unprepared> {
         OpCode::SetAcl => drop(from.read::<SetAclRequest<'_>>()?),
         OpCode::Reconfig => drop(from.read::<ReconfigRequest<'_>>()?),
         OpCode::Multi => {
-            if let Err(Fault::NullAcl) = read_multi(&mut from) {
+            if let Err(InvalidMulti::NullAcl) = read_multi(&mut from) {
                 return Err(Unprepared::Unreadable);
             }
         }

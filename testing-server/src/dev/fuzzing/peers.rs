@@ -122,7 +122,8 @@ impl Peer {
         self.step(Input::LinkMessage { link: ELECTION, bytes: &greeting });
         let zxid = if leader == OTHER { Zxid(5) } else { Zxid::ZERO };
         let vote = Vote { leader, zxid, peer_epoch: 0 };
-        let ballot = Ballot { vote, round: 1, state: ServerState::Looking, is_oldest: false };
+        let ballot =
+            Ballot { vote, round: 1, state: ServerState::Looking, has_legacy_format: false };
         let mut bytes = Vec::new();
         Notification::put(&ballot, "", &mut bytes);
         self.step(Input::LinkMessage { link: ELECTION, bytes: &bytes });

@@ -23,6 +23,13 @@ const VERSION_2: i64 = -65535;
 const ADDRESSES_MAX: usize = 2048;
 const MESSAGE_MAX: usize = 512 * 1024;
 
+/// The length of a greeting up to its addresses, in bytes: the protocol version, the number of the
+/// server, and the length of the addresses.
+const GREETING_HEADER_LEN: usize = 8 + 8 + PREFIX_LEN;
+
+/// The size of a length prefix in bytes.
+const PREFIX_LEN: usize = 4;
+
 /// The maximum number of remembered servers that are in no configuration. Such a server connects
 /// when it wants to join the ensemble. If there are too many, the oldest one without a connection
 /// is forgotten. It can connect again.
@@ -59,27 +66,24 @@ pub(crate) enum Next {
 /// Looks for the first message in the received data. `is_greeting` must be set if the message is
 /// the greeting, with which every accepted connection starts.
 pub(crate) fn next(bytes: &[u8], is_greeting: bool) -> Next {
-    let number = |at: usize| bytes.get(at..at + 4)?.first_chunk::<4>().copied();
-    if is_greeting {
-        let Some(len) = number(16) else {
-            return Next::Incomplete;
-        };
-        return match usize::try_from(i32::from_be_bytes(len)) {
-            Ok(len @ 1..=ADDRESSES_MAX) if bytes.len() >= 20 + len => {
-                Next::Message(0..20 + len, 20 + len)
-            }
-            Ok(1..=ADDRESSES_MAX) => Next::Incomplete,
-            _ => Next::Broken,
-        };
-    }
-    let Some(len) = number(0) else {
+    let (header_len, body_len_max) =
+        if is_greeting { (GREETING_HEADER_LEN, ADDRESSES_MAX) } else { (PREFIX_LEN, MESSAGE_MAX) };
+
+    // Both headers end with the length of what follows them.
+    let Some(prefix) = bytes.get(..header_len).and_then(<[u8]>::last_chunk::<PREFIX_LEN>) else {
         return Next::Incomplete;
     };
-    match usize::try_from(i32::from_be_bytes(len)) {
-        Ok(len @ 1..=MESSAGE_MAX) if bytes.len() >= 4 + len => Next::Message(4..4 + len, 4 + len),
-        Ok(1..=MESSAGE_MAX) => Next::Incomplete,
-        _ => Next::Broken,
+    let end = match usize::try_from(i32::from_be_bytes(*prefix)) {
+        Ok(body_len @ 1..) if body_len <= body_len_max => header_len + body_len,
+        _ => return Next::Broken,
+    };
+    if bytes.len() < end {
+        return Next::Incomplete;
     }
+
+    // The header of a greeting is a part of its content.
+    let start = if is_greeting { 0 } else { header_len };
+    Next::Message(start..end, end)
 }
 
 /// The election connections of one server.
@@ -100,11 +104,11 @@ pub(crate) struct Mesh {
 struct Peer {
     link: Option<ConnId>,
     is_dialing: bool,
-    /// The newest message for this server, and whether it was sent over the current connection.
-    message: Option<(Vec<u8>, bool)>,
+    /// The newest message for this server, with its length prefix.
+    message: Option<Vec<u8>>,
     /// The position of the server's last greeting among all received greetings. It shows how long
     /// ago the greeting arrived.
-    greeted: u64,
+    last_greeting: u64,
     /// The addresses in the server's greeting, if the server is in no configuration.
     addresses: Vec<(String, u16)>,
 }
@@ -112,9 +116,14 @@ struct Peer {
 impl Mesh {
     /// Creates the state of the server `me`, which has these addresses and no connections yet.
     pub(crate) fn new(me: Sid, addresses: &[MemberAddress]) -> Self {
-        let greeting = greeting(me, addresses);
-        let (peers, by_link) = (BTreeMap::new(), BTreeMap::new());
-        Self { me, greeting, peers, awaiting_greeting: VecDeque::new(), by_link, greetings: 0 }
+        Self {
+            me,
+            greeting: greeting(me, addresses),
+            peers: BTreeMap::new(),
+            awaiting_greeting: VecDeque::new(),
+            by_link: BTreeMap::new(),
+            greetings: 0,
+        }
     }
 
     /// Sets new addresses of this server, which later greetings contain.
@@ -125,26 +134,27 @@ impl Mesh {
     /// Sends a message to a server. If there is no connection yet, opens one and sends the message
     /// then.
     pub(crate) fn send(&mut self, to: Sid, message: &[u8], actions: &mut Vec<Action>) {
-        let mut framed = Vec::with_capacity(message.len() + 4);
+        let mut framed = Vec::with_capacity(PREFIX_LEN + message.len());
         framed.put_buffer(Some(message));
+
         let peer = self.peers.entry(to).or_default();
-        if let Some(link) = peer.link {
-            actions.push(Action::Send(link, framed.clone()));
-            peer.message = Some((framed, true));
-        } else {
-            peer.message = Some((framed, false));
-            peer.dial(to, actions);
+        match peer.link {
+            Some(link) => actions.push(Action::Send(link, framed.clone())),
+            None => peer.dial(to, actions),
         }
+        peer.message = Some(framed);
     }
 
     /// Processes the result of an attempt to connect to a server.
     pub(crate) fn dialed(&mut self, to: Sid, link: Option<ConnId>, actions: &mut Vec<Action>) {
         let Some(peer) = self.peers.get_mut(&to) else {
             // The server was removed in the meantime.
-            return actions.extend(link.map(Action::Close));
+            actions.extend(link.map(Action::Close));
+            return;
         };
         peer.is_dialing = false;
         let Some(link) = link else { return };
+
         actions.push(Action::Send(link, self.greeting.clone()));
         if to > self.me {
             // The other server has a higher number. It has received the greeting and will open the
@@ -152,7 +162,7 @@ impl Mesh {
             actions.push(Action::Close(link));
             return;
         }
-        self.keep(to, link, actions);
+        self.adopt_link(to, link, actions);
     }
 
     /// Processes a connection that another server has opened. If too many connections have not sent
@@ -178,25 +188,32 @@ impl Mesh {
         is_known: impl Fn(Sid) -> bool,
         actions: &mut Vec<Action>,
     ) {
-        self.awaiting_greeting.retain(|stranger| *stranger != link);
+        self.awaiting_greeting.retain(|silent| *silent != link);
         let Ok((sid, addresses)) = read_greeting(bytes) else {
-            return actions.push(Action::Close(link));
+            actions.push(Action::Close(link));
+            return;
         };
-        let is_news = !is_known(sid) && !self.peers.contains_key(&sid);
-        if sid == self.me || (is_news && !self.has_room(&is_known)) {
-            return actions.push(Action::Close(link));
+
+        let is_stranger = !is_known(sid) && !self.peers.contains_key(&sid);
+        if sid == self.me || (is_stranger && !self.make_room_for_stranger(&is_known)) {
+            actions.push(Action::Close(link));
+            return;
         }
+
         self.greetings += 1;
         let peer = self.peers.entry(sid).or_default();
-        peer.greeted = self.greetings;
+        peer.last_greeting = self.greetings;
         peer.addresses = if is_known(sid) { Vec::new() } else { addresses };
         if sid > self.me {
-            return self.keep(sid, link, actions);
+            self.adopt_link(sid, link, actions);
+            return;
         }
-        // The other server has lost the existing connection, or never had one.
-        let before = peer.link.take();
+
+        // A server with a lower number connects only to ask for a connection. So it has lost the
+        // existing one, or never had one.
+        let old_link = peer.link.take();
         peer.dial(sid, actions);
-        for link in before.into_iter().chain([link]) {
+        for link in old_link.into_iter().chain([link]) {
             self.by_link.remove(&link);
             actions.push(Action::Close(link));
         }
@@ -204,14 +221,18 @@ impl Mesh {
 
     /// Returns whether one more server that is in no configuration can be remembered. If there are
     /// too many, the oldest one without a connection is forgotten first.
-    fn has_room(&mut self, is_known: impl Fn(Sid) -> bool) -> bool {
-        let awaiting_greeting = self.peers.iter().filter(|(sid, _)| !is_known(**sid));
-        if awaiting_greeting.clone().count() < UNKNOWN_PEERS_MAX {
+    fn make_room_for_stranger(&mut self, is_known: impl Fn(Sid) -> bool) -> bool {
+        let strangers = self.peers.iter().filter(|(sid, _)| !is_known(**sid));
+        if strangers.clone().count() < UNKNOWN_PEERS_MAX {
             return true;
         }
-        let left = awaiting_greeting.filter(|(_, peer)| peer.link.is_none());
-        let first = left.min_by_key(|(_, peer)| peer.greeted).map(|(sid, _)| *sid);
-        first.is_some_and(|first| self.peers.remove(&first).is_some())
+
+        let disconnected = strangers.filter(|(_, peer)| peer.link.is_none());
+        let Some((&oldest, _)) = disconnected.min_by_key(|(_, peer)| peer.last_greeting) else {
+            return false;
+        };
+        self.peers.remove(&oldest);
+        true
     }
 
     /// Returns the server at the other end of a connection.
@@ -222,7 +243,8 @@ impl Mesh {
     /// Removes a closed connection. Returns the server at its other end, unless there is a newer
     /// connection to this server.
     pub(crate) fn closed(&mut self, link: ConnId) -> Option<Sid> {
-        self.awaiting_greeting.retain(|stranger| *stranger != link);
+        self.awaiting_greeting.retain(|silent| *silent != link);
+
         let sid = self.by_link.remove(&link)?;
         let peer = self.peers.get_mut(&sid).filter(|peer| peer.link == Some(link))?;
         peer.link = None;
@@ -243,15 +265,16 @@ impl Mesh {
         self.by_link.clear();
     }
 
-    fn keep(&mut self, sid: Sid, link: ConnId, actions: &mut Vec<Action>) {
+    /// Makes `link` the one connection to a server, and sends the newest message over it.
+    fn adopt_link(&mut self, sid: Sid, link: ConnId, actions: &mut Vec<Action>) {
         let peer = self.peers.entry(sid).or_default();
-        if let Some(before) = peer.link.replace(link) {
-            self.by_link.remove(&before);
-            actions.push(Action::Close(before));
+        if let Some(old_link) = peer.link.replace(link) {
+            self.by_link.remove(&old_link);
+            actions.push(Action::Close(old_link));
         }
         self.by_link.insert(link, sid);
-        if let Some((message, sent)) = &mut peer.message {
-            *sent = true;
+
+        if let Some(message) = &peer.message {
             actions.push(Action::Send(link, message.clone()));
         }
     }
@@ -272,6 +295,7 @@ fn greeting(me: Sid, addresses: &[MemberAddress]) -> Vec<u8> {
         |address: &MemberAddress| format!("{}:{}", Bracketed(&address.host), address.election_port);
     let texts: Vec<String> = addresses.iter().map(text).collect();
     let version = if texts.len() > 1 { VERSION_2 } else { VERSION_1 };
+
     let mut greeting = Vec::new();
     greeting.put(&version);
     greeting.put(&me.0);
@@ -283,19 +307,23 @@ fn greeting(me: Sid, addresses: &[MemberAddress]) -> Vec<u8> {
 fn read_greeting(bytes: &[u8]) -> Result<(Sid, Vec<(String, u16)>), String> {
     let mut from = Decoder::new(bytes);
     let text = |error: znode::proto::DecodeError| error.to_string();
+
     let version: i64 = from.read().map_err(text)?;
     if version != VERSION_1 && version != VERSION_2 {
         return Err(format!("unknown version {version} of the election protocol"));
     }
+
     let sid = Sid(from.read().map_err(text)?);
     let addresses = from.buffer().map_err(text)?.unwrap_or_default();
     let addresses = std::str::from_utf8(addresses).map_err(|error| error.to_string())?;
-    let read = |address: &str| {
+
+    let parse_address = |address: &str| {
         let (host, port) = split_host(address).map_err(|error| error.to_string())?;
         let port = port.parse().map_err(|_| format!("invalid port {port:?}"))?;
         Ok((host.to_owned(), port))
     };
-    Ok((sid, addresses.split('|').map(read).collect::<Result<_, String>>()?))
+    let addresses = addresses.split('|').map(parse_address).collect::<Result<_, String>>()?;
+    Ok((sid, addresses))
 }
 
 #[cfg(test)]

@@ -32,12 +32,15 @@ impl Notification {
     pub(crate) fn read(bytes: &[u8]) -> Result<Self, String> {
         let mut from = Decoder::new(bytes);
         let text = |error: znode::proto::DecodeError| error.to_string();
+
         let state: i32 = from.read().map_err(text)?;
         let state =
             ServerState::of(state).ok_or_else(|| format!("unknown server state {state}"))?;
         let leader = Sid(from.read().map_err(text)?);
         let zxid: Zxid = from.read().map_err(text)?;
         let round = from.read().map_err(text)?;
+
+        // The legacy formats end early, and only their lengths tell them apart.
         let peer_epoch = match bytes.len() {
             LEN_WITHOUT_EPOCH => i64::from(zxid.epoch()),
             _ => from.read().map_err(text)?,
@@ -50,8 +53,10 @@ impl Notification {
             2.. => from.buffer().map_err(text)?.map(<[u8]>::to_vec),
             _ => None,
         };
+
         let vote = Vote { leader, zxid, peer_epoch };
-        Ok(Self { ballot: Ballot { vote, round, state, is_oldest: version == 0 }, config })
+        let ballot = Ballot { vote, round, state, has_legacy_format: version == 0 };
+        Ok(Self { ballot, config })
     }
 
     /// Appends an encoded message with this vote and this configuration to `out`.
@@ -75,7 +80,7 @@ mod tests {
             vote: Vote { leader: Sid(3), zxid: Zxid(0x2_0000_0007), peer_epoch: 2 },
             round: 5,
             state: ServerState::Looking,
-            is_oldest: false,
+            has_legacy_format: false,
         }
     }
 
@@ -93,9 +98,9 @@ mod tests {
         let mut bytes = Vec::new();
         Notification::put(&ballot(), "", &mut bytes);
         let oldest = Notification::read(&bytes[..28]).unwrap().ballot;
-        assert_eq!((oldest.vote.peer_epoch, oldest.is_oldest), (2, true));
+        assert_eq!((oldest.vote.peer_epoch, oldest.has_legacy_format), (2, true));
         let older = Notification::read(&bytes[..40]).unwrap();
-        assert_eq!((older.ballot.is_oldest, older.config), (true, None));
+        assert_eq!((older.ballot.has_legacy_format, older.config), (true, None));
     }
 
     /// Apache's issue ZOOKEEPER-3769.

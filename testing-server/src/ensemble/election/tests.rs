@@ -49,7 +49,12 @@ impl Ensemble {
         let vote = if self.quorums.is_voter(sid) { vote } else { Vote::NONE };
         let mut messages = Vec::new();
         self.leaders.remove(&sid);
-        self.servers.get_mut(&sid).unwrap().look(self.now, vote, &self.quorums, &mut messages);
+        self.servers.get_mut(&sid).unwrap().look_for_leader(
+            self.now,
+            vote,
+            &self.quorums,
+            &mut messages,
+        );
         self.mail.extend(messages.into_iter().map(|message| (sid, message)));
     }
 
@@ -78,7 +83,8 @@ impl Ensemble {
             let (_, Message { ballot, .. }) = self.mail.remove(at);
             let mut messages = Vec::new();
             let Some(server) = self.servers.get_mut(&to) else { continue };
-            let decided = server.receive(self.now, from, &ballot, &self.quorums, &mut messages);
+            let decided =
+                server.on_notification(self.now, from, &ballot, &self.quorums, &mut messages);
             self.note(to, decided, messages);
         }
     }
@@ -148,8 +154,13 @@ fn election_waits_briefly_for_a_better_vote() {
     while let Some((from, message)) = ensemble.mail.pop() {
         let mut more = Vec::new();
         if let Some(server) = ensemble.servers.get_mut(&message.to) {
-            let decided =
-                server.receive(ensemble.now, from, &message.ballot, &ensemble.quorums, &mut more);
+            let decided = server.on_notification(
+                ensemble.now,
+                from,
+                &message.ballot,
+                &ensemble.quorums,
+                &mut more,
+            );
             assert_eq!(decided, None);
             ensemble.note(message.to, None, more);
         }
@@ -197,7 +208,7 @@ fn election_waits_briefly_for_a_server_that_closed_its_connection() {
     for server in ensemble.servers.values_mut() {
         assert!(server.on_disconnected(Sid(3), quorums));
         assert_eq!(server.on_dialed(now, Sid(3), true, quorums), None);
-        let moment = now + TIMES.finalize_wait / LOST_WAIT_DIVISOR;
+        let moment = now + TIMES.finalize_wait / RECONNECTED_WAIT_DIVISOR;
         assert_eq!(server.next_deadline(), moment);
         assert_eq!(server.tick(moment, quorums, &mut Vec::new()), Some(Sid(2)));
     }
@@ -226,7 +237,7 @@ fn restarted_server_waits_for_servers_that_crashed_before_its_restart() {
     let (now, quorums) = (ensemble.now, &ensemble.quorums);
     for server in ensemble.servers.values_mut() {
         server.on_disconnected(Sid(3), quorums);
-        server.forget_lost();
+        server.forget_disconnects();
         assert_eq!(server.on_dialed(now, Sid(3), false, quorums), None);
         assert!(server.next_deadline() > now, "the third server may start soon");
     }
@@ -264,7 +275,7 @@ fn restarted_server_follows_the_current_leader() {
         // The other servers have a leader from a later round, in an epoch that this server does not
         // know.
         for server in ensemble.servers.values_mut() {
-            server.established(7);
+            server.set_epoch(7);
         }
         let times = TIMES;
         ensemble.servers.insert(Sid(1), Election::new(Sid(1), times));
@@ -296,7 +307,7 @@ fn votes_of_observers_are_ignored() {
             if let Some(server) = lonely.servers.get_mut(&message.to) {
                 let quorums = &lonely.quorums;
                 assert_eq!(
-                    server.receive(lonely.now, from, &message.ballot, quorums, &mut more),
+                    server.on_notification(lonely.now, from, &message.ballot, quorums, &mut more),
                     None
                 );
                 lonely.note(message.to, None, more);
@@ -323,7 +334,7 @@ fn vote_of_a_server_without_its_data_is_ignored() {
             if let Some(server) = ensemble.servers.get_mut(&message.to) {
                 let quorums = &ensemble.quorums;
                 let decided =
-                    server.receive(ensemble.now, from, &message.ballot, quorums, &mut more);
+                    server.on_notification(ensemble.now, from, &message.ballot, quorums, &mut more);
                 assert_eq!(decided, None);
                 ensemble.note(message.to, None, more);
             }
@@ -341,12 +352,13 @@ fn leader_that_has_lost_its_data_is_not_elected_again() {
     for (last, leads) in [(Zxid(30), Some(Sid(3))), (UNTRUSTED, None)] {
         let mut server = Election::new(Sid(3), TIMES);
         let own = Vote { zxid: last, ..vote(3, 0, 3) };
-        server.look(Moment::START, own, &quorums, &mut Vec::new());
+        server.look_for_leader(Moment::START, own, &quorums, &mut Vec::new());
         // The followers have not noticed its absence yet, and they are also in their first round.
         let (vote, state) = (vote(3, 30, 3), ServerState::Following);
-        let follows = Ballot { vote, round: 1, state, is_oldest: false };
-        let mut receive =
-            |from| server.receive(Moment::START, Sid(from), &follows, &quorums, &mut Vec::new());
+        let follows = Ballot { vote, round: 1, state, has_legacy_format: false };
+        let mut receive = |from| {
+            server.on_notification(Moment::START, Sid(from), &follows, &quorums, &mut Vec::new())
+        };
         assert_eq!(receive(1).or_else(|| receive(2)), leads, "{last}");
     }
 }
@@ -366,7 +378,7 @@ fn broken_connection_is_no_vote_against_a_leader_after_a_reconfiguration() {
     leader.designate(vote(1, 5, 2), quorums);
     assert!(leader.supports_leader(Sid(1)) && leader.supports_leader(Sid(3)));
     let other = Ballot { vote: vote(1, 5, 3), ..leader.current() };
-    leader.receive(ensemble.now, Sid(3), &other, quorums, &mut Vec::new());
+    leader.on_notification(ensemble.now, Sid(3), &other, quorums, &mut Vec::new());
     assert!(leader.supports_leader(Sid(1)) && !leader.supports_leader(Sid(3)));
 }
 
@@ -380,12 +392,12 @@ fn leader_must_confirm_that_it_leads() {
         vote: vote(3, 30, 5),
         round,
         state: ServerState::Following,
-        is_oldest: false,
+        has_legacy_format: false,
     };
     let quorums = ensemble.quorums.clone();
     let server = ensemble.servers.get_mut(&Sid(1)).unwrap();
     let mut receive = |from: i64, ballot: Ballot| {
-        server.receive(Moment::START, Sid(from), &ballot, &quorums, &mut Vec::new())
+        server.on_notification(Moment::START, Sid(from), &ballot, &quorums, &mut Vec::new())
     };
     for from in [2, 3, 4] {
         assert_eq!(receive(from, follows(9)), None);
@@ -445,7 +457,7 @@ fn joining_server_does_not_delay_the_election() {
     let nobody = Vote { leader: Sid(i64::MIN), ..vote(1, 9, 0) };
     for _ in 0..3 {
         let second = ensemble.servers.get_mut(&Sid(2)).unwrap();
-        second.look(ensemble.now, nobody, &ensemble.quorums, &mut Vec::new());
+        second.look_for_leader(ensemble.now, nobody, &ensemble.quorums, &mut Vec::new());
     }
     ensemble.look(vote(1, 9, 1));
     ensemble.look(vote(1, 9, 3));
@@ -469,7 +481,7 @@ fn joining_servers_do_not_increase_the_election_round_forever() {
         let nobody = Vote { leader: Sid(i64::MIN), ..vote(1, 9, 0) };
         for sid in [2, 4, 5].map(Sid) {
             let joiner = ensemble.servers.get_mut(&sid).unwrap();
-            joiner.look(ensemble.now, nobody, &ensemble.quorums, &mut Vec::new());
+            joiner.look_for_leader(ensemble.now, nobody, &ensemble.quorums, &mut Vec::new());
         }
         for (round, receiver) in [(1, None), (2, Some(2)), (3, Some(4)), (4, Some(5))] {
             let before = ensemble.mail.len();
@@ -515,8 +527,8 @@ fn vote_with_an_election_round_above_the_maximum_is_ignored() {
     let quorums = ensemble.quorums.clone();
     let server = ensemble.servers.get_mut(&Sid(1)).unwrap();
     let state = ServerState::Looking;
-    let last = Ballot { vote: vote(0, 9, 2), round: i64::MAX, state, is_oldest: false };
-    server.receive(Moment::START, Sid(2), &last, &quorums, &mut Vec::new());
+    let last = Ballot { vote: vote(0, 9, 2), round: i64::MAX, state, has_legacy_format: false };
+    server.on_notification(Moment::START, Sid(2), &last, &quorums, &mut Vec::new());
     assert_eq!(server.round(), 1);
     ensemble.look(vote(0, 0, 1));
     assert_eq!(ensemble.servers[&Sid(1)].round(), 2);

@@ -75,7 +75,7 @@ pub(crate) struct Ballot {
     pub(crate) state: ServerState,
     /// Whether the voter uses one of the oldest message formats, which contain no format version.
     /// In the very oldest, votes contain no epoch.
-    pub(crate) is_oldest: bool,
+    pub(crate) has_legacy_format: bool,
 }
 
 impl Ballot {
@@ -86,8 +86,11 @@ impl Ballot {
         if self.state == ServerState::Looking || other.state == ServerState::Looking {
             return self.vote == other.vote && self.round == other.round;
         }
+
+        // A legacy message may lack the true epoch, so it is compared by its leader alone.
+        let formats_differ = self.has_legacy_format != other.has_legacy_format;
         self.vote.leader == other.vote.leader
-            && (self.is_oldest != other.is_oldest || self.vote.peer_epoch == other.vote.peer_epoch)
+            && (formats_differ || self.vote.peer_epoch == other.vote.peer_epoch)
     }
 }
 
@@ -112,8 +115,12 @@ mod tests {
     /// Apache's issue ZOOKEEPER-1805.
     #[test]
     fn votes_from_different_rounds_can_agree() {
-        let settled =
-            |round, zxid, state| Ballot { vote: vote(4, zxid, 2), round, state, is_oldest: false };
+        let settled = |round, zxid, state| Ballot {
+            vote: vote(4, zxid, 2),
+            round,
+            state,
+            has_legacy_format: false,
+        };
         let follower = settled(7, 70, ServerState::Following);
         assert!(follower.agrees_with(&settled(9, 90, ServerState::Leading)));
         assert!(!follower.agrees_with(&settled(9, 90, ServerState::Looking)));

@@ -11,7 +11,7 @@ use crate::core::outbox::Outbox;
 use crate::ensemble::election::Message;
 use crate::ensemble::election::mesh::{self, Action};
 use crate::ensemble::election::notification::Notification;
-use crate::ensemble::election::vote::ServerState;
+use crate::ensemble::election::vote::{Ballot, ServerState};
 use crate::ensemble::quorum::Sid;
 use crate::ensemble::zab::packet::QuorumPacket;
 
@@ -54,23 +54,27 @@ impl QuorumPeer {
                 let state = &mut self.state;
                 let mut actions = Vec::new();
                 state.mesh.dialed(to, link, &mut actions);
-                let decided =
+                let elected =
                     state.election.on_dialed(replica.now, to, link.is_some(), &state.quorums);
                 state.execute(actions, out);
-                if let Some(leader) = decided {
-                    self.elected(leader, replica, out);
+
+                if let Some(leader) = elected {
+                    self.take_role(leader, replica, out);
                 }
             }
             LinkKind::Quorum => match self.handler(replica) {
                 Handler::Learner(mut learner) => learner.on_dialed(to, link, out),
                 Handler::Leader(_) | Handler::Looking => {
-                    link.into_iter().for_each(|link| out.close(link));
+                    // The role that has dialed has ended.
+                    if let Some(link) = link {
+                        out.close(link);
+                    }
                 }
             },
         }
     }
 
-    /// Processes an election message.
+    /// Processes an election message, or the greeting before the first one.
     pub(crate) fn link_message(
         &mut self,
         link: ConnId,
@@ -83,10 +87,13 @@ impl QuorumPeer {
             let mut actions = Vec::new();
             let is_known = |sid| state.quorums.member(sid).is_some();
             state.mesh.greeted(link, bytes, is_known, &mut actions);
-            return state.execute(actions, out);
+            state.execute(actions, out);
+            return;
         }
+
         let Some(from) = state.mesh.peer(link) else {
-            return out.close(link);
+            out.close(link);
+            return;
         };
         let notification = match Notification::read(bytes) {
             Ok(notification) => notification,
@@ -102,32 +109,44 @@ impl QuorumPeer {
                 return;
             }
         };
+
         // A server that has a leader gets the configuration from this leader.
         if matches!(self.role, Role::Looking)
             && let Some(config) = notification.config
             && *config != *state.quorums.printed().as_bytes()
-            && state.config_received(&config, replica, out)
+            && state.adopt_config(&config, replica, out)
         {
             self.step_down("another server has sent a newer ensemble configuration", replica, out);
         }
-        let ballot = &notification.ballot;
+        self.on_ballot(from, &notification.ballot, replica, out);
+    }
+
+    /// Passes the vote of another server to the election, and takes a role if the election ends.
+    fn on_ballot(&mut self, from: Sid, ballot: &Ballot, replica: &mut Replica, out: &mut Outbox) {
         if let Role::Learning(learner) = &self.role
-            && learner.awaits(from)
+            && learner.is_dialing(from)
             && ballot.state == ServerState::Looking
             && ballot.vote.leader != from
         {
             // Others still reach a server that this one has lost. If the next election did not wait
             // for its vote either, it could end in the same way at once, again and again.
-            self.state.election.forget_lost();
+            self.state.election.forget_disconnects();
             self.step_down("the elected leader now votes for another server", replica, out);
         }
+
         let state = &mut self.state;
         let mut messages = Vec::new();
-        let decided =
-            state.election.receive(replica.now, from, ballot, &state.quorums, &mut messages);
+        let elected = state.election.on_notification(
+            replica.now,
+            from,
+            ballot,
+            &state.quorums,
+            &mut messages,
+        );
         state.send_votes(&messages, out);
-        if let Some(leader) = decided {
-            self.elected(leader, replica, out);
+
+        if let Some(leader) = elected {
+            self.take_role(leader, replica, out);
         }
     }
 
@@ -140,9 +159,12 @@ impl QuorumPeer {
         out: &mut Outbox,
     ) {
         let Ok(packet) = Decoder::new(bytes).read::<QuorumPacket<'_>>() else {
+            // The core may get no input for a connection that it closes itself.
             self.link_closed(link, replica, out);
-            return out.close(link);
+            out.close(link);
+            return;
         };
+
         let outcome = match self.handler(replica) {
             Handler::Leader(mut leader) => leader.on_packet(link, &packet, out),
             Handler::Learner(mut learner) => learner.on_packet(link, &packet, out),
@@ -183,10 +205,13 @@ impl QuorumPeer {
         if let Some(sid) = state.mesh.closed(link)
             && state.election.on_disconnected(sid, &state.quorums)
         {
+            // The result of this attempt tells the election whether to wait for the server's vote.
             let mut actions = Vec::new();
             state.mesh.redial(sid, &mut actions);
-            return state.execute(actions, out);
+            state.execute(actions, out);
+            return;
         }
+
         let outcome = match self.handler(replica) {
             Handler::Leader(mut leader) => leader.on_link_closed(link),
             Handler::Learner(learner) => learner.on_link_closed(link),
@@ -203,6 +228,7 @@ impl PeerState {
         if messages.is_empty() {
             return;
         }
+
         let config = self.quorums.printed();
         let mut actions = Vec::new();
         for Message { to, ballot } in messages {
@@ -213,16 +239,20 @@ impl PeerState {
         self.execute(actions, out);
     }
 
+    /// Appends the actions of the mesh to the outbox.
     fn execute(&self, actions: Vec<Action>, out: &mut Outbox) {
         for action in actions {
             match action {
-                Action::Dial(to, addresses) => {
-                    let member = self.quorums.member(to);
-                    let known = member.map(|member| {
-                        let addresses = member.addresses.iter();
-                        addresses.map(|at| (at.host.clone(), at.election_port)).collect()
-                    });
-                    out.dial(LinkKind::Election, to, known.unwrap_or(addresses));
+                Action::Dial(to, greeted_addresses) => {
+                    let addresses = match self.quorums.member(to) {
+                        Some(member) => {
+                            let addresses = member.addresses.iter();
+                            addresses.map(|at| (at.host.clone(), at.election_port)).collect()
+                        }
+                        // A server that wants to join is in no configuration yet.
+                        None => greeted_addresses,
+                    };
+                    out.dial(LinkKind::Election, to, addresses);
                 }
                 Action::Send(link, bytes) => out.raw(link, &bytes),
                 Action::Close(link) => out.close(link),

@@ -35,8 +35,8 @@ use crate::core::refusal::Refusal;
 use crate::core::session::SessionSlot;
 use crate::ensemble::election::ElectionTimes;
 use crate::ensemble::quorum::Sid;
-use crate::ensemble::zab::leader::Phase as Leading;
-use crate::ensemble::zab::learner::Phase as Learning;
+use crate::ensemble::zab::leader::Phase as LeaderPhase;
+use crate::ensemble::zab::learner::Phase as LearnerPhase;
 use roles::Handler;
 pub(crate) use roles::Role;
 pub(crate) use state::{PeerState, ReadOnlyMode};
@@ -54,10 +54,10 @@ pub(crate) struct PeerSettings {
     /// The time without a message after which a leader gives up a learner, and a learner its
     /// leader: `syncLimit` ticks.
     pub(crate) sync_limit: Duration,
-    /// The pause between the first and the second attempt of a learner to connect to its leader. It
-    /// doubles after each attempt.
+    /// The backoff between the first and the second attempt of a learner to connect to its leader.
+    /// It doubles after each attempt.
     pub(crate) redial_min: Duration,
-    /// The maximum pause between two such attempts.
+    /// The maximum backoff between two such attempts.
     pub(crate) redial_max: Duration,
     /// The timeouts of elections.
     pub(crate) election: ElectionTimes,
@@ -124,8 +124,8 @@ impl QuorumPeer {
     pub(crate) fn is_serving(&self) -> bool {
         match &self.role {
             Role::Looking => false,
-            Role::Leading(leader) => leader.phase == Leading::Broadcast,
-            Role::Learning(learner) => learner.phase == Learning::Serving,
+            Role::Leading(leader) => leader.phase == LeaderPhase::Broadcast,
+            Role::Learning(learner) => learner.phase == LearnerPhase::Serving,
         }
     }
 
@@ -161,13 +161,16 @@ impl QuorumPeer {
 
     /// Returns whether this server is a learner that forwards the writes of clients to its leader.
     pub(crate) fn is_forwarding(&self) -> bool {
-        matches!(&self.role, Role::Learning(learner) if learner.phase == Learning::Serving)
+        matches!(&self.role, Role::Learning(learner) if learner.phase == LearnerPhase::Serving)
     }
 
     /// Returns the time at which [`tick`](Self::tick) must be called again.
     pub(crate) fn next_deadline(&self) -> Moment {
+        if self.state.is_reloading {
+            return Moment::NEVER;
+        }
+
         match &self.role {
-            _ if self.state.is_reloading => Moment::NEVER,
             Role::Looking => match self.state.read_only {
                 ReadOnlyMode::From(moment) => self.state.election.next_deadline().min(moment),
                 ReadOnlyMode::Open => self.state.election.next_deadline(),
@@ -182,6 +185,7 @@ impl QuorumPeer {
         if self.state.is_reloading {
             return;
         }
+
         let outcome = match self.handler(replica) {
             Handler::Leader(mut leader) => leader.tick(out),
             Handler::Learner(mut learner) => learner.tick(out),
@@ -196,18 +200,22 @@ impl QuorumPeer {
             tracing::info!(myid = state.me.0, "no leader found; serving read-only clients");
             state.read_only = ReadOnlyMode::Open;
         }
+
         let mut messages = Vec::new();
-        let decided = state.election.tick(replica.now, &state.quorums, &mut messages);
+        let elected = state.election.tick(replica.now, &state.quorums, &mut messages);
         state.send_votes(&messages, out);
-        if let Some(leader) = decided {
-            self.elected(leader, replica, out);
+
+        if let Some(leader) = elected {
+            self.take_role(leader, replica, out);
         }
     }
 
     /// Records that the disk contains this transaction and all earlier ones.
     pub(crate) fn persisted(&mut self, zxid: Zxid, replica: &mut Replica, out: &mut Outbox) {
         let history = &mut self.state.history;
+        // The log may have been truncated since the write was requested.
         history.persisted = history.persisted.max(zxid.min(history.last_logged()));
+
         let outcome = match self.handler(replica) {
             Handler::Leader(mut leader) => leader.on_persisted(out),
             Handler::Learner(mut learner) => learner.on_persisted(zxid, out),
@@ -230,6 +238,7 @@ impl QuorumPeer {
             EpochKind::Current => &mut self.state.epochs.current,
         };
         *saved = epoch.max(*saved);
+
         match self.handler(replica) {
             Handler::Leader(mut leader) => {
                 let outcome = leader.on_epoch_saved(kind, epoch, out);
@@ -257,9 +266,9 @@ impl QuorumPeer {
         }
     }
 
-    /// Makes the requests of a resumed session wait for earlier writes of the same session. Such
-    /// writes may have arrived over an earlier connection and still be in progress. Without the
-    /// wait, the client might not see their effects and conclude that the writes were lost.
+    /// Makes the requests of a resumed session wait for its stray writes: those that have arrived
+    /// over an earlier connection and may still be in flight. Without the wait, the client might
+    /// not see their effects and conclude that the writes were lost.
     pub(crate) fn await_stray_writes(
         &mut self,
         conn: ConnId,
@@ -267,10 +276,10 @@ impl QuorumPeer {
         replica: &mut Replica,
         out: &mut Outbox,
     ) {
-        let has_some = replica.sessions.take_stray_writes(slot);
+        let has_stray_writes = replica.sessions.take_stray_writes(slot);
         match self.handler(replica) {
             Handler::Leader(mut leader) => leader.await_stray_writes(conn, out),
-            Handler::Learner(mut learner) if has_some => {
+            Handler::Learner(mut learner) if has_stray_writes => {
                 learner.await_stray_writes(conn, slot, out);
             }
             // The sessions of a server without a leader are read-only.

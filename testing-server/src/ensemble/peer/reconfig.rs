@@ -44,6 +44,8 @@ impl PeerState {
             return None;
         }
         let before = self.quorums.commit(config)?;
+
+        // Move the ports whose addresses have changed.
         if let Some(mine) = self.quorums.committed.members.get(&self.me)
             && self.addresses != mine.addresses
         {
@@ -54,21 +56,23 @@ impl PeerState {
         if let Some((host, port)) = self.changed_client_address(&before, settings) {
             out.move_clients(&host, port);
         }
-        let now = &self.quorums.committed;
-        out.save_config(ConfigKind::Committed, now);
+
+        let committed = &self.quorums.committed;
+        out.save_config(ConfigKind::Committed, committed);
         tracing::info!(
             myid = self.me.0,
-            config_version = %now.version,
+            config_version = %committed.version,
             "ensemble configuration committed"
         );
-        (!before.is_same_but_version(now)).then_some(before)
+
+        if before.is_same_but_version(committed) { None } else { Some(before) }
     }
 
     /// Processes the committed configuration that another server has sent in an election message,
     /// while this server looks for a leader. It needs to know the current voters, and may not know
     /// any of them yet. So it accepts the configuration from any server, as Apache's servers do.
     /// Returns `true` if the election must start again.
-    pub(super) fn config_received(
+    pub(super) fn adopt_config(
         &mut self,
         text: &[u8],
         replica: &mut Replica,
@@ -77,10 +81,11 @@ impl PeerState {
         if !replica.settings.rules.reconfig_enabled {
             return false;
         }
-        match std::str::from_utf8(text)
+
+        let parsed = std::str::from_utf8(text)
             .map_err(|error| error.to_string())
-            .and_then(|text| parse(text).map_err(|error| error.to_string()))
-        {
+            .and_then(|text| parse(text).map_err(|error| error.to_string()));
+        match parsed {
             Ok(config) => self.commit_config(config, &mut replica.settings, out).is_some(),
             Err(error) => {
                 if let Some(Admitted { suppressed }) = replica.admit_log(LogTopic::Servers) {
@@ -102,8 +107,11 @@ impl PeerState {
         listening: SocketAddr,
         settings: &Settings,
     ) -> Option<(String, u16)> {
-        let (host, port) =
-            self.client_address(settings).filter(|_| settings.rules.reconfig_enabled)?;
+        if !settings.rules.reconfig_enabled {
+            return None;
+        }
+
+        let (host, port) = self.client_address(settings)?;
         // If the line contains a host name, `listening` is the address of that host.
         let is_other_host = host.parse::<IpAddr>().is_ok_and(|host| host != listening.ip());
         (port != listening.port() || is_other_host).then(|| (host.to_owned(), port))
@@ -130,9 +138,10 @@ impl PeerState {
     ) -> Option<(String, u16)> {
         let (host, port) = self.client_address(settings)?;
         let host = host.to_owned();
-        if let Some(set) = &mut settings.client_host {
-            set.clone_from(&host);
+        if let Some(configured_host) = &mut settings.client_host {
+            configured_host.clone_from(&host);
         }
+
         let line = self.quorums.committed.client_address(self.me);
         let is_changed = port != settings.client_port || line != before.client_address(self.me);
         (is_changed && settings.client_port != 0).then_some((host, port))
@@ -152,10 +161,12 @@ pub(crate) fn config_of(entry: &[u8]) -> Result<Option<QuorumConfig>, String> {
     if !Logged::is_reconfig(entry) {
         return Ok(None);
     }
+
     let logged = Logged::read(entry).map_err(|error| error.to_string())?;
     let Body::SetData(txn) = &logged.body else {
         return Err("the reconfiguration contains no new configuration".to_owned());
     };
+
     let text = std::str::from_utf8(txn.data.unwrap_or_default());
     let text = text.map_err(|error| error.to_string())?;
     let invalid = |error| format!("the new configuration of the ensemble is invalid: {error}");

@@ -1,11 +1,12 @@
-//! A server's role and its changes: it looks for a leader, takes the role that an election has given it,
-//! and leaves this role again. Its data may be replaced in between.
+//! A server's role and its changes: it looks for a leader, takes the role that an election has
+//! given it, and leaves this role again. Its data may be replaced in between.
 
 use std::borrow::Cow;
 
 use znode::Moment;
+use znode::proto::Zxid;
 
-use super::{QuorumPeer, ReadOnlyMode};
+use super::{PeerState, QuorumPeer, ReadOnlyMode};
 use crate::core::Replica;
 use crate::core::injected_bugs::Bug;
 use crate::core::outbox::Outbox;
@@ -100,7 +101,7 @@ impl QuorumPeer {
         match outcome {
             Ok(()) => {}
             Err(RoleChange::StepDown(why)) => self.step_down(&why, replica, out),
-            Err(RoleChange::Designate(leader)) => self.take_role(leader, replica, out),
+            Err(RoleChange::Designate(leader)) => self.switch_to_designated(leader, replica, out),
         }
     }
 
@@ -109,56 +110,55 @@ impl QuorumPeer {
     pub(crate) fn start(&mut self, replica: &mut Replica, out: &mut Outbox) {
         self.state.mesh.clear();
         // The other servers may be restarting at the same time.
-        self.state.election.forget_lost();
+        self.state.election.forget_disconnects();
         self.state.unavailable_since = None;
+
         self.leave_role(replica, out);
-        self.look(replica, out);
+        self.look_for_leader(replica, out);
     }
 
     /// Gives up the current role and looks for a leader. `why` is the reason for the log.
     pub(crate) fn step_down(&mut self, why: &str, replica: &mut Replica, out: &mut Outbox) {
         tracing::info!(myid = self.state.me.0, reason = why, "looking for a leader");
         self.leave_role(replica, out);
-        self.look(replica, out);
+        self.look_for_leader(replica, out);
     }
 
-    fn look(&mut self, replica: &mut Replica, out: &mut Outbox) {
+    /// Starts an election.
+    fn look_for_leader(&mut self, replica: &mut Replica, out: &mut Outbox) {
         let state = &mut self.state;
+        // The vote depends on the data, so `reloaded` starts the election.
         if state.is_reloading {
             return;
         }
-        let mut last = state.history.last_logged().max(replica.last_processed);
-        if state.injected.is(Bug::TailNotCounted) {
-            last = replica.last_processed;
-        }
-        let after = state.settings.read_only_after.filter(|_| state.is_trusted);
-        state.read_only =
-            ReadOnlyMode::From(after.map_or(Moment::NEVER, |after| replica.now + after));
-        let zxid = if state.is_trusted { last } else { UNTRUSTED };
-        let own = Vote { leader: state.me, zxid, peer_epoch: i64::from(state.epochs.current) };
-        let vote = match state.quorums.committed.is_voter(state.me) {
-            true => own,
-            // A server that will become a voter may not know this yet, so it cannot vote for
-            // itself. It can still vote for another server whose history is at least as new.
-            false if state.quorums.is_voter(state.me) => Vote { leader: Vote::NONE.leader, ..own },
-            false => Vote::NONE,
+
+        let read_only_from = match state.settings.read_only_after {
+            Some(delay) if state.is_trusted => replica.now + delay,
+            // The mode is off, or the server has lost the data that it would show.
+            _ => Moment::NEVER,
         };
+        state.read_only = ReadOnlyMode::From(read_only_from);
         state.election_began = Some(replica.now);
         replica.stats.looking += 1;
+
+        let vote = state.initial_vote(replica);
         let mut messages = Vec::new();
-        state.election.look(replica.now, vote, &state.quorums, &mut messages);
+        state.election.look_for_leader(replica.now, vote, &state.quorums, &mut messages);
         state.send_votes(&messages, out);
+
+        // The only voter of an ensemble is elected at once.
         self.tick(replica, out);
     }
 
-    /// Takes the role that this server has after an election: it leads or follows.
-    pub(super) fn elected(&mut self, leader: Sid, replica: &mut Replica, out: &mut Outbox) {
+    /// Takes the role that this server has under a new leader: it leads or follows.
+    pub(super) fn take_role(&mut self, leader: Sid, replica: &mut Replica, out: &mut Outbox) {
         // Disconnect read-only clients, so that they do not mistake new data for the old state.
         if self.is_read_only() {
             replica.disconnect_clients(out);
         }
         self.state.read_only = ReadOnlyMode::From(Moment::NEVER);
-        self.state.count_election(replica);
+        self.state.record_election_time(replica);
+
         if leader == self.state.me {
             self.lead(replica, out);
         } else {
@@ -168,8 +168,9 @@ impl QuorumPeer {
 
     /// Takes the role that this server has after a reconfiguration. `leader` leads from then on,
     /// without an election.
-    fn take_role(&mut self, leader: Sid, replica: &mut Replica, out: &mut Outbox) {
+    fn switch_to_designated(&mut self, leader: Sid, replica: &mut Replica, out: &mut Outbox) {
         self.leave_role(replica, out);
+
         let state = &mut self.state;
         tracing::info!(
             myid = state.me.0,
@@ -178,11 +179,11 @@ impl QuorumPeer {
         );
         let vote = Vote {
             leader,
-            zxid: state.history.last_logged().max(replica.last_processed),
+            zxid: state.last_zxid(replica),
             peer_epoch: i64::from(state.epochs.current),
         };
         state.election.designate(vote, &state.quorums);
-        self.elected(leader, replica, out);
+        self.take_role(leader, replica, out);
     }
 
     /// Becomes the leader.
@@ -196,8 +197,10 @@ impl QuorumPeer {
     /// Becomes a follower or an observer of this leader, and connects to it.
     pub(crate) fn follow(&mut self, leader: Sid, replica: &mut Replica, out: &mut Outbox) {
         let mut learner = Learner::start(&mut self.state, leader, replica.now);
+        // The learner's first tick dials the leader.
         let outcome = LearnerRole::new(&mut learner, &mut self.state, replica).tick(out);
         self.role = Role::Learning(Box::new(learner));
+
         self.change_role(outcome, replica, out);
     }
 
@@ -206,14 +209,22 @@ impl QuorumPeer {
     /// kept.
     fn leave_role(&mut self, replica: &mut Replica, out: &mut Outbox) {
         self.state.unavailable_since.get_or_insert(replica.now);
+
         match std::mem::replace(&mut self.role, Role::Looking) {
             Role::Looking => {}
             Role::Leading(leader) => {
                 out.listen(false);
-                leader.learners().for_each(|link| out.close(link));
+                for link in leader.learners() {
+                    out.close(link);
+                }
             }
-            Role::Learning(learner) => learner.link().into_iter().for_each(|link| out.close(link)),
+            Role::Learning(learner) => {
+                if let Some(link) = learner.link() {
+                    out.close(link);
+                }
+            }
         }
+
         replica.end_learner_snapshots(|_| true);
         replica.disconnect_clients(out);
         replica.discard_prepared();
@@ -231,7 +242,46 @@ impl QuorumPeer {
         self.state.is_trusted = restored.is_some();
         replica.adopt(restored.unwrap_or_else(|| Replica::new(replica.settings.clone())));
         self.state.history.restart(replica.last_processed);
+
         self.state.is_reloading = false;
-        self.look(replica, out);
+        self.look_for_leader(replica, out);
+    }
+}
+
+impl PeerState {
+    /// Returns the zxid up to which this server has the history. The first zxid of an epoch is in
+    /// no log, so it can be higher than that of the last logged transaction.
+    pub(crate) fn last_zxid(&self, replica: &Replica) -> Zxid {
+        self.history.last_logged().max(replica.last_processed)
+    }
+
+    /// Returns the zxid that this server reports in its votes and to a new leader.
+    pub(crate) fn reported_zxid(&self, replica: &Replica) -> Zxid {
+        if !self.is_trusted {
+            return UNTRUSTED;
+        }
+        if self.injected.is(Bug::TailNotCounted) {
+            return replica.last_processed;
+        }
+        self.last_zxid(replica)
+    }
+
+    /// Returns the vote with which this server enters an election.
+    fn initial_vote(&self, replica: &Replica) -> Vote {
+        let own_vote = Vote {
+            leader: self.me,
+            zxid: self.reported_zxid(replica),
+            peer_epoch: i64::from(self.epochs.current),
+        };
+
+        if self.quorums.committed.is_voter(self.me) {
+            own_vote
+        } else if self.quorums.is_voter(self.me) {
+            // This server is a voter only in the proposed configuration, so it cannot vote for
+            // itself. It can still vote for another server whose history is at least as new.
+            Vote { leader: Vote::NONE.leader, ..own_vote }
+        } else {
+            Vote::NONE
+        }
     }
 }

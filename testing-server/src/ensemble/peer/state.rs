@@ -70,6 +70,7 @@ impl PeerState {
     ) -> Self {
         let member = quorums.member(me).or_else(|| initial.members.get(&me));
         let addresses = member.map(|member| member.addresses.clone()).unwrap_or_default();
+
         Self {
             me,
             quorums,
@@ -105,9 +106,10 @@ impl PeerState {
         first_zxid: Zxid,
     ) -> Option<Duration> {
         self.history.begin_epoch(first_zxid);
-        self.election.established(epoch);
+        self.election.set_epoch(epoch);
         let config = &self.quorums.committed;
         replica.begin_epoch(first_zxid, &print(config), config.version);
+
         let unavailable = replica.now.since(self.unavailable_since.take()?);
         replica.stats.unavailable.note_time(unavailable);
         Some(unavailable)
@@ -116,9 +118,10 @@ impl PeerState {
     /// Records in the metrics how long an election has taken. As in Apache's servers, an observer
     /// does not count the elections of others. A leader that a reconfiguration has determined was
     /// not elected.
-    pub(super) fn count_election(&mut self, replica: &mut Replica) {
-        let began = self.election_began.take();
-        if let Some(began) = began.filter(|_| !self.quorums.committed.is_observer(self.me)) {
+    pub(super) fn record_election_time(&mut self, replica: &mut Replica) {
+        if let Some(began) = self.election_began.take()
+            && !self.quorums.committed.is_observer(self.me)
+        {
             replica.stats.elections.note_time(replica.now.since(began));
         }
     }

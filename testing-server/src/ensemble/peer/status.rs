@@ -4,8 +4,8 @@ use znode::Moment;
 
 use super::{QuorumPeer, Role};
 use crate::core::admin::figures::Figures;
-use crate::ensemble::zab::leader::Phase as Leading;
-use crate::ensemble::zab::learner::Phase as Learning;
+use crate::ensemble::zab::leader::Phase as LeaderPhase;
+use crate::ensemble::zab::learner::Phase as LearnerPhase;
 
 /// The sizes of the latest, the smallest and the largest proposal in bytes; -1 before the first
 /// proposal.
@@ -62,15 +62,15 @@ impl QuorumPeer {
         match &self.role {
             Role::Looking => "looking - election",
             Role::Leading(leader) => match leader.phase {
-                Leading::Broadcast => "leading - broadcast",
-                Leading::Synchronization => "leading - synchronization",
+                LeaderPhase::Broadcast => "leading - broadcast",
+                LeaderPhase::Synchronization => "leading - synchronization",
                 _ => "leading - discovery",
             },
             Role::Learning(learner) => match (learner.is_observer, learner.phase) {
-                (false, Learning::Serving) => "following - broadcast",
-                (true, Learning::Serving) => "observing - broadcast",
-                (false, phase) if phase >= Learning::Receiving => "following - synchronization",
-                (true, phase) if phase >= Learning::Receiving => "observing - synchronization",
+                (false, LearnerPhase::Serving) => "following - broadcast",
+                (true, LearnerPhase::Serving) => "observing - broadcast",
+                (false, phase) if phase >= LearnerPhase::Receiving => "following - synchronization",
+                (true, phase) if phase >= LearnerPhase::Receiving => "observing - synchronization",
                 (false, _) => "following - discovery",
                 (true, _) => "observing - discovery",
             },
@@ -81,8 +81,11 @@ impl QuorumPeer {
     pub(crate) fn put_figures(&self, now: Moment, figures: &mut Figures) {
         figures.gauge("quorum_size", self.state.quorums.committed.voters().count());
         figures.text("peer_state", self.describe());
+
         let Role::Leading(leader) = &self.role else { return };
-        let (mut followers, mut non_voters, mut observers) = (0, 0, 0);
+        let mut followers = 0;
+        let mut non_voters = 0;
+        let mut observers = 0;
         for (sid, is_observer) in leader.serving() {
             match (is_observer, self.state.quorums.is_voter(sid)) {
                 (true, _) => observers += 1,
@@ -90,11 +93,13 @@ impl QuorumPeer {
                 (false, false) => non_voters += 1,
             }
         }
+
         figures.gauge("learners", leader.learners().count());
         figures.gauge("synced_followers", followers);
         figures.gauge("synced_non_voting_followers", non_voters);
         figures.gauge("synced_observers", observers);
         figures.gauge("pending_syncs", leader.pending_syncs());
+
         let uptime = leader.serves_since.map_or(0, |since| now.since(since).as_millis());
         figures.gauge("leader_uptime", uptime);
         figures.gauge("last_proposal_size", leader.sizes.last);

@@ -31,12 +31,13 @@ impl QuorumConfig {
         };
         let next = Self { version, ..next? };
         next.check_readable()?;
-        let least = if standalone_enabled { 2 } else { 1 };
+
+        let voters_min = if standalone_enabled { 2 } else { 1 };
         let voters = next.voters().count();
-        if voters < least {
+        if voters < voters_min {
             return Err(InvalidConfig::rule(format!(
-                "too few voting servers in the new configuration: {voters}; at least {least} are \
-                 required"
+                "too few voting servers in the new configuration: {voters}; at least {voters_min} \
+                 are required"
             )));
         }
         Ok(next)
@@ -47,6 +48,7 @@ impl QuorumConfig {
         let next = parse(&members.replace(',', "\n"))?;
         let voters = next.voters().count();
         let observers = next.members.len() - voters;
+
         // Apache's parser also refuses such a file, with its own error.
         if voters == 0 && !standalone_enabled {
             return Err(InvalidConfig::Voters("at least 1 member must be a participant"));
@@ -68,38 +70,33 @@ impl QuorumConfig {
                        one; send the list of all members";
             return Err(InvalidConfig::rule(why));
         }
+
         let mut next = self.clone();
-        for leaving in items(leaving) {
-            let sid = leaving.parse().map(Sid);
-            next.members.remove(&sid.map_err(|_| {
-                let why = format!("leaving member {leaving:?}: must be the number of a server");
-                InvalidConfig::number(why)
-            })?);
-        }
-        let mut places = AddressIndex::default();
-        next.members.iter().for_each(|(sid, member)| places.add(*sid, member));
-        for joiner in items(joining) {
-            let wrong = |why: &str| InvalidConfig::rule(format!("{joiner}: {why}"));
-            let (name, spec) = match joiner.split('=').map(str::trim).collect::<Vec<_>>()[..] {
-                [name, spec] if !name.is_empty() && !spec.is_empty() => (name, spec),
-                _ => return Err(wrong("must be server.N=host:port:port[:role];port")),
+        for leaver in items(leaving) {
+            let Ok(sid) = leaver.parse() else {
+                let why = format!("leaving member {leaver:?}: must be the number of a server");
+                return Err(InvalidConfig::number(why));
             };
-            let sid = number(name.rsplit('.').next().unwrap_or(name)).map(Sid);
-            let sid = sid.map_err(|_| {
-                let why = "must begin with server.N, where N is a number";
-                InvalidConfig::number(format!("{joiner}: {why}"))
-            })?;
-            let member = spec.parse::<Member>().map_err(|error| wrong(&error.to_string()))?;
-            if member.client.is_none() {
-                return Err(wrong("must end with a client port, such as ;2181"));
-            }
+            next.members.remove(&Sid(sid));
+        }
+
+        let mut addresses = AddressIndex::default();
+        for (sid, member) in &next.members {
+            addresses.add(*sid, member);
+        }
+
+        for joiner in items(joining) {
+            let (sid, member) = parse_joiner(joiner)?;
+            // A member that is changed may keep its own addresses.
             if let Some(before) = next.members.remove(&sid) {
-                places.remove(sid, &before);
+                addresses.remove(sid, &before);
             }
-            if let Some((other, (host, port))) = places.shared(&member) {
-                return Err(wrong(&format!("{other} already uses {host}:{port}")));
+            if let Some((other, (host, port))) = addresses.conflict(&member) {
+                let why = format!("{joiner}: {other} already uses {host}:{port}");
+                return Err(InvalidConfig::rule(why));
             }
-            places.add(sid, &member);
+
+            addresses.add(sid, &member);
             next.members.insert(sid, member);
         }
         Ok(next)
@@ -124,6 +121,28 @@ impl QuorumConfig {
             current_config_id: -1,
         }
     }
+}
+
+/// Parses one item of the list of joining servers: `server.N=…`.
+fn parse_joiner(joiner: &str) -> Result<(Sid, Member), InvalidConfig> {
+    let invalid = |why: &str| InvalidConfig::rule(format!("{joiner}: {why}"));
+    let parts: Vec<&str> = joiner.split('=').map(str::trim).collect();
+    let (key, value) = match parts[..] {
+        [key, value] if !key.is_empty() && !value.is_empty() => (key, value),
+        _ => return Err(invalid("must be server.N=host:port:port[:role];port")),
+    };
+
+    // Apache's server also reads only what follows the last dot.
+    let Ok(sid) = number(key.rsplit('.').next().unwrap_or(key)) else {
+        let why = "must begin with server.N, where N is a number";
+        return Err(InvalidConfig::number(format!("{joiner}: {why}")));
+    };
+
+    let member = value.parse::<Member>().map_err(|error| invalid(&error.to_string()))?;
+    if member.client.is_none() {
+        return Err(invalid("must end with a client port, such as ;2181"));
+    }
+    Ok((Sid(sid), member))
 }
 
 /// Returns the items of a comma-separated list. Empty items are omitted.
@@ -153,7 +172,7 @@ impl AddressIndex {
     }
 
     /// Returns a server that listens at an address of `member`, and this address.
-    fn shared<'a>(&self, member: &'a Member) -> Option<(Sid, (&'a str, u16))> {
+    fn conflict<'a>(&self, member: &'a Member) -> Option<(Sid, (&'a str, u16))> {
         member.listening_addresses().find_map(|(host, port)| {
             let sids = self.0.get(&(host.to_owned(), port))?;
             Some((*sids.first()?, (host, port)))

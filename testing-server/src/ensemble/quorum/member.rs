@@ -70,27 +70,9 @@ impl FromStr for Member {
         // Apache's servers ignore empty parts at the end, as in `h:1:2;`.
         let text = text.trim_end_matches(';');
         let mut parts = text.split(';');
-        let (mut addresses, mut role) = (Vec::new(), None);
-        for address in parts.next().unwrap_or_default().trim_end_matches('|').split('|') {
-            let (host, rest) = split_host(address.trim_end_matches(':'))?;
-            let ports: Vec<&str> = rest.split(':').collect();
-            let (quorum, election, named) = match ports[..] {
-                [quorum, election] => (quorum, election, None),
-                [quorum, election, role] => (quorum, election, Some(role.trim().parse()?)),
-                _ => return Err(invalid()),
-            };
-            let (quorum_port, election_port) = (port(quorum)?, port(election)?);
-            if quorum_port == election_port {
-                let why = "the quorum port and the election port must be different";
-                return Err(InvalidMember(why.to_owned()));
-            }
-            if named.is_some() && role.is_some() && named != role {
-                let why = "all addresses of a server must have the same role";
-                return Err(InvalidMember(why.to_owned()));
-            }
-            role = named.or(role);
-            addresses.push(MemberAddress { host: host.to_owned(), quorum_port, election_port });
-        }
+        let (addresses, role) = parse_addresses(parts.next().unwrap_or_default())?;
+
+        // The first address for clients may be empty if a second one follows, as in `h:1:2;;3`.
         let has_secure = text.matches(';').count() > 1;
         let client = parts.next().filter(|text| !(text.is_empty() && has_secure));
         let client = client.map(client_address).transpose()?;
@@ -98,9 +80,40 @@ impl FromStr for Member {
         if parts.next().is_some() {
             return Err(invalid());
         }
-        let role = role.unwrap_or(Role::Participant);
+
         Ok(Self { addresses, role, client, secure_client })
     }
+}
+
+/// Parses the addresses for other members, which `|` separates, and the role that they name.
+fn parse_addresses(text: &str) -> Result<(Vec<MemberAddress>, Role), InvalidMember> {
+    let mut addresses = Vec::new();
+    let mut role = None;
+
+    for address in text.trim_end_matches('|').split('|') {
+        let (host, rest) = split_host(address.trim_end_matches(':'))?;
+        let fields: Vec<&str> = rest.split(':').collect();
+        let (quorum, election, named_role) = match fields[..] {
+            [quorum, election] => (quorum, election, None),
+            [quorum, election, role] => (quorum, election, Some(role.trim().parse()?)),
+            _ => return Err(invalid()),
+        };
+
+        let quorum_port = port(quorum)?;
+        let election_port = port(election)?;
+        if quorum_port == election_port {
+            let why = "the quorum port and the election port must be different";
+            return Err(InvalidMember(why.to_owned()));
+        }
+        if named_role.is_some() && role.is_some() && named_role != role {
+            let why = "all addresses of a server must have the same role";
+            return Err(InvalidMember(why.to_owned()));
+        }
+
+        role = named_role.or(role);
+        addresses.push(MemberAddress { host: host.to_owned(), quorum_port, election_port });
+    }
+    Ok((addresses, role.unwrap_or(Role::Participant)))
 }
 
 /// Splits `host:rest` at the colon after the host. An IPv6 address must be in brackets.
@@ -126,6 +139,7 @@ fn client_address(text: &str) -> Result<(String, u16), InvalidMember> {
     if let Ok(port) = text.parse() {
         return Ok(("0.0.0.0".to_owned(), port));
     }
+
     let (host, rest) = split_host(text)?;
     Ok((host.to_owned(), port(rest)?))
 }
@@ -180,18 +194,22 @@ impl fmt::Display for Role {
 /// Formats the member as in the node `/zookeeper/config`.
 impl fmt::Display for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, address) in self.addresses.iter().enumerate() {
-            let bar = if at == 0 { "" } else { "|" };
+        for (index, address) in self.addresses.iter().enumerate() {
+            let separator = if index == 0 { "" } else { "|" };
             let MemberAddress { host, quorum_port, election_port } = address;
-            write!(f, "{bar}{}:{quorum_port}:{election_port}", Bracketed(host))?;
+            write!(f, "{separator}{}:{quorum_port}:{election_port}", Bracketed(host))?;
         }
         write!(f, ":{}", self.role)?;
+
         if let Some((host, port)) = &self.client {
             write!(f, ";{}:{port}", Bracketed(host))?;
         }
         if let Some((host, port)) = &self.secure_client {
-            let none = if self.client.is_none() { ";" } else { "" };
-            write!(f, "{none};{}:{port}", Bracketed(host))?;
+            // The address with TLS is always the second one.
+            if self.client.is_none() {
+                f.write_str(";")?;
+            }
+            write!(f, ";{}:{port}", Bracketed(host))?;
         }
         Ok(())
     }

@@ -52,8 +52,7 @@ pub(crate) struct QuorumConfig {
 impl QuorumConfig {
     /// Creates a configuration without groups, in which a majority of all voters is a quorum.
     pub(crate) fn majority(members: BTreeMap<Sid, Member>) -> Self {
-        let (groups, weights) = (BTreeMap::new(), BTreeMap::new());
-        Self { version: Zxid::ZERO, members, groups, weights }
+        Self { version: Zxid::ZERO, members, groups: BTreeMap::new(), weights: BTreeMap::new() }
     }
 
     /// Returns whether there are no groups, so that a majority of all voters is a quorum.
@@ -82,14 +81,20 @@ impl QuorumConfig {
             let all = self.voters().count();
             return self.voters().filter(|sid| agrees(*sid)).count() > all / 2;
         }
-        let weighty = self.groups.values().filter(|group| self.group_weight(group, |_| true) > 0);
-        let (mut all, mut agreeing) = (0, 0);
-        for group in weighty {
-            let half = self.group_weight(group, |_| true) / 2;
-            all += 1;
-            agreeing += usize::from(self.group_weight(group, &agrees) > half);
+
+        let mut groups = 0;
+        let mut agreeing_groups = 0;
+        for group in self.groups.values() {
+            let total_weight = self.group_weight(group, |_| true);
+            // As in Apache ZooKeeper, a group without weight does not count at all.
+            if total_weight > 0 {
+                groups += 1;
+                if self.group_weight(group, &agrees) > total_weight / 2 {
+                    agreeing_groups += 1;
+                }
+            }
         }
-        agreeing > all / 2
+        agreeing_groups > groups / 2
     }
 
     /// Returns whether a server is an observer. The result is `false` if the server is not a
@@ -118,12 +123,12 @@ impl QuorumConfig {
     /// Returns whether a server is a voter both in this configuration and in `next`, with the same
     /// addresses for its learners.
     pub(crate) fn keeps_voter(&self, sid: Sid, next: &Self) -> bool {
-        let place = |config: &Self| {
+        let quorum_addresses = |config: &Self| {
             let member = config.members.get(&sid).filter(|member| member.votes())?;
-            let places = member.addresses.iter().map(|at| (at.host.clone(), at.quorum_port));
-            Some(places.collect::<BTreeSet<_>>())
+            let addresses = member.addresses.iter().map(|at| (at.host.clone(), at.quorum_port));
+            Some(addresses.collect::<BTreeSet<_>>())
         };
-        place(self).is_some_and(|before| place(next) == Some(before))
+        quorum_addresses(self).is_some_and(|before| quorum_addresses(next) == Some(before))
     }
 
     fn group_weight(&self, group: &BTreeSet<Sid>, counts: impl Fn(Sid) -> bool) -> i64 {
@@ -168,12 +173,13 @@ impl Quorums {
     pub(crate) fn record_proposed(&mut self, config: QuorumConfig) -> bool {
         let proposed = Some(config).filter(|config| config.version > self.committed.version);
         let version = |config: &Option<QuorumConfig>| config.as_ref().map(|config| config.version);
+
         // A version identifies exactly one configuration.
-        let is_news = version(&proposed) != version(&self.proposed);
-        if is_news {
-            self.proposed = proposed;
+        if version(&proposed) == version(&self.proposed) {
+            return false;
         }
-        is_news
+        self.proposed = proposed;
+        true
     }
 
     /// Commits a configuration if it is newer than the committed one. Returns the previous
@@ -182,10 +188,11 @@ impl Quorums {
         if config.version <= self.committed.version {
             return None;
         }
+
         self.printed = text::print(&config);
         let before = std::mem::replace(&mut self.committed, config);
-        let version = self.committed.version;
-        self.proposed = self.proposed.take().filter(|proposed| proposed.version > version);
+        // A newer proposal is still in progress.
+        self.proposed.take_if(|proposed| proposed.version <= self.committed.version);
         Some(before)
     }
 

@@ -43,8 +43,9 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Property>, InvalidLine> {
     let mut properties = Vec::new();
     for Entry { line, joined, .. } in entries(text).filter(|entry| !entry.joined.is_empty()) {
         let (key, value) = split(&joined);
-        let wrong = |why| InvalidLine { line, why };
-        let (key, value) = (unescape(key).map_err(wrong)?, unescape(value).map_err(wrong)?);
+        let invalid = |why| InvalidLine { line, why };
+        let key = unescape(key).map_err(invalid)?;
+        let value = unescape(value).map_err(invalid)?;
         properties.push(Property { line, key, value });
     }
     Ok(properties)
@@ -53,8 +54,9 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Property>, InvalidLine> {
 /// Returns the last value of a key, or `None` if the text does not contain the key. Other lines of
 /// the text may be invalid.
 pub(crate) fn last_value(text: &str, key: &str) -> Option<String> {
-    let is_it = |entry: &Entry<'_>| entry.key().is_some_and(|found| found.trim() == key);
-    let last = entries(text).filter(is_it).last()?;
+    let has_key = |entry: &Entry<'_>| entry.key().is_some_and(|found| found.trim() == key);
+    let last = entries(text).filter(has_key).last()?;
+
     let (_, value) = split(&last.joined);
     let value = unescape(value).unwrap_or_else(|_| value.to_owned());
     Some(value.trim().to_owned())
@@ -77,6 +79,7 @@ pub(crate) fn push(text: &mut String, key: &str, value: &str) {
         // An empty line ends the last property.
         text.push('\n');
     }
+
     text.push_str(key);
     text.push('=');
     for c in value.chars() {
@@ -145,15 +148,22 @@ impl Entry<'_> {
     }
 }
 
+/// Splits a text into its entries.
 fn entries(text: &str) -> impl Iterator<Item = Entry<'_>> {
-    let (mut rest, mut line) = (text, 1);
+    let mut rest = text;
+    let mut line = 1;
     std::iter::from_fn(move || {
-        let (start, first_line) = (rest, line);
+        let start = rest;
+        let first_line = line;
+
         let mut joined = String::new();
         while !rest.is_empty() {
             let (natural, behind) = split_line(rest);
-            (rest, line) = (behind, line + 1);
+            rest = behind;
+            line += 1;
+
             let natural = natural.trim_end_matches(LINE_ENDS).trim_start_matches(BLANKS);
+            // Only the first line can be a comment, and a comment is never continued.
             if joined.is_empty() && natural.starts_with(['#', '!']) {
                 break;
             }
@@ -161,8 +171,10 @@ fn entries(text: &str) -> impl Iterator<Item = Entry<'_>> {
             if !ends_in_continuation(natural) {
                 break;
             }
+            // Remove the backslash.
             joined.pop();
         }
+
         let lines = &start[..start.len() - rest.len()];
         (!lines.is_empty()).then_some(Entry { line: first_line, lines, joined })
     })
@@ -193,6 +205,7 @@ fn split(line: &str) -> (&str, &str) {
         escaped = c == '\\' && !escaped;
         ends
     });
+
     let Some(end) = end else { return (line, "") };
     let (key, rest) = line.split_at(end);
     let rest = rest.trim_start_matches(BLANKS);
@@ -227,6 +240,7 @@ fn unescape(text: &str) -> Result<String, &'static str> {
         }
         units.extend_from_slice(c.encode_utf16(&mut [0; 2]));
     }
+
     String::from_utf16(&units).map_err(|_| {
         "the escape sequences from `\\ud800` to `\\udfff` are valid only in pairs, because each of \
          them is half of a character"

@@ -70,19 +70,25 @@ impl fmt::Display for InvalidConfig {
 
 /// Parses a configuration in the format that servers send to each other and write to files.
 ///
+/// # Errors
 /// One of the lines is invalid. The error contains the line. Or there are groups, and a voter is in
 /// none of them, or a server in two.
 pub(crate) fn parse(text: &str) -> Result<QuorumConfig, InvalidConfig> {
+    let properties =
+        properties::parse(text).map_err(|error| InvalidConfig::number(error.to_string()))?;
+
     let mut config = QuorumConfig::majority(BTreeMap::new());
-    let properties = properties::parse(text);
-    for property in properties.map_err(|error| InvalidConfig::number(error.to_string()))? {
-        let (key, value) = (property.key.trim(), property.value.trim());
-        let taken = match key {
-            "version" => version(value).map(|version| config.version = version),
-            _ => config.take(key, value),
-        };
-        taken.map_err(|error| error.of_line(key, value))?;
+    for property in properties {
+        let key = property.key.trim();
+        let value = property.value.trim();
+        let with_line = |error: InvalidConfig| error.of_line(key, value);
+        if key == "version" {
+            config.version = version(value).map_err(with_line)?;
+        } else {
+            config.take(key, value).map_err(with_line)?;
+        }
     }
+
     config.check_groups()?;
     Ok(config)
 }
@@ -132,6 +138,7 @@ impl QuorumConfig {
             InvalidConfig::rule(allowed)
         };
         let (family, id) = key.split_once('.').ok_or_else(unknown)?;
+
         match family {
             "server" => {
                 let sid = Sid(number(id)?);
@@ -164,6 +171,7 @@ impl QuorumConfig {
         if self.is_majority() {
             return Ok(());
         }
+
         let mut grouped = BTreeSet::new();
         for (group, sids) in &self.groups {
             if let Some(twice) = sids.iter().find(|sid| !grouped.insert(**sid)) {
@@ -171,6 +179,7 @@ impl QuorumConfig {
                 return Err(InvalidConfig::rule(why));
             }
         }
+
         match self.voters().find(|sid| !grouped.contains(sid)) {
             Some(sid) => Err(InvalidConfig::rule(format!(
                 "{sid}: is in no group; if there are group.N lines, each voter must be in a group"
@@ -198,37 +207,44 @@ impl QuorumConfig {
             let why = format!("the configuration has {len} bytes: must be at most {LEN_MAX}");
             return Err(InvalidConfig::rule(why));
         }
-        match parse(&text) {
-            Ok(read) if read == *self => {}
-            Ok(read) => {
-                let read = print(&read);
-                let known: BTreeSet<&str> = read.lines().collect();
-                let line = text.lines().find(|line| !known.contains(line)).unwrap_or_default();
-                let key = line.split('=').next();
-                let other = read.lines().find(|other| other.split('=').next() == key);
-                let other = other.unwrap_or_default();
-                let why = format!("other servers misread the new line {line:?} as {other:?}");
-                return Err(InvalidConfig::rule(why));
-            }
-            Err(error) => {
-                let why = "the new configuration contains a line that other servers cannot read";
-                return Err(InvalidConfig::rule(format!("{why}: {error}")));
-            }
-        }
+        self.check_round_trip(&text)?;
+
         for (sid, member) in &self.members {
             if member.secure_client.is_some() {
                 let why = "must have only one port for clients; ZooKeeper 3.9 cannot read a second";
                 return Err(InvalidConfig::rule(format!("{sid}: {why}")));
             }
         }
-        let weighs = |sid: &Sid| self.is_voter(*sid) || self.weights.contains_key(sid);
-        match self.groups.values().flatten().find(|sid| !weighs(sid)) {
-            Some(sid) => {
-                let why = "this observer is in a group, so ZooKeeper 3.9 requires its weight";
-                Err(InvalidConfig::rule(format!("{sid}: {why}; add a line weight.{}", sid.0)))
-            }
-            None => Ok(()),
+
+        let has_weight = |sid: &Sid| self.is_voter(*sid) || self.weights.contains_key(sid);
+        if let Some(sid) = self.groups.values().flatten().find(|sid| !has_weight(sid)) {
+            let why = "this observer is in a group, so ZooKeeper 3.9 requires its weight";
+            return Err(InvalidConfig::rule(format!("{sid}: {why}; add a line weight.{}", sid.0)));
         }
+        Ok(())
+    }
+
+    /// Checks that `text`, which is this configuration as text, is parsed as the same
+    /// configuration.
+    fn check_round_trip(&self, text: &str) -> Result<(), InvalidConfig> {
+        let parsed = parse(text).map_err(|error| {
+            let why = "the new configuration contains a line that other servers cannot read";
+            InvalidConfig::rule(format!("{why}: {error}"))
+        })?;
+        if parsed == *self {
+            return Ok(());
+        }
+
+        // Find the first line that differs, and what has become of it.
+        let reprinted = print(&parsed);
+        let kept_lines: BTreeSet<&str> = reprinted.lines().collect();
+        let line = text.lines().find(|line| !kept_lines.contains(line)).unwrap_or_default();
+        let key = line.split('=').next();
+        let misread = reprinted.lines().find(|other| other.split('=').next() == key);
+        let misread = misread.unwrap_or_default();
+
+        let why = format!("other servers misread the new line {line:?} as {misread:?}");
+        Err(InvalidConfig::rule(why))
     }
 }
 
@@ -244,13 +260,16 @@ pub(crate) fn print(config: &QuorumConfig) -> String {
 /// Formats a configuration without its version, for a file whose name contains the version.
 pub(crate) fn print_members(config: &QuorumConfig) -> String {
     let mut text = String::new();
+
     for (sid, member) in &config.members {
         let _ = writeln!(text, "{sid}={member}");
     }
+
     for (group, sids) in &config.groups {
         let sids: Vec<String> = sids.iter().map(|sid| sid.0.to_string()).collect();
         let _ = writeln!(text, "group.{group}={}", sids.join(":"));
     }
+
     for (sid, weight) in &config.weights {
         let _ = writeln!(text, "weight.{}={weight}", sid.0);
     }

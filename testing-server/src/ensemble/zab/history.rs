@@ -21,6 +21,12 @@ pub(crate) struct Entry {
     pub(crate) bytes: Bytes,
 }
 
+/// Returns the first zxid of an epoch. It belongs to no transaction, and packets use it to refer to
+/// the epoch.
+pub(crate) fn first_zxid_of(epoch: u32) -> Zxid {
+    Zxid(i64::from(epoch) << 32)
+}
+
 /// Returns whether a transaction can directly follow the transaction `last`. This is the case if it
 /// has the next zxid, or if it is the first one of a later epoch. The first transaction of an epoch
 /// has the counter 1.
@@ -39,7 +45,7 @@ pub(crate) fn first_after(entries: &VecDeque<Entry>, zxid: Zxid) -> Option<Zxid>
 
 /// How a leader brings a learner to the leader's own history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Plan {
+pub(crate) enum SyncPlan {
     /// Send the transactions after this zxid. The learner has all earlier ones.
     Diff(Zxid),
     /// Let the learner remove all transactions after this zxid from its log. Then send the leader's
@@ -49,7 +55,7 @@ pub(crate) enum Plan {
     Snap,
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for SyncPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Diff(zxid) => write!(f, "DIFF after {zxid}"),
@@ -88,6 +94,7 @@ impl CommittedLog {
     pub(crate) fn push(&mut self, entry: Entry) {
         self.len += entry.bytes.len();
         self.entries.push_back(entry);
+
         let len_max = self.count_max.saturating_mul(ENTRY_LEN_MEAN_MAX);
         while (self.entries.len() > self.count_max || self.len > len_max)
             && let Some(first) = self.entries.pop_front()
@@ -154,6 +161,7 @@ impl History {
                 entry.zxid
             ));
         }
+
         self.tail.push_back(entry);
         Ok(())
     }
@@ -181,6 +189,7 @@ impl History {
         if self.tail.front()?.zxid > ready {
             return None;
         }
+
         let entry = self.tail.pop_front()?;
         self.remember(entry.clone());
         Some(entry)
@@ -227,40 +236,49 @@ impl History {
         if self.applied.last() > zxid {
             return false;
         }
+
         self.tail.retain(|entry| entry.zxid <= zxid);
         self.persisted = self.persisted.min(zxid);
         true
     }
 
-    /// Returns how to bring a learner to the history of this server up to `committed`. `peer` is the
-    /// last zxid in the learner's log.
-    pub(crate) fn plan(&self, peer: Zxid, committed: Zxid) -> Plan {
+    /// Returns how to bring a learner to the history of this server up to `committed`.
+    /// `learner_last` is the last zxid in the learner's log.
+    pub(crate) fn plan(&self, learner_last: Zxid, committed: Zxid) -> SyncPlan {
+        let last_committed = self.floor(committed).unwrap_or(self.applied.base);
+        let Some(floor) = self.floor(learner_last) else {
+            // The learner lacks transactions that are no longer in memory, or has lost its data.
+            return SyncPlan::Snap;
+        };
+        let common = floor.min(last_committed);
+
+        // A learner at the first zxid of an epoch has exactly the initial history of that epoch's
+        // leader. This server has that history too, since it could not lead otherwise.
+        if common == learner_last || learner_last.counter() == 0 {
+            return SyncPlan::Diff(common);
+        }
+
         // The learner's log is truncated only within one epoch or at the end of this server's
         // history. New transactions are added only after a zxid that is in this history. So no
         // transaction can be missing in between (ZOOKEEPER-2418, 4352).
-        let last = self.floor(committed).unwrap_or(self.applied.base);
-        let Some(place) = self.floor(peer).map(|place| place.min(last)) else {
-            return Plan::Snap;
-        };
-        // A learner at the first zxid of an epoch has exactly the initial history of that epoch's
-        // leader. This server has that history too, since it could not lead otherwise.
-        if place == peer || peer.counter() == 0 {
-            return Plan::Diff(place);
+        if common == last_committed || common.epoch() == learner_last.epoch() {
+            SyncPlan::Trunc(common)
+        } else {
+            SyncPlan::Snap
         }
-        if place == last || place.epoch() == peer.epoch() { Plan::Trunc(place) } else { Plan::Snap }
     }
 
     /// Returns the highest zxid in the history that is not higher than `zxid`.
     fn floor(&self, zxid: Zxid) -> Option<Zxid> {
-        let places = self.applied.entries.iter().chain(&self.tail).map(|entry| entry.zxid);
-        let places = std::iter::once(self.applied.base).chain(places);
-        places.take_while(|place| *place <= zxid).last()
+        let logged = self.applied.entries.iter().chain(&self.tail).map(|entry| entry.zxid);
+        let known = std::iter::once(self.applied.base).chain(logged);
+        known.take_while(|known| *known <= zxid).last()
     }
 
-    /// Returns all transactions whose zxid is higher than `place`.
-    pub(crate) fn entries_after(&self, place: Zxid) -> impl Iterator<Item = &Entry> {
+    /// Returns all transactions whose zxid is higher than `zxid`.
+    pub(crate) fn entries_after(&self, zxid: Zxid) -> impl Iterator<Item = &Entry> {
         let entries = self.applied.entries.iter().chain(&self.tail);
-        entries.filter(move |entry| entry.zxid > place)
+        entries.filter(move |entry| entry.zxid > zxid)
     }
 }
 
@@ -287,12 +305,12 @@ mod tests {
         history.set_committed_log(applied);
         assert_eq!(history.last_logged(), zxid(2, 1));
         let plan = |peer| history.plan(peer, zxid(2, 1));
-        assert_eq!(plan(zxid(2, 1)), Plan::Diff(zxid(2, 1)));
-        assert_eq!(plan(zxid(1, 3)), Plan::Diff(zxid(1, 3)));
+        assert_eq!(plan(zxid(2, 1)), SyncPlan::Diff(zxid(2, 1)));
+        assert_eq!(plan(zxid(1, 3)), SyncPlan::Diff(zxid(1, 3)));
         assert_eq!(history.entries_after(zxid(1, 3)).count(), 2);
         // The limit on kept transactions applies to these transactions too.
-        assert_eq!(plan(zxid(1, 2)), Plan::Snap);
-        assert_eq!(plan(zxid(2, 5)), Plan::Trunc(zxid(2, 1)));
+        assert_eq!(plan(zxid(1, 2)), SyncPlan::Snap);
+        assert_eq!(plan(zxid(2, 5)), SyncPlan::Trunc(zxid(2, 1)));
     }
 
     /// Returns a history with four transactions. 1.3, 1.4 and 2.1 are applied, and 2.2 is only
@@ -334,22 +352,22 @@ mod tests {
     fn learner_removes_transactions_that_the_leader_lacks() {
         let history = history();
         for (peer, plan) in [
-            (zxid(2, 2), Plan::Diff(zxid(2, 2))),
-            (zxid(1, 4), Plan::Diff(zxid(1, 4))),
-            (zxid(1, 2), Plan::Diff(zxid(1, 2))),
-            (zxid(2, 0), Plan::Diff(zxid(1, 4))),
+            (zxid(2, 2), SyncPlan::Diff(zxid(2, 2))),
+            (zxid(1, 4), SyncPlan::Diff(zxid(1, 4))),
+            (zxid(1, 2), SyncPlan::Diff(zxid(1, 2))),
+            (zxid(2, 0), SyncPlan::Diff(zxid(1, 4))),
             // The end of its log contains transactions that the leader does not have.
-            (zxid(2, 3), Plan::Trunc(zxid(2, 2))),
-            (zxid(1, 7), Plan::Trunc(zxid(1, 4))),
-            (zxid(7, 1), Plan::Trunc(zxid(2, 2))),
+            (zxid(2, 3), SyncPlan::Trunc(zxid(2, 2))),
+            (zxid(1, 7), SyncPlan::Trunc(zxid(1, 4))),
+            (zxid(7, 1), SyncPlan::Trunc(zxid(2, 2))),
             // The learner is too far behind, or its history is unrelated.
-            (zxid(1, 1), Plan::Snap),
-            (zxid(0, 0), Plan::Snap),
+            (zxid(1, 1), SyncPlan::Snap),
+            (zxid(0, 0), SyncPlan::Snap),
         ] {
             assert_eq!(history.plan(peer, zxid(2, 2)), plan, "{peer}");
         }
         // Uncommitted proposals are sent again, even to learners that already have them.
-        assert_eq!(history.plan(zxid(2, 2), zxid(2, 1)), Plan::Trunc(zxid(2, 1)));
+        assert_eq!(history.plan(zxid(2, 2), zxid(2, 1)), SyncPlan::Trunc(zxid(2, 1)));
     }
 
     #[test]
@@ -362,8 +380,8 @@ mod tests {
             history.take_ready().unwrap();
         }
         let last = history.last_logged();
-        assert_eq!(history.plan(zxid(1, 9), last), Plan::Snap);
-        assert_eq!(history.plan(zxid(1, 10), last), Plan::Diff(zxid(1, 10)));
+        assert_eq!(history.plan(zxid(1, 9), last), SyncPlan::Snap);
+        assert_eq!(history.plan(zxid(1, 10), last), SyncPlan::Diff(zxid(1, 10)));
         assert_eq!(history.entries_after(zxid(1, 10)).count(), COMMITTED_LOG_COUNT);
     }
 

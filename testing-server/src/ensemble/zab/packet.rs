@@ -11,51 +11,63 @@ pub(crate) const PROTOCOL: i32 = 0x1_0000;
 /// The end mark of a snapshot that is sent to a learner.
 pub(crate) const SNAPSHOT_END: &[u8] = b"BenWasHere";
 
-/// The type of a packet. In the descriptions, `L→M` means that a learner sends it to the leader,
-/// and `M→L` that the leader sends it to a learner.
+/// The type of a packet. Each description links to the method that receives the packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// `L→M`: a client's write or `sync`, or a request to create or close a session.
+    /// [To the leader](super::leader::LeaderRole::on_request): a client's write or `sync`, or a
+    /// request to create or close a session.
     Request,
-    /// `M→L`: a transaction that the learner must write to its log.
+    /// [To a learner](super::learner::LearnerRole::on_proposal): a transaction that it must write
+    /// to its log.
     Proposal,
-    /// `L→M`: the learner has written a transaction to its disk, or follows a new leader.
+    /// [To the leader](super::leader::LeaderRole::on_ack): the learner has written a transaction to
+    /// its disk, or [the history of a new leader](super::leader::LeaderRole::on_new_leader_ack).
     Ack,
-    /// `M→L`: a transaction is committed.
+    /// [To a learner](super::learner::LearnerRole::on_commit): a transaction is committed.
     Commit,
-    /// Both directions: a ping and the reply to it. The reply contains the sessions that were
+    /// [To a learner](super::learner::LearnerRole::on_ping): a ping.
+    /// [The reply](super::leader::LeaderRole::on_ping_reply) contains the sessions that were
     /// active.
     Ping,
-    /// Both directions: the question whether a session exists that a client wants to resume on the
-    /// learner, and the answer.
+    /// [To the leader](super::leader::LeaderRole::on_revalidate): a client wants to resume a
+    /// session on the learner. [The reply](super::learner::LearnerRole::on_revalidate_reply) says
+    /// whether the session exists.
     Revalidate,
-    /// `M→L`: the reply to a forwarded `sync`. The leader has sent all transactions that were
-    /// committed before.
+    /// [To a learner](super::learner::LearnerRole::on_sync_reply): the reply to a forwarded `sync`.
+    /// The leader has sent all transactions that were committed before.
     Sync,
-    /// `M→L`, only to observers: a committed transaction.
+    /// [To an observer](super::learner::LearnerRole::on_broadcast_packet): a committed transaction.
     Inform,
-    /// `M→L`: a reconfiguration is committed.
+    /// [To a follower](super::learner::LearnerRole::on_commit_and_activate): a reconfiguration is
+    /// committed.
     CommitAndActivate,
-    /// `M→L`: the end of the new leader's history.
+    /// [To a learner](super::learner::LearnerRole::on_new_leader): the end of the new leader's
+    /// history.
     NewLeader,
-    /// `L→M`: the first packet of a follower. It contains the follower's number and the last epoch
-    /// that the follower has promised.
+    /// [To the leader](super::leader::LeaderRole::on_learner_info): the first packet of a follower.
+    /// It contains the follower's number and the last epoch that the follower has promised.
     FollowerInfo,
-    /// `M→L`: the learner can start to serve clients.
+    /// [To a learner](super::learner::LearnerRole::on_up_to_date): it can start to serve clients.
     UpToDate,
-    /// `M→L`: the transactions that the learner lacks follow.
+    /// [To a learner](super::learner::LearnerRole::on_sync_plan): the transactions that it lacks
+    /// follow.
     Diff,
-    /// `M→L`: the learner must remove all transactions after this zxid from its log.
+    /// [To a learner](super::learner::LearnerRole::on_sync_plan): it must remove all transactions
+    /// after this zxid from its log.
     Trunc,
-    /// `M→L`: a snapshot follows.
+    /// [To a learner](super::learner::LearnerRole::on_sync_plan): a snapshot follows.
     Snap,
-    /// `L→M`: the first packet of an observer, with the same content as [`Self::FollowerInfo`].
+    /// [To the leader](super::leader::LeaderRole::on_learner_info): the first packet of an
+    /// observer, with the same content as [`Self::FollowerInfo`].
     ObserverInfo,
-    /// `M→L`: the new epoch that the leader proposes.
+    /// [To a learner](super::learner::LearnerRole::on_leader_info): the new epoch that the leader
+    /// proposes.
     LeaderInfo,
-    /// `L→M`: the learner promises the epoch. Contains the last transaction in the learner's log.
+    /// [To the leader](super::leader::LeaderRole::on_ack_epoch): the learner promises the epoch.
+    /// Contains the last transaction in the learner's log.
     AckEpoch,
-    /// `M→L`, only to observers: a committed reconfiguration.
+    /// [To an observer](super::learner::LearnerRole::on_commit_and_activate): a committed
+    /// reconfiguration.
     InformAndActivate,
 }
 
@@ -161,7 +173,7 @@ record! {
 }
 
 record! {
-    /// The leader's answer to the question whether a session exists that a client wants to resume.
+    /// The leader's reply whether a session exists that a client wants to resume.
     #[derive(Copy)]
     pub struct RevalidateReply {
         /// The session that the client wants to resume.
@@ -203,10 +215,12 @@ impl<'a> Forwarded<'a> {
         let data = packet.data.ok_or(DecodeError::UnexpectedNull("data field"))?;
         let mut from = Decoder::new(data);
         let info = from.read()?;
+
         let ids = packet.authinfo.iter().flatten();
         let pair = |id: &IdRecord<'a>| Some((id.scheme.clone()?, id.id.clone()?));
         let authinfo = ids.map(pair).collect::<Option<Vec<_>>>();
         let authinfo = authinfo.ok_or(DecodeError::UnexpectedNull("client identity"))?;
+
         Ok(Self { info, body: from.rest(), authinfo })
     }
 
@@ -217,6 +231,7 @@ impl<'a> Forwarded<'a> {
             id: Some(Cow::Borrowed(&**id)),
         });
         let authinfo: Option<Vec<IdRecord<'_>>> = Some(ids.collect());
+
         // The fields of a `QuorumPacket`, without another copy of the body, which may be large.
         out.put(&Kind::Request);
         out.put(&Zxid(-1));

@@ -87,10 +87,12 @@ pub(crate) struct Reader {
 
 #[derive(Debug, Default)]
 struct Scan {
-    at: usize,
+    /// The number of bytes of the snapshot that were examined.
+    offset: usize,
     part: Part,
 }
 
+/// The part of a snapshot that comes next. A number says how many of its records are left.
 #[derive(Debug, Default, Clone, Copy)]
 enum Part {
     #[default]
@@ -115,22 +117,15 @@ impl Reader {
 
     /// Returns the next item. `bytes` must start directly after the previous item.
     pub(crate) fn next(&mut self, bytes: &[u8]) -> Next {
-        let Some(scan) = &mut self.snapshot else {
-            return match packet(bytes, !self.has_begun, self.limits) {
-                Ok(Some((range, kind))) => {
-                    self.has_begun = true;
-                    self.snapshot = (kind == Kind::Snap).then(Scan::default);
-                    Next::Packet(range)
-                }
-                Ok(None) => Next::Incomplete,
-                Err(why) => Next::Broken(why),
-            };
-        };
+        let Some(scan) = &mut self.snapshot else { return self.next_packet(bytes) };
+
         match scan.run(bytes) {
             Ok(()) => {
-                let (body, all) = (scan.at - SNAPSHOT_END.len() - 4, scan.at);
+                let end = scan.offset;
+                // The end mark has a length prefix of four bytes.
+                let body_len = end - SNAPSHOT_END.len() - 4;
                 self.snapshot = None;
-                Next::Snapshot(0..body, all)
+                Next::Snapshot(0..body_len, end)
             }
             Err(DecodeError::Truncated { needed, .. }) if needed <= self.limits.data_len_max => {
                 Next::Incomplete
@@ -145,17 +140,32 @@ impl Reader {
             Err(error) => Next::Broken(format!("cannot read another server's snapshot: {error}")),
         }
     }
+
+    fn next_packet(&mut self, bytes: &[u8]) -> Next {
+        match find_packet(bytes, !self.has_begun, self.limits) {
+            Ok(Some((range, kind))) => {
+                self.has_begun = true;
+                // A snapshot follows its packet directly, and has no length prefix.
+                if kind == Kind::Snap {
+                    self.snapshot = Some(Scan::default());
+                }
+                Next::Packet(range)
+            }
+            Ok(None) => Next::Incomplete,
+            Err(why) => Next::Broken(why),
+        }
+    }
 }
 
 /// Returns the range and the type of the first packet, or `None` if it has not arrived completely.
 /// A packet that is too long is refused as soon as its length has arrived.
-fn packet(
+fn find_packet(
     bytes: &[u8],
     is_first: bool,
     limits: PacketLimits,
 ) -> Result<Option<(Range<usize>, Kind)>, String> {
     let mut from = Decoder::new(bytes);
-    match pass_packet(&mut from, is_first, limits) {
+    match skip_packet(&mut from, is_first, limits) {
         Ok(kind) => Ok(Some((0..bytes.len() - from.remaining(), kind))),
         Err(DecodeError::Truncated { .. }) => Ok(None),
         Err(DecodeError::UnknownValue { what: FIELD_LEN, value }) => {
@@ -169,36 +179,42 @@ fn packet(
     }
 }
 
-fn pass_packet(
+/// Skips a packet, and returns its type.
+fn skip_packet(
     from: &mut Decoder<'_>,
     is_first: bool,
     limits: PacketLimits,
 ) -> Result<Kind, DecodeError> {
-    let room = |max| if is_first { FIRST_LEN_MAX } else { max };
+    let mut data_budget = if is_first { FIRST_LEN_MAX } else { limits.data_len_max };
+    let mut identities_budget = if is_first { FIRST_LEN_MAX } else { IDENTITIES_LEN_MAX };
+
     let kind = from.read()?;
-    from.read::<i64>()?;
-    pass_buffer(from, &mut room(limits.data_len_max))?;
-    let mut room = room(IDENTITIES_LEN_MAX);
+    let _zxid: i64 = from.read()?;
+    skip_buffer(from, &mut data_budget)?;
+
+    // A negative count stands for null. Each identity has at least two lengths of four bytes.
     let identities = from.read::<i32>()?;
     let count = usize::try_from(identities).unwrap_or(0);
-    if count > IDENTITIES_MAX || count * 8 > room {
+    if count > IDENTITIES_MAX || count * 8 > identities_budget {
         let value = identities.into();
         return Err(DecodeError::UnknownValue { what: IDENTITY_COUNT, value });
     }
+
+    // An identity is a scheme and an id.
     for _ in 0..count {
-        pass_buffer(from, &mut room)?;
-        pass_buffer(from, &mut room)?;
+        skip_buffer(from, &mut identities_budget)?;
+        skip_buffer(from, &mut identities_budget)?;
     }
     Ok(kind)
 }
 
-/// Skips data or a string, and subtracts its length from `room`, the number of bytes that are still
-/// allowed.
-fn pass_buffer(from: &mut Decoder<'_>, room: &mut usize) -> Result<(), DecodeError> {
+/// Skips data or a string, and subtracts its length from `budget`, the number of bytes that are
+/// still allowed.
+fn skip_buffer(from: &mut Decoder<'_>, budget: &mut usize) -> Result<(), DecodeError> {
     let len: i32 = from.clone().read()?;
-    let left = room.checked_sub(usize::try_from(len).unwrap_or(0));
-    let too_long = DecodeError::UnknownValue { what: FIELD_LEN, value: len.into() };
-    *room = left.ok_or(too_long)?;
+    let left = budget.checked_sub(usize::try_from(len).unwrap_or(0));
+    *budget = left.ok_or(DecodeError::UnknownValue { what: FIELD_LEN, value: len.into() })?;
+
     from.buffer().map(drop)
 }
 
@@ -207,45 +223,58 @@ impl Scan {
     /// twice.
     fn run(&mut self, bytes: &[u8]) -> Result<(), DecodeError> {
         loop {
-            let mut from = Decoder::new(bytes.get(self.at..).unwrap_or_default());
-            let (part, done) = match self.part {
-                Part::SessionCount => (Part::Sessions(from.read()?), false),
-                Part::Sessions(..=0) => (Part::AclCount, false),
-                Part::Sessions(left) => {
-                    from.read::<SessionId>()?;
-                    from.read::<i32>()?;
-                    (Part::Sessions(left - 1), false)
-                }
-                Part::AclCount => (Part::Acls(from.read()?), false),
-                Part::Acls(..=0) => (Part::Nodes, false),
-                Part::Acls(left) => {
-                    from.read::<i64>()?;
-                    from.read::<Vec<AclRecord<'_>>>()?;
-                    (Part::Acls(left - 1), false)
-                }
-                Part::Nodes => {
-                    let PathBytes(path) = from.read()?;
-                    if path == b"/" {
-                        (Part::End, false)
-                    } else {
-                        from.read::<NodeRecord<'_>>()?;
-                        (Part::Nodes, false)
-                    }
-                }
-                Part::End => {
-                    let end = from.buffer()?;
-                    if end != Some(SNAPSHOT_END) {
-                        return Err(DecodeError::UnexpectedNull(SNAPSHOT_END_NAME));
-                    }
-                    (Part::End, true)
-                }
-            };
-            self.at = bytes.len() - from.remaining();
-            self.part = part;
-            if done {
-                return Ok(());
+            let mut from = Decoder::new(bytes.get(self.offset..).unwrap_or_default());
+            let next_part = self.part.skip_record(&mut from)?;
+
+            // Advance only after a complete record. An incomplete one is examined again.
+            self.offset = bytes.len() - from.remaining();
+            match next_part {
+                Some(part) => self.part = part,
+                None => return Ok(()),
             }
         }
+    }
+}
+
+impl Part {
+    /// Skips the next record of this part. Returns what follows it, or `None` after the end mark.
+    fn skip_record(self, from: &mut Decoder<'_>) -> Result<Option<Self>, DecodeError> {
+        let next_part = match self {
+            Self::SessionCount => Self::Sessions(from.read()?),
+            Self::Sessions(..=0) => Self::AclCount,
+            Self::Sessions(left) => {
+                let _session: SessionId = from.read()?;
+                let _timeout_ms: i32 = from.read()?;
+                Self::Sessions(left - 1)
+            }
+
+            Self::AclCount => Self::Acls(from.read()?),
+            Self::Acls(..=0) => Self::Nodes,
+            Self::Acls(left) => {
+                let _id: i64 = from.read()?;
+                let _acl: Vec<AclRecord<'_>> = from.read()?;
+                Self::Acls(left - 1)
+            }
+
+            Self::Nodes => {
+                let PathBytes(path) = from.read()?;
+                // The root has the empty path here, and a slash ends the list of nodes.
+                if path == b"/" {
+                    Self::End
+                } else {
+                    let _node: NodeRecord<'_> = from.read()?;
+                    Self::Nodes
+                }
+            }
+
+            Self::End => {
+                if from.buffer()? != Some(SNAPSHOT_END) {
+                    return Err(DecodeError::UnexpectedNull(SNAPSHOT_END_NAME));
+                }
+                return Ok(None);
+            }
+        };
+        Ok(Some(next_part))
     }
 }
 

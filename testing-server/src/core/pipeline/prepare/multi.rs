@@ -20,29 +20,34 @@ impl Preparer<'_> {
     ) -> Result<Change, ErrorCode> {
         let ops: Vec<_> = request.ops.iter().map(classify).collect();
         let mark = self.outstanding.mark();
+
         let mut changes = Vec::with_capacity(ops.len());
-        for op in &ops {
-            match self.op(op) {
-                Ok(change) => changes.push(change),
-                Err(error) => {
-                    let at = changes.len();
-                    for change in changes {
-                        change.discard(&mut self.tree.acls);
-                    }
-                    self.outstanding.roll_back(&mut self.tree.acls, mark);
-                    // Outside a multi, a request with a null in an access control list cannot be
-                    // decoded. The same applies to a whole multi that contains such a list.
-                    if error == ErrorCode::MarshallingError {
-                        return Err(error);
-                    }
-                    return Ok(Change::FailedMulti(results(ops.len(), at, error)));
+        for (index, op) in ops.iter().enumerate() {
+            let error = match self.prepare_op(op) {
+                Ok(change) => {
+                    changes.push(change);
+                    continue;
                 }
+                Err(error) => error,
+            };
+
+            // Undo what the earlier operations have prepared.
+            for change in changes {
+                change.discard(&mut self.tree.acls);
             }
+            self.outstanding.roll_back(&mut self.tree.acls, mark);
+
+            // Outside a multi, a request with a null in an ACL cannot be decoded. The same applies
+            // to a whole multi that contains such an ACL.
+            if error == ErrorCode::MarshallingError {
+                return Err(error);
+            }
+            return Ok(Change::FailedMulti(results(ops.len(), index, error)));
         }
         Ok(Change::Multi(changes))
     }
 
-    fn op(&mut self, op: &ClassifiedOp<'_, '_>) -> Result<Change, ErrorCode> {
+    fn prepare_op(&mut self, op: &ClassifiedOp<'_, '_>) -> Result<Change, ErrorCode> {
         match op {
             ClassifiedOp::Create(op, request) => self.create(*op, request),
             ClassifiedOp::PlainCreate(request) => {
@@ -66,11 +71,11 @@ impl Preparer<'_> {
 
 /// The reason why a multi cannot be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::core::pipeline) enum Fault {
+pub(in crate::core::pipeline) enum InvalidMulti {
     /// A record is invalid. The refused multi gets a zxid, unlike other writes that cannot be
     /// decoded.
-    Nonsense,
-    /// A create has no access control list. Like Apache's server, this server refuses the multi
+    Record,
+    /// A create has no ACL. Like Apache's server, this server refuses the multi
     /// before it assigns a zxid.
     NullAcl,
 }
@@ -78,30 +83,33 @@ pub(in crate::core::pipeline) enum Fault {
 /// Decodes a multi. As in Apache ZooKeeper, the first invalid operation determines the error.
 pub(in crate::core::pipeline) fn read_multi<'a>(
     from: &mut Decoder<'a>,
-) -> Result<MultiRequest<'a>, Fault> {
+) -> Result<MultiRequest<'a>, InvalidMulti> {
     let mut ops = Vec::new();
     let mut has_reads = false;
     loop {
-        let header: MultiHeader = from.read().map_err(|_| Fault::Nonsense)?;
+        let header: MultiHeader = from.read().map_err(|_| InvalidMulti::Record)?;
         if header.done {
-            return if has_reads { Err(Fault::Nonsense) } else { Ok(MultiRequest { ops }) };
+            // Reads belong in a `multiRead`.
+            return if has_reads { Err(InvalidMulti::Record) } else { Ok(MultiRequest { ops }) };
         }
-        let op = MultiOp::read(header.op, from).map_err(|_| Fault::Nonsense)?;
+
+        let op = MultiOp::read(header.op, from).map_err(|_| InvalidMulti::Record)?;
         if let MultiOp::Create(_, request) = &op {
-            let mode = Mode::of(request.flags).ok_or(Fault::Nonsense)?;
+            let mode = Mode::of(request.flags).ok_or(InvalidMulti::Record)?;
             if request.acl.is_none() {
-                return Err(Fault::NullAcl);
+                return Err(InvalidMulti::NullAcl);
             }
             // The flags make this a `createTTL`, but the record has no time to live.
             if mode.kind == ModeKind::Ttl {
-                return Err(Fault::Nonsense);
+                return Err(InvalidMulti::Record);
             }
         }
+
         // Apache's server notices a mixture of reads and writes only after it has checked the first
         // operation of the other kind.
         let is_read = matches!(op, MultiOp::GetData(_) | MultiOp::GetChildren(_));
         if !ops.is_empty() && is_read != has_reads {
-            return Err(Fault::Nonsense);
+            return Err(InvalidMulti::Record);
         }
         has_reads = is_read;
         ops.push(op);

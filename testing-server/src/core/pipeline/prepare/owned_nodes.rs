@@ -29,11 +29,13 @@ impl Preparer<'_> {
     /// will have after the pending transactions. If there are too many, returns a transaction that
     /// deletes only some of them and leaves the session open.
     pub(in crate::core::pipeline) fn close_session(&mut self) -> Change {
-        let (paths, are_all) = self.ephemerals();
+        let (paths, is_complete) = self.ephemerals();
         self.record_deletions(&paths);
-        match are_all {
-            true => Change::CloseSession(paths),
-            false => Change::Multi(paths.into_iter().map(Change::Delete).collect()),
+
+        if is_complete {
+            Change::CloseSession(paths)
+        } else {
+            Change::Multi(paths.into_iter().map(Change::Delete).collect())
         }
     }
 
@@ -46,40 +48,45 @@ impl Preparer<'_> {
             |state: Option<&NodeState>| state.is_some_and(|state| state.owner == session);
         let created = self.outstanding.iter().filter(|(_, state)| is_owned(*state));
         let existing = self.tree.ephemerals().of(self.session).map(|id| self.tree.at(id));
+
         let mut paths: BTreeSet<&[u8]> = BTreeSet::new();
         let mut len = 0;
-        let mut are_all = true;
+        let mut is_complete = true;
         for path in created.map(|(path, _)| path).chain(existing.map(|node| node.image.path())) {
             // A later transaction may delete the node, and another session may own the next one.
             let remains = self.outstanding.find(path).is_none_or(|state| is_owned(state.as_ref()));
             if !remains || paths.contains(path) {
                 continue;
             }
+
+            // A path has a length prefix of four bytes. The first one is taken whatever its length,
+            // so that each transaction makes progress.
             len += path.len() + 4;
             if paths.len() == CLOSE_COUNT_MAX || (len > CLOSE_LEN_MAX && !paths.is_empty()) {
-                are_all = false;
+                is_complete = false;
                 break;
             }
             paths.insert(path);
         }
-        (paths.into_iter().map(Box::from).collect(), are_all)
+        (paths.into_iter().map(Box::from).collect(), is_complete)
     }
 
     /// Records the deletion of ephemeral nodes. Consecutive nodes with the same parent change their
     /// parent only once.
     fn record_deletions(&mut self, paths: &[Box<[u8]>]) {
         for siblings in paths.chunk_by(|path, next| parent(path) == parent(next)) {
-            let above_path = parent(&siblings[0]).expect("the root is not ephemeral");
-            let Ok(above) = self.state(above_path) else { continue };
-            let mut left = above;
-            left.meta.pzxid = left.meta.pzxid.max(self.zxid);
+            let parent_path = parent(&siblings[0]).expect("the root is not ephemeral");
+            let Ok(old_parent) = self.state(parent_path) else { continue };
+
+            let mut new_parent = old_parent;
+            new_parent.meta.pzxid = new_parent.meta.pzxid.max(self.zxid);
             for path in siblings {
                 if let Ok(node) = self.state(path) {
-                    left.child_count -= 1;
+                    new_parent.child_count -= 1;
                     self.record(path, Some(&node), None);
                 }
             }
-            self.record(above_path, Some(&above), Some(left));
+            self.record(parent_path, Some(&old_parent), Some(new_parent));
         }
     }
 }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use znode::proto::Zxid;
 
-use super::reconfig::designated;
+use super::reconfig::designated_leader;
 use super::{Leader, LeaderRole, LearnerHandler, Phase, Stage};
 use crate::core::Replica;
 use crate::core::injected_bugs::{Bug, InjectedBug};
@@ -15,7 +15,7 @@ use crate::core::outbox::Outbox;
 use crate::core::pipeline::sequence::EpochExhausted;
 use crate::core::pipeline::txn::{Change, Prepared};
 use crate::ensemble::peer::PeerState;
-use crate::ensemble::quorum::{Quorums, Sid};
+use crate::ensemble::quorum::{QuorumConfig, Quorums, Sid};
 use crate::ensemble::zab::history::{Entry, History};
 use crate::ensemble::zab::packet::{Kind, QuorumPacket, put};
 use crate::ensemble::zab::stream::PacketLimits;
@@ -46,8 +46,9 @@ impl<'a> Proposer<'a> {
         PacketLimits::new(frame_len_max).entry_len_max()
     }
 
-    /// Writes a transaction to the log, and proposes it to all learners. `record` is its log record
-    /// in `out`. When the transaction is committed, it is applied and the client gets its reply.
+    /// Writes a transaction to the log, and proposes it to all followers. `record` is its log
+    /// record in `out`. [`LeaderRole::commit_acked`] continues when the disk or a follower reports
+    /// that it has the transaction.
     pub(crate) fn propose(
         &mut self,
         replica: &mut Replica,
@@ -57,27 +58,34 @@ impl<'a> Proposer<'a> {
     ) -> Result<(), EpochExhausted> {
         let zxid = prepared.txn.zxid;
         let bytes = Bytes::copy_from_slice(out.bytes(&record));
+
+        // From its proposal on, a reconfiguration needs a quorum of the new voters, too.
         if let Change::Reconfig { config, .. } = &prepared.txn.change {
             self.peer.record_proposed_config((**config).clone(), &replica.settings, out);
         }
+
         out.append(zxid, record);
         self.leader.sizes.note(bytes.len());
         replica.stats.proposals += 1;
         replica.prepared.push_back(prepared);
+
         let packet = out.encode_packet(|out| put(Kind::Proposal, zxid, Some(&bytes), out));
         for (link, learner) in self.leader.forwarding_learners() {
-            let forgets =
+            let is_skipped_by_bug =
                 self.peer.injected.is(Bug::NotForwarded) && learner.stage != Stage::Serving;
-            if !learner.is_observer && !forgets {
+            // An observer gets the transaction only when it is committed.
+            if !learner.is_observer && !is_skipped_by_bug {
                 out.send_bytes(link, packet.clone());
             }
         }
+
         if let Err(why) = self.peer.history.push(Entry { zxid, bytes }) {
             out.halt(format!(
                 "internal error of this leader: {why}; restart this server, and report this bug"
             ));
             return Ok(());
         }
+
         if zxid.counter() >= COUNTER_MAX { Err(EpochExhausted) } else { Ok(()) }
     }
 }
@@ -102,57 +110,77 @@ impl LeaderRole<'_> {
                 "the learner acknowledged transaction {zxid}, but this leader has not sent it"
             ));
         }
+
         let Some(learner) = self.leader.learners.get_mut(&link) else { return Ok(()) };
         if learner.is_observer {
             let why = "an observer acknowledged a transaction; only voters may do this";
             return Err(why.to_owned());
         }
+
         if zxid > learner.acked {
             learner.acked = zxid;
-            self.count_acks(out);
+            self.commit_acked(out);
         }
         Ok(())
     }
 
-    /// Commits all transactions that a quorum of servers has on disk.
-    pub(super) fn count_acks(&mut self, out: &mut Outbox) {
+    /// Commits all transactions that a quorum of servers has on disk, and applies them.
+    pub(super) fn commit_acked(&mut self, out: &mut Outbox) {
         if self.leader.phase != Phase::Broadcast {
             return;
         }
+
         let PeerState { me, quorums, history, injected, .. } = self.peer;
-        let before = history.committed;
-        let committed = self.leader.newly_committed(*me, quorums, history, *injected);
-        if let Some(committed) = committed.filter(|_| self.leader.successor.is_none()) {
-            let next = quorums.proposed.clone().filter(|next| next.version <= committed);
-            let acked_by = |sid| self.leader.acked_by(*me, history, sid);
-            let next = next.map(|next| (designated(*me, quorums, &next, acked_by), next));
-            // The next leader must commit the later transactions.
-            let committed = match &next {
-                Some((leader, next)) if leader != me => next.version,
-                _ => committed,
-            };
-            history.committed = committed;
-            let fresh = history.tail().filter(|entry| entry.zxid > before);
-            for entry in fresh.take_while(|entry| entry.zxid <= committed) {
-                match &next {
-                    Some((designated, next)) if next.version == entry.zxid => {
-                        self.leader.announce_activation(*designated, entry, out);
-                    }
-                    _ => {
-                        self.replica.stats.commits += 1;
-                        self.leader.announce_commit(entry, out);
-                    }
+        // After a handover, the next leader commits the remaining transactions.
+        if let Some(acked) = self.leader.newly_acked_by_quorum(*me, quorums, history, *injected)
+            && self.leader.successor.is_none()
+        {
+            match quorums.proposed.clone() {
+                Some(config) if config.version <= acked => {
+                    self.commit_with_reconfig(acked, config, out);
+                    // The new configuration may need fewer acknowledgements for the later
+                    // transactions.
+                    return self.commit_acked(out);
                 }
-            }
-            if let Some((designated, config)) = next {
-                self.reconfigured(designated, config, out);
-                // The new configuration may need fewer acknowledgements for the later transactions.
-                return self.count_acks(out);
+                _ => self.commit_up_to(acked, None, out),
             }
         }
+
         // Transactions that were committed earlier may have only now reached the leader's own disk.
         self.apply_ready(out);
-        self.answer_syncs(out);
+        self.reply_to_syncs(out);
+    }
+
+    /// Commits the transactions up to `acked`, among which is the reconfiguration to `config`.
+    fn commit_with_reconfig(&mut self, acked: Zxid, config: QuorumConfig, out: &mut Outbox) {
+        let me = self.peer.me;
+        let acked_by = |sid| self.leader.acked_by(me, &self.peer.history, sid);
+        let designated = designated_leader(me, &self.peer.quorums, &config, acked_by);
+
+        // If another server leads after the reconfiguration, it must commit the later transactions.
+        let last = if designated == me { acked } else { config.version };
+        self.commit_up_to(last, Some((config.version, designated)), out);
+        self.activate_config(designated, config, out);
+    }
+
+    /// Commits the transactions up to `last`, and tells the learners of each. If one of them is a
+    /// reconfiguration, `activation` is its zxid and the leader after it.
+    fn commit_up_to(&mut self, last: Zxid, activation: Option<(Zxid, Sid)>, out: &mut Outbox) {
+        let history = &mut self.peer.history;
+        let previous = std::mem::replace(&mut history.committed, last);
+
+        let uncommitted = history.tail().filter(|entry| entry.zxid > previous);
+        for entry in uncommitted.take_while(|entry| entry.zxid <= last) {
+            match activation {
+                Some((zxid, designated)) if zxid == entry.zxid => {
+                    self.leader.announce_activation(designated, entry, out);
+                }
+                _ => {
+                    self.replica.stats.commits += 1;
+                    self.leader.announce_commit(entry, out);
+                }
+            }
+        }
     }
 
     /// Applies all transactions that are committed and that this server has on its disk.
@@ -171,27 +199,31 @@ impl LeaderRole<'_> {
 impl Leader {
     /// Returns the last transaction that a server has on its disk together with all earlier ones.
     fn acked_by(&self, me: Sid, history: &History, sid: Sid) -> Zxid {
-        let mine = (sid == me).then_some(history.persisted);
+        // The leader acknowledges a transaction by writing it to its own disk.
+        let own_ack = (sid == me).then_some(history.persisted);
         let learners = self.learners.values().filter(|learner| learner.sid == sid);
-        let others = learners.filter_map(LearnerHandler::counted_ack);
-        others.chain(mine).max().unwrap_or(Zxid(i64::MIN))
+        let learner_acks = learners.filter_map(LearnerHandler::counted_ack);
+        learner_acks.chain(own_ack).max().unwrap_or(Zxid(i64::MIN))
     }
 
     /// Returns the last transaction that a quorum of servers has on disk, if it is not committed
     /// yet.
-    fn newly_committed(
+    fn newly_acked_by_quorum(
         &self,
         me: Sid,
         quorums: &Quorums,
         history: &History,
         injected: InjectedBug,
     ) -> Option<Zxid> {
-        let mut acked: Vec<Zxid> =
+        // An acknowledgement covers all earlier transactions, so the result is the last one of some
+        // server.
+        let mut candidates: Vec<Zxid> =
             self.learners.values().filter_map(LearnerHandler::counted_ack).collect();
-        acked.push(history.persisted);
-        acked.retain(|zxid| *zxid > history.committed);
-        acked.sort_unstable();
-        acked.into_iter().rev().find(|zxid| {
+        candidates.push(history.persisted);
+        candidates.retain(|zxid| *zxid > history.committed);
+        candidates.sort_unstable();
+
+        candidates.into_iter().rev().find(|zxid| {
             let agrees = |sid| self.acked_by(me, history, sid) >= *zxid;
             injected.is(Bug::NoQuorum)
                 || (injected.is(Bug::OldVotersAlone) && quorums.committed.is_quorum(agrees))
@@ -204,7 +236,10 @@ impl Leader {
     fn announce_commit(&self, entry: &Entry, out: &mut Outbox) {
         let zxid = entry.zxid;
         let commit = out.encode_packet(|out| put(Kind::Commit, zxid, None, out));
+        // An observer has not seen the proposal, so it gets the whole transaction. That packet is
+        // encoded only if there is an observer.
         let mut inform = None;
+
         for (link, learner) in self.forwarding_learners() {
             let packet = if learner.is_observer {
                 let bytes = Some(&entry.bytes[..]);
@@ -225,10 +260,14 @@ impl LearnerHandler {
         matches!(self.stage, Stage::Synchronizing(_) | Stage::Synchronized | Stage::Serving)
     }
 
+    /// Returns whether the learner has acknowledged the leader's history.
+    pub(super) fn is_synchronized(&self) -> bool {
+        matches!(self.stage, Stage::Synchronized | Stage::Serving)
+    }
+
     /// Returns the last transaction that the learner has acknowledged. Returns `None` if its
     /// acknowledgements do not count, because it is an observer or is not synchronized yet.
     fn counted_ack(&self) -> Option<Zxid> {
-        let counts = matches!(self.stage, Stage::Synchronized | Stage::Serving);
-        (counts && !self.is_observer).then_some(self.acked)
+        (self.is_synchronized() && !self.is_observer).then_some(self.acked)
     }
 }

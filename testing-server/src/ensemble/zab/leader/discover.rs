@@ -1,6 +1,8 @@
 //! The discovery phase of the leader. The leader finds an epoch that is new to a quorum of servers,
 //! and checks that none of them has newer data.
 
+use std::collections::VecDeque;
+
 use znode::proto::{Decoder, JutePut, Zxid};
 
 use super::reconfig::discard_unlogged_config;
@@ -33,6 +35,7 @@ impl Leader {
         out: &mut Outbox,
     ) -> Result<Self, String> {
         discard_unlogged_config(peer, &replica.settings, out);
+
         let accepted = peer.epochs.accepted;
         if accepted >= EPOCH_MAX {
             return Err(format!(
@@ -40,13 +43,16 @@ impl Leader {
                  new leader; check its file acceptedEpoch"
             ));
         }
-        let give_up = replica.now + peer.settings.init_limit;
+
+        let give_up_at = replica.now + peer.settings.init_limit;
         let next_check = replica.now + peer.settings.tick;
-        let mut leader = Self::new(accepted + 1, next_check, give_up);
+        let mut leader = Self::new(accepted + 1, next_check, give_up_at);
+
         let last_zxid = peer.history.last_logged();
         tracing::info!(myid = peer.me.0, %last_zxid, "elected as leader; waiting for followers");
         out.listen(true);
-        LeaderRole::new(&mut leader, peer, replica).count_informed(out);
+        // Without other voters, this server is a quorum by itself.
+        LeaderRole::new(&mut leader, peer, replica).choose_epoch_if_quorum(out);
         Ok(leader)
     }
 }
@@ -55,28 +61,32 @@ impl LeaderRole<'_> {
     /// Processes a new connection from a learner. If too many learners have connected without
     /// sending a packet, the oldest of these connections is closed.
     pub(crate) fn on_link_accepted(&mut self, link: ConnId, out: &mut Outbox) {
-        let now = self.replica.now;
+        // A leader that hands over takes no more learners.
         if self.leader.successor.is_some() {
-            return out.close(link);
+            out.close(link);
+            return;
         }
+
+        // Until its first packet, the learner has no number, and counts for no quorum.
         let learner = LearnerHandler {
             sid: Sid(-1),
             is_observer: true,
             stage: Stage::Connected,
             acked: Zxid::ZERO,
-            last_received: now,
-            unanswered: std::collections::VecDeque::new(),
-            answered: 0,
+            last_received: self.replica.now,
+            pings_in_flight: VecDeque::new(),
+            last_ping_acked: 0,
         };
         self.leader.learners.insert(link, learner);
+
         let silent =
             self.leader.learners.iter().filter(|(_, known)| known.stage == Stage::Connected);
-        if silent.clone().count() > SILENT_MAX {
-            let first = silent.min_by_key(|(link, known)| (known.last_received, **link));
-            if let Some(first) = first.map(|(link, _)| *link) {
-                self.replica.log_silent_link_closed(SILENT_MAX);
-                self.disconnect(first, out);
-            }
+        if silent.clone().count() > SILENT_MAX
+            && let Some((&oldest, _)) =
+                silent.min_by_key(|(link, known)| (known.last_received, **link))
+        {
+            self.replica.log_silent_link_closed(SILENT_MAX);
+            self.disconnect(oldest, out);
         }
     }
 
@@ -97,6 +107,7 @@ impl LeaderRole<'_> {
                 ));
             }
         };
+
         let data = packet.data.ok_or("the learner's first message contains no server number")?;
         let info: LearnerInfo = Decoder::new(data).read().map_err(|error| error.to_string())?;
         if info.protocol < PROTOCOL {
@@ -106,12 +117,13 @@ impl LeaderRole<'_> {
                  {PROTOCOL:#x}"
             ));
         }
-        let sid = Sid(info.sid);
-        if info.config_version > self.peer.quorums.committed.version.0 {
-            let committed = self.peer.quorums.committed.version;
+
+        let committed = self.peer.quorums.committed.version;
+        if info.config_version > committed.0 {
             self.refuse_newer_config(link, &info, committed, out);
             return Ok(());
         }
+
         // An Apache server that has lost its data sends -1.
         let promised = if packet.zxid.0 < 0 { 0 } else { packet.zxid.epoch() };
         if promised >= EPOCH_MAX {
@@ -120,20 +132,27 @@ impl LeaderRole<'_> {
                  the file acceptedEpoch of that server"
             ));
         }
+
         // A server may reconnect before the loss of its old connection is detected.
+        let sid = Sid(info.sid);
         let old = self.leader.learners.iter().find(|(_, learner)| learner.sid == sid);
-        let old = old.map(|(link, _)| *link);
+        let old_link = old.map(|(link, _)| *link);
+
         let Some(learner) = self.leader.learners.get_mut(&link) else { return Ok(()) };
         learner.sid = sid;
         learner.is_observer = is_observer;
         learner.stage = Stage::Informed;
+
+        // The new epoch must be higher than all that a quorum has promised. A learner that comes
+        // after the quorum does not change it any more.
         if self.leader.phase == Phase::Discovery {
             self.leader.epoch = self.leader.epoch.max(promised + 1);
         }
-        if let Some(old) = old {
-            self.disconnect(old, out);
+        if let Some(old_link) = old_link {
+            self.disconnect(old_link, out);
         }
-        self.count_informed(out);
+
+        self.choose_epoch_if_quorum(out);
         self.send_leader_info(out);
         Ok(())
     }
@@ -161,19 +180,22 @@ impl LeaderRole<'_> {
         self.disconnect(link, out);
     }
 
-    fn count_informed(&mut self, out: &mut Outbox) {
+    /// Fixes the new epoch once a quorum has reported its promises, and writes the leader's own
+    /// promise to the disk. [`on_accepted_epoch_saved`](Self::on_accepted_epoch_saved) continues.
+    fn choose_epoch_if_quorum(&mut self, out: &mut Outbox) {
         let informed = |learner: &LearnerHandler| learner.stage == Stage::Informed;
         if self.leader.phase != Phase::Discovery
             || !self.leader.is_quorum(self.peer.me, &self.peer.quorums, informed)
         {
             return;
         }
+
         self.leader.phase = Phase::SavingAccepted;
         out.save_epoch(EpochKind::Accepted, self.leader.epoch);
     }
 
     /// Continues after the leader's disk contains its own promise.
-    pub(super) fn promise_saved(
+    pub(super) fn on_accepted_epoch_saved(
         &mut self,
         accepted: u32,
         out: &mut Outbox,
@@ -182,7 +204,7 @@ impl LeaderRole<'_> {
             self.leader.phase = Phase::Promises;
             self.establish_config(out);
             self.send_leader_info(out);
-            self.count_promises(out)?;
+            self.establish_epoch_if_quorum(out)?;
         }
         Ok(())
     }
@@ -192,6 +214,7 @@ impl LeaderRole<'_> {
         if self.leader.phase < Phase::Promises {
             return;
         }
+
         let zxid = self.leader.first_zxid();
         for (link, learner) in &mut self.leader.learners {
             if learner.stage == Stage::Informed {
@@ -212,85 +235,96 @@ impl LeaderRole<'_> {
         if packet.kind != Kind::AckEpoch {
             return Err(format!("the learner sent {:?} instead of AckEpoch", packet.kind).into());
         }
-        let last_processed = self.replica.last_processed;
+
         let data =
             packet.data.ok_or_else(|| "the learner sent AckEpoch without an epoch".to_owned())?;
-        let current: i32 = Decoder::new(data).read().map_err(|error| error.to_string())?;
-        let ours = (
-            i64::from(self.peer.epochs.current),
-            self.peer.history.last_logged().max(last_processed),
-        );
+        let learner_epoch: i32 = Decoder::new(data).read().map_err(|error| error.to_string())?;
+        // The value -1 means that the learner gave this promise earlier, so it is not a new one.
+        let is_new_promise = learner_epoch != -1;
+
         // The first zxid of an epoch contains no transaction. A learner at this zxid has the same
         // data as every other server in that epoch.
-        let last = if packet.zxid.counter() == 0 { Zxid::ZERO } else { packet.zxid };
-        let theirs = (i64::from(current), last);
-        let is_counted = self.leader.phase <= Phase::SavingCurrent;
-        // The value -1 means that the learner gave this promise earlier, so it is not a new one.
-        let is_new = current != -1;
+        let learner_zxid = if packet.zxid.counter() == 0 { Zxid::ZERO } else { packet.zxid };
+        let own_epoch = i64::from(self.peer.epochs.current);
+        let own_zxid = self.peer.last_zxid(self.replica);
+        let is_ahead = (i64::from(learner_epoch), learner_zxid) > (own_epoch, own_zxid);
+
         let Some(learner) = self.leader.learners.get_mut(&link) else { return Ok(()) };
-        if is_counted && is_new && theirs > ours {
-            let (sid, last_zxid) = (learner.sid, last);
-            let votes = self.peer.quorums.is_voter(learner.sid) && !learner.is_observer;
-            if votes && packet.zxid != UNTRUSTED {
+        let sid = learner.sid;
+        // Once the epoch is established, this leader's history is the valid one, and the
+        // synchronization truncates a learner that is ahead.
+        if is_new_promise && is_ahead && self.leader.phase <= Phase::SavingCurrent {
+            let is_voter = self.peer.quorums.is_voter(sid) && !learner.is_observer;
+            // The next election prefers this voter to this server.
+            if is_voter && packet.zxid != UNTRUSTED {
                 let why =
-                    format!("{sid} has newer transactions than this server, up to {last_zxid}");
+                    format!("{sid} has newer transactions than this server, up to {learner_zxid}");
                 return Err(RoleChange::step_down(why).into());
             }
-            // An election could not resolve this. When a quorum has this leader's history, the
-            // learner will get it too.
-            if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
-                tracing::info!(
-                    %sid,
-                    server_zxid = %last_zxid,
-                    similar_lines_omitted = suppressed,
-                    "refusing {sid} until a quorum follows this leader; {sid} will then \
-                     discard its transactions that this leader does not have"
-                );
-            }
-            self.disconnect(link, out);
+            self.refuse_newer_history(link, sid, learner_zxid, out);
             return Ok(());
         }
+
         learner.stage = Stage::Promised(packet.zxid);
-        if is_new {
-            self.leader.promised.insert(learner.sid);
+        if is_new_promise {
+            self.leader.promised.insert(sid);
         }
-        self.count_promises(out)?;
+        self.establish_epoch_if_quorum(out)?;
+
+        // The learners that promise earlier are synchronized when the epoch is on the disk.
         if self.leader.phase >= Phase::Synchronization {
             self.synchronize(link, out);
         }
         Ok(())
     }
 
-    fn count_promises(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
-        let follows = |learner: &LearnerHandler| match learner.stage {
+    /// Refuses a learner that has newer transactions than this leader, and cannot lead. An election
+    /// could not resolve this. When a quorum has this leader's history, the learner gets it too.
+    fn refuse_newer_history(&mut self, link: ConnId, sid: Sid, last_zxid: Zxid, out: &mut Outbox) {
+        if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
+            tracing::info!(
+                %sid,
+                server_zxid = %last_zxid,
+                similar_lines_omitted = suppressed,
+                "refusing {sid} until a quorum follows this leader; {sid} will then discard its \
+                 transactions that this leader does not have"
+            );
+        }
+        self.disconnect(link, out);
+    }
+
+    /// Writes the new epoch to the disk as the current one, once a quorum has promised it.
+    /// [`on_current_epoch_saved`](Self::on_current_epoch_saved) continues.
+    fn establish_epoch_if_quorum(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
+        if self.leader.phase != Phase::Promises {
+            return Ok(());
+        }
+
+        let has_promised = |learner: &LearnerHandler| match learner.stage {
             // A server that has lost data does not count.
             Stage::Promised(last) => last != UNTRUSTED,
             _ => false,
         };
-        let promised = |learner: &LearnerHandler| {
-            follows(learner) && self.leader.promised.contains(&learner.sid)
+        let has_promised_to_us = |learner: &LearnerHandler| {
+            has_promised(learner) && self.leader.promised.contains(&learner.sid)
         };
-        if self.leader.phase != Phase::Promises {
-            return Ok(());
-        }
-        if !self.leader.is_quorum(self.peer.me, &self.peer.quorums, promised) {
+
+        if self.leader.is_quorum(self.peer.me, &self.peer.quorums, has_promised_to_us) {
+            self.leader.phase = Phase::SavingCurrent;
+            out.save_epoch(EpochKind::Current, self.leader.epoch);
+        } else if self.leader.is_quorum(self.peer.me, &self.peer.quorums, has_promised) {
             // These servers will not promise the same epoch again, but they will promise the next
             // one.
-            if self.leader.is_quorum(self.peer.me, &self.peer.quorums, follows) {
-                let epoch = self.leader.epoch;
-                let why = format!("other servers have accepted another leader for epoch {epoch}");
-                return Err(RoleChange::step_down(why));
-            }
-            return Ok(());
+            let epoch = self.leader.epoch;
+            let why = format!("other servers have accepted another leader for epoch {epoch}");
+            return Err(RoleChange::step_down(why));
         }
-        self.leader.phase = Phase::SavingCurrent;
-        out.save_epoch(EpochKind::Current, self.leader.epoch);
         Ok(())
     }
 
     /// Continues after the leader's disk contains the new epoch. Sends the leader's history to all
     /// learners that have promised the epoch.
-    pub(super) fn current_epoch_saved(
+    pub(super) fn on_current_epoch_saved(
         &mut self,
         current: u32,
         out: &mut Outbox,
@@ -298,12 +332,15 @@ impl LeaderRole<'_> {
         if self.leader.phase != Phase::SavingCurrent || current < self.leader.epoch {
             return Ok(());
         }
+
         self.leader.phase = Phase::Synchronization;
         let links: Vec<ConnId> = self.leader.learners.keys().copied().collect();
         for link in links {
             self.synchronize(link, out);
         }
-        self.count_synchronized(out)
+
+        // Without other voters, no acknowledgement is needed.
+        self.start_broadcast_if_quorum(out)
     }
 }
 

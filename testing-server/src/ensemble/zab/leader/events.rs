@@ -25,7 +25,9 @@ impl LeaderRole<'_> {
             return Ok(());
         };
         learner.last_received = self.replica.now;
-        let (sid, stage) = (learner.sid, learner.stage);
+
+        let sid = learner.sid;
+        let stage = learner.stage;
         let outcome = match stage {
             Stage::Connected => self.on_learner_info(link, packet, out).map_err(PacketError::from),
             Stage::EpochSent => self.on_ack_epoch(link, packet, out),
@@ -36,6 +38,7 @@ impl LeaderRole<'_> {
             ))),
             Stage::Synchronized | Stage::Serving => self.on_broadcast_packet(link, packet, out),
         };
+
         match outcome {
             Ok(()) => Ok(()),
             Err(PacketError::RoleChange(change)) => Err(change),
@@ -56,7 +59,7 @@ impl LeaderRole<'_> {
     ) -> Result<(), PacketError> {
         match packet.kind {
             Kind::Ack => Ok(self.on_ack(link, packet, out)?),
-            Kind::Ping => Ok(self.on_ping(link, packet, out)?),
+            Kind::Ping => Ok(self.on_ping_reply(link, packet, out)?),
             Kind::Revalidate => Ok(self.on_revalidate(link, packet, out)?),
             Kind::Request => self.on_request(link, packet, out),
             other => Err(PacketError::Violation(format!(
@@ -71,7 +74,9 @@ impl LeaderRole<'_> {
         self.peer
             .protocol_violation
             .replace(format!("learner {sid} breaks the rules in {stage:?}: {why}"));
+
         if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
+            // A learner that has sent nothing yet has no number.
             let sid = (stage != Stage::Connected).then(|| display(sid));
             tracing::warn!(
                 sid,
@@ -86,8 +91,9 @@ impl LeaderRole<'_> {
 
     /// Continues after the disk contains more transactions.
     pub(crate) fn on_persisted(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
-        self.count_synchronized(out)?;
-        self.count_acks(out);
+        // The leader's own disk may have been the last that its initial history waited for.
+        self.start_broadcast_if_quorum(out)?;
+        self.commit_acked(out);
         Ok(())
     }
 
@@ -99,8 +105,8 @@ impl LeaderRole<'_> {
         out: &mut Outbox,
     ) -> Result<(), RoleChange> {
         match kind {
-            EpochKind::Accepted => self.promise_saved(epoch, out),
-            EpochKind::Current => self.current_epoch_saved(epoch, out),
+            EpochKind::Accepted => self.on_accepted_epoch_saved(epoch, out),
+            EpochKind::Current => self.on_current_epoch_saved(epoch, out),
         }
     }
 

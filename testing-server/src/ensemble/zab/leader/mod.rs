@@ -36,6 +36,7 @@ use crate::core::outbox::Outbox;
 use crate::ensemble::peer::PeerState;
 use crate::ensemble::peer::status::ProposalSizes;
 use crate::ensemble::quorum::{Quorums, Sid};
+use crate::ensemble::zab::history::first_zxid_of;
 use crate::ensemble::zab::packet::{Kind, put};
 
 /// The phase in which a leader is.
@@ -82,7 +83,7 @@ pub(crate) struct Leader {
     /// The time at which the leader began to serve clients; `None` before that.
     pub(crate) serves_since: Option<Moment>,
     /// The time at which the leader gives up if it does not serve clients by then.
-    give_up: Moment,
+    give_up_at: Moment,
     /// The time of the next ping to the learners. Before the leader serves clients, this is the
     /// time of the next check whether enough servers can still follow it.
     next_ping: Moment,
@@ -91,10 +92,11 @@ pub(crate) struct Leader {
     /// once. If it has promised the epoch to another leader, that leader may use the same epoch, so
     /// the server must not be counted here.
     promised: BTreeSet<Sid>,
-    /// The number of ping rounds so far. The next field is the round whose answers are needed as
-    /// proof that this server still leads; `None` if no `sync` needs a proof.
-    pings: u64,
-    proving: Option<u64>,
+    /// The number of ping rounds so far.
+    ping_round: u64,
+    /// The round whose replies are needed as proof that this server still leads; `None` if no
+    /// `sync` needs a proof.
+    awaited_round: Option<u64>,
     /// The sizes of the transactions that this leader has proposed.
     pub(crate) sizes: ProposalSizes,
     /// The next leader, if a reconfiguration has determined one. After that reconfiguration, this
@@ -102,7 +104,7 @@ pub(crate) struct Leader {
     successor: Option<Sid>,
     /// The waiting `sync` requests, in order of arrival.
     syncs: VecDeque<PendingSync>,
-    /// Learners that have asked whether a closing session still exists. They get the answer when
+    /// Learners that have asked whether a closing session still exists. They get the reply when
     /// the last transaction of the session is prepared.
     revalidations: Vec<(ConnId, SessionId)>,
 }
@@ -111,12 +113,12 @@ pub(crate) struct Leader {
 #[derive(Debug)]
 struct PendingSync {
     /// Who has sent the request: a learner or a client of this server.
-    to: SyncFrom,
+    from: SyncFrom,
     /// The last transaction that was proposed before the request. The leader replies after it is
     /// committed.
     after: Zxid,
-    /// The ping round that a quorum must have answered before the leader replies.
-    proof: u64,
+    /// The ping round to which a quorum must have replied before the leader does.
+    ping_round: u64,
 }
 
 /// Who has sent a `sync` request: a learner or a client of this server.
@@ -171,24 +173,24 @@ struct LearnerHandler {
     acked: Zxid,
     /// The time at which the learner's last message arrived.
     last_received: Moment,
-    /// The ping rounds that the learner has not answered yet.
-    unanswered: VecDeque<u64>,
-    /// The last ping round that the learner has answered.
-    answered: u64,
+    /// The ping rounds to which the learner has not replied yet.
+    pings_in_flight: VecDeque<u64>,
+    /// The last ping round to which the learner has replied.
+    last_ping_acked: u64,
 }
 
 impl Leader {
-    fn new(epoch: u32, next_check: Moment, give_up: Moment) -> Self {
+    fn new(epoch: u32, next_check: Moment, give_up_at: Moment) -> Self {
         Self {
             phase: Phase::Discovery,
             epoch,
             serves_since: None,
-            give_up,
+            give_up_at,
             next_ping: next_check,
             learners: BTreeMap::new(),
             promised: BTreeSet::new(),
-            pings: 0,
-            proving: None,
+            ping_round: 0,
+            awaited_round: None,
             sizes: ProposalSizes::NONE,
             successor: None,
             syncs: VecDeque::new(),
@@ -202,17 +204,16 @@ impl Leader {
         self.phase == Phase::Broadcast && self.successor.is_none()
     }
 
-    /// Returns the first zxid of the epoch. It belongs to no transaction, and packets use it to
-    /// refer to the new leader.
+    /// Returns the first zxid of this leader's epoch.
     pub(crate) fn first_zxid(&self) -> Zxid {
-        Zxid(i64::from(self.epoch) << 32)
+        first_zxid_of(self.epoch)
     }
 
     /// Returns the time at which the leader must send pings, or must check whether to give up.
     pub(crate) fn next_deadline(&self) -> Moment {
         match self.phase {
             Phase::Broadcast => self.next_ping,
-            _ => self.next_ping.min(self.give_up),
+            _ => self.next_ping.min(self.give_up_at),
         }
     }
 
@@ -223,21 +224,17 @@ impl Leader {
         quorums: &Quorums,
         counts: impl Fn(&LearnerHandler) -> bool,
     ) -> bool {
-        quorums.is_quorum(|sid| {
-            sid == me
-                || self
-                    .learners
-                    .values()
-                    .any(|learner| learner.sid == sid && !learner.is_observer && counts(learner))
-        })
+        let has_follower = |sid| {
+            let mut learners = self.learners.values();
+            learners.any(|learner| learner.sid == sid && !learner.is_observer && counts(learner))
+        };
+        quorums.is_quorum(|sid| sid == me || has_follower(sid))
     }
 
     /// Counts the synchronized learners for which `is_alive` returns `true` as just heard from.
     pub(crate) fn restart_sync_limit(&mut self, now: Moment, is_alive: impl Fn(Sid) -> bool) {
         for learner in self.learners.values_mut() {
-            if matches!(learner.stage, Stage::Synchronized | Stage::Serving)
-                && is_alive(learner.sid)
-            {
+            if learner.is_synchronized() && is_alive(learner.sid) {
                 learner.last_received = now;
             }
         }
@@ -263,8 +260,8 @@ impl Leader {
     /// Returns the servers that follow this leader and serve clients, and whether each is an
     /// observer.
     pub(crate) fn serving(&self) -> impl Iterator<Item = (Sid, bool)> {
-        let serves = self.learners.values().filter(|learner| learner.stage == Stage::Serving);
-        serves.map(|learner| (learner.sid, learner.is_observer))
+        let serving = self.learners.values().filter(|learner| learner.stage == Stage::Serving);
+        serving.map(|learner| (learner.sid, learner.is_observer))
     }
 }
 

@@ -1,10 +1,12 @@
 //! Reconfiguration on the leader. The leader activates a new configuration. If it is not a voter
 //! there, it hands over to another leader.
 
+use std::cmp::Reverse;
+
 use znode::proto::requests::ReconfigRequest;
 use znode::proto::{ErrorCode, JutePut, SessionId, Zxid};
 
-use super::{Leader, LeaderRole, LearnerHandler, Proposer, Stage};
+use super::{Leader, LeaderRole, LearnerHandler, Proposer};
 use crate::core::Replica;
 use crate::core::outbox::Outbox;
 use crate::core::settings::Settings;
@@ -17,7 +19,7 @@ use crate::ensemble::zab::packet::{Kind, put};
 /// Returns the leader for the next configuration. This leader continues if it is still a voter and
 /// its addresses are unchanged. Otherwise, the voter that has logged the most transactions becomes
 /// the leader, so that no transaction is lost.
-pub(super) fn designated(
+pub(super) fn designated_leader(
     me: Sid,
     quorums: &Quorums,
     next: &QuorumConfig,
@@ -26,8 +28,10 @@ pub(super) fn designated(
     if quorums.committed.keeps_voter(me, next) {
         return me;
     }
+
+    // Among equals, the lowest number wins.
     let others = next.voters().filter(|sid| *sid != me);
-    others.max_by_key(|sid| (acked_by(*sid), std::cmp::Reverse(*sid))).unwrap_or(me)
+    others.max_by_key(|sid| (acked_by(*sid), Reverse(*sid))).unwrap_or(me)
 }
 
 /// Discards a proposed configuration if the log does not contain its transaction. This can happen
@@ -35,6 +39,7 @@ pub(super) fn designated(
 /// leader must not complete it.
 pub(super) fn discard_unlogged_config(peer: &mut PeerState, settings: &Settings, out: &mut Outbox) {
     let version = peer.quorums.last_seen().version;
+    // A version with the counter zero is that of an initial configuration, without a transaction.
     if version.counter() > 0 && version > peer.history.last_logged() {
         peer.record_proposed_config(peer.quorums.committed.clone(), settings, out);
     }
@@ -57,11 +62,14 @@ impl Proposer<'_> {
         if self.peer.proposed_version().is_some() {
             return Err(ErrorCode::ReconfigInProgress);
         }
-        let now = &self.peer.quorums.committed;
-        if request.current_config_id != -1 && request.current_config_id != now.version.0 {
+
+        // The version -1 matches any configuration.
+        let current = &self.peer.quorums.committed;
+        if request.current_config_id != -1 && request.current_config_id != current.version.0 {
             return Err(ErrorCode::BadVersion);
         }
-        match now.changed(request, zxid, replica.settings.standalone_enabled) {
+
+        match current.changed(request, zxid, replica.settings.standalone_enabled) {
             Ok(next) if self.is_quorum_synced(&next) => Ok(next),
             Ok(_) => {
                 let error = "too few voting servers of the new configuration are running and \
@@ -86,8 +94,9 @@ impl Proposer<'_> {
         let synced = |learner: &LearnerHandler| {
             let is_observer =
                 learner.is_observer || self.peer.quorums.committed.is_observer(learner.sid);
-            !is_observer && matches!(learner.stage, Stage::Synchronized | Stage::Serving)
+            !is_observer && learner.is_synchronized()
         };
+
         config.is_quorum(|sid| {
             let mut learners = self.leader.learners.values();
             sid == self.peer.me || learners.any(|learner| learner.sid == sid && synced(learner))
@@ -98,14 +107,18 @@ impl Proposer<'_> {
 impl Leader {
     /// Tells all learners that a reconfiguration is committed, and which server leads from then on.
     pub(super) fn announce_activation(&self, designated: Sid, entry: &Entry, out: &mut Outbox) {
+        let zxid = entry.zxid;
         let mut data = Vec::new();
         data.put(&designated.0);
-        let zxid = entry.zxid;
         let commit = out.encode_packet(|out| put(Kind::CommitAndActivate, zxid, Some(&data), out));
+
+        // An observer has not seen the proposal, so it also gets the transaction.
         data.extend_from_slice(&entry.bytes);
         let inform = out.encode_packet(|out| put(Kind::InformAndActivate, zxid, Some(&data), out));
+
         for (link, learner) in self.forwarding_learners() {
-            out.send_bytes(link, if learner.is_observer { inform.clone() } else { commit.clone() });
+            let packet = if learner.is_observer { &inform } else { &commit };
+            out.send_bytes(link, packet.clone());
         }
     }
 }
@@ -126,31 +139,41 @@ impl LeaderRole<'_> {
     /// quorum of this configuration follows the leader and has its history.
     pub(super) fn complete_config(&mut self, out: &mut Outbox) {
         let Some(next) = self.peer.quorums.proposed.clone() else { return };
+
         let acked_by = |sid| {
             let learners = self.leader.learners.values().filter(|learner| learner.sid == sid);
-            let acked = learners.filter(|learner| !learner.is_observer);
-            acked.map(|learner| learner.acked).max().unwrap_or(Zxid(i64::MIN))
+            let followers = learners.filter(|learner| !learner.is_observer);
+            followers.map(|follower| follower.acked).max().unwrap_or(Zxid(i64::MIN))
         };
-        let designated = designated(self.peer.me, &self.peer.quorums, &next, acked_by);
-        self.reconfigured(designated, next, out);
+        let designated = designated_leader(self.peer.me, &self.peer.quorums, &next, acked_by);
+        self.activate_config(designated, next, out);
     }
 
     /// Processes a committed reconfiguration. If the next leader is another server, this server
     /// accepts no more learners. Otherwise, learners that cannot connect to the next leader at once
     /// would return, and a quorum of them would keep this server in its role as leader.
-    pub(super) fn reconfigured(&mut self, designated: Sid, config: QuorumConfig, out: &mut Outbox) {
+    pub(super) fn activate_config(
+        &mut self,
+        designated: Sid,
+        config: QuorumConfig,
+        out: &mut Outbox,
+    ) {
         self.peer.commit_config(config, &mut self.replica.settings, out);
-        if designated != self.peer.me {
-            tracing::info!(new_leader = %designated, "handing leadership over to another server");
-            self.leader.successor = Some(designated);
-            self.leader.learners.retain(|link, learner| {
-                if !learner.is_forwarded_to() {
-                    out.close(*link);
-                }
-                learner.is_forwarded_to()
-            });
-            out.listen(false);
+        if designated == self.peer.me {
+            return;
         }
+
+        tracing::info!(new_leader = %designated, "handing leadership over to another server");
+        self.leader.successor = Some(designated);
+
+        // The other learners have been told of the next leader, and leave by themselves.
+        self.leader.learners.retain(|link, learner| {
+            if !learner.is_forwarded_to() {
+                out.close(*link);
+            }
+            learner.is_forwarded_to()
+        });
+        out.listen(false);
     }
 
     /// Hands over to the next leader if no learners are left. The leader waits only until the

@@ -10,7 +10,7 @@ use crate::core::log::snapshot::put_end;
 use crate::core::outbox::Outbox;
 use crate::ensemble::peer::roles::{PacketError, RoleChange};
 use crate::ensemble::quorum::text::print;
-use crate::ensemble::zab::history::Plan;
+use crate::ensemble::zab::history::SyncPlan;
 use crate::ensemble::zab::packet::{Kind, QuorumPacket, SNAPSHOT_END, put};
 
 impl LeaderRole<'_> {
@@ -22,64 +22,87 @@ impl LeaderRole<'_> {
     /// after this packet. Some servers lose uncommitted proposals that arrive before it
     /// (ZOOKEEPER-4394).
     pub(super) fn synchronize(&mut self, link: ConnId, out: &mut Outbox) {
-        let first_zxid = self.leader.first_zxid();
-        let is_broadcast = self.leader.phase == Phase::Broadcast;
+        let Some(learner) = self.leader.learners.get_mut(&link) else { return };
+        let Stage::Promised(learner_zxid) = learner.stage else { return };
+        let LearnerHandler { sid, is_observer, .. } = *learner;
+
         // The initial history of this leader is committed when it starts to serve. Newer
         // transactions are committed only while it serves.
         let history = &self.peer.history;
-        let committed = if is_broadcast { history.committed } else { history.last_logged() };
-        let Some(learner) = self.leader.learners.get_mut(&link) else { return };
-        let Stage::Promised(last) = learner.stage else { return };
-        learner.stage = Stage::Synchronizing(committed);
-        let is_observer = learner.is_observer;
-        let (plan, sid) = (history.plan(last, committed), learner.sid);
-        // A snapshot contains only applied transactions. Later committed ones are sent after it.
-        if plan == Plan::Snap {
-            self.replica.stats.snaps += 1;
-            self.send_snapshot(link, out);
-        } else {
-            self.replica.stats.diffs += 1;
-        }
-        // A reconfiguration in the initial history will be committed, but a later one may not.
-        let quorums = &self.peer.quorums;
-        let config = print(if is_broadcast { &quorums.committed } else { quorums.last_seen() });
-        let named = |out: &mut Vec<u8>| {
-            put(Kind::NewLeader, first_zxid, Some(config.as_bytes()), out);
-        };
-        let too_early = self.peer.injected.is(Bug::LeaderNamedTooEarly);
-        let (learner_zxid, committed_zxid) = (last, committed);
+        let is_broadcast = self.leader.phase == Phase::Broadcast;
+        let committed_zxid = if is_broadcast { history.committed } else { history.last_logged() };
+        learner.stage = Stage::Synchronizing(committed_zxid);
+
+        let plan = history.plan(learner_zxid, committed_zxid);
         tracing::debug!(%sid, %learner_zxid, %committed_zxid, %plan, "synchronizing a learner");
-        let start = match plan {
-            Plan::Diff(start) => {
-                let zxid = if start == committed { last } else { committed };
-                send(link, Kind::Diff, zxid, out);
-                start
-            }
-            Plan::Trunc(start) => {
-                send(link, Kind::Trunc, start, out);
-                start
-            }
-            Plan::Snap => self.replica.last_processed,
-        };
-        if too_early {
-            out.packet(link, named);
+        let common = self.send_plan(link, plan, learner_zxid, committed_zxid, out);
+
+        let is_named_too_early = self.peer.injected.is(Bug::LeaderNamedTooEarly);
+        if is_named_too_early {
+            self.send_new_leader(link, out);
         }
-        let mut proposed = Vec::new();
-        for entry in self.peer.history.entries_after(start) {
-            if entry.zxid <= committed {
-                let bytes = Some(&entry.bytes[..]);
+
+        let mut uncommitted = Vec::new();
+        for entry in self.peer.history.entries_after(common) {
+            let bytes = Some(&entry.bytes[..]);
+            if entry.zxid <= committed_zxid {
                 out.packet(link, |out| put(Kind::Proposal, entry.zxid, bytes, out));
                 send(link, Kind::Commit, entry.zxid, out);
             } else if !is_observer {
-                put(Kind::Proposal, entry.zxid, Some(&entry.bytes[..]), &mut proposed);
+                // An observer gets this transaction when it is committed.
+                put(Kind::Proposal, entry.zxid, bytes, &mut uncommitted);
             }
         }
-        if !too_early {
-            out.packet(link, named);
+
+        if !is_named_too_early {
+            self.send_new_leader(link, out);
         }
-        if !proposed.is_empty() {
-            out.packet(link, |out| out.extend_from_slice(&proposed));
+        if !uncommitted.is_empty() {
+            out.packet(link, |out| out.extend_from_slice(&uncommitted));
         }
+    }
+
+    /// Sends the first packet of a synchronization. Returns the zxid up to which the learner has
+    /// this leader's history after it has processed the packet.
+    fn send_plan(
+        &mut self,
+        link: ConnId,
+        plan: SyncPlan,
+        learner_zxid: Zxid,
+        committed_zxid: Zxid,
+        out: &mut Outbox,
+    ) -> Zxid {
+        match plan {
+            SyncPlan::Diff(common) => {
+                self.replica.stats.diffs += 1;
+                // As in Apache's leader, a diff without transactions names the learner's own zxid.
+                let zxid = if common == committed_zxid { learner_zxid } else { committed_zxid };
+                send(link, Kind::Diff, zxid, out);
+                common
+            }
+            SyncPlan::Trunc(common) => {
+                self.replica.stats.diffs += 1;
+                send(link, Kind::Trunc, common, out);
+                common
+            }
+            SyncPlan::Snap => {
+                self.replica.stats.snaps += 1;
+                self.send_snapshot(link, out);
+                // A snapshot contains only applied transactions. Later committed ones follow it.
+                self.replica.last_processed
+            }
+        }
+    }
+
+    /// Sends the packet that ends this leader's history, with the configuration.
+    fn send_new_leader(&self, link: ConnId, out: &mut Outbox) {
+        // A reconfiguration in the initial history will be committed, but a later one may not.
+        let config = match self.leader.phase {
+            Phase::Broadcast => print(&self.peer.quorums.committed),
+            _ => print(self.peer.quorums.last_seen()),
+        };
+        let zxid = self.leader.first_zxid();
+        out.packet(link, |out| put(Kind::NewLeader, zxid, Some(config.as_bytes()), out));
     }
 
     /// Sends a learner a snapshot of the current state. It is copied while the learner receives it,
@@ -87,6 +110,7 @@ impl LeaderRole<'_> {
     fn send_snapshot(&mut self, link: ConnId, out: &mut Outbox) {
         let zxid = self.replica.last_processed;
         self.replica.begin_learner_snapshot(link);
+
         let end = |out: &mut Vec<u8>| {
             put_end(out);
             out.put_buffer(Some(SNAPSHOT_END));
@@ -106,46 +130,56 @@ impl LeaderRole<'_> {
         let Some(learner) = self.leader.learners.get_mut(&link) else { return Ok(()) };
         let Stage::Synchronizing(committed) = learner.stage else { return Ok(()) };
         if (packet.kind, packet.zxid) != (Kind::Ack, expected) {
-            let (kind, zxid) = (packet.kind, packet.zxid);
+            let QuorumPacket { kind, zxid, .. } = packet;
             let why = format!("the learner sent {kind:?} {zxid} instead of Ack {expected}");
             return Err(why.into());
         }
+
         learner.stage = Stage::Synchronized;
         learner.acked = committed;
-        match self.leader.phase {
-            Phase::Broadcast => {
-                learner.stage = Stage::Serving;
-                send(link, Kind::UpToDate, Zxid(-1), out);
-                self.count_acks(out);
-            }
-            _ => self.count_synchronized(out)?,
+
+        if self.leader.phase != Phase::Broadcast {
+            return Ok(self.start_broadcast_if_quorum(out)?);
         }
+
+        // The learner joins a leader that already serves. It may complete the quorum of a proposal.
+        learner.stage = Stage::Serving;
+        send(link, Kind::UpToDate, Zxid(-1), out);
+        self.commit_acked(out);
         Ok(())
     }
 
     /// Commits the initial history when a quorum of servers has it on disk, and then starts to
     /// serve clients.
-    pub(super) fn count_synchronized(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
-        let now = self.replica.now;
+    pub(super) fn start_broadcast_if_quorum(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
         let synchronized = |learner: &LearnerHandler| learner.stage == Stage::Synchronized;
+        // The leader is a part of the quorum, so its own disk must have the history, too.
         if self.leader.phase != Phase::Synchronization
             || self.peer.history.persisted < self.peer.history.last_logged()
             || !self.leader.is_quorum(self.peer.me, &self.peer.quorums, synchronized)
         {
             return Ok(());
         }
+
+        let now = self.replica.now;
         self.leader.phase = Phase::Broadcast;
         self.leader.serves_since = Some(now);
         self.leader.next_ping = now + self.peer.settings.tick / 2;
+
+        // Commit and apply the initial history, and a reconfiguration that is a part of it.
         self.peer.history.committed = self.peer.history.last_logged();
-        let (epoch, first_zxid) = (self.leader.epoch, self.leader.first_zxid());
         self.apply_ready(out);
         self.replica.end_fuzzy_range(self.replica.last_processed);
         self.complete_config(out);
+
+        let epoch = self.leader.epoch;
+        let first_zxid = self.leader.first_zxid();
         if let Some(unavailable) = self.peer.begin_epoch(self.replica, epoch, first_zxid) {
             self.replica.stats.unavailable_as_leader.note_time(unavailable);
         }
+        // No client could reach its session without a leader, so each gets its full timeout again.
         self.replica.sessions.restart(now);
+
         for (link, learner) in &mut self.leader.learners {
             if learner.stage == Stage::Synchronized {
                 learner.stage = Stage::Serving;
@@ -153,6 +187,7 @@ impl LeaderRole<'_> {
                 send(*link, Kind::UpToDate, Zxid(-1), out);
             }
         }
+
         // This server is no longer a voter, or its address has changed. Learners that have just
         // received the new configuration look for another leader, and would return to this one if
         // it still led.
@@ -160,11 +195,13 @@ impl LeaderRole<'_> {
             let why = "the new ensemble configuration requires another leader";
             return Err(RoleChange::step_down(why));
         }
-        let what = match self.peer.settings.leader_serves {
-            true => "leading with a quorum of followers; serving clients",
-            false => "leading with a quorum of followers; refusing clients (leaderServes=no)",
+
+        let message = if self.peer.settings.leader_serves {
+            "leading with a quorum of followers; serving clients"
+        } else {
+            "leading with a quorum of followers; refusing clients (leaderServes=no)"
         };
-        tracing::info!(epoch, "{what}");
+        tracing::info!(epoch, "{message}");
         Ok(())
     }
 }

@@ -11,22 +11,25 @@ use crate::ensemble::zab::packet::{Kind, QuorumPacket, SessionInfo, put};
 
 impl LearnerRole<'_> {
     /// Processes a packet from the leader while this server serves clients.
-    pub(super) fn on_serving_packet(
+    pub(super) fn on_broadcast_packet(
         &mut self,
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), PacketError> {
-        self.replica.stats.proposals_received += u64::from(packet.kind == Kind::Proposal);
-        self.replica.stats.commits_received +=
-            u64::from(matches!(packet.kind, Kind::Commit | Kind::Inform));
         match packet.kind {
-            Kind::Proposal => self.log_received(packet, out)?,
+            Kind::Proposal => {
+                self.replica.stats.proposals_received += 1;
+                self.on_proposal(packet, out)?;
+            }
             Kind::Commit => {
+                self.replica.stats.commits_received += 1;
                 self.on_commit(packet.zxid)?;
                 self.apply_committed(out)?;
             }
+            // An observer gets a proposal and its commit in one packet.
             Kind::Inform => {
-                self.log_received(packet, out)?;
+                self.replica.stats.commits_received += 1;
+                self.on_proposal(packet, out)?;
                 self.on_commit(packet.zxid)?;
                 self.apply_committed(out)?;
             }
@@ -39,9 +42,10 @@ impl LearnerRole<'_> {
                 self.log_pending(out)?;
                 self.apply_committed(out)?;
             }
-            Kind::Ping => self.answer_ping(packet.zxid, out),
-            Kind::Revalidate => self.on_revalidate(packet, out)?,
+            Kind::Ping => self.on_ping(packet.zxid, out),
+            Kind::Revalidate => self.on_revalidate_reply(packet, out)?,
             Kind::Sync => self.on_sync_reply(out),
+            // The synchronization that these packets end is already over.
             Kind::UpToDate | Kind::NewLeader => {}
             other => {
                 return Err(PacketError::Violation(format!(
@@ -52,17 +56,22 @@ impl LearnerRole<'_> {
         Ok(())
     }
 
-    fn log_received(&mut self, packet: &QuorumPacket<'_>, out: &mut Outbox) -> Result<(), String> {
+    /// Starts to write a proposed transaction to the log. [`on_persisted`](Self::on_persisted)
+    /// acknowledges it.
+    fn on_proposal(&mut self, packet: &QuorumPacket<'_>, out: &mut Outbox) -> Result<(), String> {
         self.receive(packet)?;
         self.log_pending(out)
     }
 
+    /// Starts to write all received transactions to the log.
     fn log_pending(&mut self, out: &mut Outbox) -> Result<(), String> {
-        let link = self.learner.link.filter(|_| self.peer.injected.is(Bug::AckBeforeDisk));
         for entry in std::mem::take(&mut self.learner.pending) {
             let zxid = entry.zxid;
             self.log_next(entry, out)?;
-            if let Some(link) = link {
+
+            if self.peer.injected.is(Bug::AckBeforeDisk)
+                && let Some(link) = self.learner.link
+            {
                 out.packet(link, |out| put(Kind::Ack, zxid, None, out));
             }
         }
@@ -83,45 +92,56 @@ impl LearnerRole<'_> {
             if injected.is(Bug::HoleInHistory) && entry.zxid.0 % 8 == 0 {
                 self.peer.history.forget_last();
             }
-            if let Some(opened) = self.replica.apply_logged(entry.zxid, &entry.bytes, injected, out)
-            {
-                self.touch(opened);
+
+            // The leader learns only from this server that the new session's client is alive.
+            let opened = self.replica.apply_logged(entry.zxid, &entry.bytes, injected, out);
+            if let Some(session) = opened {
+                self.touch(session);
             }
         }
+
         self.complete_syncs(out);
     }
 
     /// Processes the report that the disk contains all transactions up to `zxid`. A follower
     /// acknowledges each of them separately, since leaders count acknowledgements one by one.
     pub(crate) fn on_persisted(&mut self, zxid: Zxid, out: &mut Outbox) -> Result<(), RoleChange> {
+        // During the synchronization, one acknowledgement follows for the whole history.
         if self.learner.phase != Phase::Serving {
             return Ok(());
         }
-        if let (false, Some(link)) = (self.learner.is_observer, self.learner.link) {
-            let acked = self.learner.acked;
-            let fresh = self.peer.history.tail().map(|entry| entry.zxid);
-            for fresh in fresh.filter(|fresh| *fresh > acked && *fresh <= zxid) {
-                out.packet(link, |out| put(Kind::Ack, fresh, None, out));
-                self.learner.acked = fresh;
+
+        if !self.learner.is_observer
+            && let Some(link) = self.learner.link
+        {
+            for entry in self.peer.history.tail() {
+                if entry.zxid > self.learner.acked && entry.zxid <= zxid {
+                    out.packet(link, |out| put(Kind::Ack, entry.zxid, None, out));
+                    self.learner.acked = entry.zxid;
+                }
             }
         }
+
+        // A quorum of other servers may have been faster, so the commit may have arrived already.
         self.apply_ready(out);
         self.activate(out)
     }
 
     /// Replies to a ping. The reply contains the sessions that were active since the previous ping.
-    fn answer_ping(&mut self, zxid: Zxid, out: &mut Outbox) {
+    fn on_ping(&mut self, zxid: Zxid, out: &mut Outbox) {
         let Some(link) = self.learner.link else { return };
+
         // The data is never null, even without active sessions, because Apache's leader would fail.
         let mut data = Vec::new();
+
         for session in std::mem::take(&mut self.learner.touched) {
-            let slot = self.replica.sessions.find(session);
-            let timeout =
-                slot.and_then(|slot| self.replica.sessions.get(slot)).map(|found| found.timeout);
-            let Some(timeout) = timeout else { continue };
-            let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+            // The session may have been closed since.
+            let Some(slot) = self.replica.sessions.find(session) else { continue };
+            let Some(found) = self.replica.sessions.get(slot) else { continue };
+            let timeout_ms = i32::try_from(found.timeout.as_millis()).unwrap_or(i32::MAX);
             data.put(&SessionInfo { session, timeout_ms });
         }
+
         out.packet(link, |out| put(Kind::Ping, zxid, Some(&data), out));
     }
 

@@ -12,10 +12,10 @@ impl LearnerRole<'_> {
     /// Gives up the leader when it has timed out, and tries to connect to it when this is due.
     pub(crate) fn tick(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
         let now = self.replica.now;
-        if now >= self.learner.gives_up_at() {
+        if now >= self.learner.leader_deadline() {
             return Err(RoleChange::step_down("the leader has timed out"));
         }
-        if self.learner.phase == Phase::Dialing && now >= self.learner.redial {
+        if self.learner.phase == Phase::Dialing && now >= self.learner.redial_at {
             self.dial(out)?;
         }
         Ok(())
@@ -29,26 +29,32 @@ impl LearnerRole<'_> {
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), RoleChange> {
+        // The connection may belong to an earlier role.
         if self.learner.link != Some(link) {
             out.close(link);
             return Ok(());
         }
-        let (phase, settings) = (self.learner.phase, &self.peer.settings);
-        let limit =
+
+        // Each packet shows that the leader is alive.
+        let phase = self.learner.phase;
+        let settings = &self.peer.settings;
+        let timeout =
             if phase < Phase::Acknowledged { settings.init_limit } else { settings.sync_limit };
-        self.learner.give_up = self.replica.now + limit;
+        self.learner.give_up_at = self.replica.now + timeout;
+
         let outcome = match phase {
             Phase::Informed => self.on_leader_info(packet, out).map_err(PacketError::from),
             Phase::Promised => self.on_sync_plan(packet, out),
             Phase::Receiving | Phase::SavingHistory | Phase::Acknowledged => {
                 self.on_sync_packet(packet, out)
             }
-            Phase::Serving => self.on_serving_packet(packet, out),
+            Phase::Serving => self.on_broadcast_packet(packet, out),
             Phase::Dialing | Phase::SavingAccepted | Phase::AwaitingSnapshot => {
                 let kind = packet.kind;
                 Err(format!("the leader sent {kind:?}, which is not allowed in this stage").into())
             }
         };
+
         outcome.map_err(|error| match error {
             PacketError::RoleChange(change) => change,
             PacketError::Violation(why) => {
@@ -65,6 +71,7 @@ impl LearnerRole<'_> {
         self.peer
             .protocol_violation
             .replace(format!("{leader} breaks the rules in {phase:?}: {why}"));
+
         if let Some(Admitted { suppressed }) = self.replica.admit_log(LogTopic::Servers) {
             tracing::warn!(
                 sid = %leader,
@@ -81,7 +88,7 @@ impl LearnerRole<'_> {
     /// out.
     pub(crate) fn on_link_busy(&mut self, link: ConnId) {
         if self.learner.link == Some(link) && self.learner.phase == Phase::AwaitingSnapshot {
-            self.learner.give_up = self.replica.now + self.peer.settings.init_limit;
+            self.learner.give_up_at = self.replica.now + self.peer.settings.init_limit;
         }
     }
 
@@ -96,8 +103,8 @@ impl LearnerRole<'_> {
     /// Continues after the disk contains an epoch.
     pub(crate) fn on_epoch_saved(&mut self, kind: EpochKind, epoch: u32, out: &mut Outbox) {
         match kind {
-            EpochKind::Accepted => self.promise_saved(out),
-            EpochKind::Current => self.history_saved(epoch, out),
+            EpochKind::Accepted => self.on_accepted_epoch_saved(out),
+            EpochKind::Current => self.on_current_epoch_saved(epoch, out),
         }
     }
 }

@@ -98,10 +98,10 @@ pub(crate) struct Learner {
     /// The epoch that the leader has asked this learner to promise.
     epoch: u32,
     /// The time at which the learner gives up its leader, unless another message arrives first.
-    give_up: Moment,
-    /// The time of the next attempt to connect to the leader. The next field is the number of
-    /// attempts so far.
-    redial: Moment,
+    give_up_at: Moment,
+    /// The time of the next attempt to connect to the leader.
+    redial_at: Moment,
+    /// The number of such attempts so far.
     dials: u32,
     /// The transactions that have arrived and are not in the history yet.
     pending: VecDeque<Entry>,
@@ -119,11 +119,11 @@ pub(crate) struct Learner {
     acked: Zxid,
     /// The sessions that were active since the previous ping.
     touched: BTreeSet<SessionId>,
-    /// The clients that want to resume a session on this server and wait for the leader's answer.
+    /// The clients that want to resume a session on this server and wait for the leader's reply.
     revalidations: BTreeMap<SessionId, Revalidation>,
-    /// The clients' `sync` requests that the leader has not answered yet.
+    /// The clients' `sync` requests to which the leader has not replied yet.
     syncs: VecDeque<ConnId>,
-    /// The clients' `sync` requests that the leader has answered. The client gets its reply when
+    /// The clients' `sync` requests to which the leader has replied. The client gets its reply when
     /// this server has applied the transaction with this zxid.
     synced: VecDeque<(Zxid, ConnId)>,
 }
@@ -140,11 +140,11 @@ struct Activation {
 struct Revalidation {
     conn: ConnId,
     timeout: Duration,
-    /// The number of requests about this session that the leader has not answered yet. Several are
-    /// possible if the client reconnects in the meantime. Only the last answer opens the
+    /// The number of requests about this session to which the leader has not replied yet. Several
+    /// are possible if the client reconnects in the meantime. Only the last reply opens the
     /// connection. Until it arrives, the leader may still assign the session to this server, even
     /// if the client has left.
-    unanswered: u32,
+    in_flight: u32,
 }
 
 impl Learner {
@@ -156,6 +156,7 @@ impl Learner {
         if is_observer {
             peer.election.observe();
         }
+
         tracing::info!(myid = peer.me.0, %leader, is_observer, "following the elected leader");
         Self {
             phase: Phase::Dialing,
@@ -163,8 +164,8 @@ impl Learner {
             leader,
             link: None,
             epoch: 0,
-            give_up: now + peer.settings.connect_limit,
-            redial: now,
+            give_up_at: now + peer.settings.connect_limit,
+            redial_at: now,
             dials: 0,
             pending: VecDeque::new(),
             last_received: Zxid::ZERO,
@@ -183,25 +184,25 @@ impl Learner {
     /// Returns the time at which the learner must try again to connect to its leader, or must give
     /// up this leader.
     pub(crate) fn next_deadline(&self) -> Moment {
-        let give_up = self.gives_up_at();
-        if self.phase == Phase::Dialing { give_up.min(self.redial) } else { give_up }
+        let deadline = self.leader_deadline();
+        if self.phase == Phase::Dialing { deadline.min(self.redial_at) } else { deadline }
     }
 
     /// Returns the time at which the learner gives up its leader. This is never while the learner
     /// writes the leader's history to its own disk, since the leader waits for this, too.
-    fn gives_up_at(&self) -> Moment {
-        if self.phase == Phase::SavingHistory { Moment::NEVER } else { self.give_up }
+    fn leader_deadline(&self) -> Moment {
+        if self.phase == Phase::SavingHistory { Moment::NEVER } else { self.give_up_at }
     }
 
     /// Keeps the leader at least until this time, if the learner is synchronized with it.
     pub(crate) fn restart_sync_limit(&mut self, until: Moment) {
         if self.phase >= Phase::Acknowledged {
-            self.give_up = self.give_up.max(until);
+            self.give_up_at = self.give_up_at.max(until);
         }
     }
 
     /// Returns whether this learner is still trying to connect to the server `sid`.
-    pub(crate) fn awaits(&self, sid: Sid) -> bool {
+    pub(crate) fn is_dialing(&self, sid: Sid) -> bool {
         self.phase == Phase::Dialing && self.leader == sid
     }
 

@@ -1,6 +1,5 @@
 //! Reconfiguration on a learner, which gets configurations from its leader.
 
-use bytes::Bytes;
 use znode::proto::Decoder;
 
 use super::{Activation, LearnerRole, Phase};
@@ -20,6 +19,7 @@ impl LearnerRole<'_> {
         if let Some(config) = config_of(&entry.bytes)? {
             self.peer.record_proposed_config(config, &self.replica.settings, out);
         }
+
         out.append_bytes(entry.zxid, &entry.bytes);
         self.peer.history.push(entry)
     }
@@ -28,16 +28,20 @@ impl LearnerRole<'_> {
     /// the configuration cannot be parsed, it is ignored, as in Apache's learners. If the
     /// configuration has changed, the leader also proposes it as a transaction.
     pub(super) fn on_leader_config(&mut self, packet: &QuorumPacket<'_>, out: &mut Outbox) {
+        // Apache's learners also take a single byte for no configuration.
         let data = packet.data.filter(|data| data.len() > 1);
         let Some(text) = data.map(String::from_utf8_lossy) else { return };
+
         match parse(&text) {
             Ok(config) => {
                 self.peer.record_proposed_config(config.clone(), &self.replica.settings, out);
                 self.learner.config = Some(config);
             }
             Err(error) => {
-                let what = "ignoring an invalid ensemble configuration from the leader";
-                tracing::warn!(%error, "{what}");
+                tracing::warn!(
+                    %error,
+                    "ignoring an invalid ensemble configuration from the leader"
+                );
             }
         }
     }
@@ -46,10 +50,13 @@ impl LearnerRole<'_> {
     /// follows the leader. If the leader has only proposed this configuration, it is not committed
     /// yet. Returns `true` if the role of this server must change.
     pub(super) fn commit_leaders_config(&mut self, out: &mut Outbox) -> bool {
-        let committed = self.peer.history.last_logged();
-        let begins = |version: znode::proto::Zxid| version.counter() == 0 || version <= committed;
-        let config = self.learner.config.take().filter(|config| begins(config.version));
-        config.is_some_and(|config| self.commit_config(config, None, out))
+        let Some(config) = self.learner.config.take() else { return false };
+
+        // A version with the counter zero is that of an initial configuration, which has no
+        // transaction. Any other is committed if its transaction is in the leader's history.
+        let is_committed =
+            config.version.counter() == 0 || config.version <= self.peer.history.last_logged();
+        is_committed && self.commit_config(config, None, out)
     }
 
     /// Processes a packet that says that a reconfiguration is committed. The new configuration
@@ -60,6 +67,8 @@ impl LearnerRole<'_> {
     ) -> Result<(), String> {
         let mut from = Decoder::new(packet.data.unwrap_or_default());
         let designated = Sid(from.read().map_err(|error| error.to_string())?);
+
+        // An observer has got no proposal, so the transaction follows in this packet.
         if packet.kind == Kind::InformAndActivate {
             let inform = QuorumPacket {
                 kind: Kind::Inform,
@@ -69,12 +78,14 @@ impl LearnerRole<'_> {
             };
             self.receive(&inform)?;
         }
+
         self.on_commit(packet.zxid)?;
+
         let mut known = self.peer.history.tail().chain(&self.learner.pending);
         let entry = known.find(|entry| entry.zxid == packet.zxid);
-        let bytes = entry.map_or_else(Bytes::new, |entry| entry.bytes.clone());
+        let bytes = entry.map_or(&[][..], |entry| &entry.bytes);
         let why = "the leader committed a reconfiguration that contains no configuration";
-        let config = config_of(&bytes)?.ok_or(why)?;
+        let config = config_of(bytes)?.ok_or(why)?;
         self.learner.activation = Some(Activation { config, designated });
         Ok(())
     }
@@ -82,15 +93,17 @@ impl LearnerRole<'_> {
     /// Takes the role that this server has in the new configuration, after it has applied the
     /// reconfiguration.
     pub(super) fn activate(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
-        let last_processed = self.replica.last_processed;
-        let is_due = |activation: &mut Activation| activation.config.version <= last_processed;
         if self.learner.phase != Phase::Serving {
             return Ok(());
         }
-        let Some(Activation { config, designated }) = self.learner.activation.take_if(is_due)
+
+        let last_processed = self.replica.last_processed;
+        let is_applied = |activation: &mut Activation| activation.config.version <= last_processed;
+        let Some(Activation { config, designated }) = self.learner.activation.take_if(is_applied)
         else {
             return Ok(());
         };
+
         if self.commit_config(config, Some(designated), out) {
             return Err(RoleChange::Designate(designated));
         }
@@ -105,15 +118,17 @@ impl LearnerRole<'_> {
         designated: Option<Sid>,
         out: &mut Outbox,
     ) -> bool {
-        let before = self.peer.commit_config(config, &mut self.replica.settings, out);
-        before.is_some_and(|before| {
-            let (now, me) = (&self.peer.quorums.committed, self.peer.me);
-            let other_role = before.is_observer(me) != now.is_observer(me);
-            let other_leader = match designated {
-                Some(designated) => designated != self.learner.leader,
-                None => !before.keeps_voter(self.learner.leader, now),
-            };
-            other_role || other_leader
-        })
+        let Some(before) = self.peer.commit_config(config, &mut self.replica.settings, out) else {
+            return false;
+        };
+
+        let me = self.peer.me;
+        let committed = &self.peer.quorums.committed;
+        let changes_role = before.is_observer(me) != committed.is_observer(me);
+        let changes_leader = match designated {
+            Some(designated) => designated != self.learner.leader,
+            None => !before.keeps_voter(self.learner.leader, committed),
+        };
+        changes_role || changes_leader
     }
 }

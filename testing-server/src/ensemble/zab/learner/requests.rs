@@ -18,7 +18,8 @@ use crate::ensemble::zab::packet::{
 };
 
 impl LearnerRole<'_> {
-    /// Forwards a request of a client to the leader.
+    /// Forwards a request of a client to the leader, which gets it in
+    /// [`on_request`](crate::ensemble::zab::leader::LeaderRole::on_request).
     pub(crate) fn forward(
         &self,
         session: SessionId,
@@ -29,6 +30,7 @@ impl LearnerRole<'_> {
         out: &mut Outbox,
     ) {
         let Some(link) = self.learner.link else { return };
+
         let info = RequestInfo { session, cxid, op: op.code() };
         let pair = |identity: &Identity| {
             (Cow::Owned(identity.scheme.to_string()), Cow::Owned(identity.id.to_string()))
@@ -53,12 +55,11 @@ impl LearnerRole<'_> {
         body: &[u8],
         out: &mut Outbox,
     ) {
-        if let (Some(connection), Some(session)) =
-            (self.replica.connections.get(to.conn), self.replica.sessions.get(slot))
-        {
-            self.forward(session.id, to.xid, OpCode::Sync, body, &connection.identities, out);
-            self.learner.syncs.push_back(to.conn);
-        }
+        let Some(connection) = self.replica.connections.get(to.conn) else { return };
+        let Some(session) = self.replica.sessions.get(slot) else { return };
+
+        self.forward(session.id, to.xid, OpCode::Sync, body, &connection.identities, out);
+        self.learner.syncs.push_back(to.conn);
     }
 
     /// Makes the requests of a resumed session wait for the writes that were in progress when its
@@ -67,6 +68,8 @@ impl LearnerRole<'_> {
         if self.peer.injected.is(Bug::StrayWritesIgnored) {
             return;
         }
+
+        // The leader confirms a `sync` after the writes that this server has forwarded before it.
         self.replica.enqueue_handshake(conn, Work::StrayWrites, out);
         let mut path = Vec::new();
         path.put_string("/");
@@ -103,67 +106,85 @@ impl LearnerRole<'_> {
         if let Some(connection) = self.replica.connections.get_mut(conn) {
             connection.phase = ConnPhase::Revalidating;
         }
+
         let Some(link) = self.learner.link else { return };
-        let unanswered =
-            self.learner.revalidations.get(&session).map_or(0, |before| before.unanswered) + 1;
-        let before =
-            self.learner.revalidations.insert(session, Revalidation { conn, timeout, unanswered });
+        let revalidations = &mut self.learner.revalidations;
+        let in_flight = revalidations.get(&session).map_or(0, |earlier| earlier.in_flight) + 1;
+        let earlier = revalidations.insert(session, Revalidation { conn, timeout, in_flight });
+
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
         let info = SessionInfo { session, timeout_ms };
         out.packet(link, |out| put_record(Kind::Revalidate, Zxid(-1), &info, out));
-        if let Some(before) = before {
-            self.replica.close(before.conn, out);
+
+        // The client has given up its earlier attempt.
+        if let Some(earlier) = earlier {
+            self.replica.close(earlier.conn, out);
         }
     }
 
-    /// Processes the leader's answer to the question whether a session exists.
-    pub(super) fn on_revalidate(
+    /// Processes the leader's reply whether a session exists.
+    pub(super) fn on_revalidate_reply(
         &mut self,
         packet: &QuorumPacket<'_>,
         out: &mut Outbox,
     ) -> Result<(), String> {
-        let now = self.replica.now;
         let data = packet.data.unwrap_or_default();
         let reply: RevalidateReply =
             Decoder::new(data).read().map_err(|error| error.to_string())?;
         let session = reply.session;
+
         let Some(revalidation) = self.learner.revalidations.get_mut(&session) else {
             return Ok(());
         };
-        revalidation.unanswered -= 1;
-        if revalidation.unanswered > 0 {
+        revalidation.in_flight -= 1;
+        // This is the reply for an earlier connection of the client.
+        if revalidation.in_flight > 0 {
             return Ok(());
         }
         let Revalidation { conn, timeout, .. } = *revalidation;
         self.learner.revalidations.remove(&session);
-        if !reply.is_valid {
+
+        if reply.is_valid {
+            self.resume_session(conn, session, timeout, out);
+        } else {
             self.replica.send_connect_response(conn, None, out);
             self.replica.close(conn, out);
-            return Ok(());
         }
+        Ok(())
+    }
+
+    /// Resumes a session that the leader has assigned to this server.
+    fn resume_session(
+        &mut self,
+        conn: ConnId,
+        session: SessionId,
+        timeout: Duration,
+        out: &mut Outbox,
+    ) {
         let slot = match self.replica.sessions.find(session) {
             Some(slot) => slot,
             // The transaction that creates the session is committed but not applied here yet.
-            None => self.replica.sessions.track(now, session, timeout, None),
+            None => self.replica.sessions.track(self.replica.now, session, timeout, None),
         };
-        let mut before = None;
         if let Some(session) = self.replica.sessions.get_mut(slot) {
             session.timeout = timeout;
-            before = session.conn.replace(conn).filter(|before| *before != conn);
+            if let Some(old_conn) = session.conn.replace(conn)
+                && old_conn != conn
+            {
+                self.replica.close(old_conn, out);
+            }
         }
-        if let Some(before) = before {
-            self.replica.close(before, out);
-        }
-        let Some(connection) = self.replica.connections.get_mut(conn) else {
-            return Ok(());
-        };
+
+        // The client may have disconnected while it waited.
+        let Some(connection) = self.replica.connections.get_mut(conn) else { return };
         connection.phase = ConnPhase::Open(slot);
         self.replica.send_connect_response(conn, Some(slot), out);
+
         if self.replica.sessions.take_stray_writes(slot) {
             self.await_stray_writes(conn, slot, out);
         }
         self.touch(session);
+        // Requests that were sent behind the handshake can start now.
         self.replica.advance(conn, out);
-        Ok(())
     }
 }

@@ -11,7 +11,7 @@ use crate::core::input::{ConnId, EpochKind};
 use crate::core::log::snapshot::Snapshot;
 use crate::core::outbox::Outbox;
 use crate::ensemble::peer::roles::{PacketError, RoleChange};
-use crate::ensemble::zab::history::{Entry, can_follow, first_after};
+use crate::ensemble::zab::history::{Entry, can_follow, first_after, first_zxid_of};
 use crate::ensemble::zab::packet::{Kind, QuorumPacket, put};
 
 impl LearnerRole<'_> {
@@ -24,6 +24,7 @@ impl LearnerRole<'_> {
     ) -> Result<(), PacketError> {
         let last = self.peer.history.last_logged();
         self.learner.last_received = last;
+
         match packet.kind {
             Kind::Diff if !self.peer.is_trusted => {
                 let why = "the leader sent only new transactions, but this server has no data";
@@ -34,39 +35,44 @@ impl LearnerRole<'_> {
                 self.learner.phase = Phase::Receiving;
             }
             Kind::Snap if packet.zxid.epoch() > self.learner.epoch => {
-                let (zxid, epoch) = (packet.zxid, self.learner.epoch);
-                return Err(format!(
+                let zxid = packet.zxid;
+                let epoch = self.learner.epoch;
+                return Err(PacketError::Violation(format!(
                     "the leader of epoch {epoch} sent a snapshot of a later epoch, up to {zxid}"
-                )
-                .into());
+                )));
             }
             Kind::Snap => {
                 self.learner.last_received = packet.zxid;
                 self.learner.committed = packet.zxid;
                 self.learner.phase = Phase::AwaitingSnapshot;
             }
-            Kind::Trunc => {
-                let zxid = packet.zxid;
-                if self.peer.injected.is(Bug::TailKept) {
-                    self.learner.committed = last;
-                    self.learner.last_received = zxid;
-                    self.learner.phase = Phase::Receiving;
-                    return Ok(());
-                }
-                if !self.peer.history.truncate(zxid) {
-                    return Err(self.truncate_and_reload(zxid, out).into());
-                }
-                self.learner.last_received = self.peer.history.last_logged();
-                self.learner.committed = self.learner.last_received;
-                self.learner.phase = Phase::Receiving;
-                out.truncate(zxid);
-            }
+            Kind::Trunc => self.on_trunc(packet.zxid, out)?,
             other => {
-                return Err(
-                    format!("the leader sent {other:?} instead of Diff, Trunc or Snap").into()
-                );
+                let why = format!("the leader sent {other:?} instead of Diff, Trunc or Snap");
+                return Err(why.into());
             }
         }
+        Ok(())
+    }
+
+    /// Discards the transactions after `zxid`, which the leader does not have.
+    fn on_trunc(&mut self, zxid: Zxid, out: &mut Outbox) -> Result<(), RoleChange> {
+        if self.peer.injected.is(Bug::TailKept) {
+            self.learner.committed = self.peer.history.last_logged();
+            self.learner.last_received = zxid;
+            self.learner.phase = Phase::Receiving;
+            return Ok(());
+        }
+
+        // The history refuses if some of these transactions are already in the tree.
+        if !self.peer.history.truncate(zxid) {
+            return Err(self.truncate_and_reload(zxid, out));
+        }
+        out.truncate(zxid);
+
+        self.learner.last_received = self.peer.history.last_logged();
+        self.learner.committed = self.learner.last_received;
+        self.learner.phase = Phase::Receiving;
         Ok(())
     }
 
@@ -88,16 +94,20 @@ impl LearnerRole<'_> {
 
     /// Processes the snapshot that the leader has announced.
     pub(crate) fn on_snapshot(&mut self, link: ConnId, bytes: &[u8]) -> Result<(), RoleChange> {
-        let settings = self.replica.settings.clone();
         if self.learner.link != Some(link) || self.learner.phase != Phase::AwaitingSnapshot {
             return Err(RoleChange::step_down("the leader has sent an unexpected snapshot"));
         }
+
+        let settings = self.replica.settings.clone();
         let zxid = self.learner.last_received;
-        let read = Snapshot::read_body(bytes).map_err(|damage| damage.to_string());
-        let staged =
-            read.and_then(|snapshot| Replica::from_snapshot(settings, &snapshot, zxid)).map_err(
-                |why| RoleChange::step_down(format!("cannot read the leader's snapshot: {why}")),
-            )?;
+        let unreadable = |why: String| {
+            RoleChange::step_down(format!("cannot read the leader's snapshot: {why}"))
+        };
+        let snapshot =
+            Snapshot::read_body(bytes).map_err(|damage| unreadable(damage.to_string()))?;
+        let staged = Replica::from_snapshot(settings, &snapshot, zxid).map_err(unreadable)?;
+
+        // This server keeps its own data until the leader's history is complete.
         self.learner.staged = Some(Box::new(staged));
         self.learner.phase = Phase::Receiving;
         Ok(())
@@ -131,12 +141,12 @@ impl LearnerRole<'_> {
             }
             Kind::NewLeader => self.on_new_leader(packet, out)?,
             Kind::UpToDate => self.on_up_to_date(out)?,
+            // A learner replies to pings only while it serves clients.
             Kind::Ping => {}
             other => {
-                return Err(format!(
+                return Err(PacketError::Violation(format!(
                     "the leader sent {other:?}, which is not allowed during the synchronization"
-                )
-                .into());
+                )));
             }
         }
         Ok(())
@@ -158,6 +168,7 @@ impl LearnerRole<'_> {
                  missing or repeated"
             ));
         }
+
         let data = packet.data.ok_or("the leader sent an empty transaction")?;
         let bytes = Bytes::copy_from_slice(data);
         self.learner.last_received = zxid;
@@ -169,24 +180,27 @@ impl LearnerRole<'_> {
     /// their order.
     pub(super) fn on_commit(&mut self, zxid: Zxid) -> Result<(), String> {
         let committed = self.learner.committed;
-        let pending = || first_after(&self.learner.pending, committed);
-        let next = self.peer.history.logged_after(committed).or_else(pending);
-        if next != Some(zxid) {
-            return Err(match next {
-                Some(next) => {
-                    format!("the leader committed {zxid}, but the next transaction is {next}")
-                }
-                None => format!("the leader committed transaction {zxid}, but did not send it"),
-            });
+        // During the synchronization, the next transaction may not be in the log yet.
+        let first_pending = || first_after(&self.learner.pending, committed);
+        let next = self.peer.history.logged_after(committed).or_else(first_pending);
+
+        match next {
+            Some(next) if next == zxid => {
+                self.learner.committed = zxid;
+                Ok(())
+            }
+            Some(next) => {
+                Err(format!("the leader committed {zxid}, but the next transaction is {next}"))
+            }
+            None => Err(format!("the leader committed transaction {zxid}, but did not send it")),
         }
-        self.learner.committed = zxid;
-        Ok(())
     }
 
     /// Processes the `NewLeader` packet, which marks the end of the leader's history. The learner
     /// writes the history to the disk, then the epoch, and only then sends its acknowledgement
     /// (ZOOKEEPER-3911, 4643, 4646).
     fn on_new_leader(&mut self, packet: &QuorumPacket<'_>, out: &mut Outbox) -> Result<(), String> {
+        // The packet is repeated, and the history is already being written.
         if self.learner.phase != Phase::Receiving {
             return Ok(());
         }
@@ -195,6 +209,7 @@ impl LearnerRole<'_> {
         if self.peer.injected.is(Bug::EpochBeforeHistory) {
             out.save_epoch(EpochKind::Current, epoch);
         }
+
         if let Some(staged) = self.learner.staged.take() {
             self.replica.adopt(*staged);
             let zxid = self.replica.last_processed;
@@ -202,39 +217,45 @@ impl LearnerRole<'_> {
             self.peer.is_trusted = true;
             // Transactions in the log after the snapshot belong to another history.
             out.truncate(zxid);
+
             if self.peer.injected.is(Bug::SnapshotInMemory) {
-                self.history_saved(epoch, out);
+                self.on_current_epoch_saved(epoch, out);
                 return Ok(());
             }
             let bytes =
                 if self.replica.settings.durable { self.replica.snapshot() } else { Vec::new() };
             out.save_snapshot(zxid, &bytes);
         }
-        while let Some(entry) = self.learner.pending.pop_front_if_committed(self.learner.committed)
+
+        // Uncommitted proposals stay pending until this server serves clients.
+        while self.learner.pending.front().is_some_and(|first| first.zxid <= self.learner.committed)
+            && let Some(entry) = self.learner.pending.pop_front()
         {
             self.log_next(entry, out)?;
         }
         self.on_leader_config(packet, out);
         self.learner.acked = self.peer.history.last_logged();
+
+        // The disk writes in order, so `on_current_epoch_saved` can acknowledge all of this.
         if !self.peer.injected.is(Bug::EpochBeforeHistory) {
             out.save_epoch(EpochKind::Current, epoch);
         }
         if self.peer.injected.is(Bug::AckBeforeHistory) {
-            self.history_saved(epoch, out);
+            self.on_current_epoch_saved(epoch, out);
         }
         Ok(())
     }
 
     /// Sends the acknowledgement when the disk contains the history and the epoch.
-    pub(super) fn history_saved(&mut self, current: u32, out: &mut Outbox) {
-        let now = self.replica.now;
+
+    pub(super) fn on_current_epoch_saved(&mut self, current: u32, out: &mut Outbox) {
         if self.learner.phase == Phase::SavingHistory
             && current >= self.learner.epoch
             && let Some(link) = self.learner.link
         {
             self.learner.phase = Phase::Acknowledged;
-            self.learner.give_up = now + self.peer.settings.init_limit;
-            let zxid = Zxid(i64::from(self.learner.epoch) << 32);
+            self.learner.give_up_at = self.replica.now + self.peer.settings.init_limit;
+            let zxid = first_zxid_of(self.learner.epoch);
             out.packet(link, |out| put(Kind::Ack, zxid, None, out));
         }
     }
@@ -242,49 +263,39 @@ impl LearnerRole<'_> {
     /// Starts to serve clients. The leader has reported that a quorum follows it, so the received
     /// history is committed.
     fn on_up_to_date(&mut self, out: &mut Outbox) -> Result<(), PacketError> {
-        let now = self.replica.now;
         if self.learner.phase != Phase::Acknowledged {
             let why = "the leader sent UpToDate before this server had all data";
             return Err(why.to_owned().into());
         }
         let Some(link) = self.learner.link else { return Ok(()) };
+
         if self.commit_leaders_config(out) {
             let why = "a new configuration changes the role of this server or of its leader";
             return Err(RoleChange::step_down(why).into());
         }
+
         self.learner.phase = Phase::Serving;
-        let committed = self.learner.committed;
-        let (epoch, first_zxid) = (self.learner.epoch, Zxid(i64::from(self.learner.epoch) << 32));
         self.peer.history.committed = self.peer.history.last_logged();
+        let epoch = self.learner.epoch;
+        let first_zxid = first_zxid_of(epoch);
+        // Apache's learners send this second acknowledgement, too.
         out.packet(link, |out| put(Kind::Ack, first_zxid, None, out));
+
         // All transactions that the leader applied while it wrote its snapshot are committed by
         // now.
-        self.replica.end_fuzzy_range(committed);
+        self.replica.end_fuzzy_range(self.learner.committed);
         self.apply_ready(out);
         self.peer.begin_epoch(self.replica, epoch, first_zxid);
-        self.replica.sessions.restart(now);
-        // Proposals that are not committed yet are processed like all later ones.
+        self.replica.sessions.restart(self.replica.now);
+
         if self.peer.injected.is(Bug::ProposalsForgotten) {
             self.learner.pending.clear();
             self.learner.committed = self.learner.committed.min(self.peer.history.last_logged());
         }
+        // Proposals that are not committed yet are processed like all later ones.
         for entry in std::mem::take(&mut self.learner.pending) {
             self.log_next(entry, out)?;
         }
         Ok(self.apply_committed(out)?)
-    }
-}
-
-/// Removes and returns the first transaction if it is committed.
-trait PopCommitted {
-    fn pop_front_if_committed(&mut self, committed: Zxid) -> Option<Entry>;
-}
-
-impl PopCommitted for std::collections::VecDeque<Entry> {
-    fn pop_front_if_committed(&mut self, committed: Zxid) -> Option<Entry> {
-        if self.front()?.zxid > committed {
-            return None;
-        }
-        self.pop_front()
     }
 }

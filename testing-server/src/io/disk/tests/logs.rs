@@ -1,7 +1,7 @@
 //! Tests of transaction logs that are truncated, damaged, missing or empty.
 
 use super::*;
-use crate::ensemble::zab::history::{History, Plan};
+use crate::ensemble::zab::history::{History, SyncPlan};
 
 /// The log is truncated at every position in its last two records.
 #[tokio::test]
@@ -222,7 +222,7 @@ async fn gap_at_the_start_of_an_epoch_is_reported_and_not_passed_on() {
         assert_eq!(loaded.after_gap, (!is_complete).then_some(zxid));
         let mut history = History::new(zxid, 500);
         history.set_committed_log(loaded.committed_log);
-        let plan = if is_complete { Plan::Diff(before) } else { Plan::Snap };
+        let plan = if is_complete { SyncPlan::Diff(before) } else { SyncPlan::Snap };
         assert_eq!(history.plan(before, zxid), plan, "{zxid}");
         fs::remove_file(next).unwrap();
     }
