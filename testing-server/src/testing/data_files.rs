@@ -120,6 +120,7 @@ impl DataFile {
     /// If `bit` is greater than 7.
     pub fn flip_bit(&self, offset: u64, bit: u8) -> io::Result<()> {
         assert!(bit < 8, "a byte has bits 0 to 7, not {bit}");
+
         let flip = || {
             let mut byte = [0];
             let mut file = OpenOptions::new().read(true).write(true).open(&self.path)?;
@@ -128,6 +129,7 @@ impl DataFile {
                 let what = format!("cannot flip a bit at offset {offset}: the file is shorter");
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, what));
             }
+
             file.seek(SeekFrom::Start(offset))?;
             file.write_all(&[byte[0] ^ (1 << bit)])
         };

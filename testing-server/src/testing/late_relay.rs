@@ -1,10 +1,10 @@
 //! A relay that makes a server execute requests after their client has left it.
 //!
-//! A frozen follower of Apache ZooKeeper can have a client's requests in one socket, and a handshake
-//! that the client has given up in another. When it continues, its threads race. If the handshake
-//! reaches the leader first, the follower owns the session again, and the requests are executed.
-//! The relay does the same without a race, to any server: it holds both back, and later sends the
-//! requests behind the handshake. It does not work with TLS or SASL.
+//! A frozen follower of Apache ZooKeeper can have a client's requests in one socket, and a
+//! handshake that the client has given up in another. When it continues, its threads race. If the
+//! handshake reaches the leader first, the follower owns the session again, and the requests are
+//! executed. The relay does the same without a race, to any server: it holds both back, and later
+//! sends the requests behind the handshake. It does not work with TLS or SASL.
 
 mod connection;
 
@@ -76,6 +76,8 @@ impl LateRelay {
         for reader in state.readers.drain(..) {
             reader.wake();
         }
+
+        // A client that is still connected has not given up its requests, so they are not late.
         let held = state.held.take().filter(|held| held.is_abandoned);
         async move {
             let mut committed = Vec::new();
@@ -101,6 +103,7 @@ impl Held {
         server.write_all(&handshake).await?;
         read_frame(&mut server).await?;
 
+        // The server replies in order, so the reply to a final `sync` shows that it is done.
         let mut sync = Vec::new();
         sync.put(&RequestHeader { xid: LAST_XID, op: OpCode::Sync.code() });
         sync.put_string("/");
@@ -114,6 +117,7 @@ impl Held {
             if header.xid == LAST_XID {
                 return Ok(());
             }
+
             let is_write = writes.extract_if(.., |xid| *xid == header.xid).count() > 0;
             if is_write && header.error == ErrorCode::Ok {
                 committed.push(header.zxid);
@@ -122,9 +126,10 @@ impl Held {
     }
 }
 
-/// Returns the first frame of `bytes` with its length, and the rest.
+/// Returns the first frame of `bytes` with its length prefix, and the rest.
 fn split_frame(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    bytes.split_at_checked(4 + u32::from_be_bytes(*bytes.first_chunk()?) as usize)
+    let len = u32::from_be_bytes(*bytes.first_chunk()?) as usize;
+    bytes.split_at_checked(4 + len)
 }
 
 /// Returns the header of the request at the start of `bytes`, and whether the request is a write.
@@ -133,10 +138,15 @@ fn request_header(bytes: &[u8]) -> Option<(Xid, bool)> {
     Some((xid, OpCode::try_from(op).is_ok_and(OpCode::changes_nodes)))
 }
 
-fn xids_of_writes(frames: &[u8]) -> Vec<Xid> {
-    let frames = std::iter::successors(split_frame(frames), |(_, rest)| split_frame(rest));
-    let headers = frames.filter_map(|(frame, _)| request_header(frame));
-    headers.filter_map(|(xid, is_write)| is_write.then_some(xid)).collect()
+fn xids_of_writes(mut frames: &[u8]) -> Vec<Xid> {
+    let mut xids = Vec::new();
+    while let Some((frame, rest)) = split_frame(frames) {
+        if let Some((xid, true)) = request_header(frame) {
+            xids.push(xid);
+        }
+        frames = rest;
+    }
+    xids
 }
 
 async fn read_frame(server: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {

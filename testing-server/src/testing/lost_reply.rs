@@ -149,6 +149,7 @@ impl TestingServer {
     /// just started begins to run. Dropping the future after that does not undo this.
     #[doc(alias = "KillSession", alias = "injectSessionExpiration")]
     pub async fn expire(&self, session: SessionId) -> bool {
+        // Only a standalone server in memory needs neither a disk nor a leader for this.
         let is_immediate =
             self.disk_options().is_none() && self.shared().lock().core.peer.is_none();
         if !is_immediate {
@@ -162,6 +163,8 @@ impl TestingServer {
             return false;
         }
         self.while_running(|engine| !engine.is_paused() && engine.core.can_expire(session)).await;
+
+        // A paused server ends the session after it has resumed.
         !self.has_session(session) || self.shared().lock().is_paused()
     }
 
@@ -180,6 +183,7 @@ impl TestingServer {
     async fn while_running(&self, holds: impl Fn(&Engine) -> bool) {
         self.shared().lock().reports_moves = true;
         loop {
+            // Register before the check, so that no notification is missed.
             let progress = self.shared().has_moved.notified();
             if !self.is_running() || !holds(&self.shared().lock()) {
                 return;

@@ -84,7 +84,7 @@ pub struct TestingServer {
     running: Mutex<Option<Running>>,
     /// Serializes stops and restarts. It is tokio's mutex, since a stop waits for the server's
     /// task.
-    turn: AssertUnwindSafe<tokio::sync::Mutex<()>>,
+    lifecycle: AssertUnwindSafe<tokio::sync::Mutex<()>>,
 }
 
 /// A handle to the running server task. Dropping it stops the task.
@@ -144,10 +144,12 @@ impl TestingServer {
             settings.standalone_enabled = *standalone_enabled;
             settings.server_id = u8::try_from(me.0).unwrap_or(u8::MAX);
         }
+
         let mut disk = spec.disk.clone();
-        if let (Some(disk), Some(Membership { me, config_file, .. })) = (&mut disk, &membership) {
-            let file = config_file.clone().map(|path| ConfigFile { path, me: *me });
-            disk.config_file = file;
+        if let Some(disk) = &mut disk
+            && let Some(Membership { me, config_file, .. }) = &membership
+        {
+            disk.config_file = config_file.clone().map(|path| ConfigFile { path, me: *me });
         }
 
         let server = Self {
@@ -160,12 +162,13 @@ impl TestingServer {
             disk,
             membership,
             running: Mutex::new(None),
-            turn: AssertUnwindSafe::default(),
+            lifecycle: AssertUnwindSafe::default(),
         };
 
         if spec.follows_system_clock {
             server.shared.follow_clock(WallClock::of_system());
         }
+        // A server with files joins its ensemble each time that it has loaded them.
         if server.disk.is_none() {
             let mut engine = server.shared.lock();
             server.join(&mut engine.core, None, Epochs::default());
@@ -258,7 +261,7 @@ impl TestingServer {
 
     /// Waits for the earlier stops and restarts. Without any, the first poll succeeds.
     pub(super) async fn lock_lifecycle(&self) -> tokio::sync::MutexGuard<'_, ()> {
-        unconstrained(self.turn.lock()).await
+        unconstrained(self.lifecycle.lock()).await
     }
 
     /// Stops the server. The caller holds the [lifecycle lock](Self::lock_lifecycle).
@@ -269,10 +272,12 @@ impl TestingServer {
             // already stopped.
             let _ = stop.send(());
             let _ = stopped.await;
+
             self.reserved.reserve(self.addresses.of_sockets());
             #[cfg(feature = "simulation")]
             self.shared.record_stop();
         }
+
         // A pause ends with the process.
         self.shared.pause(false);
     }
@@ -307,6 +312,7 @@ impl TestingServer {
     pub async fn restart(&self) -> io::Result<()> {
         let _lifecycle = self.lock_lifecycle().await;
         self.stop_locked().await;
+
         let (_, listeners) = self.addresses.bind()?;
         self.serve(listeners)?;
         self.reserved.release();
@@ -341,6 +347,7 @@ impl TestingServer {
 
         let mut core = ServerCore::standalone(loaded.replica);
         if self.membership.is_some() {
+            // Without `reconfigEnabled`, the members are those with which the server was created.
             let quorums = if self.settings.rules.reconfig_enabled {
                 config_file::load(&files, options)?
             } else {
@@ -348,13 +355,15 @@ impl TestingServer {
             };
             let epochs = epochs(&files, options, core.replica.last_processed)?;
             self.join(&mut core, quorums, epochs);
+
             if let Some(peer) = core.peer.as_deref_mut() {
                 peer.state.history.set_committed_log(loaded.committed_log);
                 peer.state.trust_data(loaded.is_trusted);
             }
         }
+
         if !loaded.is_trusted {
-            missing_data(options, self.membership.is_some())?;
+            report_missing_data(options, self.membership.is_some())?;
         }
 
         let shared = Arc::downgrade(&self.shared);
@@ -369,11 +378,11 @@ impl TestingServer {
     /// it was created with.
     fn join(&self, core: &mut ServerCore, quorums: Option<Quorums>, epochs: Epochs) {
         let Some(Membership { me, config, settings, .. }) = &self.membership else { return };
+
         let last = core.replica.last_processed;
         let quorums = quorums.unwrap_or_else(|| Quorums::new(config.clone()));
-        let peer =
-            QuorumPeer::new(PeerState::new(*me, settings.clone(), quorums, config, epochs, last));
-        core.peer = Some(Box::new(peer));
+        let state = PeerState::new(*me, settings.clone(), quorums, config, epochs, last);
+        core.peer = Some(Box::new(QuorumPeer::new(state)));
     }
 
     /// Replaces the data of a stopped server that has no files.
@@ -382,7 +391,9 @@ impl TestingServer {
         let mut core = ServerCore::standalone(replica);
         let epochs = Epochs::default().with_log(core.replica.last_processed);
         self.join(&mut core, quorums, epochs);
+
         let mut engine = self.shared.lock();
+        // The server must not reuse the session ids that it has handed out with its old data.
         core.replica.session_ids.follow(&engine.core.replica.session_ids);
         engine.core = core;
     }
@@ -440,7 +451,7 @@ impl TestingServer {
 ///
 /// # Errors
 /// The server is standalone, so no other server has the data.
-fn missing_data(options: &DiskOptions, is_member: bool) -> io::Result<()> {
+fn report_missing_data(options: &DiskOptions, is_member: bool) -> io::Result<()> {
     let dir = options.data_dir.display();
     if is_member {
         tracing::warn!(
@@ -450,6 +461,7 @@ fn missing_data(options: &DiskOptions, is_member: bool) -> io::Result<()> {
         );
         return Ok(());
     }
+
     let why = "the directory has no data, and db.autocreate=false: restore the data, correct \
                dataDir, or create a file `initialize` in the directory to start without data";
     Err(io::Error::new(io::ErrorKind::NotFound, format!("{dir}: {why}")))
@@ -459,6 +471,7 @@ fn missing_data(options: &DiskOptions, is_member: bool) -> io::Result<()> {
 fn settings(spec: &InstanceSpec) -> Settings {
     let origin = spec.started_at.unwrap_or_else(SystemTime::now);
     let since_1970 = origin.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+
     Settings {
         rules: spec.rules.clone(),
         server_id: 1,
@@ -484,10 +497,13 @@ impl Drop for TestingServer {
     fn drop(&mut self) {
         // A connector may outlive the server. Its new connections must then fail.
         self.connector.open(None);
+
         // A simulation reports the failure itself.
         let can_fail = self.addresses.simulated_host.is_none() && !std::thread::panicking();
         let failure = self.shared.lock().test_failure();
-        if let Some(why) = failure.filter(|_| can_fail) {
+        if let Some(why) = failure
+            && can_fail
+        {
             panic!("{why}");
         }
     }

@@ -157,8 +157,8 @@ impl TestingCluster {
     /// waits for the new leader.
     ///
     /// When the method returns `true`, the ensemble has committed the end of the session, and no
-    /// later fault brings it back. Only if the test's faults leave no quorum at all, the method does
-    /// not wait for that: the expiry then stays in the log of the leader.
+    /// later fault brings it back. Only if the test's faults leave no quorum at all, the method
+    /// does not wait for that: the expiry then stays in the log of the leader.
     ///
     /// # Panics
     /// As [`leader`](Self::leader) does.
@@ -171,21 +171,25 @@ impl TestingCluster {
         loop {
             let leader = self.stable_leader().await;
             let server = self.server(leader);
+            // This leader may lack the session because an earlier one has begun the expiry.
             if !server.begin_expiry(session) {
                 return has_begun;
             }
             has_begun = true;
 
+            // Wait until the session has ended, or until this leader can no longer end it.
             let epoch = server.shared().lock().core.epoch();
             let is_pending = || {
                 let core = &server.shared().lock().core;
                 core.epoch() == epoch && core.can_expire(session)
             };
-            let ended = self.until(|| !is_pending() || !self.has_quorum(leader));
-            let ended = self.within_limit("the end of a session", ended).await;
-            ended.unwrap_or_else(|error| panic!("{error}"));
+            let wait = self.until(|| !is_pending() || !self.has_quorum(leader));
+            if let Err(error) = self.within_limit("the end of a session", wait).await {
+                panic!("{error}");
+            }
 
-            if !server.has_session(session) || !self.servers.keys().any(|id| self.has_quorum(*id)) {
+            let is_quorum_left = || self.servers.keys().any(|id| self.has_quorum(*id));
+            if !server.has_session(session) || !is_quorum_left() {
                 return true;
             }
             // The next leader may lack the expiry.
@@ -198,6 +202,7 @@ impl TestingCluster {
     /// # Panics
     /// If there is no server with one of these numbers.
     fn directions(&self, from: &[u64], to: &[u64]) -> Vec<(Sid, Sid)> {
+        // This panics for a number that no server has.
         for id in from.iter().chain(to) {
             self.server(*id);
         }

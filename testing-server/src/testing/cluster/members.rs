@@ -6,9 +6,8 @@ use std::io;
 use znode::proto::requests::ReconfigRequest;
 use znode::proto::{ErrorCode, Zxid};
 
-use super::{TestingCluster, no_such_server, to_sid};
+use super::{SERVERS_MAX, TestingCluster, no_such_server, to_sid};
 use crate::config::instance_spec::InstanceSpec;
-use crate::ensemble::peer::QuorumPeer;
 use crate::ensemble::quorum::member::{Member, Role};
 use crate::ensemble::quorum::{QuorumConfig, text};
 use crate::testing::server::TestingServer;
@@ -80,22 +79,24 @@ impl TestingCluster {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
         let id = self.servers.keys().next_back().map_or(1, |last| last + 1);
-        if id > 254 {
-            let why = format!("cannot add server {id}: server numbers must be at most 254");
+        if id > SERVERS_MAX {
+            let why =
+                format!("cannot add server {id}: server numbers must be at most {SERVERS_MAX}");
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
 
         let sid = to_sid(id);
         self.spec.others.insert(id, spec);
         let spec = self.spec.instance(id);
-        let listeners = spec.listen_addresses()?.bind()?;
+        let (addresses, listeners) = spec.listen_addresses()?.bind()?;
+        let member = super::member(id, role, &addresses);
+
         let mut initial = self.config();
-        let member = super::member(id, role, &listeners.0);
+        initial.members.insert(sid, member.clone());
         // Version zero makes this configuration older than any that the other servers have
         // committed.
-        initial.members.insert(sid, member.clone());
         initial.version = Zxid::ZERO;
-        self.add(id, listeners, initial, &spec)?;
+        self.add(id, (addresses, listeners), initial, &spec)?;
 
         // The data of an earlier cluster may name this server with another port.
         self.trust_addresses(id, Zxid(self.config().version.0 + 1));
@@ -128,6 +129,7 @@ impl TestingCluster {
             let why = no_such_server(id, self.servers.len() as u64);
             return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
         }
+
         let awaited = format!("the removal of server {id}");
         let is_done = |config: &QuorumConfig| !config.members.contains_key(&sid);
         self.reconfigure(&awaited, &QuorumConfig::leaving(sid), is_done).await
@@ -226,17 +228,18 @@ impl TestingCluster {
     /// The leader refuses the new addresses, or the wait limit has passed.
     pub(super) async fn correct_addresses(&self) -> io::Result<()> {
         let stored = self.config();
-        let mut real = stored.clone();
+        let mut actual = stored.clone();
         for (id, server) in &self.servers {
-            if let Some(member) = real.members.get_mut(&to_sid(*id)) {
+            if let Some(member) = actual.members.get_mut(&to_sid(*id)) {
                 member.client = super::member(*id, member.role, server.addresses()).client;
             }
         }
-        if real != stored {
+
+        if actual != stored {
             let request = ReconfigRequest {
                 joining: None,
                 leaving: None,
-                new_members: Some(text::print_members(&real).into()),
+                new_members: Some(text::print_members(&actual).into()),
                 current_config_id: -1,
             };
             let is_done = |config: &QuorumConfig| config.version > stored.version;
@@ -299,6 +302,7 @@ impl TestingCluster {
                     return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
                 }
             }
+
             // The request itself counts as progress, so wait for the progress after it. A leader
             // sends pings regularly, so this wait is short.
             let progress = self.next_progress();
@@ -308,9 +312,10 @@ impl TestingCluster {
         }
 
         let version = self.config().version;
-        self.until(|| {
+        let is_known_everywhere = || {
             let leader = self.current_leader();
             self.servers.iter().all(|(&id, server)| {
+                // A server that is stopped, paused or cut off cannot learn of the change.
                 if !self.reaches(id, leader.unwrap_or(id)) {
                     return true;
                 }
@@ -318,8 +323,8 @@ impl TestingCluster {
                 // A later change may have undone this one.
                 is_done(&config) || config.version > version
             })
-        })
-        .await;
+        };
+        self.until(is_known_everywhere).await;
         Ok(())
     }
 }
@@ -327,8 +332,7 @@ impl TestingCluster {
 /// Returns the newest configuration that a server knows to be committed.
 fn committed_config(server: &TestingServer) -> QuorumConfig {
     let engine = server.shared().lock();
-    let peer: Option<&QuorumPeer> = engine.core.peer.as_deref();
-    peer.map_or_else(no_members, |peer| peer.state.quorums.committed.clone())
+    engine.core.peer.as_ref().map_or_else(no_members, |peer| peer.state.quorums.committed.clone())
 }
 
 fn no_members() -> QuorumConfig {

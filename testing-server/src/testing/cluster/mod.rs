@@ -24,6 +24,9 @@ use crate::io::peers::Network;
 use crate::io::peers::switchboard::Switchboard;
 use crate::testing::server::TestingServer;
 
+/// The maximum number of servers. Each session id contains the number of its server in one byte.
+const SERVERS_MAX: u64 = 254;
+
 /// An ensemble of ZooKeeper servers that runs inside the test process: an elected leader,
 /// followers, observers, and the network between them.
 ///
@@ -98,20 +101,8 @@ impl TestingCluster {
     /// Starts a cluster whose servers are connected by this switchboard, and recorded by its
     /// recorder, if it has one.
     pub(crate) async fn start_on(spec: ClusterSpec, switchboard: Switchboard) -> io::Result<Self> {
+        check_spec(&spec)?;
         let count = spec.count();
-        if spec.participants == 0 || count > 254 {
-            let voters = spec.participants;
-            let why = format!(
-                "{count} servers, {voters} of them voters: a cluster requires 1 to 254 servers and \
-                 at least 1 voter"
-            );
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
-        }
-        if let Some(id) = spec.others.keys().find(|id| !(1..=count).contains(*id)) {
-            let why = format!("ClusterSpec::server: {}", no_such_server(*id, count));
-            return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
-        }
-
         let mut cluster = Self {
             servers: BTreeMap::new(),
             spec: Box::new(spec),
@@ -124,6 +115,7 @@ impl TestingCluster {
         for id in 1..=count {
             bound.push((id, cluster.spec.instance(id).listen_addresses()?.bind()?));
         }
+
         let participants = cluster.spec.participants;
         let members = bound.iter().map(|(id, (addresses, _))| {
             let role = if *id > participants { Role::Observer } else { Role::Participant };
@@ -160,9 +152,11 @@ impl TestingCluster {
             standalone_enabled: false,
             network: Network::Memory(self.switchboard.plug(me)),
         };
+
         let server = TestingServer::start_on(listeners, spec, Some(membership), |engine| {
             // In virtual time, no server is ever short of processor time.
             engine.cluster_faults = (!self.spec.is_simulated).then(|| self.switchboard.plug(me));
+            // Stored configurations may have old ports, until `trust_addresses` is called.
             engine.addresses_valid_from = Zxid(i64::MAX);
         })?;
         #[cfg(feature = "simulation")]
@@ -172,10 +166,10 @@ impl TestingCluster {
 
         self.connector.servers().insert(server.connect_string(), server.connector());
         if self.spec.is_simulated {
-            // A client with this connector can also name a simulated server by its loopback address.
-            self.connector
-                .servers()
-                .insert(server.addresses().plain.to_string(), server.connector());
+            // A client with this connector can also name a simulated server by its loopback
+            // address.
+            let loopback = server.addresses().plain.to_string();
+            self.connector.servers().insert(loopback, server.connector());
         }
         self.servers.insert(id, server);
         Ok(())
@@ -225,6 +219,25 @@ impl TestingCluster {
     }
 }
 
+/// Checks the numbers of servers in a specification.
+fn check_spec(spec: &ClusterSpec) -> io::Result<()> {
+    let count = spec.count();
+    let voters = spec.participants;
+    if voters == 0 || count > SERVERS_MAX {
+        let why = format!(
+            "{count} servers, {voters} of them voters: a cluster requires 1 to {SERVERS_MAX} \
+         servers and at least 1 voter"
+        );
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+    }
+
+    if let Some(id) = spec.others.keys().find(|id| !(1..=count).contains(*id)) {
+        let why = format!("ClusterSpec::server: {}", no_such_server(*id, count));
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+    }
+    Ok(())
+}
+
 fn no_such_server(id: u64, count: u64) -> String {
     format!("there is no server {id}: there are 1 to {count}")
 }
@@ -234,10 +247,12 @@ fn no_such_server(id: u64, count: u64) -> String {
 fn member(sid: u64, role: Role, addresses: &ListenAddresses) -> Member {
     let port = |base: u64| u16::try_from(base + sid).unwrap_or(u16::MAX);
     let host = "127.0.0.1".to_owned();
-    let client = addresses.plain().or(addresses.secure());
-    let name = addresses.simulated_host.clone();
-    let client = client.map(|at| (name.unwrap_or_else(|| at.ip().to_string()), at.port()));
     let address = MemberAddress { host, quorum_port: port(2888), election_port: port(3888) };
+
+    let client = addresses.plain().or(addresses.secure()).map(|at| {
+        let host = addresses.simulated_host.clone().unwrap_or_else(|| at.ip().to_string());
+        (host, at.port())
+    });
     Member { addresses: vec![address], role, client, secure_client: None }
 }
 

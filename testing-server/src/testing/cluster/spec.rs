@@ -93,8 +93,8 @@ impl ClusterSpec {
     /// server needs its own port. With [`data_dir`](InstanceSpec::data_dir), each server uses a
     /// subdirectory named after its number: `1`, `2` and so on.
     ///
-    /// Keys of [`zoo_cfg`](InstanceSpec::zoo_cfg) such as `syncLimit` apply, unless a method of this
-    /// type sets the same value. The members and their roles always come from this type.
+    /// Keys of [`zoo_cfg`](InstanceSpec::zoo_cfg) such as `syncLimit` apply, unless a method of
+    /// this type sets the same value. The members and their roles always come from this type.
     pub fn each(mut self, spec: InstanceSpec) -> Self {
         self.each = spec;
         self
@@ -181,10 +181,13 @@ impl ClusterSpec {
 
     /// Returns the limit that [`wait_limit`](Self::wait_limit) describes, if there is one.
     pub(super) fn effective_wait_limit(&self) -> Option<Duration> {
+        if self.wait_limit.is_some() || self.is_simulated {
+            return self.wait_limit;
+        }
+
         let PeerSettings { init_limit, sync_limit, election, .. } = self.peer_settings(&self.each);
         let failover = init_limit.saturating_add(sync_limit).saturating_add(election.finalize_wait);
-        let default = WAIT_LIMIT.max(failover.saturating_mul(4));
-        self.wait_limit.or((!self.is_simulated).then_some(default))
+        Some(WAIT_LIMIT.max(failover.saturating_mul(4)))
     }
 
     /// Changes the specification for a simulation: no sockets, files or threads, and wall clocks
@@ -228,15 +231,17 @@ impl ClusterSpec {
 
     /// Returns the specification of one server, with what differs between the servers.
     pub(super) fn instance(&self, id: u64) -> InstanceSpec {
+        // Without sockets, ports are only names. Otherwise, the system chooses a free one.
+        let port =
+            if self.is_simulated { u16::try_from(NAMED_PORT + id).unwrap_or(u16::MAX) } else { 0 };
+
         let spec = self.others.get(&id).unwrap_or(&self.each).clone();
-        // Without sockets, ports are only names.
-        let named = u16::try_from(NAMED_PORT + id).unwrap_or(u16::MAX);
-        let port = if self.is_simulated { named } else { 0 };
-        let spec = spec.port(port).tick(self.each.rules.tick);
-        let mut spec = spec.reconfig_enabled(self.reconfig_enabled);
+        let mut spec =
+            spec.port(port).tick(self.each.rules.tick).reconfig_enabled(self.reconfig_enabled);
         spec.simulated_host = self.is_simulated.then(|| format!("server-{id}{SIMULATED_DOMAIN}"));
         // Tests and simulations set the wall clocks of the servers.
         spec.follows_system_clock = false;
+
         if let Some(disk) = &mut spec.disk {
             for dir in [&mut disk.data_dir, &mut disk.log_dir] {
                 dir.push(id.to_string());
@@ -250,6 +255,7 @@ impl ClusterSpec {
     /// Returns the settings of a server for elections and for its connections to the others.
     pub(super) fn peer_settings(&self, spec: &InstanceSpec) -> PeerSettings {
         let mut keys = spec.peer_keys.clone();
+        // Zero means that no key has set the limit.
         let or_default = |ticks, default| if ticks == 0 { default } else { ticks };
         keys.sync_limit = self.sync_limit.unwrap_or(or_default(keys.sync_limit, SYNC_LIMIT));
         keys.init_limit = or_default(keys.init_limit, INIT_LIMIT);
@@ -261,6 +267,7 @@ impl ClusterSpec {
         settings.local_sessions = self.local_sessions.unwrap_or(settings.local_sessions);
         settings.read_only_after = self.read_only_after.or(settings.read_only_after);
 
+        // Elections are faster than Apache's, unless the servers imitate it.
         let default_wait = if spec.rules.like_apache { None } else { Some(FINALIZE_WAIT) };
         if let Some(wait) = self.finalize_wait.or(default_wait) {
             scale_election(&mut settings, &keys, wait);
@@ -275,6 +282,7 @@ fn scale_election(settings: &mut PeerSettings, keys: &Ensemble, wait: Duration) 
     let defaults = Ensemble::default();
     settings.election.finalize_wait = wait;
     settings.redial_min = (wait / 200).max(Duration::from_millis(1));
+
     if keys.redial_max_ms == defaults.redial_max_ms {
         settings.redial_max = wait.max(Duration::from_millis(20));
     }

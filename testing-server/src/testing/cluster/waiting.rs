@@ -115,8 +115,8 @@ impl TestingCluster {
         let running = self.servers.iter().filter(|(_, server)| server.is_running());
         let epochs = running.filter_map(|(id, server)| {
             let engine = server.shared().lock();
-            (engine.is_serving() && engine.core.is_ordering_writes())
-                .then(|| (engine.core.epoch(), *id))
+            let is_leader = engine.is_serving() && engine.core.is_ordering_writes();
+            is_leader.then(|| (engine.core.epoch(), *id))
         });
         epochs.max().map(|(_, id)| id)
     }
@@ -133,6 +133,7 @@ impl TestingCluster {
         let Some(limit) = self.spec.effective_wait_limit() else { return Ok(wait.await) };
         // The caller may use another executor than tokio.
         let runtime = Runtime::new(false)?;
+
         let mut wait = pin!(wait);
         for _ in 0..LIMIT_PARTS {
             if let Ok(done) = runtime.timeout(limit / LIMIT_PARTS, wait.as_mut()).await {
@@ -140,9 +141,8 @@ impl TestingCluster {
             }
         }
 
-        let servers = self.servers.iter();
-        let servers = servers.map(|(id, server)| format!("server {id}: {}", describe(server)));
-        let servers = servers.collect::<Vec<_>>().join("; ");
+        let describe_server = |(id, server)| format!("server {id}: {}", describe(server));
+        let servers = self.servers.iter().map(describe_server).collect::<Vec<_>>().join("; ");
         let why = format!("the cluster has waited {limit:?} for {awaited} in vain ({servers})");
         Err(io::Error::new(io::ErrorKind::TimedOut, why))
     }
@@ -160,14 +160,14 @@ impl TestingCluster {
 
     /// Returns a future that completes when any server makes progress after this call.
     pub(super) fn next_progress(&self) -> impl Future<Output = ()> + '_ {
-        let servers = self.servers.values();
-        let notifications = servers.map(|server| {
+        let mut notifications = Vec::new();
+        for server in self.servers.values() {
             let mut notified = Box::pin(server.shared().has_moved.notified());
             // Register now, not at the first poll, so that no notification is missed.
             notified.as_mut().enable();
-            notified
-        });
-        let mut notifications: Vec<_> = notifications.collect();
+            notifications.push(notified);
+        }
+
         std::future::poll_fn(move |context| {
             let is_notified =
                 notifications.iter_mut().any(|notified| notified.as_mut().poll(context).is_ready());
@@ -176,9 +176,9 @@ impl TestingCluster {
     }
 
     fn is_converged(&self) -> bool {
-        // Followers serve clients until they notice that their leader has ended.
         let mut has_leader = false;
-        let mut first = None;
+        let mut first_state = None;
+
         for server in self.servers.values().filter(|server| server.is_running()) {
             let mut engine = server.shared().lock();
             if engine.is_paused() {
@@ -187,23 +187,28 @@ impl TestingCluster {
             if !engine.is_serving() || !engine.core.is_settled() {
                 return false;
             }
+
             has_leader |= engine.core.is_ordering_writes();
-            let state = state(&mut engine);
-            if *first.get_or_insert_with(|| state.clone()) != state {
-                return false;
+            let state = replicated_state(&mut engine);
+            match &first_state {
+                Some(first) if *first != state => return false,
+                Some(_) => {}
+                None => first_state = Some(state),
             }
         }
+
+        // Followers serve clients until they notice that their leader has ended.
         has_leader
     }
 }
 
 /// Returns the state that is equal on all servers once they have converged: the last zxid, the
 /// digest and the sessions.
-fn state(engine: &mut Engine) -> (Zxid, u64, Vec<SessionId>) {
-    let core = &mut engine.core;
-    let digest = core.replica.tree.digest();
-    let sessions = core.replica.sessions.iter().filter(|session| session.is_global());
-    (core.replica.last_processed, digest, sessions.map(|session| session.id).collect())
+fn replicated_state(engine: &mut Engine) -> (Zxid, u64, Vec<SessionId>) {
+    let replica = &mut engine.core.replica;
+    let digest = replica.tree.digest();
+    let sessions = replica.sessions.iter().filter(|session| session.is_global());
+    (replica.last_processed, digest, sessions.map(|session| session.id).collect())
 }
 
 /// Returns what a server does, for the message of a wait that has failed.
@@ -214,6 +219,7 @@ fn describe(server: &TestingServer) -> String {
     if !server.is_running() {
         return "stopped".to_owned();
     }
+
     let engine = server.shared().lock();
     let state = match engine.core.peer.as_deref() {
         _ if engine.is_paused() => "paused",

@@ -40,6 +40,7 @@ impl Frames {
     pub(super) fn filter(&mut self, piece: &[u8], triggers: &Triggers) -> (Vec<u8>, bool) {
         let mut bytes = std::mem::take(&mut self.held);
         bytes.extend_from_slice(piece);
+
         let mut passed = 0;
         while passed < bytes.len() {
             let rest = &bytes[passed..];
@@ -62,6 +63,8 @@ impl Frames {
                         self.position = Position::Unframed;
                         continue;
                     }
+
+                    // A frame can be shorter than the header of a reply.
                     let header = rest[PREFIX_LEN..].get(..len.min(HEADER_LEN));
                     let Some(header) = header else { break };
                     (PREFIX_LEN + len, header)
@@ -72,13 +75,15 @@ impl Frames {
             self.has_seen_first = true;
             match (action, self.position) {
                 (FrameAction::Lost, _) => return (bytes[..passed].to_vec(), true),
+                // Without frames, the whole piece is forwarded at once.
                 (_, Position::Unframed) => return (bytes, action == FrameAction::Last),
                 _ => {
-                    self.position =
-                        Position::Body { left: len, is_last: action == FrameAction::Last }
+                    let is_last = action == FrameAction::Last;
+                    self.position = Position::Body { left: len, is_last };
                 }
             }
         }
+
         self.held = bytes.split_off(passed);
         (bytes, false)
     }

@@ -13,8 +13,6 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::io::owned_task::OwnedTask;
-use crate::io::socket_options::{ListeningSocket, SocketOptions};
 use futures::FutureExt;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -22,6 +20,8 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use znode::{ConnectString, HostPort, Scheme};
 
+use crate::io::owned_task::OwnedTask;
+use crate::io::socket_options::{ListeningSocket, SocketOptions};
 use rules::{Rules, Triggers};
 
 /// How long to wait after an error of `accept`. The usual cause is a lack of file descriptors.
@@ -79,6 +79,7 @@ impl FaultProxy {
         let target = parse_target(&target.into())?;
         let listener = SocketOptions::default().listen((Ipv4Addr::LOCALHOST, 0).into())?;
         let address = listener.local_addr()?;
+
         let (rules, receiver) = watch::channel(Rules::default());
         let triggers = Arc::new(Triggers::default());
         let task = OwnedTask::spawn(false, || {
@@ -128,6 +129,7 @@ impl FaultProxy {
     #[doc(alias = "repair")]
     pub fn heal(&self) {
         self.rules.send_modify(|rules| {
+            // The counters stay, because a change of them closes all connections.
             *rules = Rules { cuts: rules.cuts, resets: rules.resets, ..Rules::default() };
         });
     }
@@ -162,6 +164,7 @@ fn parse_target(text: &str) -> io::Result<HostPort> {
     let invalid = |why: &str| {
         io::Error::new(io::ErrorKind::InvalidInput, format!("target of the fault proxy: {why}"))
     };
+
     let target = text.parse::<ConnectString>();
     let target = target.map_err(|error| invalid(&error.to_string()))?;
     match target.hosts() {
@@ -175,6 +178,7 @@ fn parse_target(text: &str) -> io::Result<HostPort> {
     }
 }
 
+/// Accepts clients, and forwards the data of each on a task of its own.
 async fn serve(
     listener: ListeningSocket,
     target: HostPort,
@@ -183,40 +187,52 @@ async fn serve(
 ) {
     let mut connections = JoinSet::new();
     loop {
-        tokio::select! {
+        let accepted = tokio::select! {
             biased;
-            Some(_) = connections.join_next() => {}
-            accepted = poll_fn(|context| listener.poll_accept(context)) => {
-                let client = match accepted {
-                    Ok((client, _)) => client,
-                    Err(error) => {
-                        tracing::debug!(%error, "the fault proxy cannot accept a connection");
-                        sleep(ACCEPT_RETRY_DELAY).await; // too many open files, for example
-                        continue;
-                    }
-                };
-
-                let initial_rules = rules.borrow().clone();
-                if initial_rules.refusing {
-                    continue;
-                }
-
-                let target = target.clone();
-                let rules = rules.clone();
-                let triggers = Arc::clone(&triggers);
-                connections.spawn(async move {
-                    match TcpStream::connect((target.host(), target.port())).await {
-                        Ok(server) => {
-                            pump::connection(client, server, &initial_rules, rules, &triggers)
-                                .await;
-                        }
-                        Err(error) => {
-                            let what = "the fault proxy cannot connect to the server";
-                            tracing::debug!(server = %target, %error, "{what}");
-                        }
-                    }
-                }.boxed());
+            Some(_) = connections.join_next() => continue,
+            accepted = poll_fn(|context| listener.poll_accept(context)) => accepted,
+        };
+        let client = match accepted {
+            Ok((client, _)) => client,
+            Err(error) => {
+                tracing::debug!(%error, "the fault proxy cannot accept a connection");
+                sleep(ACCEPT_RETRY_DELAY).await;
+                continue;
             }
+        };
+
+        // The rules are read now, so that a cut also ends a connection that is still being opened.
+        let initial_rules = rules.borrow().clone();
+        if initial_rules.refusing {
+            continue;
+        }
+
+        let connection = connect_and_forward(
+            client,
+            target.clone(),
+            initial_rules,
+            rules.clone(),
+            Arc::clone(&triggers),
+        );
+        connections.spawn(connection.boxed());
+    }
+}
+
+async fn connect_and_forward(
+    client: TcpStream,
+    target: HostPort,
+    initial_rules: Rules,
+    rules: watch::Receiver<Rules>,
+    triggers: Arc<Triggers>,
+) {
+    match TcpStream::connect((target.host(), target.port())).await {
+        Ok(server) => pump::connection(client, server, &initial_rules, rules, &triggers).await,
+        Err(error) => {
+            tracing::debug!(
+                server = %target,
+                %error,
+                "the fault proxy cannot connect to the server"
+            );
         }
     }
 }

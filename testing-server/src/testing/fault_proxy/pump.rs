@@ -41,44 +41,43 @@ pub(super) async fn connection(
         stream.set_nodelay(true).ok();
     }
 
-    let mut reset = false;
-    {
-        let (mut client_in, client_out) = client.split();
-        let (server_in, server_out) = server.split();
-        let mut changes = rules.clone();
-        let ended = async {
-            let is_ended = |rules: &Rules| {
-                rules.cuts != initial_rules.cuts || rules.resets != initial_rules.resets
-            };
-            changes.wait_for(is_ended).await.is_ok_and(|rules| rules.resets != initial_rules.resets)
-        };
-        let requests = async {
-            if forward(&mut client_in, server_out, rules.clone(), None).await.is_err() {
-                // The client learns from the other direction that the server has closed.
-                copy(&mut client_in, &mut sink()).await.ok();
-            }
-            Ok(())
-        };
-        let replies = async {
-            match forward(server_in, client_out, rules.clone(), Some(triggers)).await {
-                // The connection stays open until the client closes it.
-                Ok(Close::Lost) => Ok(()),
-                Ok(Close::Delivered) | Err(_) => Err(()),
-            }
-        };
-        tokio::select! {
-            biased;
-            by_reset = ended => reset = by_reset,
-            // A client that has closed only its half of the connection still gets its replies.
-            _ = try_join(requests, replies) => {}
+    let (mut client_in, client_out) = client.split();
+    let (server_in, server_out) = server.split();
+    let requests = async {
+        if forward(&mut client_in, server_out, rules.clone(), None).await.is_err() {
+            // The client learns from the other direction that the server has closed.
+            copy(&mut client_in, &mut sink()).await.ok();
         }
-    }
+        Ok(())
+    };
+    let replies = async {
+        match forward(server_in, client_out, rules.clone(), Some(triggers)).await {
+            // The connection stays open until the client closes it.
+            Ok(Close::Lost) => Ok(()),
+            // The error ends the other direction, too.
+            Ok(Close::Delivered) | Err(_) => Err(()),
+        }
+    };
 
-    if reset {
+    let is_reset = tokio::select! {
+        biased;
+        is_reset = wait_for_cut(rules.clone(), initial_rules) => is_reset,
+        // A client that has closed only its half of the connection still gets its replies.
+        _ = try_join(requests, replies) => false,
+    };
+
+    // A socket that does not linger sends a reset when it is dropped.
+    if is_reset {
         for stream in [&client, &server] {
             stream.set_zero_linger().ok();
         }
     }
+}
+
+/// Waits until the proxy cuts or resets its connections, or is dropped. Returns `true` for a reset.
+async fn wait_for_cut(mut rules: watch::Receiver<Rules>, initial: &Rules) -> bool {
+    let is_cut = |rules: &Rules| rules.cuts != initial.cuts || rules.resets != initial.resets;
+    rules.wait_for(is_cut).await.is_ok_and(|rules| rules.resets != initial.resets)
 }
 
 /// Whether the sender's close of one direction has reached the receiver.
@@ -157,15 +156,16 @@ async fn write_chunks(
                 continue;
             }
 
-            let (pass, cut) = frames.filter(piece, triggers);
-            to.write_all(&pass).await?;
-            if cut {
+            let (forwarded, is_cut) = frames.filter(piece, triggers);
+            to.write_all(&forwarded).await?;
+            if is_cut {
                 to.flush().await?;
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
         }
     }
 
+    // The sender has closed the connection. Its close is stalled or lost as data would be.
     let is_half_open = after_stall(&mut rules).await?.half_open;
     if has_gap || (is_half_open && triggers.is_some()) {
         return Ok(Close::Lost);
@@ -194,11 +194,14 @@ impl Pacer {
     async fn next_piece(&mut self, len: usize, due: Instant, per_second: Option<u32>) -> usize {
         let Some(per_second) = per_second else { return len };
         let len = len.min(per_second.div_ceil(PIECES_PER_SECOND).max(1) as usize);
+
         let now = Instant::now();
+        // The piece enters the link when it is due and the previous one has passed.
         let earliest = due.max(now.checked_sub(CATCH_UP_MAX).unwrap_or(now));
         let began = self.passed.map_or(earliest, |passed| passed.max(earliest));
         let passed = began + Duration::from_secs(len as u64) / per_second.max(1);
         self.passed = Some(passed);
+
         if passed > now {
             sleep_until(passed).await;
         }

@@ -60,6 +60,7 @@ impl Triggers {
                 armed.lose_reply = false;
                 return FrameAction::Lost;
             }
+
             match armed.frames.as_mut() {
                 None => FrameAction::Pass,
                 Some(left) if *left > 1 => {

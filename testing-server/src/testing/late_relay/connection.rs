@@ -47,11 +47,18 @@ impl Connection {
         let Some(held) = state.held.as_mut().filter(|held| held.handshake.is_none()) else {
             return passing;
         };
+
+        // Only a handshake for the same session can give it back to the frozen server.
         if session_at(bytes, ID_IN_REQUEST) == Some(held.session) {
             held.handshake = split_frame(bytes).map(|(frame, _)| frame.to_vec());
         }
-        let frozen = Phase::Frozen { thaws: state.thaws, has_requests: false };
-        if held.host == self.host { frozen } else { passing }
+
+        // Only that server is frozen. Another one gets the handshake as usual.
+        if held.host == self.host {
+            Phase::Frozen { thaws: state.thaws, has_requests: false }
+        } else {
+            passing
+        }
     }
 
     /// Looks at the frames that begin in `bytes` after the first `checked` ones. Stops at the write
@@ -59,6 +66,7 @@ impl Connection {
     fn check(&mut self, state: &mut State, bytes: &[u8], mut checked: usize) -> Phase {
         while let Some(rest) = bytes.get(checked..).filter(|rest| !rest.is_empty()) {
             match request_header(rest) {
+                // The late requests need the identities of this connection.
                 Some((Xid::AUTH, _)) => {
                     let (frame, _) = split_frame(rest).unwrap_or_default();
                     self.auth_frames.extend(frame);
@@ -98,6 +106,7 @@ impl AsyncRead for Connection {
     ) -> Poll<io::Result<()>> {
         if let Phase::Frozen { thaws, .. } = self.phase {
             let mut state = self.relay.state();
+            // The freeze has ended, and this connection with it.
             if state.thaws != thaws {
                 return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
             }
@@ -109,6 +118,8 @@ impl AsyncRead for Connection {
 
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.server).poll_read(cx, buffer))?;
+
+        // A freeze needs the session id, so keep the start of the connect response.
         let missing = ID_IN_RESPONSE + size_of::<SessionId>() - self.response.len();
         self.response.extend(buffer.filled()[before..].iter().take(missing));
         Poll::Ready(Ok(()))
@@ -124,6 +135,7 @@ impl AsyncWrite for Connection {
     ) -> Poll<io::Result<usize>> {
         let relay = self.relay.clone();
         let mut state = relay.state();
+
         if let Phase::New = self.phase {
             self.phase = self.begin(&mut state, bytes);
         }
@@ -143,6 +155,7 @@ impl AsyncWrite for Connection {
                     held.frames.extend(bytes);
                 }
             }
+            // The frozen server seems to accept the bytes, and never reads them.
             Phase::New | Phase::Frozen { .. } => {}
         }
         Poll::Ready(Ok(bytes.len()))
