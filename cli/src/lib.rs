@@ -182,20 +182,18 @@ fn execute(
         }
         Command::Shell => run_shell(line),
         #[cfg(unix)]
-        Command::Lock(_) | Command::Elect(_) => {
-            let file = is_holder.then(lock::receive_settings).transpose()?;
-            let settings = Settings::find_with(&line.ensemble, file)?;
+        Command::Lock(lock) => {
+            let settings = lock_settings(line, is_holder)?;
             let arguments = arguments.get(1..).unwrap_or_default();
-            let code = block_on(async {
-                match &line.command {
-                    Command::Lock(lock) => lock.run(&settings, arguments, is_holder).await,
-                    Command::Elect(elect) => elect.run(&settings, arguments, is_holder).await,
-                    _ => Ok(0),
-                }
-            })?;
-            Ok(ExitCode::from(code))
+            block_on(lock.run(&settings, arguments, is_holder)).map(ExitCode::from)
         }
-        command => {
+        #[cfg(unix)]
+        Command::Elect(elect) => {
+            let settings = lock_settings(line, is_holder)?;
+            let arguments = arguments.get(1..).unwrap_or_default();
+            block_on(elect.run(&settings, arguments, is_holder)).map(ExitCode::from)
+        }
+        Command::OneShot(command) => {
             let settings = Settings::find(&line.ensemble)?;
             let input = command.read_input()?;
             let mut out = Output::new(line.json, progress.clone());
@@ -209,6 +207,14 @@ fn execute(
             Ok(ExitCode::SUCCESS)
         }
     }
+}
+
+/// Returns the settings of `lock` and `elect`. The process that holds the lock gets the file of
+/// ensembles from the process that has started it.
+#[cfg(unix)]
+fn lock_settings(line: &CommandLine, is_holder: bool) -> Result<Settings, Failure> {
+    let file = is_holder.then(lock::receive_settings).transpose()?;
+    Settings::find_with(&line.ensemble, file)
 }
 
 fn run_shell(line: &CommandLine) -> Result<ExitCode, Failure> {

@@ -36,6 +36,36 @@ pub(crate) struct CommandLine {
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Command {
+    #[command(flatten)]
+    OneShot(OneShot),
+    /// Runs a program while a lock is held
+    #[cfg(unix)]
+    Lock(Lock),
+    /// Runs a program while this process is the leader
+    #[cfg(unix)]
+    Elect(Elect),
+    /// Runs zkCli commands from a terminal or a script
+    #[command(after_help = "\
+Examples:
+  znode shell
+  znode shell < commands.txt
+  echo whoami | znode shell               a single command")]
+    Shell,
+    /// Prints a shell completion script
+    #[command(after_help = "\
+Examples:
+  znode completions bash > ~/.local/share/bash-completion/completions/znode
+  znode completions zsh > ~/.zfunc/_znode
+  znode completions fish > ~/.config/fish/completions/znode.fish")]
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+}
+
+/// The commands that work on the ensemble, and write their results to an [`Output`].
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum OneShot {
     /// Lists the children of a node, or everything below it
     Ls(read::Ls),
     /// Prints a node's data, byte for byte
@@ -69,32 +99,9 @@ pub(crate) enum Command {
     Check(check::Check),
     /// Lists the holders and waiters of locks
     Holders(holders::Holders),
-    /// Runs a program while a lock is held
-    #[cfg(unix)]
-    Lock(Lock),
-    /// Runs a program while this process is the leader
-    #[cfg(unix)]
-    Elect(Elect),
-    /// Runs zkCli commands from a terminal or a script
-    #[command(after_help = "\
-Examples:
-  znode shell
-  znode shell < commands.txt
-  echo whoami | znode shell               a single command")]
-    Shell,
-    /// Prints a shell completion script
-    #[command(after_help = "\
-Examples:
-  znode completions bash > ~/.local/share/bash-completion/completions/znode
-  znode completions zsh > ~/.zfunc/_znode
-  znode completions fish > ~/.config/fish/completions/znode.fish")]
-    Completions {
-        /// The shell
-        shell: clap_complete::Shell,
-    },
 }
 
-impl Command {
+impl OneShot {
     /// Reads the data or the confirmation of the command from standard input. Call this before a
     /// session is opened, because the client does not answer its server while this process waits
     /// for input.
@@ -120,56 +127,66 @@ impl Command {
         input: &[u8],
         out: &mut Output,
     ) -> Result<(), Failure> {
-        let file = match self {
+        match self {
+            Self::Ls(ls) => in_session(settings, async |client| ls.run(client, out).await).await,
+            Self::Get(get) => in_session(settings, async |client| get.run(client, out).await).await,
+            Self::Set(set) => {
+                in_session(settings, async |client| set.run(client, input, out).await).await
+            }
+            Self::Create(create) => {
+                in_session(settings, async |client| create.run(client, input, out).await).await
+            }
+            Self::Rm(rm) => in_session(settings, async |client| rm.run(client).await).await,
+            Self::Stat(stat) => {
+                in_session(settings, async |client| stat.run(client, out).await).await
+            }
+            Self::Watch(watch) => {
+                in_session(settings, async |client| watch.run(client, out).await).await
+            }
+            Self::Acl(acl) => in_session(settings, async |client| acl.run(client, out).await).await,
+            Self::Quota(quota) => {
+                in_session(settings, async |client| quota.run(client, out).await).await
+            }
+            Self::Export(export) => {
+                in_session(settings, async |client| export.run(client, out).await).await
+            }
+            Self::Reconfig(reconfig) => {
+                in_session(settings, async |client| reconfig.run(client, out).await).await
+            }
+            Self::Holders(holders) => {
+                in_session(settings, async |client| holders.run(client, out).await).await
+            }
+            Self::Diff(diff) => {
+                // Reading may take long, so it precedes the session.
+                let spool = match &diff.file {
+                    Some(file) => Some(Spool::read(file, None, out.progress()).await?),
+                    None => None,
+                };
+                in_session(settings, async |client| diff.run(client, spool.as_ref(), out).await)
+                    .await
+            }
+
+            // These two open their own sessions.
+            Self::Import(import) => import.run(settings, out).await,
             Self::Check(check) => {
                 settings.wait_for_server().await?;
-                return check.run(settings, out).await;
+                check.run(settings, out).await
             }
-            Self::Import(import) => return import.run(settings, out).await,
-            Self::Diff(diff) => diff.file.as_ref(),
-            _ => None,
-        };
-        let spool = match file {
-            Some(file) => Some(Spool::read(file, None, out.progress()).await?),
-            None => None,
-        };
-        let client = settings.connect(settings.options()).await?;
-        let result = match self {
-            Self::Diff(diff) => diff.run(&client, spool.as_ref(), out).await,
-            _ => self.run_with(&client, input, out).await,
-        };
-        // If no server confirms this, the session ends at its timeout, and nothing depends on it.
-        let _ = client.close().await;
-        result
-    }
-
-    async fn run_with(
-        &self,
-        client: &Client,
-        input: &[u8],
-        out: &mut Output,
-    ) -> Result<(), Failure> {
-        match self {
-            Self::Ls(ls) => ls.run(client, out).await,
-            Self::Get(get) => get.run(client, out).await,
-            Self::Set(set) => set.run(client, input, out).await,
-            Self::Create(create) => create.run(client, input, out).await,
-            Self::Rm(rm) => rm.run(client).await,
-            Self::Stat(stat) => stat.run(client, out).await,
-            Self::Watch(watch) => watch.run(client, out).await,
-            Self::Acl(acl) => acl.run(client, out).await,
-            Self::Quota(quota) => quota.run(client, out).await,
-            Self::Export(export) => export.run(client, out).await,
-            Self::Reconfig(reconfig) => reconfig.run(client, out).await,
-            Self::Holders(holders) => holders.run(client, out).await,
-            // These commands read a file, connect in another way, or need no ensemble. They are
-            // executed elsewhere.
-            Self::Import(_) | Self::Diff(_) => Ok(()),
-            Self::Check(_) | Self::Shell | Self::Completions { .. } => Ok(()),
-            #[cfg(unix)]
-            Self::Lock(_) | Self::Elect(_) => Ok(()),
         }
     }
+}
+
+/// Opens a session, runs a command in it, and closes it.
+async fn in_session(
+    settings: &Settings,
+    command: impl AsyncFnOnce(&Client) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let client = settings.connect(settings.options()).await?;
+    let result = command(&client).await;
+
+    // If no server confirms this, the session ends at its timeout, and nothing depends on it.
+    let _ = client.close().await;
+    result
 }
 
 #[cfg(test)]
