@@ -24,26 +24,17 @@ pub enum Figure {
     ServerCpu,
     /// By how much the resident memory of the load generator has grown.
     Memory,
-    /// The memory that the load generator has allocated during the measurement and not freed.
-    LiveMemory,
     /// The peak memory of the program.
     PeakMemory,
     /// The number of the program's threads.
     Threads,
-    /// By how much the servers' memory has grown for each node, session or watch that was created.
-    ServerBytes,
-    /// The memory that the load generator has allocated for each node, session or watch that was
-    /// created.
-    OwnBytes,
-    /// The number of requests for each operation.
-    Requests,
     /// The number of allocations for each operation.
     Allocations,
 }
 
 impl Figure {
     /// All figures, in the order in which they are printed.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 13] = [
         Self::PerSecond,
         Self::Mean,
         Self::Median,
@@ -54,12 +45,8 @@ impl Figure {
         Self::Cpu,
         Self::ServerCpu,
         Self::Memory,
-        Self::LiveMemory,
         Self::PeakMemory,
         Self::Threads,
-        Self::ServerBytes,
-        Self::OwnBytes,
-        Self::Requests,
         Self::Allocations,
     ];
 
@@ -90,12 +77,8 @@ impl Figure {
             Self::Cpu => ("cpu_us_per_operation", "CPU µs each", 2),
             Self::ServerCpu => ("server_cpu_us_per_operation", "server's CPU µs each", 2),
             Self::Memory => ("resident_mib", "MiB growth", 1),
-            Self::LiveMemory => ("live_mib", "MiB in use", 1),
             Self::PeakMemory => ("peak_mib", "peak MiB", 1),
             Self::Threads => ("threads", "threads", 0),
-            Self::ServerBytes => ("server_bytes_each", "server's bytes each", 0),
-            Self::OwnBytes => ("own_bytes_each", "client's bytes each", 0),
-            Self::Requests => ("requests_per_operation", "requests each", 2),
             Self::Allocations => ("allocations_per_operation", "allocations each", 2),
         }
     }

@@ -11,11 +11,6 @@ use crate::measure::{Cost, Counted};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Figures {
     values: BTreeMap<Figure, f64>,
-    /// How many operations were done in each 10 ms, if the mode measures this.
-    pub(crate) timeline: Vec<u64>,
-    /// The time for all nodes, sessions or watches, divided by the time for half of them, if this
-    /// was measured.
-    pub(crate) growth: Option<f64>,
 }
 
 impl Figures {
@@ -43,22 +38,6 @@ impl Figures {
             self.values.insert(figure, value);
         }
         self
-    }
-
-    /// Removes a figure that has no meaning in this mode.
-    pub(crate) fn without(mut self, figure: Figure) -> Self {
-        self.values.remove(&figure);
-        self
-    }
-
-    pub(crate) fn with_timeline(self, timeline: Vec<u64>) -> Self {
-        Self { timeline, ..self }
-    }
-
-    /// Sets how long half of the nodes, sessions or watches took, and how long all of them took.
-    pub(crate) fn with_growth(self, half: Duration, all: Duration) -> Self {
-        let growth = all.as_secs_f64() / half.as_secs_f64();
-        Self { growth: Some(growth).filter(|growth| growth.is_finite()), ..self }
     }
 
     /// Returns a figure, if this round has it.

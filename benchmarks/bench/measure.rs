@@ -56,20 +56,8 @@ impl Span {
         Self { begin, end: begin + options.measured() }
     }
 
-    pub(crate) fn has_begun(self, now: Instant) -> bool {
-        now >= self.begin
-    }
-
     pub(crate) fn is_over(self, now: Instant) -> bool {
         now >= self.end
-    }
-
-    /// Waits until the span has ended, and returns by how much a count has grown in it.
-    pub(crate) async fn growth_of(self, count: impl Fn() -> u64) -> u64 {
-        tokio::time::sleep_until(self.begin).await;
-        let before = count();
-        tokio::time::sleep_until(self.end).await;
-        count() - before
     }
 
     /// Waits until all tasks have ended, and adds up their results.
@@ -133,11 +121,10 @@ impl Counted {
         Ok(Self { done: 0, latencies: Histogram::new(DIGITS)? })
     }
 
-    /// Adds this many operations, each of which took the same time.
-    pub(crate) fn note(&mut self, took: Duration, done: usize) -> Result<(), Error> {
-        let done = u64::try_from(done)?;
-        self.done += done;
-        Ok(self.latencies.record_n(nanos(took)?, done)?)
+    /// Adds an operation.
+    pub(crate) fn note(&mut self, took: Duration) -> Result<(), Error> {
+        self.done += 1;
+        Ok(self.latencies.record(nanos(took)?)?)
     }
 }
 
@@ -183,24 +170,24 @@ fn cpu_seconds(pid: &str) -> f64 {
     }
 }
 
-/// Returns the resident memory of a process, in MiB.
-pub(crate) fn resident_mib(pid: &str) -> f64 {
-    status(pid, "VmRSS:") / 1024.0
+/// Returns the resident memory of this process, in MiB.
+pub(crate) fn resident_mib() -> f64 {
+    status("VmRSS:") / 1024.0
 }
 
 /// Returns the peak of this process's resident memory, in MiB.
 pub(crate) fn peak_mib() -> f64 {
-    status("self", "VmHWM:") / 1024.0
+    status("VmHWM:") / 1024.0
 }
 
 /// Returns the number of this process's threads.
 pub(crate) fn threads() -> f64 {
-    status("self", "Threads:")
+    status("Threads:")
 }
 
-/// Returns a number from the status of a process. Memory is in KiB.
-fn status(pid: &str, name: &str) -> f64 {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
+/// Returns a number from the status of this process. Memory is in KiB.
+fn status(name: &str) -> f64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     let line = status.lines().find_map(|line| line.strip_prefix(name));
     let number = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
     number.unwrap_or(f64::NAN)

@@ -1,6 +1,6 @@
 //! Prints the medians of all rounds with all servers, as text or as JSON.
 
-use znode_benchmarks::{Error, Figure};
+use znode_benchmarks::Figure;
 
 use crate::figures::Figures;
 use crate::options::Options;
@@ -52,28 +52,6 @@ impl Table {
             }
             println!(" {:>7.2}x", per_second(rounds) / reference);
         }
-        for (name, growth) in self.growths() {
-            println!("{name}: twice as many take {growth:.2} times as long");
-        }
-    }
-
-    /// Returns for each server by which factor the time grows if the number of nodes, sessions or
-    /// watches is doubled, if this was measured.
-    fn growths(&self) -> impl Iterator<Item = (&str, f64)> {
-        let median = |rounds: &[Figures]| middle(rounds.iter().filter_map(|round| round.growth));
-        self.rows.iter().filter_map(move |(name, rounds)| Some((&**name, median(rounds)?)))
-    }
-
-    /// Checks that the time grows at most by the factor `max` if the number of nodes, sessions or
-    /// watches is doubled.
-    pub(crate) fn check_growth(&self, max: f64) -> Result<(), Error> {
-        match self.growths().find(|(_, growth)| *growth > max) {
-            None => Ok(()),
-            Some((name, growth)) => Err(format!(
-                "{name}: twice as many take {growth:.2} times as long; at most {max} is allowed"
-            )
-            .into()),
-        }
     }
 
     fn print_json(&self) {
@@ -83,28 +61,14 @@ impl Table {
                 Some(format!(",\"{key}\":{:.digits$}", median(rounds, figure)?))
             });
             let figures: String = figures.collect();
-            let timeline = rounds.last().map(|round| &round.timeline);
-            let timeline = timeline.filter(|timeline| !timeline.is_empty());
-            let timeline = timeline.map(|timeline| format!(",\"timeline\":{timeline:?}"));
-            let growth = middle(rounds.iter().filter_map(|round| round.growth));
-            let growth = growth.map(|growth| format!(",\"times_for_twice_as_many\":{growth:.2}"));
-            println!(
-                "{{\"server\":{name:?},\"rounds\":{}{figures}{}{}}}",
-                rounds.len(),
-                growth.unwrap_or_default(),
-                timeline.unwrap_or_default()
-            );
+            println!("{{\"server\":{name:?},\"rounds\":{}{figures}}}", rounds.len());
         }
     }
 }
 
 /// Returns the median of a figure from all rounds that have it.
 fn median(rounds: &[Figures], figure: Figure) -> Option<f64> {
-    middle(rounds.iter().filter_map(|round| round.of(figure)))
-}
-
-fn middle(values: impl Iterator<Item = f64>) -> Option<f64> {
-    let mut values: Vec<f64> = values.collect();
+    let mut values: Vec<f64> = rounds.iter().filter_map(|round| round.of(figure)).collect();
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied()
 }

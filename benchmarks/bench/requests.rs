@@ -17,9 +17,9 @@ use znode::{Client, CreateMode, Created, Reply, Stat, Version};
 use znode_benchmarks::{Error, Figure};
 
 use crate::figures::Figures;
+use crate::live;
 use crate::measure::{Span, Times, answered};
 use crate::options::{Mode, Options};
-use crate::{fill, live};
 
 /// The requests of a session, with a node of its own.
 #[derive(Clone)]
@@ -27,8 +27,6 @@ struct Load {
     client: Client,
     path: String,
     mode: Mode,
-    /// The number of nodes in the tree for random reads.
-    nodes: usize,
     data: Vec<u8>,
     count: u64,
 }
@@ -54,7 +52,6 @@ pub(crate) async fn run(
             client: client.clone(),
             path: path.clone(),
             mode: options.mode,
-            nodes: options.nodes.max(1),
             data: vec![b'x'; options.payload],
             count: 0,
         };
@@ -234,14 +231,6 @@ impl Load {
         Ok(times)
     }
 
-    /// Returns a pseudo-random node of the tree, which depends on the session and the number of the
-    /// request.
-    fn random_node(&self, number: u64) -> usize {
-        let session = u64::from_le_bytes(self.client.session_id().0.to_le_bytes());
-        let place = scrambled(scrambled(session).wrapping_add(number)) % self.nodes as u64;
-        usize::try_from(place).expect("the number of nodes is a usize")
-    }
-
     fn send_next(&mut self) -> Request {
         let (client, path) = (&self.client, &self.path);
         let number = self.count;
@@ -249,7 +238,6 @@ impl Load {
         let set = || Request::Set(client.set_data(path, &self.data, Version::ANY));
         match self.mode {
             Mode::Set => set(),
-            Mode::Mixed if number % 10 >= 7 => set(),
             Mode::CreateDelete => {
                 let node = format!("{path}/{}", number / 2);
                 match number.is_multiple_of(2) {
@@ -259,16 +247,9 @@ impl Load {
                     false => Request::Delete(client.delete(&node, Version::ANY)),
                 }
             }
-            Mode::Roam => Request::Get(client.get_data(&fill::path(self.random_node(number)))),
             _ => Request::Get(client.get_data(path)),
         }
     }
-}
-
-/// Scrambles a number, so that subsequent numbers give distant nodes.
-fn scrambled(number: u64) -> u64 {
-    let mixed = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb) >> 31
 }
 
 /// Waits for the reply. This is no `async` function, because the future of one would have copies of

@@ -1,7 +1,5 @@
 //! The servers that are measured, and how to connect to them.
 
-use std::sync::Arc;
-
 use znode::{Client, ConnectOptions};
 use znode_benchmarks::Error;
 use znode_testing::TestingServer;
@@ -11,17 +9,10 @@ use crate::options::{Options, Over};
 
 /// A server that is measured.
 pub(crate) enum Target {
-    Embedded(Arc<TestingServer>, Over),
+    Embedded(Box<TestingServer>, Over),
     /// A server with constant replies, and whether it syncs the requests.
     Constant(String, bool),
     Other(String),
-}
-
-/// Opens sessions with a server. Tasks have a copy of their own.
-#[derive(Clone)]
-pub(crate) struct Opener {
-    connect_string: String,
-    embedded: Option<Arc<TestingServer>>,
 }
 
 impl Target {
@@ -29,7 +20,7 @@ impl Target {
     pub(crate) async fn all(options: &Options) -> Result<Vec<Self>, Error> {
         let mut targets = Vec::new();
         if !options.no_embedded {
-            let server = Arc::new(TestingServer::start().await?);
+            let server = Box::new(TestingServer::start().await?);
             targets.push(Self::Embedded(server, options.over));
         }
         if options.constant {
@@ -50,31 +41,13 @@ impl Target {
         }
     }
 
-    /// Returns the address for connections over TCP.
-    pub(crate) fn connect_string(&self) -> String {
-        match self {
-            Self::Embedded(server, _) => server.connect_string(),
-            Self::Constant(connect_string, _) | Self::Other(connect_string) => {
-                connect_string.clone()
-            }
-        }
-    }
-
-    pub(crate) fn opener(&self) -> Opener {
-        let embedded = match self {
-            Self::Embedded(server, Over::Memory) => Some(Arc::clone(server)),
-            _ => None,
-        };
-        Opener { connect_string: self.connect_string(), embedded }
-    }
-}
-
-impl Opener {
     /// Opens a session.
-    pub(crate) async fn open(&self) -> Result<Client, Error> {
-        Ok(match &self.embedded {
-            Some(server) => server.connect().await?,
-            None => ConnectOptions::new().connect(&self.connect_string).await?,
-        })
+    pub(crate) async fn connect(&self) -> Result<Client, Error> {
+        let connect_string = match self {
+            Self::Embedded(server, Over::Memory) => return Ok(server.connect().await?),
+            Self::Embedded(server, Over::Tcp) => &server.connect_string(),
+            Self::Constant(connect_string, _) | Self::Other(connect_string) => connect_string,
+        };
+        Ok(ConnectOptions::new().connect(connect_string).await?)
     }
 }
