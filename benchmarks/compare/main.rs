@@ -16,6 +16,7 @@ mod queues;
 mod range;
 mod run;
 mod servers;
+mod verdict;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -55,7 +56,7 @@ pub(crate) struct Options {
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Section::ALL)]
     pub(crate) only: Vec<Section>,
     /// Rounds of each program in each row
-    #[arg(long, default_value_t = 6, value_parser = value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 4, value_parser = value_parser!(u32).range(1..))]
     #[arg(default_value_if("quick", "true", "1"))]
     pub(crate) rounds: u32,
     /// Seconds of each round

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use clap::Parser as _;
 use znode_benchmarks::Error;
 
 use crate::Options;
@@ -10,6 +11,7 @@ use crate::fleets::trials::{self, SIZES, Trial};
 use crate::plan::{DELAYS, Fault, Holders, Program, Row, Section, Setup, Workload};
 use crate::range::Range;
 use crate::run::{Results, WARM_UP_ROUNDS};
+use crate::verdict::Verdict;
 
 /// The head of the README's table of results.
 const README_TABLE: &str = "| what is measured | znode | the best other |\n|---|---|---|\n";
@@ -21,7 +23,8 @@ const NOT_MEASURED: &str = "\nNo run has measured this table.\n";
 pub(crate) type Figures = BTreeMap<(String, String), Range>;
 
 /// Returns the whole page. A section that was not measured stays as it is on the old page, and so
-/// does the description of its run. If the old page lacks it, the new one says that it is not measured.
+/// does the description of its run. If the old page lacks it, the new one says that it is not
+/// measured.
 pub(crate) fn page(
     old: &str,
     results: &Results,
@@ -35,6 +38,7 @@ pub(crate) fn page(
     });
     let mut page = include_str!("page.md")
         .replace("{warm-up}", &WARM_UP_ROUNDS.to_string())
+        .replace("{options}", &changed_options(options))
         .replace("{round trips}", &round_trips.join(" and "));
     let mut runs = BTreeMap::<String, Vec<String>>::new();
     for section in Section::ALL {
@@ -105,6 +109,22 @@ fn rounds_of(section: Section, options: &Options) -> String {
     }
 }
 
+/// Returns the options that repeat this run's way of measuring, as far as they are not the
+/// defaults. Each begins with a space.
+fn changed_options(options: &Options) -> String {
+    let arguments = |options: &Options| {
+        [
+            format!(" --rounds {}", options.rounds),
+            format!(" --seconds {}", options.seconds),
+            format!(" --disk {}", options.disk.display()),
+            format!(" --fleet-rounds {}", options.fleets.fleet_rounds),
+            format!(" --fleet-iterations {}", options.fleets.fleet_iterations),
+        ]
+    };
+    let defaults = arguments(&Options::parse_from(["compare"]));
+    arguments(options).into_iter().filter(|argument| !defaults.contains(argument)).collect()
+}
+
 /// Returns the text below a heading.
 fn text_of<'a>(page: &'a str, title: &str) -> Option<&'a str> {
     page.split("\n## ").find_map(|section| section.strip_prefix(title)?.strip_prefix('\n'))
@@ -134,9 +154,7 @@ pub(crate) fn table(results: &Results, section: Section) -> String {
         if let (Workload::Workers(load), Some(delay)) = (row.workload, row.delay) {
             cells.push(load.limit(delay));
         }
-        let verdict = contest(results, row)
-            .map(|(ours, _, best)| ours.verdict(best, row.workload.more_is_better()))
-            .unwrap_or_else(|| "–".to_owned());
+        let verdict = verdict(results, row).map_or("–".to_owned(), |verdict| verdict.to_string());
         let cells = cells.join(" | ");
         lines.push(format!("| {} | {cells} | {verdict} |", row.title()));
     }
@@ -159,9 +177,10 @@ pub(crate) fn readme(old: &str, results: &Results) -> Result<String, Error> {
         };
 
         let unit = row.workload.unit().0;
-        let verdict = if ours.overlaps(best) { ", equal within the ranges" } else { "" };
+        let is_equal = verdict(results, row) == Some(Verdict::Equal);
+        let remark = if is_equal { ", which counts as equal" } else { "" };
         let our_cell = ours.median_text(unit);
-        let other_cell = format!("{}: {}{verdict}", other.name(), best.median_text(unit));
+        let other_cell = format!("{}: {}{remark}", other.name(), best.median_text(unit));
         text += &format!("{start} {our_cell} | {other_cell} |\n");
     }
     text.extend(lines.skip(old_rows.len()));
@@ -277,10 +296,17 @@ fn contest(results: &Results, row: Row) -> Option<(Range, Program, Range)> {
     Some((results.range(row, *ours)?, other, best))
 }
 
+/// Returns how our program compares with the best other one, if this run has measured both.
+fn verdict(results: &Results, row: Row) -> Option<Verdict> {
+    let (_, other, _) = contest(results, row)?;
+    let our_program = *row.workload.section().columns().first()?;
+    let ours = results.cells.get(&(row, our_program))?;
+    let theirs = results.cells.get(&(row, other))?;
+    Verdict::of(ours, theirs, row.workload.more_is_better())
+}
+
 #[cfg(test)]
 mod tests {
-    use clap::Parser as _;
-
     use super::*;
 
     /// Returns results in which the first column has about 20, the second one 40, and so on.
@@ -311,7 +337,7 @@ mod tests {
         let options = Options::parse_from(["compare", "--only", "costs"]);
         let new = page(&old, &costs, &options, "another machine").unwrap();
         assert!(text_of(&new, "Costs").unwrap().contains("77 kB"));
-        assert_eq!(run_of(&new, "Costs"), Some("6 rounds of at least 2 s another machine"));
+        assert_eq!(run_of(&new, "Costs"), Some("4 rounds of at least 2 s another machine"));
         for title in ["Recipes", "Fleets", "znode's fleets of 400", "Test servers", "Server"] {
             assert_eq!(text_of(&new, title), text_of(&old, title));
             assert_eq!(run_of(&new, title), run_of(&old, title));
@@ -340,9 +366,9 @@ mod tests {
 
         let new = page(&old, &fleets, &options, "elsewhere").unwrap();
         for line in [
-            "| 400 clients, killed leader, default: recovery | 10 s (10–10) | 40 s (38–42) | 4.0×",
-            "| 600 clients, killed leader, default: recovery | 20 s (19–21) | 40 s (38–42) | 2.0×",
-            "- **znode's fleets of 400:** 1 round with key stores of 10000 iterations elsewhere",
+            "| 400 clients, killed leader, default: recovery | 10 s (10–10) | 40 s (38–42) | – |",
+            "| 600 clients, killed leader, default: recovery | 20 s (19–21) | 40 s (38–42) | – |",
+            "- **znode's fleets of 400:** 1 round with key stores of 1024 iterations elsewhere",
             "- **znode's fleets of 600, Curator's fleets of 400, Curator's fleets of 600:** 1 round with",
         ] {
             assert!(new.contains(line), "{line} is not in {new}");
@@ -374,6 +400,40 @@ mod tests {
         assert_eq!(readme(&new, &results()).unwrap(), new);
         assert_eq!(readme(&new, &Results::default()).unwrap(), new);
         assert!(readme("# znode\n", &results()).is_err());
+    }
+
+    #[test]
+    fn page_and_readme_agree_on_which_programs_are_equal() {
+        let row = Row::direct(Workload::Start);
+        let old = format!("{README_TABLE}\n");
+        // The ranges overlap in the first case, and not in the second.
+        for (ours, theirs, verdict, cell) in [
+            ([10.0, 30.0], [20.0, 60.0], "2.0× better", "Curator: 40 ms |"),
+            ([50.0, 50.0], [52.0, 52.0], "equal", "Curator: 52 ms, which counts as equal |"),
+        ] {
+            let mut results = Results::default();
+            results.cells.insert((row, Program::Znode), ours.into());
+            results.cells.insert((row, Program::Curator), theirs.into());
+
+            let table = table(&results, Section::TestServers);
+            assert!(table.contains(&format!(") | {verdict} |")), "{table}");
+            let readme = readme(&old, &results).unwrap();
+            assert!(readme.contains(cell), "{readme}");
+        }
+    }
+
+    #[test]
+    fn command_on_the_page_writes_the_same_page() {
+        let changed = "compare --rounds 6 --seconds 2.5 --fleet-rounds 3 --fleet-iterations 10000";
+        for arguments in ["compare", changed] {
+            let options = Options::parse_from(arguments.split(' '));
+            let written = page("", &results(), &options, "a machine").unwrap();
+
+            let command = written.lines().find_map(|line| line.split_once("--bin compare -- "));
+            let arguments = command.unwrap().1.split(' ');
+            let options = Options::parse_from(["compare"].into_iter().chain(arguments));
+            assert_eq!(page("", &results(), &options, "a machine").unwrap(), written);
+        }
     }
 
     #[test]

@@ -14,7 +14,8 @@ pub(crate) struct Range {
 
 impl Range {
     /// Returns the figure for these results, or `None` if there are none. The limits are rounded
-    /// outwards to the digits that are printed, so a reader draws the same conclusions as this code.
+    /// outwards to the digits that are printed, so a reader draws the same conclusions as this
+    /// code.
     pub(crate) fn of(rounds: &[f64]) -> Option<Self> {
         let mut sorted = rounds.to_vec();
         sorted.sort_by(f64::total_cmp);
@@ -61,21 +62,6 @@ impl Range {
     pub(crate) fn contains(self, value: f64) -> bool {
         (self.low..=self.high).contains(&value)
     }
-
-    /// Says how many times better or worse this figure is than another one.
-    pub(crate) fn verdict(self, other: Self, more_is_better: bool) -> String {
-        if self.overlaps(other) {
-            return "equal".to_owned();
-        }
-        let is_better = (self.median > other.median) == more_is_better;
-        let word = if is_better { "better" } else { "worse" };
-        if self.median.min(other.median) == 0.0 || self.median.max(other.median).is_infinite() {
-            return word.to_owned();
-        }
-        let ratio = (self.median / other.median).max(other.median / self.median);
-        let ratio = if ratio < 1.1 { format!("{ratio:.2}") } else { short(ratio) };
-        format!("{ratio}× {word}")
-    }
 }
 
 /// Prints a number with two significant digits.
@@ -118,6 +104,7 @@ mod tests {
             (&[1234.0, 987.0, 1301.0], "1200 ms (980–1400)"),
             (&[9.96], "10 ms (9.9–10)"),
             (&[0.996, 1.02], "1.0 ms (0.99–1.1)"),
+            (&[0.0, 0.0, 33.0], "0 ms (0–33)"),
             (&[20.0, 30.0, f64::INFINITY], "30 ms (20–∞)"),
             (&[f64::INFINITY, f64::INFINITY], "no recovery"),
         ] {
@@ -128,22 +115,5 @@ mod tests {
         }
         assert_eq!(Range::of(&[]), None);
         assert_eq!(Range::parse("–"), None);
-    }
-
-    #[test]
-    fn figures_are_equal_if_their_ranges_overlap() {
-        let ours = range(&[10.0, 20.0, 30.0]);
-        assert_eq!(ours.verdict(range(&[30.0, 60.0, 70.0]), false), "equal");
-        assert_eq!(ours.verdict(range(&[31.0, 60.0, 70.0]), false), "3.0× better");
-        assert_eq!(ours.verdict(range(&[31.0, 60.0, 70.0]), true), "3.0× worse");
-        assert_eq!(range(&[98.0]).verdict(range(&[95.0]), true), "1.03× better");
-        assert_eq!(ours.verdict(range(&[f64::INFINITY]), false), "better");
-    }
-
-    #[test]
-    fn zero_is_printed_and_compared_without_a_ratio() {
-        let none = Range::of(&[0.0, 0.0, 33.0]).unwrap();
-        assert_eq!(none.text("%"), "0 % (0–33)");
-        assert_eq!(none.verdict(Range::of(&[100.0]).unwrap(), true), "worse");
     }
 }

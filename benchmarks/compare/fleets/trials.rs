@@ -52,9 +52,9 @@ pub(crate) struct Selection {
     /// Rounds of each fleet in each row, in place of --rounds
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u32).range(1..))]
     pub(crate) fleet_rounds: u32,
-    /// The iterations of the servers' key stores. The default is keytool's. On a processor without
-    /// SHA instructions, a tenth of it makes a connection as expensive as on others
-    #[arg(long, default_value_t = 10_000, value_parser = value_parser!(u32).range(1..=5_000_000))]
+    /// The iterations of the servers' key stores. On a processor without SHA instructions, the
+    /// default makes a connection about as expensive as keytool's 10000 do on others
+    #[arg(long, default_value_t = 1024, value_parser = value_parser!(u32).range(1..=5_000_000))]
     pub(crate) fleet_iterations: u32,
 }
 
