@@ -28,6 +28,7 @@ const SANS_IO: &[&str] = &[
     "gssapi/src/server_name.rs",
     "testing-server/src/core/",
     "testing-server/src/ensemble/",
+    "testing-server/src/properties.rs",
     "testing-server/src/dev/fault_disk/",
     "recipes/src/node/sequence",
     "recipes/src/node/layout.rs",

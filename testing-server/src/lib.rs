@@ -54,6 +54,7 @@ mod core;
 mod dev;
 mod ensemble;
 mod io;
+mod properties;
 mod testing;
 
 #[doc(hidden)]

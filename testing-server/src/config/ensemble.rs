@@ -9,10 +9,10 @@ use super::keys::{FixedBehaviour, INT_MAX, Key, Kind};
 use super::member_lines::MemberLines;
 use crate::core::rules::Rules;
 use crate::ensemble::quorum::member::Member;
-use crate::ensemble::quorum::properties::{self, Property};
 use crate::ensemble::quorum::text::{self, version_in_name};
 use crate::ensemble::quorum::{QuorumConfig, Sid};
 use crate::io::text_files::decode_properties;
+use crate::properties::{self, Property};
 
 /// The part of a server's configuration that describes its ensemble: the members, and the settings
 /// for their communication.

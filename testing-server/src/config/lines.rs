@@ -8,7 +8,7 @@ use super::notes::Note;
 use super::values::Reading;
 use super::{ConfigError, RawSettings, is_secret, known, misreadings, protection};
 use crate::ensemble::quorum::member::Member;
-use crate::ensemble::quorum::properties::{self, Property};
+use crate::properties::{self, Property};
 
 /// What happens to a key that Apache's server does not read either.
 const IGNORED_TOO: &str = "this setting is ignored, as in Apache ZooKeeper";

@@ -1,4 +1,6 @@
 //! Configuration of a server: [`InstanceSpec`], and [`Config`], a parsed and checked `zoo.cfg`.
+//!
+//! [`properties`] parses the syntax of the file.
 
 mod access;
 mod addresses;
@@ -41,10 +43,10 @@ use znode::Secret;
 
 use crate::InstanceSpec;
 use crate::ensemble::quorum::member::Role;
-#[cfg(feature = "fuzzing")]
-use crate::ensemble::quorum::properties;
 use crate::io::disk::DiskOptions;
 use crate::io::text_files::{decode_properties, decode_utf8};
+#[cfg(feature = "fuzzing")]
+use crate::properties;
 pub use ensemble::Ensemble;
 use hosts::Lookup;
 use notes::Note;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Config;
 use super::lines::last_lines;
-use crate::ensemble::quorum::properties;
+use crate::properties;
 
 /// The name of a file, and for each key the line that sets its value.
 #[derive(Debug, Clone)]

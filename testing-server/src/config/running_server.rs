@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use super::places::Places;
 use super::{ConfigError, folders, hosts, my_id};
 use crate::ensemble::quorum::member::{InvalidMember, Member, is_any_address};
-use crate::ensemble::quorum::properties;
 use crate::io::text_files::decode_properties;
+use crate::properties;
 
 /// The lines of a `zoo.cfg` that help to find the server which was started with it.
 ///

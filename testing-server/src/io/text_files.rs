@@ -5,7 +5,7 @@
 //! mark, each line end of Java, and comments in any encoding. UTF-16 is refused, since Java would
 //! read other keys and values.
 
-use crate::ensemble::quorum::properties::InvalidLine;
+use crate::properties::InvalidLine;
 
 const UTF_16: &str = "the file is in UTF-16; save it as UTF-8";
 const ZERO: &str = "contains a zero byte, so the file is in UTF-16 or damaged; save it as UTF-8";

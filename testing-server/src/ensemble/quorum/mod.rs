@@ -8,7 +8,6 @@
 
 pub(crate) mod change;
 pub(crate) mod member;
-pub(crate) mod properties;
 pub(crate) mod text;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -8,7 +8,8 @@ use std::path::Path;
 use znode::proto::{ErrorCode, Zxid};
 
 use super::member::InvalidMember;
-use super::{QuorumConfig, Sid, properties};
+use super::{QuorumConfig, Sid};
+use crate::properties;
 
 /// The reason why a configuration is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]

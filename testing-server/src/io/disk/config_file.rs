@@ -13,10 +13,10 @@ use super::history::write_whole;
 use super::storage::Storage;
 use crate::core::input::ConfigKind;
 use crate::ensemble::quorum::member::{client_host, is_any_address};
-use crate::ensemble::quorum::properties::{self, Property};
 use crate::ensemble::quorum::text::{is_membership, parse, print, print_members, version_in_name};
 use crate::ensemble::quorum::{QuorumConfig, Quorums, Sid};
 use crate::io::text_files::{decode_bytes, decode_properties, encode_bytes};
+use crate::properties::{self, Property};
 
 /// The key that refers to a dynamic configuration file.
 const POINTER: &str = "dynamicConfigFile";

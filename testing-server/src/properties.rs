@@ -1,4 +1,7 @@
 //! A parser for Java's `.properties` files, the format of `zoo.cfg`.
+//!
+//! `config/` gives the keys their meaning. `ensemble/` and `io/` read this format too, and may not
+//! import `config/`.
 
 use std::fmt;
 
