@@ -76,6 +76,7 @@ impl Replica {
         let mut results = std::mem::take(&mut self.results);
         results.clear();
         let mut applier = self.applier(zxid, txn.time_ms, out);
+        // Without an outcome, `results` is the body of the reply. Only a multi fills it.
         let outcome = match txn.change {
             Change::Multi(changes) => {
                 applier.apply_multi(changes, &mut results);
@@ -102,6 +103,7 @@ impl Replica {
         }
         self.results = results;
 
+        // This closes the connection, so it comes after the reply.
         if let Some(Outcome::SessionClosed) = outcome {
             self.session_closed(session, to, out);
         }

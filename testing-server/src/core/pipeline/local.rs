@@ -61,8 +61,9 @@ impl ServerCore {
 
         if let Some(session) = self.replica.sessions.get_mut(slot) {
             session.scope = SessionScope::Creating;
-            let (session, timeout) = (session.id, session.timeout);
-            self.create_session(conn, None, session, timeout, out);
+            let Session { id, timeout, .. } = *session;
+            // The write is sequenced behind this transaction, so it need not wait for it.
+            self.create_session(conn, None, id, timeout, out);
         }
         true
     }

@@ -186,7 +186,6 @@ impl Preparer<'_> {
         self.record(parent_path, Some(&parent), Some(new_parent));
 
         let owner = owner.encode();
-
         let image = self.image(path.as_bytes(), data);
         let state = NodeState {
             meta: self.new_meta(owner),
@@ -221,7 +220,6 @@ impl Preparer<'_> {
             pzxid: self.zxid,
             ctime_ms: self.time_ms,
             mtime_ms: self.time_ms,
-
             version: 0,
             cversion: 0,
             aversion: 0,
@@ -352,11 +350,10 @@ impl Preparer<'_> {
         let acl = request.acl.as_deref();
         let acl = fixup_acl(self.schemes, self.identities, acl, &mut self.acl_room)?;
         let node = self.state(path)?;
-
         self.check_acl(node.acl, Perms::ADMIN)?;
         check_version(request.version, node.meta.aversion)?;
-        let version = next_version(node.meta.aversion);
 
+        let version = next_version(node.meta.aversion);
         let acl = self.tree.acls.intern(&acl);
         let mut written = NodeState { acl, ..node };
         written.meta.aversion = version;

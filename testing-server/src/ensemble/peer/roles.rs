@@ -200,7 +200,6 @@ impl QuorumPeer {
         // The learner's first tick dials the leader.
         let outcome = LearnerRole::new(&mut learner, &mut self.state, replica).tick(out);
         self.role = Role::Learning(Box::new(learner));
-
         self.change_role(outcome, replica, out);
     }
 

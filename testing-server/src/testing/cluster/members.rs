@@ -235,6 +235,7 @@ impl TestingCluster {
             }
         }
 
+        // Only a cluster that has started on old data has stored other addresses.
         if actual != stored {
             let request = ReconfigRequest {
                 joining: None,

@@ -226,7 +226,7 @@ fn check_spec(spec: &ClusterSpec) -> io::Result<()> {
     if voters == 0 || count > SERVERS_MAX {
         let why = format!(
             "{count} servers, {voters} of them voters: a cluster requires 1 to {SERVERS_MAX} \
-         servers and at least 1 voter"
+             servers and at least 1 voter"
         );
         return Err(io::Error::new(io::ErrorKind::InvalidInput, why));
     }

@@ -145,6 +145,7 @@ impl AsyncWrite for Connection {
 
         match self.phase {
             Phase::Passing { checked } => {
+                // The bytes behind these may begin with the write that freezes the server.
                 let passing = &bytes[..checked.min(bytes.len())];
                 let len = ready!(Pin::new(&mut self.server).poll_write(cx, passing))?;
                 self.phase = Phase::Passing { checked: checked - len };

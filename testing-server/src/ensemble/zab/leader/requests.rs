@@ -80,7 +80,7 @@ impl LeaderRole<'_> {
         let Ok(op) = OpCode::try_from(code) else {
             return Err(PacketError::Violation(format!(
                 "the learner has forwarded a client's request with the unknown operation code \
-             {code}"
+                 {code}"
             )));
         };
 

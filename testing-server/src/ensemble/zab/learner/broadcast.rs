@@ -78,7 +78,8 @@ impl LearnerRole<'_> {
         Ok(())
     }
 
-    /// Applies the transactions that the leader has committed, as far as they are on the disk.
+    /// Applies the transactions that the leader has committed, as far as they are on the disk. A
+    /// client of this server that waits for one of them gets its reply.
     pub(super) fn apply_committed(&mut self, out: &mut Outbox) -> Result<(), RoleChange> {
         self.peer.history.committed = self.peer.history.committed.max(self.learner.committed);
         self.apply_ready(out);
@@ -133,7 +134,6 @@ impl LearnerRole<'_> {
 
         // The data is never null, even without active sessions, because Apache's leader would fail.
         let mut data = Vec::new();
-
         for session in std::mem::take(&mut self.learner.touched) {
             // The session may have been closed since.
             let Some(slot) = self.replica.sessions.find(session) else { continue };

@@ -55,6 +55,7 @@ impl LearnerRole<'_> {
         }
 
         let Some(link) = link else {
+            // The elected server may not listen yet, so `tick` dials again.
             let doublings = self.learner.dials.saturating_sub(1).min(DIALS_MAX);
             let backoff = self.peer.settings.redial_min * (1 << doublings);
             self.learner.redial_at = now + backoff.min(self.peer.settings.redial_max);

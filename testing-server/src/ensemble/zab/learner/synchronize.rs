@@ -161,7 +161,8 @@ impl LearnerRole<'_> {
     /// leader with Apache ZooKeeper 3.9.3 may have lost the first transactions of an epoch
     /// (ZOOKEEPER-4925).
     pub(super) fn receive(&mut self, packet: &QuorumPacket<'_>) -> Result<(), String> {
-        let (zxid, last) = (packet.zxid, self.learner.last_received);
+        let zxid = packet.zxid;
+        let last = self.learner.last_received;
         if !can_follow(zxid, last) {
             return Err(format!(
                 "the leader sent transaction {zxid} directly after {last}: transactions are \
@@ -247,7 +248,6 @@ impl LearnerRole<'_> {
     }
 
     /// Sends the acknowledgement when the disk contains the history and the epoch.
-
     pub(super) fn on_current_epoch_saved(&mut self, current: u32, out: &mut Outbox) {
         if self.learner.phase == Phase::SavingHistory
             && current >= self.learner.epoch
