@@ -1,6 +1,7 @@
 //! Periodic jobs in virtual time: periods, failures, clocks and the checkpoint.
 
 mod faults;
+mod turns;
 
 use std::future::pending;
 use std::ops::Range;

@@ -154,6 +154,12 @@ impl PeriodicJob {
     /// lock. In the last two cases, its future is dropped. The failure is logged, and the next
     /// instance tries at once. This one tries again after a backoff that grows to a minute.
     ///
+    /// At each later period, an instance whose attempt has failed passes its first turn: it releases
+    /// the lock, and leaves the period to the others for a second. So an instance that always hangs
+    /// delays the job by its timeout only now and then. The passing ends with the instance's next
+    /// success, or after a hundred times the duration of the failed attempt. A restarted process
+    /// does not remember its failure.
+    ///
     /// Work on another thread cannot be dropped, so give it the `Term`, and let it check
     /// [`Term::state`] between its steps. After a timeout or a panic, no attempt follows a
     /// [strict](LockOptions::strict) one before all clones of its `Term` were dropped, or its

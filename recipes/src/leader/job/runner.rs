@@ -2,11 +2,14 @@
 //! attempt.
 //!
 //! When a period is due, all instances join the lock's queue. The first one runs the period. The
-//! others get the lock in turn, find that it is done, and wait for the next one.
+//! others get the lock in turn, find that it is done, and wait for the next one. While the job is
+//! behind, each of them finds a due period instead. So an instance that hangs would cost a timeout
+//! in each round of the lock, if it did not pass its turn after a failure.
 
 use std::any::Any;
 use std::fmt::Display;
 use std::future::Future;
+use std::mem;
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -32,6 +35,14 @@ use crate::support::telemetry::{AttemptOutcome, JobReport, log_limited};
 /// The delay of an instance after each of its failed attempts at one period.
 const AFTER_FAILURE: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
+/// How long an instance that has passed its turn leaves the period to the others.
+const AFTER_PASSING: Duration = Duration::from_secs(1);
+
+/// For how many times the duration of its failed attempt an instance passes its turns. So its
+/// failures take about 1 % of the job's time. Without an end, an instance that has recovered would
+/// leave the job to a slow one for ever.
+const PASSING_FACTOR: u32 = 100;
+
 /// The state of one call of `run`.
 pub(super) struct Runner {
     job: PeriodicJob,
@@ -39,6 +50,8 @@ pub(super) struct Runner {
     interruption: Interruption<RecipeError>,
     report: JobReport,
     retry: Retry,
+    /// The newest attempt of this instance, unless it has succeeded.
+    failed: Option<FailedAttempt>,
 }
 
 /// What this instance remembers of the oldest period that is not done.
@@ -49,6 +62,14 @@ struct Retry {
     failures: u32,
     /// Before this time, the instance does not take the lock for that period.
     not_before: Option<Instant>,
+    /// Whether the instance has held the lock while that period was due.
+    has_had_turn: bool,
+}
+
+/// When an attempt has failed, and how long it has kept the other instances waiting.
+struct FailedAttempt {
+    ended: Instant,
+    duration: Duration,
 }
 
 /// A period that is due and stored, with the lock under which it runs.
@@ -84,7 +105,7 @@ impl Runner {
         let sessions = job.election.sessions();
         let report = JobReport::new(sessions.client(), &job.path, job.timeout);
         let interruption = Interruption::new(sessions);
-        Ok(Self { job, stopping, interruption, report, retry: Retry::default() })
+        Ok(Self { job, stopping, interruption, report, retry: Retry::default(), failed: None })
     }
 
     /// Makes attempts until the stop. Only the work and the recording of its result outlast that.
@@ -180,6 +201,13 @@ impl Runner {
             return Ok(None);
         }
 
+        // Only the first turn is passed, so the period also runs if no other instance takes it.
+        let is_first_turn = !mem::replace(&mut self.retry.has_had_turn, true);
+        if is_first_turn && self.has_failed_recently() {
+            self.postpone(AFTER_PASSING);
+            return Ok(None);
+        }
+
         let version = match checkpoint {
             Checkpoint::Begun(_) => version,
             Checkpoint::DoneUntil(_) => {
@@ -238,7 +266,9 @@ impl Runner {
                 Err(_) => Err(Failure::Timeout(self.job.timeout)),
             },
         };
-        let duration = runtime.now().saturating_duration_since(began);
+        let ended = runtime.now();
+        let duration = ended.saturating_duration_since(began);
+        self.failed = result.is_err().then_some(FailedAttempt { ended, duration });
 
         let Err(error) = result else {
             self.report.count(AttemptOutcome::Done);
@@ -338,6 +368,12 @@ impl Runner {
             );
             RecipeError::invalid_argument(&self.job.path, what)
         })
+    }
+
+    fn has_failed_recently(&self) -> bool {
+        let Some(FailedAttempt { ended, duration }) = self.failed else { return false };
+        let elapsed = self.client().runtime().now().saturating_duration_since(ended);
+        elapsed < duration.saturating_mul(PASSING_FACTOR)
     }
 
     fn back_off(&mut self) {
