@@ -1,9 +1,11 @@
 //! The checkpoint of a periodic job, and its stored format. Sans-IO.
 //!
 //! The format is a time, or an interval of two times, as ISO 8601 writes them. It is text, so that
-//! an operator can read and set it with any client. In the code, times are milliseconds since 1970.
+//! an operator can read and set it with any client. Times are written in UTC, the only form that
+//! version 0.1.3 reads, but are read with any offset. In the code, times are milliseconds since 1970.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use znode::utc;
 
@@ -61,18 +63,65 @@ impl fmt::Display for Period {
     }
 }
 
-/// Parses a time since 1970 such as `2026-03-01T12:30:05.250Z`, with or without the milliseconds.
+/// Parses a time of RFC 3339, such as `2026-03-01T12:30:05.250Z` or `2026-03-01 13:30:05+01:00`.
+/// A time without an offset is refused, because the operator may mean any zone.
 fn parse_time(text: &str) -> Option<i64> {
-    let text = text.strip_suffix('Z')?;
-    let text = if text.contains('.') { format!("{text}Z") } else { format!("{text}.000Z") };
-    let field = |at: usize, len: usize| text.get(at..at + len)?.parse::<u16>().ok().map(i64::from);
+    let (date, time) = text.split_once(['T', 't', ' '])?;
+    let (clock, offset) = time.split_at(time.find(['Z', 'z', '+', '-'])?);
+    // `date -Ins` writes a comma.
+    let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, "0"));
+    let (hours_and_minutes, seconds) = clock.rsplit_once(':')?;
 
-    let days = days_since_1970(field(0, 4)?, field(5, 2)?, field(8, 2)?);
-    let seconds = ((days * 24 + field(11, 2)?) * 60 + field(14, 2)?) * 60 + field(17, 2)?;
-    let time = seconds * 1000 + field(20, 3)?;
+    let local_minutes = parse_date(date)? * 24 * 60 + parse_minutes(hours_and_minutes)?;
+    let minutes = local_minutes - parse_offset(offset)?;
+    let seconds = minutes * 60 + parse_digits(seconds, 2, 0..=59)?;
+    let time = seconds * 1000 + parse_millis(fraction)?;
 
-    // Formatting it again checks the separators, and finds dates such as the 30th of February.
-    ((0..=TIME_MAX).contains(&time) && utc::iso(time) == text).then_some(time)
+    (0..=TIME_MAX).contains(&time).then_some(time)
+}
+
+/// Parses `2026-03-01` into days since 1970.
+fn parse_date(text: &str) -> Option<i64> {
+    let (year, rest) = text.split_once('-')?;
+    let (month, day) = rest.split_once('-')?;
+    let year = parse_digits(year, 4, 1..=9999)?;
+    let month = parse_digits(month, 2, 1..=12)?;
+
+    let first = days_since_1970(year, month, 1);
+    let first_of_next = days_since_1970(year + month / 12, month % 12 + 1, 1);
+    Some(first + parse_digits(day, 2, 1..=first_of_next - first)? - 1)
+}
+
+/// Parses `Z`, `+01:00` or `-03:30` into minutes ahead of UTC.
+fn parse_offset(text: &str) -> Option<i64> {
+    match text.split_at_checked(1)? {
+        ("Z" | "z", "") => Some(0),
+        ("+", ahead) => parse_minutes(ahead),
+        ("-", behind) => parse_minutes(behind).map(|minutes| -minutes),
+        _ => None,
+    }
+}
+
+/// Parses `12:30` into minutes.
+fn parse_minutes(text: &str) -> Option<i64> {
+    let (hours, minutes) = text.split_once(':')?;
+    Some(parse_digits(hours, 2, 0..=23)? * 60 + parse_digits(minutes, 2, 0..=59)?)
+}
+
+/// Parses the digits of a fraction of a second. It rounds down, so no due time is skipped.
+fn parse_millis(digits: &str) -> Option<i64> {
+    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    format!("{digits:0<3.3}").parse().ok()
+}
+
+/// Parses a number of exactly `len` digits.
+fn parse_digits(text: &str, len: usize, allowed: RangeInclusive<i64>) -> Option<i64> {
+    if text.len() != len || !text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    text.parse().ok().filter(|number| allowed.contains(number))
 }
 
 /// Converts a date of the Gregorian calendar.
@@ -115,6 +164,25 @@ mod tests {
     }
 
     #[test]
+    fn times_of_common_tools_mean_the_same_as_ours() {
+        for (text, millis) in [
+            ("2024-02-29T00:00:00+00:00", 0),             // date -u -Iseconds
+            ("2024-02-28T19:00:00-05:00", 0),             // date -Iseconds
+            ("2024-02-29 05:45:00+05:45", 0),             // date --rfc-3339=seconds
+            ("2024-02-28T20:30:00,250999999-03:30", 250), // date -Ins
+            ("2024-02-29T01:00:00.250999+01:00", 250),    // Python's isoformat
+            ("2024-02-29T00:00:00.250Z", 250),            // JavaScript's toISOString
+            ("2024-02-29t00:00:00.5z", 500),
+        ] {
+            let expected = Checkpoint::DoneUntil(1_709_164_800_000 + millis);
+            assert_eq!(Checkpoint::decode(text.as_bytes()), Some(expected), "{text}");
+        }
+
+        let period = Checkpoint::decode(b"1969-12-31 19:00:00-05:00/1970-01-01T01:00:01+01:00");
+        assert_eq!(period, Some(Checkpoint::Begun(Period { start: 0, end: 1000 })));
+    }
+
+    #[test]
     fn other_data_is_no_checkpoint() {
         for text in [
             "",
@@ -123,10 +191,17 @@ mod tests {
             "2023-02-29T00:00:00Z",
             "2024-13-01T00:00:00Z",
             "2024-02-29T24:00:00Z",
-            "2024-02-29 00:00:00Z",
+            "2024-02-29_00:00:00Z",
+            "2024-02-29T00:00:+0Z",
             "2024-02-29T00:00:00",
-            "2024-02-29T00:00:00+01:00",
-            "2024-02-29T00:00:00.1234Z",
+            "2024-02-29T00:00:00.123456",
+            "2024-02-29T00:00:00.Z",
+            "2024-02-29T00:00:00+01",
+            "2024-02-29T00:00:00+24:00",
+            "2024-02-29T00:00:00+01:60",
+            "2024-02-29T00:00:00+01:00Z",
+            "1970-01-01T00:59:59+01:00",
+            "9999-12-31T23:00:00-01:00",
             "1969-12-31T23:59:59Z",
             "202é-02-29T00:00:00Z",
             "2024-02-29T00:00:00Z/",
