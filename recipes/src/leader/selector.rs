@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::future::{Future, pending};
 use std::ops::ControlFlow;
+use std::time::SystemTime;
 
 use tokio::sync::watch::{self, Receiver};
 use tokio::time::Instant;
@@ -18,6 +19,7 @@ use crate::guard::{Guard, GuardState, GuardedClient, LockOptions, Lost, Sequence
 use crate::node::sequence::Naming;
 use crate::support::debug::debug_fields;
 use crate::support::interruption::Interruption;
+use crate::support::runtime::wall_clock;
 
 /// An election whose leader runs some work. Several instances of an application wait in a queue,
 /// and the first one leads. An instance leads until its work returns or the leadership is lost.
@@ -95,6 +97,7 @@ pub struct Term {
     sequencer: Sequencer,
     validity: Validity,
     stopping: StopSignal,
+    began_at: SystemTime,
     _keeper: NodeKeeper,
 }
 
@@ -106,7 +109,7 @@ debug_fields!(Term: sequencer);
 type StopSignal = Option<Receiver<bool>>;
 
 impl Term {
-    pub(super) fn new(tenure: &Tenure, stopping: StopSignal) -> Self {
+    pub(super) fn new(tenure: &Tenure, stopping: StopSignal, began_at: SystemTime) -> Self {
         let guard = tenure.guard();
 
         Self {
@@ -114,6 +117,7 @@ impl Term {
             sequencer: guard.sequencer(),
             validity: guard.validity().clone(),
             stopping,
+            began_at,
             _keeper: tenure.node_keeper(),
         }
     }
@@ -123,6 +127,17 @@ impl Term {
     #[doc(alias = "fencing_token")]
     pub fn epoch(&self) -> Zxid {
         self.sequencer.token()
+    }
+
+    /// Returns when this term began. The value does not change during the term.
+    ///
+    /// For an attempt of a [`PeriodicJob`](crate::PeriodicJob#old-periods), it is the time by which
+    /// the period was found due: the earlier of the host's clock and that of ZooKeeper's leader. So
+    /// it is never before the period's end, and one clock that is ahead does not make the period
+    /// look old. In other elections, it is the host's clock. A
+    /// [simulation](znode::manual::simulation) replaces these clocks.
+    pub fn began_at(&self) -> SystemTime {
+        self.began_at
     }
 
     /// Returns a client whose writes take effect only while this leadership lasts.
@@ -446,7 +461,7 @@ where
 {
     let tenure = Tenure::new(guard);
     let lost = tenure.guard().lost();
-    let work = lock_order::independent(work(Term::new(&tenure, stopping)));
+    let work = lock_order::independent(work(Term::new(&tenure, stopping, wall_clock())));
     let outcome = tokio::select! {
         biased;
         reason = lost => Err(LockError::lost(tenure.guard().lock_path(), reason)),

@@ -139,6 +139,8 @@ impl Ledger {
         for pair in states.windows(2) {
             let [(_, before), (_, after)] = pair else { unreachable!() };
             let is_next = match before.split_once('/') {
+                // Each attempt writes its period.
+                Some(_) if after == before => true,
                 Some((_, end)) => after == end && self.finished.lock().unwrap().contains(before),
                 None => after.starts_with(&format!("{before}/")),
             };
@@ -147,7 +149,7 @@ impl Ledger {
 
         for Attempt { period, epoch, is_early } in self.attempts.lock().unwrap().iter() {
             assert!(!is_early, "{period} has run before its end");
-            let begun = states.iter().position(|(_, state)| state == period);
+            let begun = states.iter().rposition(|(_, state)| state == period);
             let begun = begun.unwrap_or_else(|| panic!("an attempt was not stored: {period}"));
             let is_repeated = states.get(begun + 1).is_some_and(|(writer, _)| writer < epoch);
             assert!(!is_repeated, "{period} has run after it was recorded as done");

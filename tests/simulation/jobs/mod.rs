@@ -1,10 +1,11 @@
 //! Periodic jobs in virtual time: periods, failures, clocks and the checkpoint.
 
+mod checkpoints;
 mod faults;
 mod turns;
 
 use std::future::pending;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -13,7 +14,7 @@ use futures::future::BoxFuture;
 use tokio::time::sleep;
 use znode::task::wall_clock;
 use znode::{Client, ConnectOptions, CreateMode, Parents, Supervisor, Version, Zxid, utc};
-use znode_recipes::{LockOptions, PeriodicJob, RecipeError, RecipeErrorKind, Term};
+use znode_recipes::{LeaderSelector, LockOptions, PeriodicJob, RecipeError, RecipeErrorKind, Term};
 use znode_testing::{ClusterSpec, Fault, InstanceSpec, Simulation, World};
 use znode_tests::support::{Capture, Task, run_one_period, spawn, with_wall_clock};
 
@@ -341,6 +342,33 @@ fn servers_that_are_ahead_run_nothing_early_and_those_that_are_behind_delay_the_
         scene.until(250).await;
         assert_eq!(scene.runs(), [(0..100, 100), (100..200, 230)]);
     });
+}
+
+#[test]
+fn attempt_begins_at_the_earlier_clock_and_a_leaders_term_at_that_of_its_host() {
+    for (host_ahead, servers_ahead_ms) in [(90 * SECOND, 0), (Duration::ZERO, 90_000)] {
+        simulate(async |scene| {
+            scene.create_checkpoint(&scene.iso(0)).await;
+            scene.world.apply(Fault::SetClock(1, servers_ahead_ms)).await;
+            scene.until(150).await;
+            let clock = (wall_clock() + host_ahead, now());
+
+            let scene = &scene;
+            let job = scene.job().await;
+            let began = &Mutex::new(Vec::new());
+            let record = async |term: Term| {
+                sleep(10 * SECOND).await; // virtual: the clock is paused
+                began.lock().unwrap().push(scene.seconds(term.began_at()));
+            };
+            let work = |_, term| record(term).map(Ok::<_, &str>);
+            with_wall_clock(clock, job.run_until(scene.until(155), work)).await.unwrap();
+
+            let selector = LeaderSelector::new(&scene.client, "/leader");
+            let leading = selector.run(|term| record(term).map(ControlFlow::Break));
+            with_wall_clock(clock, leading).await.unwrap();
+            assert_eq!(*began.lock().unwrap(), [150, 160 + host_ahead.as_secs()]);
+        });
+    }
 }
 
 #[test]

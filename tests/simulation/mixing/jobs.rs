@@ -103,6 +103,10 @@ pub(super) fn audit(run: &Run, history: &History) {
             assert!(after.starts_with(&format!("{before}/")), "a period has a gap or an overlap");
             continue;
         };
+        // Each attempt writes its period.
+        if after == before {
+            continue;
+        }
         assert!(after == end, "a period that has begun was replaced");
         assert!(finished.contains(&before), "a period is recorded as done without a success");
     }

@@ -42,6 +42,14 @@ impl Checkpoint {
         }
     }
 
+    /// Returns the time before which no period runs, whatever the schedule is.
+    pub(super) fn last_time(self) -> i64 {
+        match self {
+            Self::DoneUntil(time) => time,
+            Self::Begun(period) => period.end,
+        }
+    }
+
     pub(super) fn encode(self) -> String {
         match self {
             Self::DoneUntil(time) => utc::iso(time),

@@ -35,7 +35,8 @@ impl Clocks {
         wait_for(due, self.now()).map(|wait| wait.max(WAIT_MIN))
     }
 
-    fn now(self) -> i64 {
+    /// Returns the time that both clocks have reached.
+    pub(super) fn now(self) -> i64 {
         self.host.min(self.servers)
     }
 }
@@ -43,6 +44,11 @@ impl Clocks {
 /// Returns when to read a clock that shows `now` again, or `None` if it has reached `due`.
 pub(super) fn wait_for(due: i64, now: i64) -> Option<Duration> {
     (now < due).then(|| Duration::from_millis(due.abs_diff(now)).min(WAIT_MAX))
+}
+
+/// Returns whether `time` is too far ahead of `now` for a clock that agrees to have reached it.
+pub(super) fn is_far_ahead(time: i64, now: i64) -> bool {
+    time > now && Duration::from_millis(time.abs_diff(now)) > SKEW_MAX
 }
 
 #[cfg(test)]

@@ -52,15 +52,32 @@ const INSTANCES: &str = "instances";
 /// A period is the range from one due time to the next, and runs when its end has passed. The first
 /// period begins when the job is first started, so it is shorter, and nothing runs at that start.
 ///
-/// - **Periods have no gap and no overlap.** Missed ones run in turn, oldest first. Work that wants
-///   only the newest returns `Ok` for the others.
+/// - **Periods have no gap and no overlap.** Missed ones run in turn, oldest first. The work can
+///   [skip them](#old-periods).
 /// - **Each period runs at least once**: until an attempt has returned `Ok`, and that is recorded.
 ///   After a crash between the two, it runs again. So make the work idempotent, with the period's
-///   start as its key. A period that always fails blocks the later ones.
-/// - **Each attempt gets the same range**, also on an instance with another schedule. A new
-///   schedule applies to the first period that has not begun.
+///   start as its key. Attempts have no limit, so a period that always fails blocks the later ones.
+/// - **Each attempt gets the same range**, also on an instance with another schedule.
 /// - **Each attempt takes the lock anew**, so its [`Term::epoch`] is a higher fencing token, and an
 ///   instance whose attempts fail yields to the others. Nobody holds the lock between two periods.
+///
+/// The instance that reaches ZooKeeper first runs the period, and that is usually the same one for
+/// all jobs. To spread heavy work, let the job put it into a [`Queue`](crate::Queue).
+///
+/// # Old periods
+/// The work skips a period by returning `Ok`. It must judge the period's age by [`Term::began_at`],
+/// because the host's clock may be ahead. With `next` as the result of the schedule for `period.end`,
+/// a newer period is due if `period.end < next && next <= term.began_at()`. The
+/// [guide](znode::manual::leaders#skip-old-periods) has examples.
+///
+/// # Changing the schedule
+/// A new schedule applies to the first period that has not begun, and counts from that period's
+/// start. So **its due times since then run at once**: if a monthly job is moved from 00:00 to 06:00,
+/// the next period has six hours. While the instances have different schedules, the earliest due time
+/// ends each period. So the work must not assume a period's length.
+///
+/// To avoid the extra period, first set the checkpoint to an interval from its current time to the
+/// first new due time. All instances keep that range, whatever their schedule is.
 ///
 /// # Clocks
 /// A period is due once both the instance's clock and that of ZooKeeper's leader have reached its
@@ -80,8 +97,14 @@ const INSTANCES: &str = "instances";
 /// | `2026-03-01T00:00:00.000Z/2026-03-02T00:00:00.000Z` | also, this period has begun |
 ///
 /// It is never compressed. An operator can [set or delete](znode::manual::operations#reset-a-periodic-job) it while the
-/// instances run, and may omit the milliseconds. An attempt that is running then continues, but
-/// its result is not recorded.
+/// instances run. An attempt that is running then continues, but its result is not recorded. The
+/// instances log a warning if the checkpoint is deleted, or is over a minute ahead of their clock.
+///
+/// The operator can write times as in RFC 3339, such as `2026-03-01 01:00:00+01:00`. They need `Z` or
+/// an offset, and are rounded down to a millisecond. Instances of version 0.1.3 read only the forms
+/// of the table, with or without the milliseconds.
+///
+/// An instance writes the checkpoint before each attempt, so it does no work that it may not record.
 #[derive(Clone)]
 #[doc(alias = "cron", alias = "scheduler", alias = "ShedLock", alias = "CronJob")]
 pub struct PeriodicJob {
@@ -152,13 +175,15 @@ impl PeriodicJob {
     ///
     /// An attempt fails if the work returns an error, panics, exceeds the timeout, or loses the
     /// lock. In the last two cases, its future is dropped. The failure is logged, and the next
-    /// instance tries at once. This one tries again after a backoff that grows to a minute.
+    /// instance tries at once. This one tries again after a backoff that grows to a minute. Tasks
+    /// and child processes that the work has started are not dropped: end them at [`Term::lost`].
     ///
     /// At each later period, an instance whose attempt has failed passes its first turn: it releases
     /// the lock, and leaves the period to the others for a second. So an instance that always hangs
     /// delays the job by its timeout only now and then. The passing ends with the instance's next
     /// success, or after a hundred times the duration of the failed attempt. A restarted process
-    /// does not remember its failure.
+    /// does not remember its failure, so a job with periods of a few seconds falls behind beside a
+    /// crash loop. It also does beside an instance whose work succeeds, but takes longer than a period.
     ///
     /// Work on another thread cannot be dropped, so give it the `Term`, and let it check
     /// [`Term::state`] between its steps. After a timeout or a panic, no attempt follows a
@@ -173,6 +198,10 @@ impl PeriodicJob {
     /// - the end of the session, or a server's refusal. A [supervised](Self::supervised) instance
     ///   continues in the next session instead, until the supervisor is closed. It logs a refusal,
     ///   and tries again with a backoff of up to a minute.
+    ///
+    /// A supervised instance that has read a usable checkpoint survives an operator's typo: other
+    /// data, or a future time after which the schedule has no due time. It logs a warning, and
+    /// continues as soon as the checkpoint is corrected.
     ///
     /// # Cancel safety
     /// If the future is dropped, a running attempt ends as at its timeout, and another instance

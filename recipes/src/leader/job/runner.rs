@@ -8,7 +8,7 @@
 
 use std::any::Any;
 use std::fmt::Display;
-use std::future::Future;
+use std::future::{Future, pending};
 use std::mem;
 use std::ops::Range;
 use std::panic::AssertUnwindSafe;
@@ -23,7 +23,7 @@ use znode::{Client, OneshotWatcher, Path, Version, utc};
 use super::PeriodicJob;
 use super::checkpoint::{Checkpoint, Period};
 use super::clocks::{self, Clocks};
-use super::store::Store;
+use super::store::{Store, Stored};
 use crate::error::{LostReason, RecipeError, RecipeErrorKind};
 use crate::guard::{Guard, lock_order};
 use crate::leader::selector::Term;
@@ -52,12 +52,25 @@ pub(super) struct Runner {
     retry: Retry,
     /// The newest attempt of this instance, unless it has succeeded.
     failed: Option<FailedAttempt>,
+    /// The newest usable checkpoint that this instance has read, unless it was deleted since.
+    previous: Option<Checkpoint>,
+    /// Whether it has ever read one, which shows that the path is a job's.
+    has_had_checkpoint: bool,
+}
+
+/// What the checkpoint asks of an instance.
+#[derive(Clone, Copy)]
+enum Next {
+    CreateCheckpoint,
+    /// Run the oldest period that is not done, once it is due. The version is the checkpoint's.
+    Run(Period, Version),
+    AwaitCorrection,
 }
 
 /// What this instance remembers of the oldest period that is not done.
 #[derive(Default)]
 struct Retry {
-    /// The start of that period. `None` while the job has no checkpoint.
+    /// The start of that period. `None` while the job has no usable checkpoint.
     start: Option<i64>,
     failures: u32,
     /// Before this time, the instance does not take the lock for that period.
@@ -78,6 +91,8 @@ struct Attempt {
     period: Period,
     /// The version of the checkpoint that contains the period.
     version: Version,
+    /// The reading of the clocks by which the period is due.
+    now: i64,
 }
 
 /// Why an attempt has not finished its period.
@@ -105,7 +120,16 @@ impl Runner {
         let sessions = job.election.sessions();
         let report = JobReport::new(sessions.client(), &job.path, job.timeout);
         let interruption = Interruption::new(sessions);
-        Ok(Self { job, stopping, interruption, report, retry: Retry::default(), failed: None })
+        Ok(Self {
+            job,
+            stopping,
+            interruption,
+            report,
+            retry: Retry::default(),
+            failed: None,
+            previous: None,
+            has_had_checkpoint: false,
+        })
     }
 
     /// Makes attempts until the stop. Only the work and the recording of its result outlast that.
@@ -137,33 +161,41 @@ impl Runner {
         }
     }
 
-    /// Waits until a period seems due, and takes the lock. Releases it again and returns `None` if
-    /// there is nothing to run.
+    /// Waits until a period seems due, takes the lock, and stores that the period has begun.
+    /// Releases the lock again and returns `None` if there is nothing to run.
     async fn prepare(&mut self) -> Result<Option<Attempt>, RecipeError> {
         self.interruption.sessions().until_opened().await;
         // The watch is kept until the next write fires it, which saves the request that removes it.
         let _watcher = self.until_due().await?;
         let guard = self.job.election.acquire(self.interruption.sessions()).await?;
 
-        match self.begin_period(&guard).await? {
-            Some((period, version)) => Ok(Some(Attempt { guard, period, version })),
-            None => release(guard).await.map(|()| None),
-        }
+        let Some((period, version, now)) = self.take_turn(&guard).await? else {
+            return release(guard).await.map(|()| None);
+        };
+
+        // Also written for a period that has begun already. An instance that may not write the
+        // checkpoint could not record its success, and would repeat the work again and again.
+        let version = self.store().replace(&guard, Checkpoint::Begun(period), version).await?;
+        Ok(Some(Attempt { guard, period, version, now }))
     }
 
     /// Waits until the host's clock says that a period is due, or the job has no checkpoint, and
     /// this instance's backoff is over. Sends no request unless the checkpoint changes.
     async fn until_due(&mut self) -> Result<OneshotWatcher, RecipeError> {
         loop {
-            let (checkpoint, mut watcher) = self.store().watch().await?;
-            let period = self.observe(checkpoint)?;
+            let (stored, mut watcher) = self.store().watch().await?;
+            let next = self.observe(stored)?;
 
             let runtime = self.client().runtime();
             let due = async {
                 if let Some(not_before) = self.retry.not_before {
                     runtime.sleep_until(not_before).await;
                 }
-                let Some(period) = period else { return };
+                let period = match next {
+                    Next::CreateCheckpoint => return,
+                    Next::Run(period, _) => period,
+                    Next::AwaitCorrection => pending().await,
+                };
                 while let Some(wait) = clocks::wait_for(period.end, wall_clock_ms()) {
                     runtime.sleep(wait).await;
                 }
@@ -178,25 +210,25 @@ impl Runner {
         }
     }
 
-    /// Decides under the lock whether a period is due. If so, stores it, and returns it with the
-    /// version of the checkpoint.
-    async fn begin_period(
+    /// Decides under the lock whether this instance runs a period. Returns that period, the version
+    /// of the checkpoint, and the time by which the period is due.
+    async fn take_turn(
         &mut self,
         guard: &Guard,
-    ) -> Result<Option<(Period, Version)>, RecipeError> {
-        let store = self.store();
-        let stored = store.read().await?;
-        let period = self.observe(stored.map(|(checkpoint, _)| checkpoint))?;
-        let Some(((checkpoint, version), period)) = stored.zip(period) else {
-            self.create_checkpoint(guard).await?;
-            return Ok(None);
+    ) -> Result<Option<(Period, Version, i64)>, RecipeError> {
+        let stored = self.store().read().await?;
+        let (period, version) = match self.observe(stored)? {
+            Next::CreateCheckpoint => return self.create_checkpoint(guard).await.map(|()| None),
+            Next::Run(period, version) => (period, version),
+            Next::AwaitCorrection => return Ok(None),
         };
 
         // Usually, an instance that was ahead in the queue has run the period that seemed due.
         if wall_clock_ms() < period.end {
             return Ok(None);
         }
-        if let Some(wait) = self.read_clocks(guard).await?.wait_for(period.end) {
+        let clocks = self.read_clocks(guard).await?;
+        if let Some(wait) = clocks.wait_for(period.end) {
             self.postpone(wait);
             return Ok(None);
         }
@@ -207,14 +239,7 @@ impl Runner {
             self.postpone(AFTER_PASSING);
             return Ok(None);
         }
-
-        let version = match checkpoint {
-            Checkpoint::Begun(_) => version,
-            Checkpoint::DoneUntil(_) => {
-                store.replace(guard, Checkpoint::Begun(period), version).await?
-            }
-        };
-        Ok(Some((period, version)))
+        Ok(Some((period, version, clocks.now())))
     }
 
     /// Begins the job's first period now, unless the clocks disagree.
@@ -242,12 +267,12 @@ impl Runner {
     /// Runs the work, records its success, and gives up the lock.
     async fn attempt<E: Display, F: Future<Output = Result<(), E>>>(
         &mut self,
-        Attempt { guard, period, version }: Attempt,
+        Attempt { guard, period, version, now }: Attempt,
         work: &mut impl FnMut(Range<SystemTime>, Term) -> F,
     ) -> Result<(), RecipeError> {
         let runtime = guard.runtime();
         let tenure = Tenure::new(guard);
-        let term = Term::new(&tenure, Some(self.stopping.clone()));
+        let term = Term::new(&tenure, Some(self.stopping.clone()), system_time(now));
         let epoch = term.epoch();
         let began = runtime.now();
 
@@ -313,7 +338,7 @@ impl Runner {
     /// Waits until the instance can continue after `error`, or returns it.
     async fn recover(&mut self, error: RecipeError) -> Result<(), RecipeError> {
         match error.kind() {
-            // Only a person can tell which periods are done.
+            // Another recipe uses the job's nodes, or only a person can tell which periods are done.
             RecipeErrorKind::Foreign => return Err(error),
             // Another client has changed the checkpoint or deleted the lock's node.
             RecipeErrorKind::Conflict | RecipeErrorKind::Lost if !error.is_session_over() => {
@@ -335,13 +360,16 @@ impl Runner {
         self.interruption.recover(error, log_refusal).await
     }
 
-    /// Takes note of a checkpoint that was just read. Returns the oldest period that is not done,
-    /// or `None` if there is no checkpoint.
-    fn observe(&mut self, checkpoint: Option<Checkpoint>) -> Result<Option<Period>, RecipeError> {
-        let period = match checkpoint {
-            Some(Checkpoint::Begun(period)) => Some(period),
-            Some(Checkpoint::DoneUntil(start)) => Some(self.period_from(start)?),
-            None => None,
+    /// Takes note of what was just read, and returns what it asks of this instance.
+    fn observe(&mut self, stored: Stored) -> Result<Next, RecipeError> {
+        let next = match stored {
+            Stored::Missing => self.observe_missing(),
+            Stored::Valid(checkpoint, version) => self.observe_valid(checkpoint, version)?,
+            Stored::Foreign(error) => self.observe_unusable(error)?,
+        };
+        let period = match next {
+            Next::Run(period, _) => Some(period),
+            Next::CreateCheckpoint | Next::AwaitCorrection => None,
         };
         self.report.set_due(period.map(|period| period.end));
 
@@ -350,7 +378,51 @@ impl Runner {
         if start != self.retry.start {
             self.retry = Retry { start, ..Retry::default() };
         }
-        Ok(period)
+        Ok(next)
+    }
+
+    fn observe_missing(&mut self) -> Next {
+        if let Some(previous) = self.previous.take().map(Checkpoint::encode) {
+            let message = "the checkpoint of a job was deleted; the job begins again now";
+            log_limited!(warn, self.client(), message, &self.job.path, previous);
+        }
+        Next::CreateCheckpoint
+    }
+
+    fn observe_valid(&mut self, valid: Checkpoint, version: Version) -> Result<Next, RecipeError> {
+        let now = wall_clock_ms();
+        let is_far_ahead = clocks::is_far_ahead(valid.last_time(), now);
+        let period = match valid {
+            Checkpoint::Begun(period) => period,
+            Checkpoint::DoneUntil(start) => match self.period_from(start) {
+                Ok(period) => period,
+                // The schedule has not run out: an operator has set a year beyond its range.
+                Err(error) if is_far_ahead => return self.observe_unusable(error),
+                Err(error) => return Err(error),
+            },
+        };
+
+        self.has_had_checkpoint = true;
+        let has_changed = self.previous.replace(valid) != Some(valid);
+        if has_changed && is_far_ahead {
+            let checkpoint = valid.encode();
+            let host_time = utc::iso(now);
+            let message = "the checkpoint of a job lies in the future; no period runs until then";
+            log_limited!(warn, self.client(), message, &self.job.path, checkpoint, host_time);
+        }
+        Ok(Next::Run(period, version))
+    }
+
+    /// Returns `error`, unless this instance is supervised and has had a usable checkpoint: an
+    /// operator's typo must not end all replicas of a service.
+    fn observe_unusable(&self, error: RecipeError) -> Result<Next, RecipeError> {
+        if !self.has_had_checkpoint || !self.interruption.sessions().is_supervised() {
+            return Err(error);
+        }
+
+        let message = "cannot use the checkpoint of a job; waiting until it is corrected";
+        log_limited!(warn, self.client(), message, &self.job.path, %error);
+        Ok(Next::AwaitCorrection)
     }
 
     /// Asks the schedule for the end of the period that begins at `start`.
@@ -414,7 +486,7 @@ async fn release(guard: Guard) -> Result<(), RecipeError> {
     }
 }
 
-/// Converts a time of a checkpoint, which is never before 1970.
+/// Converts a time of a checkpoint, or a later one. These are never before 1970.
 fn system_time(ms: i64) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(ms.unsigned_abs())
 }

@@ -18,6 +18,14 @@ pub(super) struct Store {
     path: String,
 }
 
+/// What the checkpoint's node contains.
+pub(super) enum Stored {
+    Missing,
+    Valid(Checkpoint, Version),
+    /// Data that is no checkpoint, with the error that says so.
+    Foreign(RecipeError),
+}
+
 impl Store {
     pub(super) fn new(client: &Client, job: &str) -> Self {
         let client = client.without_deadline().without_compression();
@@ -25,17 +33,19 @@ impl Store {
     }
 
     /// Reads the checkpoint, if there is one, and watches for its next change.
-    pub(super) async fn watch(&self) -> Result<(Option<Checkpoint>, OneshotWatcher), RecipeError> {
+    pub(super) async fn watch(&self) -> Result<(Stored, OneshotWatcher), RecipeError> {
         let Self { client, path } = self;
         loop {
             match client.retry_idempotent(|| client.get_data_watched(path)).await {
-                Ok((data, _, watcher)) => return Ok((Some(self.decode(&data)?), watcher)),
+                Ok((data, stat, watcher)) => {
+                    return Ok((self.decode(&data, stat.version), watcher));
+                }
                 Err(error) if error.kind() == ErrorKind::NoNode => {}
                 Err(error) => return Err(RecipeError::client(path, error)),
             }
 
             match client.retry_idempotent(|| client.exists_watched(path)).await {
-                Ok((None, watcher)) => return Ok((None, watcher)),
+                Ok((None, watcher)) => return Ok((Stored::Missing, watcher)),
                 // Another instance has just created it.
                 Ok((Some(_), _)) => {}
                 Err(error) => return Err(RecipeError::client(path, error)),
@@ -45,11 +55,11 @@ impl Store {
 
     /// Reads the checkpoint and its version. The holder of the lock has seen the deletion of its
     /// predecessor's node, so it also sees each checkpoint that was written before.
-    pub(super) async fn read(&self) -> Result<Option<(Checkpoint, Version)>, RecipeError> {
+    pub(super) async fn read(&self) -> Result<Stored, RecipeError> {
         let Self { client, path } = self;
         match client.retry_idempotent(|| client.get_data(path)).await {
-            Ok((data, stat)) => Ok(Some((self.decode(&data)?, stat.version))),
-            Err(error) if error.kind() == ErrorKind::NoNode => Ok(None),
+            Ok((data, stat)) => Ok(self.decode(&data, stat.version)),
+            Err(error) if error.kind() == ErrorKind::NoNode => Ok(Stored::Missing),
             Err(error) => Err(RecipeError::client(path, error)),
         }
     }
@@ -122,12 +132,15 @@ impl Store {
         })
     }
 
-    fn decode(&self, data: &[u8]) -> Result<Checkpoint, RecipeError> {
-        Checkpoint::decode(data).ok_or_else(|| {
-            let what = "this is not the checkpoint of a periodic job. If another recipe uses the \
-                        node, give the job another path. Otherwise set it to the time until which \
-                        the job is done, such as 2026-03-01T00:00:00Z, or delete it to begin now";
-            RecipeError::foreign(&self.path, what)
-        })
+    fn decode(&self, data: &[u8], version: Version) -> Stored {
+        if let Some(checkpoint) = Checkpoint::decode(data) {
+            return Stored::Valid(checkpoint, version);
+        }
+
+        let what = "this is not the checkpoint of a periodic job. If another recipe uses the node, \
+                    give the job another path. Otherwise set it to the time until which the job is \
+                    done, with Z or an offset, such as 2026-03-01T00:00:00Z or \
+                    2026-03-01T01:00:00+01:00, or delete it to begin now";
+        Stored::Foreign(RecipeError::foreign(&self.path, what))
     }
 }
