@@ -146,10 +146,15 @@ impl Arguments {
     /// Returns a warning if there are more words than the command uses. The warning does not
     /// contain these words, because they may belong to a password.
     pub(super) fn ignored(&self) -> Option<String> {
-        (self.words.len() > self.command.words_max).then(|| {
-            let name = self.command.name;
-            format!("{name}: ignoring surplus arguments; put text with spaces in quotes")
-        })
+        if self.words.len() <= self.command.words_max {
+            return None;
+        }
+
+        let name = self.command.name;
+        // The zkCli of ZooKeeper 3.4 took the version as the last word.
+        let version =
+            if self.command.value("v").is_some() { ", and a version after -v" } else { "" };
+        Some(format!("{name}: ignoring surplus arguments; put text with spaces in quotes{version}"))
     }
 
     pub(super) fn problem(&self, problem: String) -> CommandError {
@@ -219,5 +224,14 @@ mod tests {
         let set = parse("set -v 3000000000 /a x y").unwrap();
         assert!(set.version().unwrap_err().to_string().contains("-v 3000000000"));
         assert!(set.ignored().is_some());
+    }
+
+    #[test]
+    fn warning_about_surplus_words_names_the_version_option_if_the_command_has_it() {
+        let warning = |line| parse(line).unwrap().ignored().unwrap();
+        for line in ["set /a data 3", "setAcl /a world:anyone:r 3"] {
+            assert!(warning(line).ends_with("a version after -v"), "{line}");
+        }
+        assert!(warning("sync /a 3").ends_with("in quotes"));
     }
 }
