@@ -3,6 +3,7 @@
 
 pub mod database;
 
+use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
@@ -29,8 +30,8 @@ const START_BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// Runs one replica. After `stop`, it finishes the work that it has begun.
 ///
 /// # Errors
-/// If the schedule has no further due time, or the job's checkpoint has foreign data. An outage of
-/// ZooKeeper or of the database only delays the work.
+/// If the schedule has no further due time, or the job's checkpoint has foreign data at the start. An
+/// outage of ZooKeeper or of the database only delays the work.
 pub async fn serve(
     supervisor: &Supervisor,
     db: &impl Database,
@@ -44,8 +45,7 @@ pub async fn serve(
     let queue = Queue::supervised(supervisor, QUEUE);
     let schedule = move |after| next_due(&schedule, after);
     let job = PeriodicJob::supervised(supervisor, "/billing/job", schedule, BILL_TIMEOUT);
-    // Fees are paid in advance: when a period ends, the fee for the next one is due.
-    let billing = job.run_until(stop.cancelled(), |period, _term| bill(db, &queue, period.end));
+    let billing = job.run_until(stop.cancelled(), |period, _term| bill(db, &queue, period));
     let charging = async {
         work(supervisor, db, stop).await;
         Ok(())
@@ -70,15 +70,17 @@ fn next_due(schedule: &Cron, after: SystemTime) -> SystemTime {
     due.map_or(after, SystemTime::from)
 }
 
-/// Writes an invoice for each customer, and queues all that are not charged.
+/// Bills each customer in arrears, until the end of the period, and queues the period's invoices.
 ///
 /// This runs at least once per period. It needs no fence, because a repeated or late run is
-/// harmless: it writes no second invoice, and [`CHARGE`] ignores a second item.
-async fn bill(db: &impl Database, queue: &Queue, due: SystemTime) -> Result<()> {
-    db.query(BILL, &[DateTime::<Utc>::from(due).timestamp()]).await?;
+/// harmless: [`BILL`] bills no time twice, and [`CHARGE`] ignores a second item.
+async fn bill(db: &impl Database, queue: &Queue, period: Range<SystemTime>) -> Result<()> {
+    let start = DateTime::<Utc>::from(period.start).timestamp();
+    let end = DateTime::<Utc>::from(period.end).timestamp();
+    db.query(BILL, &[end]).await?;
 
     let mut items = Vec::new();
-    for row in db.query(UNCHARGED, &[]).await? {
+    for row in db.query(UNCHARGED, &[start, end]).await? {
         let customer: i64 = row.try_get("customer_id")?;
         let invoice: i64 = row.try_get("id")?;
         items.push(format!("{customer}/{invoice}"));

@@ -16,9 +16,9 @@ use crate::support::{Blocking, Simulated};
 const RESET: &str = "
     DELETE FROM invoices;
     DELETE FROM customers;
-    INSERT INTO customers (id, fee, credit) VALUES (1, 10, 15);
-    INSERT INTO invoices (id, customer_id, due, amount)
-    VALUES (1, 1, '2026-01-01', 10), (2, 1, '2026-02-01', 10)";
+    INSERT INTO customers (id, daily_fee, credit) VALUES (1, 10, 15);
+    INSERT INTO invoices (id, customer_id, since, due, amount)
+    VALUES (1, 1, '2026-01-01', '2026-01-02', 10), (2, 1, '2026-01-02', '2026-01-03', 10)";
 
 #[test]
 #[ignore = "needs PostgreSQL: .ci/long postgres"]

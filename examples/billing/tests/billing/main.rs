@@ -2,6 +2,8 @@
 
 mod exploration;
 mod process;
+mod replica;
+mod schedules;
 mod simulation;
 mod statements;
 mod support;

@@ -32,7 +32,7 @@ async fn program_charges_after_an_outage_and_stops_at_sigterm() -> Result<()> {
 
     server.batch_execute("ALTER DATABASE billing_test_process ALLOW_CONNECTIONS false").await?;
     until_logged(&mut log, "is not currently accepting connections").await?;
-    db.batch_execute("INSERT INTO customers (id, fee, credit) VALUES (1, 10, 7)").await?;
+    db.batch_execute("INSERT INTO customers VALUES (1, now() - interval '1 day', 10, 7)").await?;
     server.batch_execute("ALTER DATABASE billing_test_process ALLOW_CONNECTIONS true").await?;
     until_logged(&mut log, "the invoice is charged").await?;
 

@@ -1,16 +1,15 @@
 //! Whole replicas in virtual time.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use tokio::time::sleep;
-use tokio_util::sync::CancellationToken;
 use znode_recipes::Queue;
-use znode_testing::{Faults, RunningProgram, Simulation, World};
+use znode_testing::{Faults, Simulation};
 
-use crate::support::{Blocking, Simulated};
+use crate::replica::Replica;
+use crate::support::Blocking;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -23,12 +22,13 @@ fn each_period_is_billed_once_through_deploys_and_outages() -> Result<()> {
         let start = || Replica::start(&world, &postgres, "* * * * *");
         let queue = Queue::new(&world.connect().await?, billing::QUEUE);
 
-        // The first start. The third customer joins after all periods.
+        // The first start. Two customers pay ten cents a minute, and the third joins after all periods.
         let mut replicas = vec![start(), start(), start()];
         sleep(Duration::from_secs(1)).await;
         postgres.execute(
-            "INSERT INTO customers (id, since, fee, credit)
-             VALUES (1, 'epoch', 10, 1000), (2, 'epoch', 10, 25), (3, 'infinity', 10, 5)",
+            "INSERT INTO customers (id, billed_until, daily_fee, credit)
+             VALUES (1, '2023-11-14 22:13Z', 14400, 1000), (2, '2023-11-14 22:13Z', 14400, 25),
+                    (3, 'infinity', 14400, 5)",
         )?;
         sleep(MINUTE).await;
 
@@ -41,7 +41,7 @@ fn each_period_is_billed_once_through_deploys_and_outages() -> Result<()> {
 
         // A minute without the database hits the job, a worker, and a replica that starts.
         postgres.is_down.store(true, Ordering::Relaxed);
-        postgres.execute("INSERT INTO invoices VALUES (0, 3, 'epoch', 10)")?;
+        postgres.execute("INSERT INTO invoices VALUES (0, 3, 'epoch', 'epoch', 10)")?;
         queue.put("3/0").await?;
         replicas.push(start());
         sleep(MINUTE).await;
@@ -88,30 +88,4 @@ fn schedule_without_a_due_time_ends_the_replica() -> Result<()> {
     let error = ended.context("the replica has crashed")?.unwrap_err();
     assert!(error.to_string().contains("schedule"), "{error}");
     Ok(())
-}
-
-struct Replica {
-    program: RunningProgram<Result<()>>,
-    stop: CancellationToken,
-}
-
-impl Replica {
-    fn start(world: &World, postgres: &Arc<Blocking>, schedule: &'static str) -> Self {
-        let stop = CancellationToken::new();
-        let stopped = stop.clone();
-        let for_replica = world.clone();
-        let postgres = Arc::clone(postgres);
-        let program = world.program(move |servers| async move {
-            let db = Simulated::start(for_replica, &servers, postgres)?;
-            billing::serve(&db.supervisor, &db, schedule.parse()?, &stopped).await?;
-            anyhow::Ok(db.supervisor.close().await?)
-        });
-        Self { program, stop }
-    }
-
-    async fn stop(self) -> Result<()> {
-        assert!(!self.program.is_finished(), "the replica has ended by itself");
-        self.stop.cancel();
-        self.program.await.context("the replica has crashed")?
-    }
 }

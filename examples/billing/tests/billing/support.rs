@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use billing::database::{Database, TIMEOUT};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
+use tokio_postgres::types::Type;
 use tokio_postgres::{Client, NoTls, Row};
 use znode::{ConnectOptions, Supervisor};
 use znode_testing::World;
@@ -58,8 +59,8 @@ impl Blocking {
 
     fn query(&self, sql: &str, values: &[i64]) -> Result<Vec<Row>> {
         ensure!(!self.is_down.load(Ordering::Relaxed), "the database is down");
-        let values: Vec<_> = values.iter().map(|value| value as _).collect();
-        Ok(self.wait(self.client.query(sql, &values))?)
+        let values: Vec<_> = values.iter().map(|value| (value as _, Type::INT8)).collect();
+        Ok(self.wait(self.client.query_typed(sql, &values))?)
     }
 
     /// Waits on a helper thread, because the caller's thread runs the simulation's runtime.
