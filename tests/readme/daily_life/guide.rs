@@ -31,6 +31,38 @@ pub(super) mod job {
     pub(crate) async fn run(supervisor: Supervisor, stop: super::Stop) -> super::Ended {
         nightly(&supervisor, stop).await
     }
+
+    /// The same job, after an edit of its schedule.
+    pub(crate) async fn run_by(
+        schedule: impl Fn(SystemTime) -> SystemTime + Send + Sync + 'static,
+        supervisor: Supervisor,
+        stop: super::Stop,
+    ) -> super::Ended {
+        let timeout = Duration::from_secs(30 * 60);
+        let job = PeriodicJob::supervised(&supervisor, "/jobs/report", schedule, timeout);
+        job.run_until(stop, report).await
+    }
+}
+
+pub(super) mod skipping {
+    include!("snippets/skip.rs");
+
+    pub(crate) async fn run_newest(job: znode_recipes::PeriodicJob, length: Duration) {
+        let work = |period, term| refresh(period, term, move |time| time + length);
+        job.run(work).await.unwrap();
+    }
+
+    pub(crate) async fn run_recent(job: znode_recipes::PeriodicJob) {
+        job.run(remind).await.unwrap();
+    }
+}
+
+pub(super) mod time_zone {
+    include!("snippets/time_zone.rs");
+
+    pub(crate) fn next(cron: &croner::Cron, time: SystemTime) -> SystemTime {
+        next_in_berlin(cron, time)
+    }
 }
 
 pub(super) mod importer {

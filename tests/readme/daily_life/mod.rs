@@ -4,6 +4,7 @@
 mod database;
 mod guide;
 mod instance;
+mod jobs;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;

@@ -17,7 +17,7 @@ fn next_midnight(time: SystemTime) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs((days + 1) * DAY)
 }
 
-async fn report(day: Range<SystemTime>, term: Term) -> std::io::Result<()> {
-    println!("reporting {day:?}, with the fencing token {}", term.epoch());
+async fn report(period: Range<SystemTime>, term: Term) -> std::io::Result<()> {
+    println!("reporting {period:?}, with the fencing token {}", term.epoch());
     Ok(())
 }
