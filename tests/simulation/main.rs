@@ -10,6 +10,7 @@ mod deadlines;
 mod exploration;
 mod fleets;
 mod jobs;
+mod kills;
 mod like_apache;
 mod locks;
 mod long_lived;

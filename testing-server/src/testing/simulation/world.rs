@@ -1,6 +1,7 @@
 //! [`World`]: the test's access to a running simulation.
 
 pub(crate) mod injection;
+mod kills;
 
 use std::future::Future;
 use std::panic::AssertUnwindSafe;
@@ -57,6 +58,8 @@ struct State {
     links: Vec<Arc<SimulatedLink>>,
     /// The programs under test.
     programs: Vec<Arc<Program>>,
+    /// The links of the programs that the test has killed.
+    killed_links: Vec<Arc<SimulatedLink>>,
     /// Tasks that expire sessions as soon as there is a leader.
     expiring: Vec<JoinHandle<bool>>,
     /// Decides the order in which the tasks of a paused program resume.
@@ -95,6 +98,7 @@ impl World {
             random: Random::stream(seed, 1),
             links: Vec::new(),
             programs: Vec::new(),
+            killed_links: Vec::new(),
             expiring: Vec::new(),
             resuming: Random::stream(seed, u64::MAX),
             member_changes: Vec::new(),
@@ -350,6 +354,9 @@ impl World {
     /// until those that have begun are repaired, the sessions that they end have expired, a late
     /// request, write or reply has arrived, and the clients have had two seconds to recover.
     ///
+    /// It also waits until the sessions of [killed](crate::RunningProgram::kill) programs have
+    /// expired.
+    ///
     /// # Cancel safety
     /// Dropping the future only ends the wait.
     pub async fn after_faults(&self) {
@@ -357,6 +364,7 @@ impl World {
             explorer.close().await;
         }
         self.until(|state| state.is_over.then_some(())).await;
+        self.after_kills().await;
     }
 
     /// Returns the number of frames that a client has sent, including connect requests, or zero if

@@ -1,6 +1,8 @@
 //! Starts the programs under test. Each has a connect string of its own, by which its clients are
 //! recognized in any task.
 
+use std::fmt;
+use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -14,17 +16,64 @@ use crate::testing::simulation::World;
 const PREFIX: &str = "program-";
 
 /// A program that [`World::program`] has started. It resolves to the program's result, or to `None`
-/// if the program has crashed.
+/// if the program has crashed or was [killed](Self::kill).
 ///
 /// # Cancel safety
 /// The program continues if this value is dropped.
-#[derive(Debug)]
-pub struct RunningProgram<T>(JoinHandle<Option<T>>);
+pub struct RunningProgram<T> {
+    task: JoinHandle<Option<T>>,
+    /// The wrapper keeps the handle unwind safe. A panic ends the run of the world.
+    world: AssertUnwindSafe<World>,
+    number: usize,
+}
 
 impl<T> RunningProgram<T> {
     /// Returns whether the program has returned or crashed.
     pub fn is_finished(&self) -> bool {
-        self.0.is_finished()
+        self.task.is_finished()
+    }
+
+    /// Kills the program, as `kill -9` does. It stops at once, and its connections break. Requests
+    /// and [external writes](World::external_write) that it has sent still arrive. Its sessions
+    /// keep their nodes until they expire, which [`World::after_faults`] waits for.
+    ///
+    /// A kill reaches the same tasks as [a crash](World::program), so those of `tokio::spawn`
+    /// continue. If the program has returned, it keeps its result, and only the clients and tasks
+    /// that have outlived it stop.
+    ///
+    /// The [timeline](crate::Simulation::timeline) shows the kill. But it is a step of the test,
+    /// and no fault: it changes neither [`World::has_fault`] nor [`World::injected`].
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use znode::{Client, CreateMode};
+    /// use znode_testing::Simulation;
+    ///
+    /// Simulation::new(1).run(async |world| {
+    ///     let worker = world.program(|servers| async move {
+    ///         let client = Client::connect(&servers).await.unwrap();
+    ///         client.create("/worker", "", CreateMode::Ephemeral).await.unwrap();
+    ///         std::future::pending::<()>().await;
+    ///     });
+    ///     tokio::time::sleep(Duration::from_secs(1)).await;
+    ///     worker.kill();
+    ///     assert_eq!(worker.await, None);
+    ///
+    ///     let client = world.connect().await.unwrap();
+    ///     assert!(client.exists("/worker").await.unwrap().is_some());
+    ///     world.after_faults().await;
+    ///     assert!(client.exists("/worker").await.unwrap().is_none());
+    /// });
+    /// ```
+    #[doc(alias = "crash", alias = "SIGKILL")]
+    pub fn kill(&self) {
+        self.world.kill_program(self.number);
+    }
+}
+
+impl<T> fmt::Debug for RunningProgram<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RunningProgram").field("number", &self.number).finish_non_exhaustive()
     }
 }
 
@@ -33,7 +82,7 @@ impl<T> Future for RunningProgram<T> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
         // A program that has panicked has already failed the run.
-        self.0.poll_unpin(context).map(|joined| joined.ok().flatten())
+        self.task.poll_unpin(context).map(|joined| joined.ok().flatten())
     }
 }
 
@@ -58,7 +107,7 @@ impl World {
             servers.split(',').map(|host| format!("{PREFIX}{number}.{host}")).collect();
         let task = program.enter(|| self.reporting_panics(main(servers.join(",")).boxed()));
         let explorer = self.explorer().cloned();
-        RunningProgram(tokio::spawn(async move {
+        let task = tokio::spawn(async move {
             let task = async {
                 match &explorer {
                     Some(explorer) => explorer.threads.observe(task).await,
@@ -76,7 +125,8 @@ impl World {
                 explorer.release_overtaken_write().await;
             }
             output
-        }))
+        });
+        RunningProgram { task, world: AssertUnwindSafe(self.clone()), number }
     }
 
     /// Returns whether a fault of the [exploration](crate::explore) has begun in this run. A

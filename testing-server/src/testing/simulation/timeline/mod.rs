@@ -181,6 +181,21 @@ impl Recording {
         Some(number)
     }
 
+    /// Records that the test has killed the program of these clients.
+    pub(super) fn killed(&self, clients: impl Iterator<Item = usize>) {
+        let mut state = self.lock();
+        let Some(now) = state.now() else { return };
+
+        let text = "the test kills the program".to_owned();
+        let mut mark = Mark::new(Kind::OwnFault, Lane::System, now, text).at_once();
+        let lanes: Vec<Lane> = clients.map(Lane::Client).collect();
+        // A program without a client has no lane of its own.
+        if !lanes.is_empty() {
+            mark.lanes = lanes;
+        }
+        state.records.marks.push(mark);
+    }
+
     /// Records that a write to another system is in flight. Returns the number of the mark.
     pub(super) fn external_write(&self, client: Option<usize>, name: &str) -> Option<usize> {
         let mut state = self.lock();
