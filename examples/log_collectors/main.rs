@@ -95,7 +95,10 @@ impl Collector {
                         break;
                     }
                     reported = report;
-                    let source = shift(&loads, self.id).filter(|_| share.state().is_settled());
+                    // Not `is_settled`, which stays false while another collector keeps crashing.
+                    let state = share.state();
+                    let has_its_sources = state.due.is_subset(&state.held);
+                    let source = shift(&loads, self.id).filter(|_| has_its_sources);
                     drifting = if source.is_some() { drifting + 1 } else { 0 };
                     // The collector waits, because the sources may be about to be divided again.
                     if let Some(source) = source.filter(|_| drifting % 5 == 0) {

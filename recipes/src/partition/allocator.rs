@@ -1,7 +1,9 @@
 //! `Allocator`: acquires the parts for one member, within one session. It watches the member list,
-//! divides the parts, and acquires those that the division assigns to this member.
+//! divides the parts, acquires those that the division assigns to this member, and recalls the
+//! others when another member requests them.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,6 +73,8 @@ pub(super) struct Allocator {
     lock_tasks: FuturesUnordered<AbortOnDrop<LockAttempt>>,
     /// The handles that abort these tasks, by the names of the parts.
     abort_handles: BTreeMap<Arc<str>, AbortHandle>,
+    /// Tasks that each recall one kept part when its lock changes, by the names of the parts.
+    recall_tasks: BTreeMap<Arc<str>, AbortOnDrop<()>>,
     shared: Arc<SharedState>,
 }
 
@@ -123,6 +127,7 @@ impl Allocator {
             pending_members: None,
             lock_tasks: FuturesUnordered::new(),
             abort_handles: BTreeMap::new(),
+            recall_tasks: BTreeMap::new(),
             shared: Arc::clone(shared),
         };
 
@@ -133,7 +138,9 @@ impl Allocator {
 
     /// Stops waiting for the locks of parts, then deletes the member's node in this session.
     pub(super) async fn leave(self) -> Result<(), RecipeError> {
-        let Self { membership, mut lock_tasks, .. } = self;
+        let Self { membership, mut lock_tasks, recall_tasks, .. } = self;
+        drop(recall_tasks);
+
         for task in &lock_tasks {
             task.abort();
         }
@@ -254,6 +261,29 @@ impl Allocator {
         let own_node = znode::path::name(self.membership.path());
         if let Some(PendingMembers { members, .. }) = self.pending_members.take() {
             self.shared.divide(self.member.settings.division, &members, own_node);
+            self.watch_kept_parts();
+        }
+    }
+
+    /// Watches the locks of the kept parts, and no others. Only a division adds such parts. If the
+    /// application releases one, the deletion of its node ends its watch.
+    fn watch_kept_parts(&mut self) {
+        let kept = self.shared.kept();
+        self.recall_tasks.retain(|part, _| kept.contains_key(part));
+
+        for (part, node) in kept {
+            let Entry::Vacant(entry) = self.recall_tasks.entry(Arc::clone(&part)) else { continue };
+            let client = self.locks.client.clone();
+            let lock = znode::path::join(&self.locks.path, &part);
+            let shared = Arc::clone(&self.shared);
+
+            entry.insert(self.locks.client.runtime().spawn_owned(async move {
+                // After an error, the member cannot know that no other one waits for the part.
+                if let Err(error) = until_not_alone(&client, &lock, &node).await {
+                    tracing::debug!(path = lock, %error, "cannot watch the lock of a kept part");
+                }
+                shared.recall(&part);
+            }));
         }
     }
 
@@ -286,6 +316,16 @@ fn division_deadline(settling: Duration, first_change: Instant, now: Instant) ->
         (Some(settled), Some(latest)) => Some(settled.min(latest)),
         _ => settled.or(latest),
     }
+}
+
+/// Waits until the children of `lock` are anything but the holder's `node` alone: a contender has
+/// come, or the node is deleted.
+async fn until_not_alone(client: &Client, lock: &str, node: &str) -> Result<(), znode::Error> {
+    let (names, _, changed) = client.retry_idempotent(|| client.get_children_watched(lock)).await?;
+    if names == [znode::path::name(node)] {
+        changed.await?;
+    }
+    Ok(())
 }
 
 /// Waits for a part's lock. If `report_to` contains a state, a refusal is reported there, once for

@@ -30,9 +30,10 @@ pub enum Division {
     #[default]
     RoundRobin,
     /// For each part, the members are put into a different order. The part goes to the first member
-    /// in this order that has room for another part. When a member joins or leaves, hardly more
-    /// parts than necessary move. The time to compute the division grows with the number of parts
-    /// times the number of members.
+    /// in this order that has room for another part. When a member joins or leaves, up to five
+    /// times the necessary number of parts move; with [`RoundRobin`](Self::RoundRobin), many more
+    /// do. The time to compute the division grows with the number of parts times the number of
+    /// members.
     #[doc(alias = "sticky", alias = "rendezvous")]
     Stable,
 }

@@ -97,13 +97,18 @@ impl Part {
     /// # }
     /// ```
     pub fn is_recalled(&self) -> bool {
-        !self.shared.is_assigned(&self.name, self.interruptions)
+        self.shared.is_recalled(&self.name, self.interruptions)
     }
 
-    /// Waits until this member should release the part. This is the case when the part is assigned
-    /// to another member, when this member has left the partitioner, or when an error, such as the
-    /// end of the session, has interrupted this member. If the part is assigned to another member,
-    /// that member gets it when this value is released or dropped. The returned future borrows
+    /// Waits until this member should release the part. This is the case when:
+    /// - the part is assigned to another member, and a contender has requested its lock. The
+    ///   contender gets the part when this value is released or dropped;
+    /// - the part is assigned to another member, and its lock node is deleted or cannot be watched;
+    /// - this member has left the partitioner, or an error, such as the end of the session, has
+    ///   interrupted it.
+    ///
+    /// So a member keeps a part that is assigned to a dead member. A recall stands if the contender
+    /// stops waiting, until the part is assigned to this member again. The returned future borrows
     /// nothing, so it can be moved to another task.
     ///
     /// ```no_run

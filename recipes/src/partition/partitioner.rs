@@ -60,24 +60,29 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 /// with requests to other systems.
 ///
 /// When members join or leave, each member computes the new division by itself. It keeps the parts
-/// that are still assigned to it, and should release the parts that are now assigned to other
-/// members. Another member gets such a part as soon as the part is released, or when the session of
-/// its holder ends. (kazoo's members release all their parts after each change, and then acquire
-/// parts again.)
+/// that are still assigned to it. A part that is now assigned to another member is
+/// [recalled](crate::Part::recalled) when that member requests it. That member gets the part as
+/// soon as it is released, or when the session of its holder ends. (kazoo's members release all
+/// their parts after each change, and then acquire parts again.)
 ///
-/// All members should be created with the same parts. If a part is assigned to a member that does
-/// not know this part, no member holds it.
+/// So a member that dies within the [settling time](Self::with_settling) takes no part from the
+/// others. But it counts in the division until its session expires. A part that is assigned to it
+/// and has no holder, for example because its holder has left, gets none until then. The
+/// [manual](znode::manual::deploys) has more on bad replicas, and a program for
+/// [shards](znode::manual::services#divide-the-work-into-shards).
+///
+/// All members must be created with the same parts and the same [`Division`]. Otherwise some parts
+/// can stay without a holder, and nothing reports that. So hash your keys onto a fixed number of
+/// parts. A second path for the new list is no cure, because each part then has two holders.
 ///
 /// With settings:
 ///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
-/// use std::time::Duration;
 /// use znode_recipes::{Division, LockOptions, Partitioner};
 ///
 /// let tables = Partitioner::new(&client, "/tables", (0..100).map(|i| format!("table-{i}")))?
-///     .with_division(Division::Stable) // few parts move
-///     .with_settling(Duration::from_secs(10)) // a quick restart moves no parts
+///     .with_division(Division::Stable) // fewer parts move
 ///     .with_options(LockOptions::new().strict());
 /// println!("{} parts at {}", tables.parts().count(), tables.path());
 /// let share = tables.join("host-1").await?;
@@ -92,7 +97,8 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 ///
 /// # What it costs
 /// A member has one watch on the list of members, and each part costs what a
-/// [`Mutex`](crate::Mutex) does.
+/// [`Mutex`](crate::Mutex) does. While a member keeps a part that is assigned to another one, it
+/// also watches that part's lock, which adds up to two requests to a move.
 #[derive(Clone)]
 #[doc(alias = "SetPartitioner", alias = "sharding", alias = "rebalance")]
 pub struct Partitioner {
@@ -213,6 +219,10 @@ impl Partitioner {
     /// passed. If the member joins again before that, with the same id, no part moves to another
     /// member. If the list never stays the same for so long, the parts are divided after ten times
     /// this time.
+    ///
+    /// A long time stops the work during a rolling deploy: each restart begins it again, and a new
+    /// process has no part until it has passed. With 10 seconds, all parts can be without a holder
+    /// for up to 100 seconds.
     #[must_use]
     #[doc(alias = "time_boundary", alias = "debounce")]
     pub fn with_settling(mut self, settling: Duration) -> Self {

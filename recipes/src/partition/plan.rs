@@ -1,5 +1,6 @@
 //! `Plan`: which parts are assigned to a member, which ones it holds, and which ones it waits for.
-//! From this it decides which locks the member requests next, and which requests it cancels.
+//! From this it decides which locks the member requests next, which requests it cancels,
+//! and which parts are recalled.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,6 +15,9 @@ pub(super) struct Plan {
     assigned: BTreeSet<Arc<str>>,
     /// The parts whose locks this member holds, whether they are assigned to it or not.
     held: BTreeSet<Arc<str>>,
+    /// The held parts that are not assigned to this member any more, but that no other member has
+    /// requested yet. A dead member never does.
+    kept: BTreeSet<Arc<str>>,
     /// The parts whose locks this member waits for. None of them is held.
     requested: BTreeSet<Arc<str>>,
 }
@@ -21,7 +25,13 @@ pub(super) struct Plan {
 impl Plan {
     /// Creates the plan of a member that has no parts, and to which none are assigned.
     pub(super) fn new(parts: BTreeSet<Arc<str>>) -> Self {
-        Self { parts, assigned: BTreeSet::new(), held: BTreeSet::new(), requested: BTreeSet::new() }
+        Self {
+            parts,
+            assigned: BTreeSet::new(),
+            held: BTreeSet::new(),
+            kept: BTreeSet::new(),
+            requested: BTreeSet::new(),
+        }
     }
 
     pub(super) fn assigned(&self) -> &BTreeSet<Arc<str>> {
@@ -33,22 +43,37 @@ impl Plan {
         &self.held
     }
 
-    pub(super) fn is_assigned(&self, part: &str) -> bool {
-        self.assigned.contains(part)
+    pub(super) fn kept(&self) -> &BTreeSet<Arc<str>> {
+        &self.kept
+    }
+
+    /// Returns whether the member should release the part, if it holds it.
+    pub(super) fn is_recalled(&self, part: &str) -> bool {
+        !self.assigned.contains(part) && !self.kept.contains(part)
     }
 
     /// Divides the parts again among these members. If the member's own node is not in the list,
     /// the member keeps its parts: another client has deleted the node, and it will be
     /// recreated.
     pub(super) fn divide(&mut self, division: Division, members: &Members, node: &str) {
-        if let Some(index) = members.index_of(node) {
-            self.assigned = division.assigned_parts(&self.parts, members, index);
-        }
+        let Some(index) = members.index_of(node) else { return };
+        let assigned = division.assigned_parts(&self.parts, members, index);
+
+        // A recalled part stays recalled, unless it is assigned to this member again.
+        let unassigned = self.held.difference(&assigned);
+        self.kept = unassigned.filter(|part| !self.is_recalled(part)).map(Arc::clone).collect();
+        self.assigned = assigned;
     }
 
-    /// Records that no parts are assigned to this member any more.
+    /// Recalls a part if it is kept. An assigned part is never recalled.
+    pub(super) fn recall(&mut self, part: &str) {
+        self.kept.remove(part);
+    }
+
+    /// Records that no parts are assigned to this member any more, and recalls all that it holds.
     pub(super) fn clear_assignment(&mut self) {
         self.assigned.clear();
+        self.kept.clear();
     }
 
     /// Returns whether this member lacks a part: the part is assigned to it, but it neither holds
@@ -89,6 +114,7 @@ impl Plan {
     /// Records that the lock of a part was released.
     pub(super) fn record_release(&mut self, part: &str) {
         self.held.remove(part);
+        self.kept.remove(part);
     }
 }
 
@@ -169,6 +195,9 @@ mod tests {
                 if queue.first() == Some(&member) && !plan.held().contains(part) {
                     assert!(plan.grant(part), "the plan should have released it");
                 }
+                if queue[..] != [member] {
+                    plan.recall(part);
+                }
             }
         }
 
@@ -180,15 +209,16 @@ mod tests {
         }
 
         /// Gives all members the complete list of members, and lets them release all parts that are
-        /// not assigned to them.
+        /// recalled.
         fn settles(&mut self) {
             let all = BTreeSet::from([0, 1, 2]);
             (0..3).for_each(|member| self.sees(member, &all));
-            for _ in 0..3 {
+            for _ in 0..4 {
                 for member in 0..3 {
-                    let held = self.plans[member].held().clone();
-                    for part in held.difference(&self.plans[member].assigned().clone()) {
-                        self.releases(member, part);
+                    for part in self.plans[member].held().clone() {
+                        if self.plans[member].is_recalled(&part) {
+                            self.releases(member, &part);
+                        }
                     }
                     self.acts(member);
                 }
@@ -234,6 +264,31 @@ mod tests {
         plan.divide(Division::RoundRobin, &alone, "1-1");
         assert!(plan.needs_lock());
         assert!(plan.grant(&part) && !plan.grant(&part));
-        assert!(plan.is_assigned("a") && !plan.needs_lock());
+        assert!(!plan.is_recalled("a") && !plan.needs_lock());
+    }
+
+    #[test]
+    fn only_an_assignment_to_this_member_undoes_a_recall() {
+        let part: Arc<str> = "a".into();
+        let mut plan = Plan::new(BTreeSet::from([Arc::clone(&part)]));
+        let divide = |plan: &mut Plan, members: &[usize]| {
+            let members = Members::from_names(members.iter().copied().map(node).collect());
+            plan.divide(Division::RoundRobin, &members, &node(2));
+        };
+        divide(&mut plan, &[2]);
+        assert!(plan.grant(&part));
+
+        for other in [0, 1] {
+            divide(&mut plan, &[other, 2]);
+            assert!(!plan.is_recalled("a") && plan.kept().contains("a"));
+        }
+
+        plan.recall("a");
+        divide(&mut plan, &[0, 2]);
+        assert!(plan.is_recalled("a") && plan.kept().is_empty());
+
+        divide(&mut plan, &[2]);
+        plan.recall("a");
+        assert!(!plan.is_recalled("a") && plan.kept().is_empty());
     }
 }

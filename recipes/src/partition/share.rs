@@ -57,8 +57,9 @@ pub struct Share {
 /// this member, and the parts that it holds. See [`Share::state`].
 ///
 /// This state corresponds to kazoo's states: `ALLOCATING` while the member does not hold all parts
-/// that are assigned to it, `RELEASE` while it holds a part that is not assigned to it, and
-/// `ACQUIRED` when it holds exactly the parts that are assigned to it.
+/// that are assigned to it, `RELEASE` while it holds a [recalled](Self::recalled) part, and
+/// `ACQUIRED` when it holds exactly the parts that are assigned to it. Unlike in kazoo, a member
+/// also keeps a part that is not assigned to it, until another member requests that part.
 ///
 /// ```
 /// use znode_recipes::ShareState;
@@ -82,8 +83,9 @@ pub struct ShareState {
     /// is [interrupted](crate::ShareEvent::Interrupted).
     pub due: BTreeSet<String>,
     /// The parts that this member has acquired and not released. They include parts that the stream
-    /// has not yielded yet, and parts whose locks are lost.
+    /// has not yielded yet, but none whose locks are known to be lost.
     pub held: BTreeSet<String>,
+    pub(super) recalled: BTreeSet<String>,
 }
 
 /// A stream of the [states](ShareState) of a member of a partitioner: first the current state, and
@@ -108,15 +110,18 @@ pub struct ShareStates(BoxStream<'static, ShareState>);
 
 impl ShareState {
     /// Returns whether the member has exactly the parts that are assigned to it.
+    ///
+    /// This stays `false` while the member keeps parts that are assigned to a dead member, and so
+    /// for as long as another replica is in a crash loop. A readiness probe must not depend on it.
     #[doc(alias = "acquired")]
     pub fn is_settled(&self) -> bool {
         self.due == self.held
     }
 
-    /// Returns the parts that the member should release, because they are not assigned to it any
-    /// more.
+    /// Returns the parts that the member should release: those that it has not released yet, and
+    /// for which [`Part::is_recalled`] is `true`. Their locks may be lost.
     pub fn recalled(&self) -> impl Iterator<Item = &str> {
-        self.held.difference(&self.due).map(|part| &**part)
+        self.recalled.iter().map(|part| &**part)
     }
 }
 

@@ -22,8 +22,8 @@ pub(super) struct SharedState(Observed<State>);
 #[derive(Debug)]
 struct State {
     plan: Plan,
-    /// Whether the lock of each held part is still valid, by the names of the parts.
-    validities: BTreeMap<Arc<str>, Validity>,
+    /// The parts that were acquired and not released, by their names.
+    grants: BTreeMap<Arc<str>, Grant>,
     /// The parts that were acquired, but that the stream has not yielded yet.
     ready: BTreeMap<Arc<str>, Guard>,
     members: Vec<String>,
@@ -36,6 +36,14 @@ struct State {
     interrupted: Option<RecipeError>,
     listeners: Vec<EventSender<ShareEvent>>,
     end: Option<End>,
+}
+
+/// What the member knows about a part that it has acquired.
+#[derive(Debug)]
+struct Grant {
+    validity: Validity,
+    /// How often the member had been interrupted before it got the part.
+    interruptions: u64,
 }
 
 /// A part with the guard of its lock, or the reason why no more parts follow.
@@ -53,33 +61,38 @@ struct End {
 impl State {
     fn share_state(&self) -> ShareState {
         let due = self.plan.assigned().iter().map(|part| (**part).into()).collect();
-        ShareState { members: self.members.clone(), due, held: self.held() }
+        let recalled = self
+            .grants
+            .iter()
+            .filter(|(part, grant)| self.is_recalled(part, grant.interruptions))
+            .map(|(part, _)| (**part).into())
+            .collect();
+        ShareState { members: self.members.clone(), due, held: self.held(), recalled }
     }
 
     /// Returns the parts that the member holds now, as far as the client can know.
     fn held(&self) -> BTreeSet<String> {
-        self.validities
+        self.grants
             .iter()
-            .filter(|(_, validity)| !validity.state().is_lost())
+            .filter(|(_, grant)| !grant.validity.state().is_lost())
             .map(|(part, _)| (**part).into())
             .collect()
     }
 
-    /// Returns whether the member should keep a part that it acquired after `interruptions`
+    /// Returns whether the member should release a part that it acquired after `interruptions`
     /// interruptions.
-    fn is_assigned(&self, part: &str, interruptions: u64) -> bool {
-        self.interruptions == interruptions && self.plan.is_assigned(part)
+    fn is_recalled(&self, part: &str, interruptions: u64) -> bool {
+        self.interruptions != interruptions || self.plan.is_recalled(part)
     }
 
-    /// Removes parts that are not assigned to the member any more and that the stream has not
-    /// yielded yet. Returns the guards of their locks, which the caller drops after it has
-    /// unlocked the state.
-    fn withdraw_unassigned(&mut self) -> Vec<Guard> {
-        let unassigned: Vec<Arc<str>> =
-            self.ready.keys().filter(|part| !self.plan.is_assigned(part)).cloned().collect();
+    /// Removes the recalled parts that the stream has not yielded yet. Returns the guards of their
+    /// locks, which the caller drops after it has unlocked the state.
+    fn withdraw_recalled(&mut self) -> Vec<Guard> {
+        let recalled: Vec<Arc<str>> =
+            self.ready.keys().filter(|part| self.plan.is_recalled(part)).cloned().collect();
 
         let mut guards = Vec::new();
-        for part in &unassigned {
+        for part in &recalled {
             if let Some(guard) = self.record_release(part) {
                 guards.push(guard);
             }
@@ -90,7 +103,7 @@ impl State {
     /// Forgets a held part. Returns its guard if the stream has not yielded the part yet.
     fn record_release(&mut self, part: &str) -> Option<Guard> {
         self.plan.record_release(part);
-        self.validities.remove(part);
+        self.grants.remove(part);
         self.ready.remove(part)
     }
 
@@ -117,7 +130,7 @@ impl SharedState {
     pub(super) fn new(parts: BTreeSet<Arc<str>>) -> Self {
         Self(Observed::new(State {
             plan: Plan::new(parts),
-            validities: BTreeMap::new(),
+            grants: BTreeMap::new(),
             ready: BTreeMap::new(),
             members: Vec::new(),
             changes: 0,
@@ -201,16 +214,16 @@ impl SharedState {
 
     // ---- for a part ---------------------------------------------------------------------------
 
-    /// Returns whether the member should keep a part that it acquired after `interruptions`
+    /// Returns whether the member should release a part that it acquired after `interruptions`
     /// interruptions.
-    pub(super) fn is_assigned(&self, part: &str, interruptions: u64) -> bool {
-        self.0.lock().is_assigned(part, interruptions)
+    pub(super) fn is_recalled(&self, part: &str, interruptions: u64) -> bool {
+        self.0.lock().is_recalled(part, interruptions)
     }
 
     /// Waits until the member should release a part that it acquired after `interruptions`
     /// interruptions.
     pub(super) async fn until_recalled(self: Arc<Self>, part: Arc<str>, interruptions: u64) {
-        self.0.until(|state| (!state.is_assigned(&part, interruptions)).then_some(())).await;
+        self.0.until(|state| state.is_recalled(&part, interruptions).then_some(())).await;
     }
 
     /// Records that the lock of a part was released.
@@ -222,10 +235,28 @@ impl SharedState {
     // ---- for the member's task ----------------------------------------------------------------
 
     pub(super) fn divide(&self, division: Division, members: &Members, node: &str) {
-        let withdrawn = self.change(|state| {
+        self.change(|state| {
             state.members = members.ids().map(str::to_owned).collect();
             state.plan.divide(division, members, node);
-            state.withdraw_unassigned()
+        });
+    }
+
+    /// Returns the parts that the member keeps although they are not assigned to it, each with the
+    /// path of its node in the part's lock.
+    pub(super) fn kept(&self) -> BTreeMap<Arc<str>, Arc<str>> {
+        let state = self.0.lock();
+        let with_node = |part: &Arc<str>| {
+            let node = state.grants.get(part)?.validity.node();
+            Some((Arc::clone(part), Arc::clone(node)))
+        };
+        state.plan.kept().iter().filter_map(with_node).collect()
+    }
+
+    /// Recalls a part, if the member still keeps it.
+    pub(super) fn recall(&self, part: &str) {
+        let withdrawn = self.change(|state| {
+            state.plan.recall(part);
+            state.withdraw_recalled()
         });
         // Dropping the guards only queues the deletion of their nodes. The state is no longer
         // locked here.
@@ -253,7 +284,9 @@ impl SharedState {
             if state.end.is_some() || !state.plan.grant(part) {
                 return Some(guard);
             }
-            state.validities.insert(Arc::clone(part), guard.validity().clone());
+            let validity = guard.validity().clone();
+            let grant = Grant { validity, interruptions: state.interruptions };
+            state.grants.insert(Arc::clone(part), grant);
             state.ready.insert(Arc::clone(part), guard)
         });
         drop(unwanted);
@@ -266,7 +299,7 @@ impl SharedState {
             state.plan.clear_assignment();
             // The tasks that waited for these locks have stopped.
             state.plan.cancel_unneeded();
-            state.withdraw_unassigned()
+            state.withdraw_recalled()
         });
         drop(withdrawn);
     }
@@ -321,7 +354,7 @@ impl SharedState {
             }
 
             state.plan.clear_assignment();
-            state.withdraw_unassigned()
+            state.withdraw_recalled()
         });
         drop(withdrawn);
     }

@@ -1,5 +1,6 @@
 //! Parts that are divided among members: each part has exactly one owner.
 
+mod kept;
 mod supervised;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -66,6 +66,7 @@ async fn parts_are_granted_again_after_their_old_handles_were_dropped() {
     until(&mut share.states(), |state| state.due == names(PARTS)).await;
     // These parts are assigned to the member again, but its old handles stay recalled.
     assert!(lost.values().all(znode_recipes::Part::is_recalled));
+    assert!(share.state().recalled().eq(PARTS));
     assert_eq!(share.held(), names([]));
     assert!(is_pending(&mut share.next()), "a part was granted while it was still in use");
     let old = lost.remove("c").unwrap();
