@@ -20,6 +20,7 @@ mod ordinary_code;
 mod partition;
 mod queues;
 mod read_only;
+mod replicas;
 mod shards;
 mod shrinking;
 mod silent_servers;
