@@ -40,24 +40,28 @@ groups:
           summary: "The leader of {{ $labels.path }} changes all the time"
           description: Search the logs for "this client no longer leads", which has the reason.
 
-      # First case: a period is late by more than an attempt may take. Second case: attempts keep
-      # failing. The three minutes allow for the age of a scrape. A replica that waits for the lock
-      # reports an older due time, so the newest one counts. Exclude the `path` of a job that your
-      # service stops for good.
+      # First case: a period is late by more than an attempt may take. Second case: it is late, and
+      # two attempts have failed in half an hour. Widen that range if an attempt can take over 20
+      # minutes to fail. The three minutes allow for the age of a scrape. A replica that waits for
+      # the lock reports an older due time, so the newest one counts. Exclude the `path` of a job
+      # that your service stops for good.
       - alert: ZnodeJobOverdue
         expr: |
           time() - max by (job, path) (znode_job_due_timestamp_seconds)
             > max by (job, path) (znode_job_timeout_seconds) + 3 * 60
           or
           time() - max by (job, path) (znode_job_due_timestamp_seconds) > 3 * 60
-            and sum by (job, path) (increase(znode_job_attempts_total{outcome!="done"}[3m])) > 0
+            and sum by (job, path) (increase(znode_job_attempts_total{outcome!="done"}[30m])) > 1.5
         for: 5m
         annotations:
           summary: "The job {{ $labels.path }} is overdue by {{ $value | humanizeDuration }}"
           description: Search the logs for "an attempt of a job has failed", which has the error.
 
       # First case: a call has waited for over a minute. Second case: all calls for one lock time out.
-      # The third case replaces the second for processes of znode 0.1.2, which lack its metric. It
+      # Third case: the mean wait is over 15 s, as when a crash loop leaves a dead waiter at each
+      # start, which blocks the lock for a session timeout. Keep this limit below that timeout, but
+      # raise it if healthy holders make your calls wait so long.
+      # The last case replaces the second for processes of znode 0.1.2, which lack its metric. It
       # sees only the mean wait of all their locks, so keep 2.5 s below their timeouts.
       - alert: ZnodeLockStuck
         expr: |
@@ -65,14 +69,17 @@ groups:
           or
           increase(znode_lock_stuck_waits_total[3m]) > 0
           or
+          rate(znode_lock_wait_seconds_sum[3m]) / rate(znode_lock_wait_seconds_count[3m]) > 15
+          or
           rate(znode_lock_wait_seconds_sum[3m]) / rate(znode_lock_wait_seconds_count[3m]) > 2.5
             unless znode_lock_stuck_waits_total
         for: 4m
         annotations:
           summary: "{{ $labels.instance }} does not get a lock of the kind {{ $labels.kind }}"
           description: >-
-            The log names the lock in "still waiting for a lock", or in the errors of calls with a
-            timeout. `znode holders` shows its holder.
+            A holder hangs or is slow, or a replica in a crash loop leaves dead waiters. The log names
+            the lock in "still waiting for a lock" after a minute, or in the errors of calls with a
+            timeout. `znode holders` shows its holder and its waiters.
 
       # First case: the workers get old items. Second case: they have items, and finish none.
       - alert: ZnodeQueueLate

@@ -41,6 +41,20 @@ tests:
               description: Search the logs for "an attempt of a job has failed", which has the error.
       - { eval_time: 25m, alertname: ZnodeJobOverdue, exp_alerts: [] }
 
+  - name: two replicas take turns at attempts that fail after eight of their 180 minutes
+    interval: 1m
+    input_series:
+      - { series: 'znode_job_due_timestamp_seconds{job="web", instance="a", path="/j"}', values: 600x60 }
+      - { series: 'znode_job_timeout_seconds{job="web", instance="a", path="/j"}', values: 10800x60 }
+      - { series: 'znode_job_attempts_total{job="web", instance="a", path="/j", outcome="error"}', values: 0x17 1x15 2x15 3x10 }
+      - { series: 'znode_job_attempts_total{job="web", instance="b", path="/j", outcome="error"}', values: 0x25 1x15 2x15 3x2 }
+    promql_expr_test:
+      # It fires five minutes after the second failure, and without a gap.
+      - expr: count_over_time(ALERTS{alertstate="firing"}[1h])
+        eval_time: 60m
+        exp_samples:
+          - { labels: '{alertname="ZnodeJobOverdue", alertstate="firing", job="web", path="/j"}', value: 30 }
+
   - name: no attempt ends, because the runner hangs or the clock of the servers is behind
     interval: 1m
     input_series:

@@ -30,6 +30,21 @@ tests:
     promql_expr_test:
       - { expr: 'count_over_time(ALERTS{alertstate="firing"}[30m])', eval_time: 30m, exp_samples: [] }
 
+  - name: each call waits for a dead waiter's session, in a crash loop and after a single crash
+    interval: 1m
+    input_series:
+      - { series: 'znode_lock_wait_seconds_count{job="loop"}', values: 0+2x3 _ 10+2x5 }
+      - { series: 'znode_lock_wait_seconds_sum{job="loop"}', values: 0+62x3 _ 310+62x5 }
+      - { series: 'znode_lock_stuck_waits_total{job="loop"}', values: 0x10 }
+      - { series: 'znode_lock_wait_seconds_count{job="once"}', values: 0 0 1x8 }
+      - { series: 'znode_lock_wait_seconds_sum{job="once"}', values: 0 0 31x8 }
+      - { series: 'znode_lock_stuck_waits_total{job="once"}', values: 0x10 }
+    promql_expr_test:
+      - expr: count by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[10m]))
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="ZnodeLockStuck", job="loop"}', value: 1 }
+
   - name: a process has no session, and no replica leads
     interval: 1m
     input_series:

@@ -13,8 +13,9 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, interval, timeout};
-use znode::{Acl, Client, Version};
+use znode::{Acl, Client, ConnectOptions, Version};
 use znode_recipes::{Mutex, Progress, Queue};
+use znode_testing::FaultProxy;
 use znode_tests::support::{Apache, reserved_address, soon, spawn};
 
 use super::{Replica, request, until};
@@ -36,7 +37,8 @@ struct Prometheus {
 impl Prometheus {
     async fn start(directory: &Path, targets: &[String]) -> Self {
         let mut rules = include_str!("../../alerts.yml").replace("* 60", &format!("* {MINUTE}"));
-        for minutes in (1..=10).rev() {
+        rules = rules.replace("> 15\n", &format!("> 15 / 60 * {MINUTE}\n"));
+        for minutes in (1..=30).rev() {
             rules = rules.replace(&format!("{minutes}m"), &format!("{}s", minutes * MINUTE));
         }
         fs::write(directory.join("alerts.yml"), rules).unwrap();
@@ -117,6 +119,19 @@ async fn depose(client: &Client) {
     }
 }
 
+/// Queues for a lock, and dies as after `kill -9`: the node stays until its session expires.
+async fn leave_dead_waiter(server: &str, lock: &str) {
+    let proxy = FaultProxy::start(server).await.unwrap();
+    let options = ConnectOptions::new().session_timeout(Duration::from_secs(MINUTE));
+    // On a busy machine, such a short session can end early. The next call makes up for that.
+    let Ok(client) = options.connect(&proxy.connect_string()).await else { return };
+    let mut waiting = Mutex::new(&client, lock).queue(None);
+    let _place = soon(waiting.recv()).await;
+
+    proxy.refuse();
+    proxy.cut();
+}
+
 #[tokio::test]
 #[ignore = "needs Apache ZooKeeper and Prometheus: .ci/long alerts"]
 async fn each_incident_fires_its_alert_and_a_rolling_restart_fires_none() {
@@ -172,6 +187,11 @@ async fn each_incident_fires_its_alert_and_a_rolling_restart_fires_none() {
     prometheus.expect(&["ZnodeLockStuck"], async || {}).await;
     log.expect(&["still waiting for a lock", r#"path="/web/locks/report""#, held.path()]).await;
     drop(held);
+    prometheus.expect(&[], async || {}).await;
+
+    // A program in a crash loop wants the same lock. No wait is long, and none times out.
+    let crash = async || leave_dead_waiter(&apache.address, "/web/locks/report").await;
+    prometheus.expect(&["ZnodeLockStuck"], crash).await;
     prometheus.expect(&[], async || {}).await;
 
     // Requests with a time limit fail at another lock, and the leader loses a permission.
