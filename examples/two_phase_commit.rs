@@ -7,14 +7,18 @@
 //! that all three services have booked the same orders.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use znode::Client;
 use znode_examples::{Cable, Ensemble, Error, Timeline};
-use znode_recipes::{TwoPhaseCommit, Vote};
+use znode_recipes::RecipeErrorKind::{Conflict, Lost};
+use znode_recipes::{Ballot, RecipeError, TwoPhaseCommit, Vote};
 
 const SERVICES: [&str; 3] = ["stock", "payments", "courier"];
 const ORDERS: &str = "/orders";
@@ -85,7 +89,8 @@ async fn keep_running(
     }
 }
 
-/// Votes on all orders, and applies the decisions, until the service dies.
+/// Handles all orders concurrently, until the service dies. In a sequence, an order that waits for
+/// an absent service would block all later ones.
 async fn serve(
     client: &Client,
     name: &'static str,
@@ -93,45 +98,73 @@ async fn serve(
     timeline: Timeline,
 ) -> Result<(), Error> {
     let mut ballots = TwoPhaseCommit::new(client, ORDERS).ballots(name);
-    while let Some(ballot) = ballots.recv().await.transpose()? {
-        let order = ballot.id().to_owned();
-        let write =
-            |what| disk.lock().expect("the lock is not poisoned").insert(order.clone(), what);
-        if name == "courier" && ballot.payload() == b"bulky" {
-            timeline.say(name, format!("does not respond to {order}"));
-            while !is_decided(client, &order).await? {
-                sleep(Duration::from_millis(10)).await;
+    let mut in_flight = FuturesUnordered::new();
+    loop {
+        tokio::select! {
+            ballot = ballots.recv() => {
+                let ballot = ballot.ok_or("the stream of ballots has ended")??;
+                in_flight.push(take_part(client, name, disk, timeline, ballot));
             }
+            Some(result) = in_flight.next() => match result {
+                Ok(ControlFlow::Continue(())) => {}
+                Ok(ControlFlow::Break(())) => return Ok(()),
+                // Another replica of this service was faster, or has voted differently.
+                Err(error) if matches!(error.kind(), Lost | Conflict) => {
+                    timeline.say(name, format!("leaves an order to another replica: {error}"));
+                }
+                Err(error) => return Err(error.into()),
+            },
         }
-        let vote = match ballot.cast() {
-            Some(before) => {
-                timeline.say(name, format!("has already voted {before} on {order}"));
-                before
-            }
-            None if name == "stock" && ballot.payload().starts_with(b"0") => Vote::No,
-            None => {
-                // The vote is stored before it is cast, so that the service can keep its promise
-                // after a restart.
-                write("reserved");
-                Vote::Yes
-            }
-        };
-        let voted = ballot.vote(vote).await?;
-        if name == "payments" && order == "order-3" && ballot.cast().is_none() {
-            timeline.say(name, format!("votes yes on {order}, and dies"));
-            return Ok(());
-        }
-        let decided = voted.decision().await?;
-        let is_committed = decided.decision().is_committed();
-        write(if is_committed { "booked" } else { "released" });
-        decided.applied().await?;
-        let what = if is_committed { "books" } else { "releases" };
-        timeline.say(name, format!("{what} {order}"));
     }
-    Ok(())
 }
 
-async fn is_decided(client: &Client, order: &str) -> Result<bool, Error> {
+/// Votes on one order, and applies the decision. Returns `Break` if the service dies.
+async fn take_part(
+    client: &Client,
+    name: &'static str,
+    disk: &Disk,
+    timeline: Timeline,
+    ballot: Ballot,
+) -> Result<ControlFlow<()>, RecipeError> {
+    let order = ballot.id().to_owned();
+    let orders = || disk.lock().expect("the lock is not poisoned");
+    if name == "courier" && ballot.payload() == b"bulky" {
+        timeline.say(name, format!("does not respond to {order}"));
+        while !is_decided(client, &order).await? {
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+
+    let vote = match ballot.cast() {
+        Some(before) => {
+            timeline.say(name, format!("has already voted {before} on {order}"));
+            before
+        }
+        None if name == "stock" && ballot.payload().starts_with(b"0") => Vote::No,
+        None => {
+            // The vote is stored before it is cast, so that the service can keep its promise after
+            // a restart. A faster replica of the service may have finished the order already.
+            orders().entry(order.clone()).or_insert("reserved");
+            Vote::Yes
+        }
+    };
+    let voted = ballot.vote(vote).await?;
+    if name == "payments" && order == "order-3" && ballot.cast().is_none() {
+        timeline.say(name, format!("votes yes on {order}, and dies"));
+        return Ok(ControlFlow::Break(()));
+    }
+
+    let decided = voted.decision().await?;
+    let is_committed = decided.decision().is_committed();
+    orders().insert(order.clone(), if is_committed { "booked" } else { "released" });
+    decided.applied().await?;
+
+    let what = if is_committed { "books" } else { "releases" };
+    timeline.say(name, format!("{what} {order}"));
+    Ok(ControlFlow::Continue(()))
+}
+
+async fn is_decided(client: &Client, order: &str) -> Result<bool, RecipeError> {
     let all = TwoPhaseCommit::new(client, ORDERS).transactions().await?;
     Ok(all.iter().any(|one| one.id() == order && one.decision().is_some()))
 }

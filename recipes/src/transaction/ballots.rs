@@ -33,6 +33,9 @@ use crate::support::retry::is_unreadable;
 /// with the unfinished transactions: in each new session, and with backoff after an error.
 /// It ends when the supervisor is closed, or after `InvalidPath`.
 ///
+/// This loop votes no, which decides at once. A participant that votes yes waits for the others,
+/// so it must handle its ballots [concurrently](crate::TwoPhaseCommit).
+///
 /// ```no_run
 /// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
 /// use znode_recipes::{Ballots, TwoPhaseCommit, Vote};

@@ -48,33 +48,46 @@ use crate::support::recipe_span::RecipeSpan;
 /// ```
 ///
 /// The following example shows a participant. After a restart, a participant gets all its
-/// unfinished transactions again. It can also process several transactions concurrently.
+/// unfinished transactions again. It handles them concurrently, because a transaction with an absent
+/// participant is decided only after its timeout, and would block all later ones.
+///
+/// Several replicas can use the name of one participant. Each of them gets each ballot, so their
+/// work must be idempotent, and the first vote counts. A slower replica gets `Lost` if the decision
+/// is already applied, and `Conflict` if its vote differs. So keep the state of each transaction in
+/// a store that all replicas share, and reserve nothing for one that is finished there.
 ///
 /// ```no_run
-/// # fn reserve(order: &[u8]) -> bool { true }
-/// # fn book(order: &[u8]) {}
-/// # fn set_free(order: &[u8]) {}
-/// # async fn example(client: znode::Client) -> Result<(), znode_recipes::RecipeError> {
-/// use znode_recipes::{TwoPhaseCommit, Vote};
+/// # fn reserve(id: &str, order: &[u8]) -> bool { true }
+/// # fn book(id: &str) {}
+/// # fn set_free(id: &str) {}
+/// use futures::StreamExt;
+/// use znode_recipes::{Ballot, RecipeError, TwoPhaseCommit, Vote};
 ///
-/// let mut ballots = TwoPhaseCommit::new(&client, "/transactions/orders").ballots("stock");
-/// while let Some(ballot) = ballots.recv().await {
-///     let ballot = ballot?;
+/// async fn participate(supervisor: &znode::Supervisor) {
+///     let orders = TwoPhaseCommit::supervised(supervisor, "/transactions/orders");
+///     let handle = |ballot| async {
+///         if let Err(error) = async { take_part(ballot?).await }.await {
+///             println!("another replica or the next session finishes a transaction: {error}");
+///         }
+///     };
+///     // No limit: waiting transactions would fill it, and block the others again.
+///     orders.ballots("stock").for_each_concurrent(None, handle).await;
+/// }
+///
+/// async fn take_part(ballot: Ballot) -> Result<(), RecipeError> {
 ///     let vote = match ballot.cast() {
-///         Some(before) => before, // the vote from before a restart
-///         None if reserve(ballot.payload()) => Vote::Yes,
+///         Some(before) => before, // the vote from before a restart, or of another replica
+///         None if reserve(ballot.id(), ballot.payload()) => Vote::Yes,
 ///         None => Vote::No,
 ///     };
 ///     let decided = ballot.vote(vote).await?.decision().await?;
 ///     if decided.decision().is_committed() {
-///         book(decided.payload());
+///         book(decided.id());
 ///     } else {
-///         set_free(decided.payload());
+///         set_free(decided.id());
 ///     }
-///     decided.applied().await?;
+///     decided.applied().await
 /// }
-/// # Ok(())
-/// # }
 /// ```
 #[derive(Debug, Clone)]
 #[doc(alias = "2PC", alias = "two_phase_commit")]
