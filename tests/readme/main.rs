@@ -6,6 +6,7 @@
 #[cfg(unix)]
 mod checklist;
 mod cluster;
+mod crash_loop;
 mod daily_life;
 mod explored;
 mod explored_service;
@@ -20,4 +21,5 @@ mod paused;
 mod proxy;
 mod real_database;
 mod service_under_faults;
+mod shards_under_faults;
 mod unit_test;

@@ -8,8 +8,17 @@ use std::process::Command;
 use znode_testing::Config;
 
 /// The pages of the guide, in their order.
-const GUIDE: [&str; 8] =
-    ["first-steps", "locks", "leaders", "services", "queues", "watches", "testing", "production"];
+const GUIDE: [&str; 9] = [
+    "first-steps",
+    "locks",
+    "leaders",
+    "services",
+    "queues",
+    "watches",
+    "testing",
+    "deploys",
+    "production",
+];
 
 /// The pages outside of `docs/`.
 const OTHER_PAGES: [&str; 10] = [

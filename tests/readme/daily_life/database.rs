@@ -20,6 +20,7 @@ pub(super) const REPORT: &str = "reporting";
 pub(super) const ROW: &str = "importing";
 pub(super) const MAIL: &str = "mailing";
 pub(super) const INVOICE: &str = "sending";
+pub(super) const BATCH: &str = "consuming";
 
 /// Mails that fail until [`Database::accepts_poison`] is set: by an error, and by a panic.
 pub(super) const POISON: [&str; 2] = ["wrong address", "wrong encoding"];

@@ -81,6 +81,24 @@ pub(super) mod service {
     }
 }
 
+pub(super) mod shards {
+    include!("snippets/shards.rs");
+
+    pub(crate) async fn serve_all(
+        zk: Supervisor,
+        address: String,
+        stop: super::Stop,
+    ) -> super::Ended {
+        run(&zk, &address, stop).await
+    }
+
+    /// Returns the shard of each key, and its route.
+    pub(crate) async fn look_up(zk: &Supervisor, keys: &[String]) -> Vec<(u32, Option<String>)> {
+        let table = routes(zk).await.unwrap();
+        keys.iter().map(|key| (shard_of(key), route(&table, key))).collect()
+    }
+}
+
 pub(super) mod mail_queue {
     include!("snippets/mails.rs");
 

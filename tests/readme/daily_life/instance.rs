@@ -6,7 +6,7 @@ use futures::FutureExt;
 use futures::channel::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use znode::{ConnectOptions, Supervisor};
+use znode::{ConnectOptions, SessionId, Supervisor};
 use znode_testing::World;
 
 use super::guide::{self, Ended};
@@ -20,7 +20,7 @@ pub(super) struct Instance {
     /// Dropping it is the SIGTERM.
     running: oneshot::Sender<()>,
     /// The parts that run until the stop, with their names.
-    parts: [(&'static str, JoinHandle<Ended>); 4],
+    parts: [(&'static str, JoinHandle<Ended>); 5],
     import: Option<JoinHandle<Ended>>,
 }
 
@@ -33,14 +33,20 @@ impl Instance {
         // The service closes its supervisor, so it needs its own.
         let service =
             guide::service::run(start_supervisor(world), format!("host-{host}"), stop.clone());
+        let shards = guide::shards::serve_all(supervisor.clone(), address(host), stop.clone());
 
         let parts = [
             ("leader", world.spawn(guide::leader::run(supervisor.clone(), stop.clone()))),
             ("job", world.spawn(guide::job::run(supervisor.clone(), stop.clone()))),
             ("worker", world.spawn(guide::worker::run(mails, stop))),
             ("service", world.spawn(service)),
+            ("shards", world.spawn(shards)),
         ];
         Self { world: world.clone(), supervisor, running, parts, import: None }
+    }
+
+    pub(super) fn session_id(&self) -> SessionId {
+        self.supervisor.client().session_id()
     }
 
     pub(super) fn begin_import(&mut self, batch: u64) {
@@ -73,6 +79,10 @@ impl Instance {
         };
         timeout(GRACE_PERIOD, stopping).await.map_err(|_| "the shutdown hangs".to_owned())?
     }
+}
+
+pub(super) fn address(host: usize) -> String {
+    format!("host-{host}:8080")
 }
 
 pub(super) fn start_supervisor(world: &World) -> Supervisor {

@@ -1,5 +1,6 @@
-//! Runs the guide's leaders, jobs, workers and services, with their numbers as printed, through
-//! what happens to each application. Three instances work during each [`Event`], in virtual time.
+//! Runs the guide's leaders, jobs, workers, shards and services, with their numbers as printed,
+//! through what happens to each application. Three instances work during each [`Event`], in virtual
+//! time.
 
 mod database;
 mod guide;
@@ -14,12 +15,12 @@ use std::time::{Duration, UNIX_EPOCH};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 use znode::{Supervisor, Version};
-use znode_recipes::{Group, Queue};
+use znode_recipes::{Group, Mutex, Queue};
 use znode_testing::{Simulation, World};
 use znode_tests::support::{given_seed, scale};
 
-use self::database::{CLEANUP, Database, INVOICE, ITEM_TIME, MAIL, POISON, REPORT, ROW};
-use self::instance::{Instance, start_supervisor};
+use self::database::{BATCH, CLEANUP, Database, INVOICE, ITEM_TIME, MAIL, POISON, REPORT, ROW};
+use self::instance::{Instance, address, start_supervisor};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -36,6 +37,7 @@ const INVOICES: usize = 12;
 // The guide's numbers.
 const ROWS: usize = 1_000;
 const MAILS_AT_ONCE: usize = 8;
+const SHARDS: usize = 64;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Event {
@@ -175,6 +177,8 @@ impl Life {
         self.check_instances().await;
         self.check_leader(earlier_steps);
         self.check_report();
+        self.check_shards();
+        self.check_routes().await;
         self.check_concurrency();
         self.check_errors();
     }
@@ -298,6 +302,42 @@ impl Life {
             reports.len() == 1 && reports[0].contains(&end)
         };
         self.check(is_right, format!("the reports are {reports:?}"));
+    }
+
+    /// Checks that each shard is at work, and has consumed its batches in order. Only a lost
+    /// checkpoint can make it repeat one.
+    fn check_shards(&mut self) {
+        for shard in 0..SHARDS {
+            let start = format!("{BATCH} shard {shard}, batch ");
+            let steps = database::executed(&start);
+            let pause = steps.last().map(|step| step.arrived_at.elapsed());
+            let is_working = pause.is_some_and(|pause| pause <= MINUTE + ITEM_TIME);
+            self.check(is_working, format!("the time since shard {shard} worked is {pause:?}"));
+
+            let mut batches: Vec<usize> =
+                steps.iter().map(|step| step.text[start.len()..].parse().unwrap()).collect();
+            if matches!(self.event, Event::ServerRestarts | Event::EnsembleOutage) {
+                batches.dedup();
+            }
+            let is_in_order = batches.iter().copied().eq(0..batches.len());
+            self.check(is_in_order, format!("shard {shard} has consumed {batches:?}"));
+        }
+    }
+
+    /// Checks that each key is routed to the instance whose session holds the lock of its shard.
+    async fn check_routes(&mut self) {
+        let keys: Vec<_> = (0..1_000).map(|customer| format!("customer-{customer}")).collect();
+        let routes = BTreeSet::from_iter(guide::shards::look_up(&self.operator, &keys).await);
+        self.check(routes.len() == SHARDS, format!("the keys have {} routes", routes.len()));
+
+        let client = self.operator.client();
+        for (shard, route) in routes {
+            let lock = Mutex::new(&client, format!("/shards/locks/{shard}"));
+            let node = lock.participants().await.unwrap().remove(0);
+            let session = client.exists(&node).await.unwrap().unwrap().ephemeral_owner;
+            let host = self.instances.iter().position(|it| it.session_id() == session);
+            self.check(route == host.map(address), format!("shard {shard} is routed to {route:?}"));
+        }
     }
 
     /// Checks that the workers have been full, and never more than that.
