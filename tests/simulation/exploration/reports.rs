@@ -177,7 +177,7 @@ fn report(test: impl AsyncFn(World) -> Checked) -> String {
 #[test]
 fn error_of_the_test_fails_the_run() {
     let report = report(async |world| Ok(world.program(visit).await.unwrap()?));
-    assert!(report.contains("the test has returned an error"), "{report}");
+    assert!(report.starts_with("the test has returned an error"), "{report}");
     assert!(report.ends_with("ZNODE_EXPLORATION_RUN=lost-request.0.2"), "{report}");
 }
 
@@ -190,7 +190,27 @@ fn test_can_return_an_error_that_is_send_and_sync() {
         check()?;
         Ok(())
     }));
-    assert!(failure.unwrap_err().said.ends_with("returned an error: the check has failed"));
+    let failure = failure.unwrap_err();
+    assert!(failure.said.ends_with("returned an error: the check has failed"));
+
+    let headline = "the test fails before exploration has injected a fault: it has returned";
+    assert!(failure.to_string().starts_with(headline), "{failure}");
+}
+
+#[test]
+fn report_shortens_the_guid_of_a_lock() {
+    let lock = async |servers: String| {
+        let client = Client::connect(&servers).await.ok()?;
+        Mutex::new(&client, "/lock").lock_within(SECOND).await.err()
+    };
+    let failure = Simulation::new(1).run_limit(0).delay_limit(10).try_explore(async |world| {
+        assert!(world.program(lock).await.flatten().is_none());
+        Ok(())
+    });
+
+    let report = failure.unwrap_err().to_string();
+    let (_, name) = report.split_once("/lock/_c_").expect(&report);
+    assert!(name[4..].starts_with("…-lock-"), "{report}");
 }
 
 #[test]

@@ -11,6 +11,11 @@ use crate::testing::simulation::unsupported::WOKEN_BY_THREAD;
 const STEPS_SHOWN: usize = 8;
 const STEPS_MAX: usize = 1_000;
 
+/// The forms of a GUID in the name of a node, and the number of its characters that a report shows.
+const GUID_FORMS: [&str; 2] =
+    ["xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx", "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx"];
+const GUID_SHOWN: usize = 4;
+
 const RACE: &str =
     "this is a race with another client, or with a timeout: one slow request is enough";
 
@@ -108,11 +113,6 @@ impl FailedRun {
         }
 
         let mut lines = Vec::new();
-        if self.faults.is_empty() {
-            lines.push(format!("the test fails before exploration has injected a fault: {said}"));
-        } else {
-            lines.push(format!("the test fails: {said}"));
-        }
         if self.is_woken_by_thread {
             lines.push(format!("the cause may be the test itself: {WOKEN_BY_THREAD}"));
         }
@@ -138,7 +138,25 @@ impl FailedRun {
         if self.name.schedule > 0 {
             lines.push("this run has other latencies than the first one".to_owned());
         }
-        lines.join("\n")
+
+        let mut summary = self.headline(said);
+        for line in lines {
+            summary.push('\n');
+            summary.push_str(&shorten_guids(&line));
+        }
+        summary
+    }
+
+    /// Says what has failed. The simulation's own messages already have the test as their subject.
+    fn headline(&self, said: &str) -> String {
+        const NO_FAULT: &str = "the test fails before exploration has injected a fault";
+
+        match said.strip_prefix("the test has ") {
+            Some(rest) if self.faults.is_empty() => format!("{NO_FAULT}: it has {rest}"),
+            None if self.faults.is_empty() => format!("{NO_FAULT}: {said}"),
+            Some(_) => said.to_owned(),
+            None => format!("the test fails: {said}"),
+        }
     }
 
     /// Returns whether the only fault is a late request, which another client has overtaken.
@@ -188,9 +206,46 @@ impl fmt::Display for Meanwhile {
     }
 }
 
+/// Shortens each GUID to its beginning, which tells the nodes of a test apart.
+fn shorten_guids(text: &str) -> String {
+    let mut shortened = String::new();
+    let mut rest = text;
+    while let Some(next) = rest.chars().next() {
+        match GUID_FORMS.into_iter().find(|form| begins_with_form(rest, form)) {
+            Some(form) => {
+                shortened.push_str(&rest[..GUID_SHOWN]);
+                shortened.push('…');
+                rest = &rest[form.len()..];
+            }
+            None => {
+                shortened.push(next);
+                rest = &rest[next.len_utf8()..];
+            }
+        }
+    }
+    shortened
+}
+
+/// In `form`, an `x` stands for a hexadecimal digit.
+fn begins_with_form(text: &str, form: &str) -> bool {
+    let fits = |(expected, byte): (u8, u8)| match expected {
+        b'x' => byte.is_ascii_hexdigit(),
+        separator => byte == separator,
+    };
+    text.len() >= form.len() && form.bytes().zip(text.bytes()).all(fits)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_whole_guids_are_shortened() {
+        let guid = "3f2a9c1e-07b4-4d5e-9a60-c81f55e2b7d3";
+        let text = format!("multi /ä/_c_{guid}-lock-0000000001, /b/{}", guid.replace('-', ""));
+        assert_eq!(shorten_guids(&text), "multi /ä/_c_3f2a…-lock-0000000001, /b/3f2a…");
+        assert_eq!(shorten_guids(&guid[..35]), guid[..35]);
+    }
 
     #[test]
     fn long_list_of_requests_keeps_its_writes_and_their_order() {
