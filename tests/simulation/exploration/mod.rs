@@ -1,6 +1,7 @@
 //! Exploration finds typical mistakes in tests that name no fault, and passes their corrections.
 
 mod billing;
+mod ensemble;
 mod external;
 mod mistakes;
 mod outages;

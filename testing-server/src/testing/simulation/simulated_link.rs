@@ -71,6 +71,8 @@ struct State {
     total_loss: Option<u64>,
     /// The servers that the next connection may reach; any if this is empty.
     preferred: Vec<u64>,
+    /// The server that the newest connection was allowed to reach.
+    server: Option<u64>,
     /// The number of frames sent in each direction, over all connections.
     frames: [u64; 2],
     /// For each direction, the number of the frame at which the connection is closed instead of
@@ -105,6 +107,7 @@ impl SimulatedLink {
             cuts: 0,
             total_loss: None,
             preferred: Vec::new(),
+            server: None,
             frames: [0; 2],
             cut_at: [None; 2],
             sessions: Vec::new(),

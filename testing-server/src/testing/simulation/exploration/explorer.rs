@@ -59,6 +59,15 @@ pub(super) struct State {
     pub(super) empty_containers: BTreeSet<String>,
     /// Whether a program has named one of them in a later request.
     pub(super) is_empty_container_used: bool,
+    /// For an expiry that could also come from a cut-off server: whether the session has ended
+    /// with ephemeral nodes.
+    pub(super) has_lost_nodes: bool,
+    /// Whether the test or another program has sent a request since then, during the outage.
+    pub(super) has_contender: bool,
+    /// While a server is cut off: the server to which new clients connect.
+    pub(super) refuge: Option<u64>,
+    /// For a lost reply: whether a third server exists, which might not have the write yet.
+    pub(super) has_other_follower: bool,
     /// Whether the test has begun its final checks.
     pub(super) is_closed: bool,
     /// The number of requests of the test's own clients that have no reply yet.
@@ -178,22 +187,29 @@ impl Explorer {
             counts.requests += 1;
             counts.has_worked = true;
             let number = counts.requests;
-            let (shape, phase) = (shape(&request.description), state.phase(link));
+            let phase = state.phase(link);
             state.sent.push(Sent {
                 client,
                 number,
-                shape,
+                shape: shape(&request.description),
                 request_kind: request.request_kind,
                 phase,
             });
-            let due = self.offer(state, request.faults, client, number);
-            match self.name.targets.first() {
-                Some(lag) if lag.kind == FaultKind::Lag && lag.client == client => {
-                    if number == lag.number {
-                        state.lagged = Some(place.clone());
-                    }
-                    let begins = (number + 1 == lag.number).then_some(FaultKind::Lag);
-                    begins.or(due.filter(|kind| *kind != FaultKind::Lag))
+
+            let mut faults = request.faults.to_vec();
+            if request.request_kind == RequestKind::Write {
+                faults.push(FaultKind::SlowCommit);
+            }
+            let due = self.offer(state, &faults, client, number);
+
+            // A lag begins one request before its target.
+            let first = self.name.targets.first();
+            let lag = first.filter(|first| first.kind == FaultKind::Lag && first.client == client);
+            match lag {
+                Some(lag) if number + 1 == lag.number => Some(FaultKind::Lag),
+                Some(lag) if number == lag.number => {
+                    state.lagged = Some(place.clone());
+                    due.filter(|kind| *kind != FaultKind::Lag)
                 }
                 _ => due,
             }
@@ -328,6 +344,14 @@ impl State {
         let is_delayed = (Stage::Held..Stage::Arrived).contains(&self.stage);
         if is_delayed && self.begun.first().is_some_and(|first| first.client != client) {
             self.meanwhile.push(description, is_write);
+        }
+    }
+
+    /// Notices a client that acts while another program may still believe in its expired session.
+    pub(super) fn note_contender(&mut self, link: &SimulatedLink) {
+        let Some(program) = &self.in_outage else { return };
+        if self.has_lost_nodes && !Arc::ptr_eq(program, &link.program) {
+            self.has_contender = true;
         }
     }
 

@@ -3,13 +3,14 @@
 
 use super::explorer::Explorer;
 use super::fault_kind::{FaultKind, Target};
+use super::recovery::{RequestKind, Sent};
 use super::run_name::{RunName, Variant};
 
 /// The number of writes of successors behind each of which a late write is tried. It covers a
 /// transaction of some statements, also if a repeated item or an unrelated one comes first.
 const SUCCESSOR_WRITES_MAX: usize = 8;
 
-/// Returns the variants of a run's fault that can make a difference to its programs.
+/// Returns the other courses of a run's fault that can make a difference to its programs.
 pub(super) fn variants(run: &Explorer) -> Vec<RunName> {
     let (&[target], None) = (&run.name.targets[..], run.name.variant) else { return Vec::new() };
     let name = |target, variant| RunName {
@@ -27,6 +28,17 @@ pub(super) fn variants(run: &Explorer) -> Vec<RunName> {
     if state.is_empty_container_used {
         names.push(name(target, Variant::RemovedContainers));
     }
+    // A client that learns of its expiry late does harm only if another one acts meanwhile.
+    if state.has_contender {
+        names.push(name(target, Variant::CutOffServer));
+    }
+
+    let slow_commit = Target { kind: FaultKind::SlowCommit, ..target };
+    let is_write = state.possible.contains(&slow_commit);
+    if state.has_other_follower && is_write && reads_without_sync(&state.sent, target) {
+        names.push(RunName::new(&[slow_commit]));
+    }
+
     if target.kind == FaultKind::LateWrite {
         let interleaved = Target { kind: FaultKind::InterleavedWrite, ..target };
         // The plain interleaved write arrives after the first one.
@@ -35,6 +47,17 @@ pub(super) fn variants(run: &Explorer) -> Vec<RunName> {
         }
     }
     names
+}
+
+/// Returns whether a client begins its next connection after a fault with a plain read. A `sync` or
+/// a write passes through the leader, so no request behind it can overtake an earlier write.
+fn reads_without_sync(sent: &[Sent], fault: Target) -> bool {
+    let later =
+        sent.iter().filter(|sent| sent.client == fault.client && sent.number > fault.number);
+    let mut reconnected = later.skip_while(|sent| sent.operation() != "connect");
+    let first = reconnected.find(|sent| sent.request_kind != RequestKind::Session);
+    first
+        .is_some_and(|first| first.request_kind == RequestKind::Read && first.operation() != "sync")
 }
 
 /// Returns the runs that delay a write to another system, in the schedule of a run without a fault.

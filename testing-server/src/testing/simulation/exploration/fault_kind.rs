@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// What happens at a request, an event, a write or a ping. Runs are made in this order.
+/// What happens at a request, an event, a write or a ping. The simplest faults come first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum FaultKind {
     LostRequest,
@@ -35,9 +35,12 @@ pub(super) enum FaultKind {
     ExpiryAtPing,
     /// Another system executes a write at once, and replies late.
     LateReply,
+    /// The connection breaks while the servers commit a write slowly, and the client moves to a
+    /// server that does not have the write yet.
+    SlowCommit,
 }
 
-const NAMES: [(FaultKind, &str); 16] = [
+const NAMES: [(FaultKind, &str); 17] = [
     (FaultKind::LostRequest, "lost-request"),
     (FaultKind::LostReply, "lost-reply"),
     (FaultKind::LostEvent, "lost-event"),
@@ -54,6 +57,7 @@ const NAMES: [(FaultKind, &str); 16] = [
     (FaultKind::LostPing, "lost-ping"),
     (FaultKind::ExpiryAtPing, "expiry-at-ping"),
     (FaultKind::LateReply, "late-reply"),
+    (FaultKind::SlowCommit, "slow-commit"),
 ];
 
 impl FaultKind {
@@ -87,7 +91,11 @@ impl FaultKind {
     /// Returns whether the fault belongs to the stage of extra faults. It takes no part in the
     /// samples of the other stages, so that a seed keeps those.
     pub(super) fn is_extra(self) -> bool {
-        matches!(self, Self::LostPing | Self::ExpiryAtPing | Self::LateReply)
+        matches!(self, Self::LostPing | Self::ExpiryAtPing | Self::LateReply | Self::SlowCommit)
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        NAMES[self as usize].1
     }
 
     pub(super) fn is_expiry(self) -> bool {
@@ -133,7 +141,7 @@ impl Target {
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}", NAMES[self.kind as usize].1, self.client, self.number)
+        write!(f, "{}.{}.{}", self.kind.name(), self.client, self.number)
     }
 }
 

@@ -58,7 +58,9 @@ pub(super) fn first_step(
             format!("the event for the watch on {what} was lost with the connection")
         }
         FaultKind::Lag | FaultKind::PauseAfterReply | FaultKind::LateReply => return,
-        FaultKind::KilledLeader => return link.stall(Direction::ToClient, true),
+        FaultKind::KilledLeader | FaultKind::SlowCommit => {
+            return link.stall(Direction::ToClient, true);
+        }
         FaultKind::Expiry | FaultKind::ExpiryAtPing => {
             link.stall(Direction::ToServer, true);
             link.stall(Direction::ToClient, true);
@@ -110,11 +112,13 @@ impl Explorer {
         let place = self.until(|state| Some(state.begun.get(number)?.place.clone())).await;
         let link = &world.links()[client];
         let injector = Injector { explorer: self, world, link, number, place };
+
         match kind {
-            FaultKind::LostRequest
-            | FaultKind::LostReply
-            | FaultKind::LostEvent
-            | FaultKind::LostPing => {}
+            FaultKind::LostRequest | FaultKind::LostEvent | FaultKind::LostPing => {}
+            FaultKind::LostReply => {
+                let has_other_follower = injector.other_follower().is_some();
+                self.lock().has_other_follower = has_other_follower;
+            }
             FaultKind::Lag => injector.lag().await,
             FaultKind::KilledLeader => injector.kill_leader().await,
             FaultKind::Expiry | FaultKind::ExpiryAtPing => injector.isolate().await,
@@ -123,7 +127,9 @@ impl Explorer {
             FaultKind::LateRequest => injector.delay_request().await,
             FaultKind::LateWrite | FaultKind::InterleavedWrite => injector.delay_write(kind).await,
             FaultKind::LateReply => self.until_stage(Stage::Arrived).await,
+            FaultKind::SlowCommit => injector.slow_commit().await,
         }
+
         if let Some((recording, mark)) = world.recording().zip(self.lock().begun[number].mark) {
             recording.end_mark(mark);
         }
@@ -139,7 +145,7 @@ pub(super) struct Injector<'a> {
     pub(super) link: &'a SimulatedLink,
     /// The position of the fault in its run.
     number: usize,
-    place: Place,
+    pub(super) place: Place,
 }
 
 impl Injector<'_> {
@@ -285,6 +291,11 @@ impl Injector<'_> {
         }
     }
 
+    pub(super) fn is_serving(&self, id: u64) -> bool {
+        let server = self.world.cluster().server(id);
+        server.is_running() && server.shared().lock().is_serving()
+    }
+
     fn program_sessions(&self) -> Vec<SessionId> {
         self.program_links().flat_map(|link| link.sessions()).collect()
     }
@@ -293,7 +304,7 @@ impl Injector<'_> {
         self.world.links().into_iter().filter(|link| Arc::ptr_eq(&link.program, &self.link.program))
     }
 
-    fn describe(&self, description: String) {
+    pub(super) fn describe(&self, description: String) {
         self.explorer.describe(self.link, self.number, description);
     }
 

@@ -68,10 +68,13 @@ impl Simulation {
     /// | `late-reply` | at each [write to another system](crate::World::external_write) |
     /// | an expiry with `+failed-connect` | if the program has created a client during that expiry. That client now reaches no server until its `connect` fails, or for 20 s beyond the first outage |
     /// | an expiry with `+removed-containers` | if a container was empty during that expiry, and a program has named it in a later request |
+    /// | an expiry with `+cut-off-server` | if the session had ephemeral nodes, and the test or another program has sent a request between their deletion and the end of that outage. The client's server now loses the others, but replies for up to 10 s. Other programs on that server lose their connection, and move |
+    /// | `slow-commit` | if the client has reconnected after the `lost-reply` of that write, and its first request was a read other than `sync`. A read now misses the write for 0.8 s |
     /// | `interleaved-write` with `+after-2` to `+after-8` | if successors have made that many writes in the run `late-write` |
     /// | a late or interleaved write with `@1` to `@8` | in these other schedules, if a late write has had a successor. They get at most a third of [`possible_runs`](crate::Explored::possible_runs) |
     ///
-    /// The last four follow from other runs, so a lower limit for those also leaves fewer of them.
+    /// The last six follow from other runs, so a lower limit for those also leaves fewer of them.
+    /// `+cut-off-server` and `slow-commit` need at least three servers.
     pub fn extra_limit(mut self, runs: usize) -> Self {
         self.limits.extras = Some(runs);
         self

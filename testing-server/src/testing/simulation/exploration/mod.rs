@@ -15,8 +15,10 @@
 //! | [`explorer`] | numbers all of these, and notices when a fault of this run is due |
 //! | [`injector`] | injects a fault, describes it, and repairs it |
 //! | [`outage`] | does that for an expiry and its variants |
+//! | [`cut_off`], [`slow_commit`] | do it for the extra faults between servers |
 //! | [`report`], [`progress`] | the result, the report of a failure, and the lines before them |
 
+mod cut_off;
 mod explorer;
 mod external;
 mod extras;
@@ -29,6 +31,7 @@ mod progress;
 mod recovery;
 mod report;
 mod run_name;
+mod slow_commit;
 mod stages;
 mod tap;
 mod threads;
@@ -62,6 +65,12 @@ const REPLAY: &str = "ZNODE_EXPLORATION_RUN";
 /// The [manual](znode::manual::exploration) lists the faults. This function uses three servers and
 /// the seed 1; [`Simulation::explore`] takes other settings. A test with another error type needs
 /// [`with_error`].
+///
+/// The requests that open and close a session get only `lost-request`, `lost-reply`,
+/// `killed-leader` and `crash`. Only the first ping after other work gets faults. A periodic
+/// request gets them the first two times, and then counts as a ping. A read, check or `set_data` is
+/// periodic if the client has repeated the same bytes for a while, without a create, a delete or an
+/// event in between.
 ///
 /// After ten seconds of real time, and then every ten seconds, a line on stderr shows the progress.
 /// On a terminal, the test harness does not capture it.

@@ -1,10 +1,13 @@
-//! Injects an expiry, with its variants: a `connect` that fails, and removed containers.
+//! Injects an expiry, with its variants: a `connect` that fails, removed containers, and a server
+//! that is cut off.
 
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
+use super::cut_off::CutOff;
 use super::explorer::Explorer;
 use super::injector::{AFTER_EXPIRY, Injector};
 use super::run_name::Variant;
@@ -21,6 +24,10 @@ impl Explorer {
     /// [`Variant::FailedConnect`], the network of that client fails, too.
     pub(in crate::testing::simulation) fn client_added(&self, link: &Arc<SimulatedLink>) {
         let mut state = self.lock();
+        if let Some(server) = state.refuge {
+            link.prefer(server);
+        }
+
         let is_in_outage =
             state.in_outage.as_ref().is_some_and(|program| Arc::ptr_eq(program, &link.program));
         if !is_in_outage || state.next_link.is_some() {
@@ -39,23 +46,63 @@ impl Explorer {
 }
 
 impl Injector<'_> {
-    /// Keeps the client's link stalled until its sessions have expired, and a little longer.
+    /// Keeps the client from the leader until its sessions have expired, and a little longer.
     pub(super) async fn isolate(&self) {
+        let variant = self.explorer.name.variant;
+        let cut_off = match variant {
+            Some(Variant::CutOffServer) => self.cut_off_server(),
+            _ => None,
+        };
+
         self.explorer.lock().in_outage = Some(Arc::clone(&self.link.program));
+        match &cut_off {
+            Some(CutOff { server, .. }) => {
+                let stall = async {
+                    self.stall_with_server(*server).await;
+                    pending().await
+                };
+                // With a short session, the outage ends before the server gives up.
+                tokio::select! {
+                    biased;
+                    () = stall => {}
+                    () = self.outlast_sessions() => {}
+                }
+            }
+            None => self.outlast_sessions().await,
+        }
+        self.link.repair_after_loss();
+        self.explorer.lock().in_outage = None;
+
+        if let Some(cut_off) = cut_off {
+            self.rejoin(cut_off).await;
+        }
+        if variant == Some(Variant::FailedConnect) {
+            self.await_failed_connect().await;
+        }
+    }
+
+    async fn outlast_sessions(&self) {
+        let can_lose_nodes = self.dispensable_server().is_some() && self.has_ephemeral_nodes();
 
         // A container can be empty from the start, or lose its last child with the session, or lose
         // it when that child is removed as a container itself.
         self.check_containers();
         self.await_expiry(self.link.sessions()).await;
+        self.explorer.lock().has_lost_nodes = can_lose_nodes;
+
         self.check_containers();
         sleep(AFTER_EXPIRY).await;
         self.check_containers();
+    }
 
-        self.link.repair_after_loss();
-        self.explorer.lock().in_outage = None;
-        if self.explorer.name.variant == Some(Variant::FailedConnect) {
-            self.await_failed_connect().await;
-        }
+    fn has_ephemeral_nodes(&self) -> bool {
+        let cluster = self.world.cluster();
+        let Some(leader) = cluster.current_leader() else { return false };
+        let sessions = self.link.sessions();
+
+        let engine = cluster.server(leader).shared().lock();
+        let mut owners = engine.core.replica.tree.ephemerals().sessions();
+        owners.any(|owner| sessions.contains(&owner))
     }
 
     async fn await_failed_connect(&self) {

@@ -48,6 +48,13 @@ pub(super) struct Pair {
     shapes: [String; 2],
 }
 
+impl Sent {
+    /// Returns the name of the operation, such as `get_data`.
+    pub(super) fn operation(&self) -> &str {
+        self.shape.split_once(' ').map_or(&self.shape, |(operation, _paths)| operation)
+    }
+}
+
 /// Returns a request's description without the numbers and GUIDs in its paths, which differ between
 /// runs and between the rounds of a loop.
 pub(super) fn shape(description: &str) -> String {

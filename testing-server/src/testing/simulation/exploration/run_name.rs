@@ -11,6 +11,7 @@ const NO_FAULT: &str = "no-fault";
 
 const FAILED_CONNECT: &str = "failed-connect";
 const REMOVED_CONTAINERS: &str = "removed-containers";
+const CUT_OFF_SERVER: &str = "cut-off-server";
 const AFTER_WRITES: &str = "after-";
 
 /// The first stream of random numbers for the seeds of schedules. Clients use low numbers.
@@ -37,6 +38,9 @@ pub(super) enum Variant {
     RemovedContainers,
     /// An interleaved write arrives after this number of writes of successors, instead of one.
     AfterWrites(usize),
+    /// A session expires because its server is cut off from the others, and that server still
+    /// replies.
+    CutOffServer,
 }
 
 impl RunName {
@@ -89,11 +93,8 @@ impl fmt::Display for RunName {
             [only] => write!(f, "{only}")?,
             [first, second, ..] => write!(f, "{first}+{second}")?,
         }
-        match self.variant {
-            None => {}
-            Some(Variant::FailedConnect) => write!(f, "+{FAILED_CONNECT}")?,
-            Some(Variant::RemovedContainers) => write!(f, "+{REMOVED_CONTAINERS}")?,
-            Some(Variant::AfterWrites(count)) => write!(f, "+{AFTER_WRITES}{count}")?,
+        if let Some(variant) = self.variant {
+            write!(f, "+{variant}")?;
         }
         if self.schedule > 0 {
             write!(f, "@{}", self.schedule)?;
@@ -108,11 +109,23 @@ impl Variant {
         match text {
             FAILED_CONNECT if kind.is_expiry() => Some(Self::FailedConnect),
             REMOVED_CONTAINERS if kind.is_expiry() => Some(Self::RemovedContainers),
+            CUT_OFF_SERVER if kind.is_expiry() => Some(Self::CutOffServer),
             _ if kind == FaultKind::InterleavedWrite => {
                 let count = text.strip_prefix(AFTER_WRITES)?.parse().ok()?;
                 (count > 0).then_some(Self::AfterWrites(count))
             }
             _ => None,
+        }
+    }
+}
+
+impl fmt::Display for Variant {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::FailedConnect => f.write_str(FAILED_CONNECT),
+            Self::RemovedContainers => f.write_str(REMOVED_CONTAINERS),
+            Self::AfterWrites(count) => write!(f, "{AFTER_WRITES}{count}"),
+            Self::CutOffServer => f.write_str(CUT_OFF_SERVER),
         }
     }
 }
@@ -130,6 +143,8 @@ mod tests {
             "lost-reply.2.17+crash.2.19",
             "expiry.1.2+failed-connect",
             "expiry-at-ping.1.1+removed-containers",
+            "expiry-at-ping.0.1+cut-off-server",
+            "slow-commit.1.2",
             "interleaved-write.0.4+after-3@2",
         ] {
             assert_eq!(RunName::parse(text).unwrap().to_string(), text);
@@ -149,6 +164,7 @@ mod tests {
             "crash.1.2+lag.1.3",
             "crash.1.2+crash.2.2+crash.3.2",
             "crash.1.2+failed-connect",
+            "crash.1.2+cut-off-server",
             "expiry.1.2+after-2",
             "interleaved-write.1.2+after-0",
         ] {

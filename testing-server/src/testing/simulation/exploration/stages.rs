@@ -80,8 +80,11 @@ impl<'a, 'test> Exploration<'a, 'test> {
         let baseline = self.baseline(0)?;
         let possible = baseline.lock().possible.clone();
         let sent = baseline.lock().sent.clone();
-        let (extra, basic): (Vec<_>, Vec<_>) =
+        let (mut extra, basic): (Vec<_>, Vec<_>) =
             possible.into_iter().partition(|target| target.kind.is_extra());
+
+        // Only the run with the lost reply shows whether a slow commit can matter.
+        extra.retain(|target| target.kind != FaultKind::SlowCommit);
 
         let (singles, pairs_max) = limits.select(basic, seed);
         let pairs = self.single_faults(&singles, &sent)?;

@@ -126,19 +126,25 @@ impl Tap {
 
     /// Returns the fault that begins at a request.
     fn request(&mut self, xid: Option<Xid>, frame: &[u8]) -> Option<(FaultKind, Place)> {
-        let (client, is_under_test) = (self.link.client, self.link.program.is_under_test);
+        let is_under_test = self.link.program.is_under_test;
         if !is_under_test {
             self.set_test_requests(self.test_requests + 1);
         }
+
         let request = read_request(xid, frame)?;
         if request.request_kind != RequestKind::Session {
+            let client = self.link.client;
             let description = format!("client {client} sent `{}`", request.description);
             let is_write = request.request_kind == RequestKind::Write;
-            self.explorer.lock().note_meanwhile(client, description, is_write);
+
+            let mut state = self.explorer.lock();
+            state.note_meanwhile(client, description, is_write);
+            state.note_contender(&self.link);
         }
         if !is_under_test {
             return None;
         }
+
         let place = self.place(&request.description);
         let kind = self.explorer.request(&self.link, &request, &place)?;
         if kind.awaits_reply() {

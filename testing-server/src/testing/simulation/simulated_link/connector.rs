@@ -34,6 +34,7 @@ impl Connector for LinkConnector {
             if link.lock().refusing || !link.admits(id) {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
+            link.lock().server = Some(id);
             let server = servers.await?;
             let is_lost = {
                 let state = link.lock();
@@ -72,6 +73,11 @@ impl SimulatedLink {
     /// cannot use this one still connects.
     pub(in crate::testing::simulation) fn prefer(&self, server: u64) {
         self.lock().preferred = vec![server];
+    }
+
+    /// Returns the server of the newest connection, which may have ended.
+    pub(in crate::testing::simulation) fn server(&self) -> Option<u64> {
+        self.lock().server
     }
 
     fn admits(&self, server: u64) -> bool {
