@@ -168,6 +168,16 @@ async fn each_charge_is_booked(world: World, fence: Fence) -> Checked {
     Ok(())
 }
 
+#[test]
+fn missing_fence_is_found_in_a_sample() {
+    for seed in 1..=size(1, 5) {
+        let simulation = Simulation::new(seed).run_limit(100);
+        let explored = simulation.try_explore(|world| each_charge_is_booked(world, Fence::Missing));
+        let Err(failure) = explored else { panic!("it passes with seed {seed}") };
+        assert!(failure.said.contains(LOST_CHARGE), "{failure}");
+    }
+}
+
 /// A full exploration of this service takes minutes. So the small form only samples the fenced
 /// service, and `statements.rs` has small programs that lack a part of their fence.
 #[test]

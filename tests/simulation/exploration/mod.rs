@@ -8,6 +8,7 @@ mod outages;
 mod races;
 mod recoveries;
 mod reports;
+mod samples;
 mod statements;
 mod unsupported;
 

@@ -213,6 +213,50 @@ fn report_shortens_the_guid_of_a_lock() {
     assert!(name[4..].starts_with("…-lock-"), "{report}");
 }
 
+/// Writes two rows without a transaction. Meanwhile, a dropped watcher removes its watch.
+async fn write_two_rows(servers: String, world: World, rows: Arc<AtomicUsize>) -> Option<()> {
+    let client = Client::connect(&servers).await.ok()?;
+    let (_, watcher) = client.exists_watched("/settings").await.ok()?;
+    let insert = |name| {
+        let rows = Arc::clone(&rows);
+        world.external_write(&client, name, move || rows.fetch_add(1, Relaxed))
+    };
+
+    insert("insert the order").await;
+    drop(watcher);
+    sleep(SECOND / 10).await; // virtual: the clock is paused
+    insert("insert its item").await;
+    Some(())
+}
+
+/// With `is_awaited`, only a crash fails the test. Otherwise only a slow program does.
+fn report_of_two_rows(is_awaited: bool) -> String {
+    let failure = Simulation::new(1).try_explore(async |world| {
+        let rows = Arc::<AtomicUsize>::default();
+        let program = world.program(|at| write_two_rows(at, world.clone(), Arc::clone(&rows)));
+        sleep(5 * SECOND).await; // virtual: the clock is paused
+        let has_ended = program.is_finished();
+        if is_awaited {
+            program.await;
+        }
+        assert!(rows.load(Relaxed) != 1 || (has_ended && !is_awaited), "half written");
+        Ok(())
+    });
+    failure.unwrap_err().to_string()
+}
+
+#[test]
+fn crash_between_two_writes_is_reported_at_the_second() {
+    let report = report_of_two_rows(true);
+    assert!(report.contains("crashed just before the write `insert its item`"), "{report}");
+}
+
+#[test]
+fn pause_between_two_writes_is_not_reported_at_a_background_request() {
+    let report = report_of_two_rows(false);
+    assert!(report.contains("after it got the reply to `exists /settings`"), "{report}");
+}
+
 #[test]
 fn panic_in_a_detached_task_fails_the_run() {
     let report = report(async |world| {

@@ -59,6 +59,20 @@ fn late_write_behind_the_second_statement_of_a_successor_is_found() {
     assert!(report.ends_with(".3+after-2"), "{report}");
 }
 
+#[test]
+fn later_positions_of_a_late_write_count_towards_the_run_limit() {
+    let explored = Simulation::new(1).run_limit(40).explore(async |world| {
+        let start = |_| world.program(|at| restock(at, world.clone(), Arc::default()));
+        for contender in [1, 2].map(start) {
+            contender.await;
+        }
+        Ok(())
+    });
+
+    // Half of the runs have the three faults of each of the six writes, and two later positions.
+    assert_eq!((explored.runs, explored.pairs.len(), explored.extras.len()), (38, 0, 2));
+}
+
 /// Two programs write under a lock. The only one without a fence is the one that comes second in
 /// the first run, where it has no successor.
 async fn last_holder_writes_last(world: World, fenced: Arc<OnceLock<u8>>) -> Checked {

@@ -98,6 +98,11 @@ impl FaultKind {
         NAMES[self as usize].1
     }
 
+    /// Returns whether the fault hits a write to another system.
+    pub(super) fn is_at_write(self) -> bool {
+        Self::OF_WRITE.contains(&self)
+    }
+
     pub(super) fn is_expiry(self) -> bool {
         matches!(self, Self::Expiry | Self::ExpiryAtPing)
     }

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | [`stages`] | makes the runs, in their order, and looks for a race behind a failure |
 //! | [`limits`] | the settings, and the samples that follow from them |
+//! | [`coverage`] | finds the kinds of runs that the samples leave out |
 //! | [`recovery`] | finds the places for second faults, and chooses among them |
 //! | [`extras`] | finds the variants of a fault, and the late writes of other schedules |
 //! | [`fault_kind`], [`run_name`] | the kinds of faults, and the name of a run |
@@ -18,6 +19,7 @@
 //! | [`cut_off`], [`slow_commit`] | do it for the extra faults between servers |
 //! | [`report`], [`progress`] | the result, the report of a failure, and the lines before them |
 
+mod coverage;
 mod cut_off;
 mod explorer;
 mod external;

@@ -43,7 +43,7 @@ pub(super) enum Phase {
 /// A possible run with two faults.
 #[derive(Debug)]
 pub(super) struct Pair {
-    targets: [Target; 2],
+    pub(super) targets: [Target; 2],
     /// The shapes of the request that gets the second fault, and of its client's previous one.
     shapes: [String; 2],
 }
@@ -114,7 +114,10 @@ fn second_faults(
 /// Returns at most `limit` pairs, with the simplest faults first. Pairs with the same kinds of
 /// faults and the same shapes are similar, and each such group gets a run before any gets another.
 pub(super) fn choose(mut pairs: Vec<Pair>, limit: usize, random: &mut Random) -> Vec<[Target; 2]> {
+    // The sample of a seed must not depend on the order in which the first faults were tried.
+    pairs.sort_by_key(|pair| pair.targets[0]);
     random.shuffle(&mut pairs);
+
     let mut groups = BTreeMap::<_, usize>::new();
     let ranked = pairs.iter().map(|Pair { targets, shapes }| {
         let count = groups.entry((targets.map(|target| target.kind), shapes)).or_default();
@@ -123,6 +126,7 @@ pub(super) fn choose(mut pairs: Vec<Pair>, limit: usize, random: &mut Random) ->
     });
     let mut ranked: Vec<_> = ranked.collect();
     ranked.sort_by_key(|(rank, _)| *rank);
+
     let mut chosen: Vec<_> = ranked.into_iter().take(limit).map(|(_, targets)| targets).collect();
     chosen.sort_unstable();
     chosen

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use super::REPLAY;
+use super::coverage::LeftOut;
 use super::fault_kind::FaultKind;
 use super::run_name::RunName;
 use crate::testing::simulation::unsupported::WOKEN_BY_THREAD;
@@ -19,7 +20,8 @@ const GUID_SHOWN: usize = 4;
 const RACE: &str =
     "this is a race with another client, or with a timeout: one slow request is enough";
 
-/// What a successful exploration has tried.
+/// What a successful exploration has tried. Its text also names each kind of run that a limit has
+/// left out, with the setting that adds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Explored {
@@ -46,6 +48,7 @@ pub struct Explored {
     /// connected, or one has awaited another thread. They are also printed to stderr, where the
     /// test harness does not capture them.
     pub warnings: Vec<String>,
+    pub(super) left_out: LeftOut,
 }
 
 impl Explored {
@@ -60,6 +63,7 @@ impl Explored {
             possible_extras: 0,
             extras: Vec::new(),
             warnings: Vec::new(),
+            left_out: LeftOut::default(),
         }
     }
 }
@@ -81,6 +85,8 @@ impl fmt::Display for Explored {
             let tried = self.extras.len();
             write!(f, "; {tried} of {} extra faults were tried", self.possible_extras)?;
         }
+
+        write!(f, "{}", self.left_out)?;
         for warning in &self.warnings {
             write!(f, "\nwarning: {warning}")?;
         }

@@ -77,6 +77,24 @@ impl RunName {
         has_extra_kind || self.variant.is_some() || self.schedule > 0
     }
 
+    /// Names the kind of this run, for a user: its name without the numbers.
+    pub(super) fn kind_name(&self) -> String {
+        if self.schedule > 0 {
+            return "late writes in other schedules".to_owned();
+        }
+
+        let fault = match &self.targets[..] {
+            [] => NO_FAULT,
+            [only] => only.kind.name(),
+            _ => "pairs of faults",
+        };
+        match self.variant {
+            None => fault.to_owned(),
+            Some(Variant::AfterWrites(_)) => format!("{fault}+{AFTER_WRITES}N"),
+            Some(variant) => format!("{fault}+{variant}"),
+        }
+    }
+
     /// Returns the seed for the clients and for all latencies, in a simulation with this seed.
     pub(super) fn timing_seed(&self, seed: u64) -> u64 {
         match self.schedule {

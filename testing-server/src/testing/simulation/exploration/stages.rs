@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use znode::Random;
 
+use super::coverage::Coverage;
 use super::explorer::Explorer;
 use super::fault_kind::{FaultKind, Target};
 use super::progress::{Progress, print_uncaptured};
@@ -23,6 +24,7 @@ pub(super) struct Exploration<'a, 'test> {
     test: &'a Test<'test>,
     progress: Progress,
     explored: Explored,
+    coverage: Coverage,
     /// The variants that the runs so far call for, and that have not been tried.
     variants: Vec<RunName>,
     /// Whether a successor has overtaken a late write in any run.
@@ -47,6 +49,7 @@ impl<'a, 'test> Exploration<'a, 'test> {
             test,
             progress: Progress::start(),
             explored: Explored::empty(),
+            coverage: Coverage::default(),
             variants: Vec::new(),
             has_successor: false,
             is_woken_by_thread: false,
@@ -63,6 +66,7 @@ impl<'a, 'test> Exploration<'a, 'test> {
             return Err(self.report(*failed));
         }
 
+        self.explored.left_out = self.coverage.left_out();
         if self.is_woken_by_thread {
             self.explored.warnings.push(WOKEN_BY_THREAD.to_owned());
         }
@@ -73,23 +77,38 @@ impl<'a, 'test> Exploration<'a, 'test> {
         Ok(self.explored)
     }
 
-    /// Extra faults come last, so that they never replace the report of an earlier stage.
+    /// Extra faults come last, so that they do not replace the report of an earlier stage.
     fn all_stages(&mut self) -> Passed {
-        let limits = &self.simulation.limits;
         let seed = self.simulation.seed;
         let baseline = self.baseline(0)?;
         let possible = baseline.lock().possible.clone();
         let sent = baseline.lock().sent.clone();
-        let (mut extra, basic): (Vec<_>, Vec<_>) =
+        let (mut extra, mut basic): (Vec<_>, Vec<_>) =
             possible.into_iter().partition(|target| target.kind.is_extra());
 
         // Only the run with the lost reply shows whether a slow commit can matter.
         extra.retain(|target| target.kind != FaultKind::SlowCommit);
+        for &target in basic.iter().chain(&extra) {
+            self.call_for(&RunName::new(&[target]));
+        }
 
-        let (singles, pairs_max) = limits.select(basic, seed);
-        let pairs = self.single_faults(&singles, &sent)?;
+        // The other faults get the runs that the writes turn out not to need.
+        let mut pairs = Vec::new();
+        if let Some(share) = self.simulation.limits.write_share(&basic, seed) {
+            let writes = basic.extract_if(.., |target| target.kind.is_at_write()).collect();
+            pairs = self.faults_at_writes(writes, share, &sent)?;
+        }
+        let runs_made = self.explored.runs + self.explored.possible_extras;
+        let limits = self.simulation.limits.after(runs_made);
+
+        let (mut singles, pairs_max) = limits.select(basic, seed);
+        own_steps_first(&mut singles, &sent);
+        pairs.extend(self.single_faults(&singles, &sent)?);
 
         self.explored.possible_pairs = pairs.len();
+        if let Some(pair) = pairs.first() {
+            self.call_for(&RunName::new(&pair.targets));
+        }
         let pairs = recovery::choose(pairs, pairs_max, &mut Random::new(seed));
         self.pairs(&pairs)?;
 
@@ -122,6 +141,31 @@ impl<'a, 'test> Exploration<'a, 'test> {
         }
         drop(state);
         Ok(baseline)
+    }
+
+    /// Spends at most `share` runs on these faults, and on the later positions of the late writes.
+    /// Returns the pairs that the recoveries call for.
+    fn faults_at_writes(
+        &mut self,
+        targets: Vec<Target>,
+        share: usize,
+        baseline: &[Sent],
+    ) -> Passed<Vec<Pair>> {
+        let targets = limits::sample(targets, |target| target.kind, share, self.simulation.seed);
+        let pairs = self.single_faults(&targets, baseline)?;
+        if self.simulation.limits.has_extra_limit() {
+            return Ok(pairs);
+        }
+
+        // So far, only late writes have called for variants. Early positions come first, because a
+        // successor usually reads in one of its first statements.
+        self.variants.sort_by_key(|name| name.variant);
+        let count = self.variants.len().min(share - targets.len());
+        let positions: Vec<_> = self.variants.drain(..count).collect();
+
+        self.explored.possible_extras += count;
+        self.try_extras(&positions)?;
+        Ok(pairs)
     }
 
     /// Tries each target, and returns the pairs that the recoveries call for.
@@ -191,14 +235,24 @@ impl<'a, 'test> Exploration<'a, 'test> {
             }
 
             self.explored.possible_extras += names.len();
-            let chosen = limits::sample(std::mem::take(&mut names), room, self.simulation.seed);
+            names.iter().for_each(|name| self.call_for(name));
+
+            let kind =
+                |name: &RunName| (name.targets.first().map(|first| first.kind), name.variant);
+            let chosen =
+                limits::sample(std::mem::take(&mut names), kind, room, self.simulation.seed);
             room -= chosen.len();
-            for (done, name) in chosen.iter().enumerate() {
-                self.progress.show(&extras::stage_name(name.schedule), done, chosen.len());
-                let faults = self.run(name)?.faults();
-                self.explored.extras.extend(faults);
-            }
+            self.try_extras(&chosen)?;
         }
+    }
+
+    fn try_extras(&mut self, names: &[RunName]) -> Passed {
+        for (done, name) in names.iter().enumerate() {
+            self.progress.show(&extras::stage_name(name.schedule), done, names.len());
+            let faults = self.run(name)?.faults();
+            self.explored.extras.extend(faults);
+        }
+        Ok(())
     }
 
     /// Repeats the late writes with other latencies. They decide which program gets which lock or
@@ -207,6 +261,7 @@ impl<'a, 'test> Exploration<'a, 'test> {
         if !self.has_successor {
             return Ok(());
         }
+        self.call_for(&RunName { schedule: 1, ..RunName::default() });
 
         let possible_before = self.explored.possible_extras;
         let tried_before = self.explored.extras.len();
@@ -281,9 +336,16 @@ impl<'a, 'test> Exploration<'a, 'test> {
             self.simulation.draw_passed(&file, &recording, finished.elapsed);
         }
 
+        self.coverage.note_tried(name);
         self.variants.extend(extras::variants(&explorer));
         self.has_successor |= explorer.lock().successor_writes > 0;
         Ok(explorer)
+    }
+
+    /// Records that the test calls for a run, whether or not there is room for it.
+    fn call_for(&mut self, name: &RunName) {
+        let setting = self.simulation.limits.setting_for(name);
+        self.coverage.call_for(name, setting);
     }
 
     /// Completes the report of a failure, and writes its timeline.
@@ -296,4 +358,23 @@ impl<'a, 'test> Exploration<'a, 'test> {
         let file = requested.unwrap_or_else(|| timeline_file::of_failure(self.simulation.seed));
         failure.drawn(&file, &recording, None)
     }
+}
+
+/// Orders single faults so that the first failure names a step of the user's own program. A fault
+/// at any concurrent request can also stop a program between two of its writes to other systems.
+/// Recipes remove their watches in the background, so those requests are often concurrent.
+fn own_steps_first(targets: &mut [Target], baseline: &[Sent]) {
+    let removals: Vec<_> =
+        baseline.iter().filter(|sent| sent.operation() == "remove_watches").collect();
+    let is_at_removal = |target: &Target| {
+        let is_at = |sent: &&Sent| sent.client == target.client && sent.number == target.number;
+        FaultKind::OF_OPERATION.contains(&target.kind) && removals.iter().any(is_at)
+    };
+
+    // The sort is stable, so the simplest faults stay first in each group.
+    targets.sort_by_key(|target| match target.kind {
+        FaultKind::CrashAtWrite => 0,
+        _ if is_at_removal(target) => 2,
+        _ => 1,
+    });
 }
