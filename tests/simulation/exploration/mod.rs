@@ -3,6 +3,7 @@
 mod billing;
 mod ensemble;
 mod external;
+mod guide;
 mod mistakes;
 mod outages;
 mod races;
