@@ -11,7 +11,7 @@ use futures::channel::oneshot;
 use tokio::time::sleep;
 use znode::{ConnectOptions, Supervisor};
 use znode_recipes::{Group, LeaderSelector, Queue};
-use znode_testing::Simulation;
+use znode_testing::{RunningProgram, Simulation};
 use znode_tests::catalogue::sampled;
 
 /// Longer than a fault that ends the service's session, and the recovery from it.
@@ -48,4 +48,31 @@ fn example_service_works_after_each_fault_and_stops_cleanly() {
         assert!(hosts.members().await?.is_empty() && election.participants().await?.is_empty());
         Ok(())
     });
+}
+
+/// The second replica takes over while the first one still believes in its session.
+#[test]
+fn example_service_returns_after_its_server_was_cut_off() {
+    let explored = Simulation::new(1).run_limit(0).extra_limit(100).explore(async |world| {
+        let client = world.connect().await?;
+        let replicas = ["host-1", "host-2"].map(|host| {
+            world.program(move |servers| async move {
+                let supervisor = Supervisor::start(ConnectOptions::new().for_service(), &servers)?;
+                service::serve(supervisor, host, std::future::pending().boxed().shared()).await
+            })
+        });
+        sleep(RECOVERY).await;
+
+        let invoices = Queue::new(&client, "/billing/invoices");
+        world.after_faults().await;
+        invoices.put("invoice").await?;
+        sleep(Duration::from_secs(5)).await;
+
+        assert!(!replicas.iter().any(RunningProgram::is_finished));
+        assert_eq!(Group::new(&client, "/billing/hosts").members().await?.len(), 2);
+        assert_eq!(LeaderSelector::new(&client, "/billing/leader").participants().await?.len(), 2);
+        assert_eq!(invoices.item_count().await?, 0);
+        Ok(())
+    });
+    assert!(explored.extras.iter().any(|fault| fault.contains("was cut off")), "{explored:?}");
 }

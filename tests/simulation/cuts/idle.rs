@@ -1,10 +1,11 @@
 //! Explores each recipe while the program keeps its handles and guards, and sends no request. After
 //! an expiry, the program connects again and repeats its use. That `connect` can fail, and the
-//! recipe's containers can be gone.
+//! recipe's containers can be gone. The client can also release its handles at a server that is cut
+//! off, and so before it knows of the expiry.
 
 use std::error::Error;
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use znode::{Client, ConnectOptions};
 use znode_testing::World;
 use znode_tests::catalogue::{USES, Use, stride};
@@ -33,7 +34,15 @@ async fn carry_out(
     path: &'static str,
     checks: &[Check],
 ) -> Result<(), Box<dyn Error>> {
-    let ended = world.program(|servers| program(servers, world.clone(), used, path)).await;
+    // A server is cut off only if another client acts after the expiry.
+    let other = world.connect().await?;
+    let mut running = world.program(|servers| program(servers, world.clone(), used, path));
+    let ended = loop {
+        match timeout(3 * SECOND, &mut running).await {
+            Ok(ended) => break ended,
+            Err(_) => other.exists("/").await?,
+        };
+    };
     let (_client, fate) = ended.ok_or("no extra fault is a crash")?;
 
     // Dropped handles clean up in the background.
@@ -50,7 +59,9 @@ async fn program(servers: String, world: World, used: Use, path: &str) -> (Clien
     // Long enough for the session to end, if the network fails at the first ping.
     sleep(7 * SECOND).await; // virtual: the clock is paused
     let result = rest.await;
-    if !client.state().is_terminal() {
+
+    // A server that is cut off replies to reads, but completes no `sync`.
+    if client.retry_idempotent(|| client.sync("/")).await.is_ok() {
         result.unwrap();
         return (client, Fate::Continues);
     }
