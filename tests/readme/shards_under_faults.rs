@@ -191,8 +191,8 @@ async fn work_in_database(
     }
 }
 
-fn explore_with_database(is_fenced: bool) {
-    sampled(Simulation::new(1), 1).delay_limit(scaled(8)).explore(async |world| {
+fn explore_with_database(simulation: &Simulation, is_fenced: bool) {
+    simulation.explore(async |world| {
         let database = Arc::new(Mutex::new(Database { is_fenced, ..Database::default() }));
         let (for_work, shared) = (world.clone(), Arc::clone(&database));
         let work: Work = Arc::new(move |zk, part| {
@@ -209,10 +209,11 @@ fn explore_with_database(is_fenced: bool) {
 #[test]
 #[should_panic = "a former holder has overwritten a checkpoint"]
 fn checkpoint_in_a_database_is_overwritten_without_a_fence() {
-    explore_with_database(false);
+    // Only a late write shows the mistake, so the other faults need not grow with the scale.
+    explore_with_database(&Simulation::new(1).run_limit(4).delay_limit(8), false);
 }
 
 #[test]
 fn fence_protects_a_checkpoint_in_a_database() {
-    explore_with_database(true);
+    explore_with_database(&sampled(Simulation::new(1), 1).delay_limit(scaled(8)), true);
 }

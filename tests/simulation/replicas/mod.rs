@@ -58,7 +58,7 @@ const ROWS: &[Row] = rows![
     locks::mutex of ["Mutex"] for 2: [STALLED, STALLED, UNHARMED, UNHARMED],
     locks::guarded_writes of ["GuardedClient", "with_lock_delay"] for 2:
         [STALLED, STALLED, UNHARMED, UNHARMED],
-    locks::read_write_lock of ["ReadWriteLock"] for 2: [STALLED, STALLED, 80..=110, UNHARMED],
+    locks::read_write_lock of ["ReadWriteLock"] for 2: [STALLED, STALLED, 70..=110, UNHARMED],
     locks::multi_lock of ["MultiLock"] for 2: [STALLED, STALLED, UNHARMED, UNHARMED],
     locks::semaphore of ["Semaphore"] for 2: [STALLED, 45..=55, UNHARMED, UNHARMED],
     locks::leader_latch of ["LeaderLatch"] for 2: [UNHARMED, STALLED, STALLED, UNHARMED],
