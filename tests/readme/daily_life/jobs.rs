@@ -120,11 +120,11 @@ fn failing_period_is_given_up_after_six_hours_and_the_next_one_runs() {
     simulate(async |life| {
         database::with(|database| database.is_down = true);
         sleep_until(hour(6) - 5 * MINUTE).await;
-        let start = async || {
-            let job = PeriodicJob::new(&life.connect().await, JOB, |time| time + 24 * HOUR, HOUR);
+        let start = |client| {
+            let job = PeriodicJob::new(&client, JOB, |time| time + 24 * HOUR, HOUR);
             life.world.spawn(guide::skipping::run_recent(job))
         };
-        let instance = start().await;
+        let instance = start(life.connect().await);
 
         let errors = || database::with(|database| database.errors.clone());
         sleep_until(hour(6) - MINUTE / 60).await;
@@ -135,7 +135,7 @@ fn failing_period_is_given_up_after_six_hours_and_the_next_one_runs() {
         database::with(|database| database.is_down = false);
         instance.abort();
         sleep_until(hour(25)).await;
-        let _instance = start().await;
+        let _instance = start(life.connect().await);
         sleep(MINUTE).await;
         assert_eq!(executed("reminding"), [format!("reminding of {:?}", hour(0)..hour(24))]);
     });

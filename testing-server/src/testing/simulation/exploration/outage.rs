@@ -59,7 +59,7 @@ impl Injector<'_> {
             Some(CutOff { server, .. }) => {
                 let stall = async {
                     self.stall_with_server(*server).await;
-                    pending().await
+                    pending::<()>().await;
                 };
                 // With a short session, the outage ends before the server gives up.
                 tokio::select! {
