@@ -62,7 +62,7 @@ pub(super) async fn double_barrier(replica: Replica) -> Ended {
 pub(super) async fn two_phase_commit(replica: Replica) -> Ended {
     let orders = TwoPhaseCommit::supervised(&replica.supervisor, "/orders");
     let coordinator = async {
-        while replica.id == "healthy-0" {
+        while replica.is_first() {
             sleep(2 * SECOND).await;
             let id = replica.supervisor.client().guid();
             if orders.propose(&id, ["stock"], "").await?.outcome().await?.is_committed() {

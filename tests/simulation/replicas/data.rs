@@ -76,7 +76,7 @@ pub(super) async fn cached_nodes(replica: Replica) -> Ended {
 pub(super) async fn configuration(replica: Replica) -> Ended {
     let settings = Configuration::<String>::supervised(&replica.supervisor, "/settings");
     let publisher = async {
-        while replica.id == "healthy-0" {
+        while replica.is_first() {
             sleep(5 * SECOND).await;
             let stable = settings.rollout().await?.and_then(|rollout| rollout.stable());
             settings.publish(stable, &"new".to_owned()).await?;

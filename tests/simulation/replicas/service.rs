@@ -63,6 +63,11 @@ impl Replica {
         self.trouble.is_none()
     }
 
+    /// Returns whether this is the healthy replica that also does what only one of them must do.
+    pub(super) fn is_first(&self) -> bool {
+        self.id == "healthy-0"
+    }
+
     /// Does one piece of work, and counts it. Returns whether it has succeeded.
     pub(super) async fn work(&self) -> bool {
         if !self.reach_downstream().await {
