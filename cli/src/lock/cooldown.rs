@@ -18,6 +18,7 @@
 //! that is shorter than the outage would be over, and the host would repeat a recorded success.
 
 use std::fmt::Display;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -89,16 +90,22 @@ impl<'a> Cooldown<'a> {
         length: Duration,
         late_by: Duration,
     ) -> Result<Decision, Failure> {
-        let this_run = self.this_run(late_by).await?;
+        let queued_ms = self.queued_ms().await?;
+        let late_by = if late_by < DELAY_MIN { Duration::ZERO } else { late_by };
+        let late_ms = i64::try_from(late_by.as_millis()).unwrap_or(i64::MAX);
+        let requested_ms = queued_ms.saturating_sub(late_ms);
+
+        // After an outage, the calls of several periods queue again in any order. So the success of
+        // a call that has overtaken this one counts, too, and is not replaced by an older request.
         let last_run = self.read().await?.and_then(|stored| stored.record);
-        if last_run.is_some_and(|last_run| last_run.is_within(length, this_run)) {
+        if last_run.is_some_and(|last_run| last_run.is_within(length, requested_ms..=queued_ms)) {
             return Ok(Decision::Skip);
         }
 
         // If an ACL forbids the write, each host would run the command, and fail only afterwards.
         // So try a write that leaves the data as it is.
         self.write(None).await?;
-        Ok(Decision::Run(this_run))
+        Ok(Decision::Run(Record { requested_ms }))
     }
 
     /// Records a successful run, if the lock is still held.
@@ -109,16 +116,14 @@ impl<'a> Cooldown<'a> {
         self.write(Some(run.encode())).await
     }
 
-    async fn this_run(&self, late_by: Duration) -> Result<Record, Failure> {
+    /// Returns when this holder's node was created, by ZooKeeper's clock.
+    async fn queued_ms(&self) -> Result<i64, Failure> {
         let read = self.client.retry_idempotent(|| self.client.get_data(self.guard.path())).await;
         let (_, stat) = read.map_err(|error| {
             let lock = self.guard.lock_path();
             Failure::new(FAILED, format!("cannot read this holder's node of {lock:?}: {error}"))
         })?;
-
-        let late_by = if late_by < DELAY_MIN { Duration::ZERO } else { late_by };
-        let late_ms = i64::try_from(late_by.as_millis()).unwrap_or(i64::MAX);
-        Ok(Record { requested_ms: stat.ctime.saturating_sub(late_ms) })
+        Ok(stat.ctime)
     }
 
     /// Reads the record's node. Returns `None` if it does not exist.
@@ -199,11 +204,13 @@ impl<'a> Cooldown<'a> {
 }
 
 impl Record {
-    /// Returns whether less than `length` lies between two runs. Either can be the earlier one,
-    /// because ZooKeeper's next leader can have a clock that is behind. And a record from a clock
-    /// that was a year ahead must not stop the command for a year.
-    fn is_within(self, length: Duration, other: Self) -> bool {
-        Duration::from_millis(self.requested_ms.abs_diff(other.requested_ms)) < length
+    /// Returns whether less than `length` lies between this run and the time in which another call
+    /// has `asked` for the lock. Either can be the earlier one, because ZooKeeper's next leader can
+    /// have a clock that is behind. And a record from a clock that was a year ahead must not stop
+    /// the command for a year.
+    fn is_within(self, length: Duration, asked: RangeInclusive<i64>) -> bool {
+        let nearest_ms = self.requested_ms.clamp(*asked.start(), *asked.end());
+        Duration::from_millis(self.requested_ms.abs_diff(nearest_ms)) < length
     }
 
     fn encode(self) -> String {
@@ -248,4 +255,21 @@ impl Record {
 /// Returns the client's error of a guarded write, unless the write has failed for a lost lock.
 fn client_error(error: &LockError) -> Option<&Error> {
     error.client_error().filter(|_| error.kind() == LockErrorKind::Client)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn success_of_a_later_call_that_has_overtaken_a_delayed_one_counts_for_both() {
+        let asked = 10_000..=60_000;
+        let skips = |requested_ms, length_ms| {
+            Record { requested_ms }.is_within(Duration::from_millis(length_ms), asked.clone())
+        };
+
+        let recorded = [8_000, 8_001, 30_000, 61_999, 62_000];
+        assert_eq!(recorded.map(|ms| skips(ms, 2_000)), [false, true, true, true, false]);
+        assert!(!skips(30_000, 0), "a cooldown of 0 always runs the command");
+    }
 }
