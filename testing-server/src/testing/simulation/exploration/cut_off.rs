@@ -51,6 +51,7 @@ impl Injector<'_> {
         let leader = cluster.current_leader()?;
 
         // Only one session is meant to expire, as in the plain fault.
+        let mut has_moved_others = false;
         for link in self.world.links() {
             if link.client == self.link.client {
                 continue;
@@ -58,6 +59,7 @@ impl Injector<'_> {
             link.prefer(leader);
             if link.server() == Some(server) {
                 link.cut();
+                has_moved_others = true;
             }
         }
         self.explorer.lock().refuge = Some(leader);
@@ -72,9 +74,11 @@ impl Injector<'_> {
         self.link.refuse(true);
 
         let what = &self.place.what;
+        let moved =
+            if has_moved_others { ", whose other clients lost their connection" } else { "" };
         self.describe(format!(
             "server {server} was cut off from the others just before {what}; the client reached \
-             only that server"
+             only that server{moved}"
         ));
         Some(CutOff { server, others })
     }
