@@ -56,6 +56,9 @@ impl ConnectOptions {
     /// case cannot be detected: after a `detach`, do not write an older content back into the file,
     /// because the next start would close the session that was handed over.
     ///
+    /// If a process forks after it has connected, both have the same session. The one that ends must
+    /// then use [`std::process::exit`], because dropping its runtime would close that session.
+    ///
     /// The client logs a warning, and continues without the file:
     ///
     /// - if it is locked, by a second instance or by another client of this process. So use a
