@@ -133,7 +133,8 @@ impl<N: Number> Counter<N> {
         self.decode(data.as_deref())
     }
 
-    /// Adds `delta` to the number, and returns the sum.
+    /// Adds `delta` to the number, and returns the sum. If several additions share a write, one
+    /// that would overflow fails alone.
     ///
     /// # Errors
     /// - `InvalidPath`, before anything is sent;

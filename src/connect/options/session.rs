@@ -23,6 +23,9 @@ impl ConnectOptions {
     /// Sets the timeout for [`connect`](Self::connect). The default is 10 seconds. If no server has
     /// confirmed the session by then, `connect` fails. The timeout is for all servers and attempts
     /// together.
+    ///
+    /// While the network drops all packets, attempts are at most 5 s apart. A longer connect
+    /// timeout can raise that, because it also gives each TCP handshake more time.
     #[doc(alias = "connectionTimeoutMs")]
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
@@ -71,6 +74,9 @@ impl ConnectOptions {
     /// tasks and timers of recipes, use this thread, too. By default, the client runs in the
     /// caller's runtime, which is faster and allows a paused clock. A caller without a tokio
     /// runtime always gets a thread.
+    ///
+    /// The thread is named `znode-client`. The timers of callers outside a client's runtime use one
+    /// more thread, `znode-timers`, which all clients share.
     ///
     /// The thread keeps the session alive even if the rest of the process hangs, and so the process
     /// keeps its locks. Dropping the last handle closes the session, waits for that for at most
