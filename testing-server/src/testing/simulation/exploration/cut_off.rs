@@ -51,18 +51,8 @@ impl Injector<'_> {
         let leader = cluster.current_leader()?;
 
         // Only one session is meant to expire, as in the plain fault.
-        let mut has_moved_others = false;
-        for link in self.world.links() {
-            if link.client == self.link.client {
-                continue;
-            }
-            link.prefer(leader);
-            if link.server() == Some(server) {
-                link.cut();
-                has_moved_others = true;
-            }
-        }
-        self.explorer.lock().refuge = Some(leader);
+        let has_moved_others = self.move_other_clients(server, leader);
+        self.explorer.lock().fallback_server = Some(leader);
 
         let mut others = cluster.ids();
         others.retain(|id| *id != server);
@@ -71,6 +61,7 @@ impl Injector<'_> {
         // The first step of each expiry has stalled the link.
         self.link.stall(Direction::ToServer, false);
         self.link.stall(Direction::ToClient, false);
+        // At another server, the client would keep its session alive, or learn of its expiry.
         self.link.refuse(true);
 
         let what = &self.place.what;
@@ -81,6 +72,24 @@ impl Injector<'_> {
              only that server{moved}"
         ));
         Some(CutOff { server, others })
+    }
+
+    /// Directs the next connections of all other clients to the leader, and disconnects those that
+    /// are on `server`. Returns whether there were any.
+    fn move_other_clients(&self, server: u64, leader: u64) -> bool {
+        let mut has_moved_any = false;
+        for link in self.world.links() {
+            if link.client == self.link.client {
+                continue;
+            }
+
+            link.prefer(leader);
+            if link.server() == Some(server) {
+                link.cut();
+                has_moved_any = true;
+            }
+        }
+        has_moved_any
     }
 
     /// Stalls the client's link when its server gives up. So the client does not even see the end
@@ -94,13 +103,14 @@ impl Injector<'_> {
     }
 
     /// Ends the partition, and waits for the server, because the test's checks may inspect it.
-    pub(super) async fn rejoin(&self, CutOff { server, others }: CutOff) {
+    pub(super) async fn rejoin(&self, cut_off: CutOff) {
+        let CutOff { server, others } = cut_off;
         let cluster = self.world.cluster();
         cluster.release(&[server], &others);
         cluster.release(&others, &[server]);
 
         // The test itself may have stopped the server.
         let _ = timeout(REJOIN_WAIT_MAX, cluster.until(|| self.is_serving(server))).await;
-        self.explorer.lock().refuge = None;
+        self.explorer.lock().fallback_server = None;
     }
 }

@@ -65,7 +65,7 @@ pub(super) struct State {
     /// Whether the test or another program has sent a request since then, during the outage.
     pub(super) has_contender: bool,
     /// While a server is cut off: the server to which new clients connect.
-    pub(super) refuge: Option<u64>,
+    pub(super) fallback_server: Option<u64>,
     /// For a lost reply: whether a third server exists, which might not have the write yet.
     pub(super) has_other_follower: bool,
     /// Whether the test has begun its final checks.
@@ -154,14 +154,15 @@ impl Explorer {
     pub(super) fn failed_run(&self) -> FailedRun {
         let faults = self.faults();
         let state = self.lock();
-        let meanwhile = (state.stage != Stage::NoDelay).then(|| state.meanwhile.clone());
+        let has_delay = state.stage != Stage::NoDelay;
+        let meanwhile = if has_delay { Some(state.meanwhile.clone()) } else { None };
         FailedRun { name: self.name.clone(), faults, meanwhile, ..FailedRun::default() }
     }
 
     /// Lets no fault begin any more, and waits until those that have begun are repaired.
     pub(in crate::testing::simulation) async fn close(&self) {
         self.change(|state| state.is_closed = true);
-        self.until(|state| state.begun.iter().all(|begun| begun.is_repaired).then_some(())).await;
+        self.until_true(|state| state.begun.iter().all(|begun| begun.is_repaired)).await;
     }
 
     /// Counts a request of a program. Returns the fault that begins at this request or its reply.
@@ -171,57 +172,68 @@ impl Explorer {
         request: &Request<'_>,
         place: &Place,
     ) -> Option<FaultKind> {
+        self.change(|state| self.count_request(state, link, request, place))
+    }
+
+    fn count_request(
+        &self,
+        state: &mut State,
+        link: &SimulatedLink,
+        request: &Request<'_>,
+        place: &Place,
+    ) -> Option<FaultKind> {
         let client = link.client;
-        self.change(|state| {
-            state.note_use_of_containers(link, request);
+        state.note_use_of_containers(link, request);
 
-            let counts = state.clients.entry(client).or_default();
-            if state.is_closed {
-                return None;
-            }
-            // A client that polls, or renews a strict guard, is idle but sends no pings.
-            if counts.is_periodic(link.journal.elapsed(), request.repeatable) {
-                return self.count_ping(state, link);
-            }
+        let counts = state.clients.entry(client).or_default();
+        if state.is_closed {
+            return None;
+        }
+        // A client that polls, or renews a strict guard, is idle but sends no pings.
+        if counts.is_periodic(link.journal.elapsed(), request.repeatable) {
+            return self.count_ping(state, link);
+        }
 
-            counts.requests += 1;
-            counts.has_worked = true;
-            let number = counts.requests;
-            let phase = state.phase(link);
-            state.sent.push(Sent {
-                client,
-                number,
-                shape: shape(&request.description),
-                request_kind: request.request_kind,
-                phase,
-            });
+        counts.requests += 1;
+        counts.has_worked = true;
+        let number = counts.requests;
+        let phase = state.phase(link);
+        state.sent.push(Sent {
+            client,
+            number,
+            shape: shape(&request.description),
+            request_kind: request.request_kind,
+            phase,
+        });
 
-            let mut faults = request.faults.to_vec();
-            if request.request_kind == RequestKind::Write {
-                faults.push(FaultKind::SlowCommit);
-            }
-            let due = self.offer(state, &faults, client, number);
+        let mut faults = request.faults.to_vec();
+        if request.request_kind == RequestKind::Write {
+            faults.push(FaultKind::SlowCommit);
+        }
+        let due = self.offer(state, &faults, client, number);
 
-            // A lag begins one request before its target.
-            let first = self.name.targets.first();
-            let lag = first.filter(|first| first.kind == FaultKind::Lag && first.client == client);
-            match lag {
-                Some(lag) if number + 1 == lag.number => Some(FaultKind::Lag),
-                Some(lag) if number == lag.number => {
-                    state.lagged = Some(place.clone());
-                    due.filter(|kind| *kind != FaultKind::Lag)
-                }
-                _ => due,
+        // A lag begins one request before its target, so that the server misses the writes between
+        // the two. At the target, the injector only needs its description and its server.
+        let first = self.name.targets.first();
+        let lag = first.filter(|first| first.kind == FaultKind::Lag && first.client == client);
+        match lag {
+            Some(lag) if number + 1 == lag.number => Some(FaultKind::Lag),
+            Some(lag) if number == lag.number => {
+                state.lagged = Some(place.clone());
+                due.filter(|kind| *kind != FaultKind::Lag)
             }
-        })
+            _ => due,
+        }
     }
 
     /// Counts an event of a program. Returns the fault that begins at it.
     pub(super) fn event(&self, client: usize) -> Option<FaultKind> {
         let mut state = self.lock();
         let counts = state.clients.entry(client).or_default();
-        counts.events += 1;
+        // A request that follows an event may react to it, so it is not periodic.
         counts.repeated.clear();
+
+        counts.events += 1;
         let number = counts.events;
         self.offer(&mut state, &[FaultKind::LostEvent], client, number)
     }
@@ -231,9 +243,14 @@ impl Explorer {
         let mut state = self.lock();
         let counts = state.clients.entry(link.client).or_default();
         let now = link.journal.elapsed();
-        if !link.program.is_under_test || counts.is_periodic(now, Some(name.as_bytes())) {
+        if !link.program.is_under_test {
             return None;
         }
+        // The effect of a write is opaque, so only its name can show that it is a poll.
+        if counts.is_periodic(now, Some(name.as_bytes())) {
+            return None;
+        }
+
         counts.writes += 1;
         counts.has_worked = true;
         let number = counts.writes;
@@ -254,9 +271,11 @@ impl Explorer {
         }
 
         let counts = state.clients.entry(link.client).or_default();
-        if !std::mem::take(&mut counts.has_worked) {
+        if !counts.has_worked {
             return None;
         }
+
+        counts.has_worked = false;
         counts.pings += 1;
         let number = counts.pings;
         self.offer(state, FaultKind::OF_PING, link.client, number)
@@ -273,10 +292,15 @@ impl Explorer {
         if state.is_closed {
             return None;
         }
-        let mut offered = faults.iter().map(|&kind| Target { kind, client, number });
-        state.possible.extend(offered.clone());
+
+        for &kind in faults {
+            state.possible.push(Target { kind, client, number });
+        }
+
+        // Faults begin in the order of the targets, so only one of them can be due.
         let next = self.name.targets.get(state.begun.len())?;
-        offered.any(|target| target == *next).then_some(next.kind)
+        let is_due = next.client == client && next.number == number && faults.contains(&next.kind);
+        is_due.then_some(next.kind)
     }
 
     /// Begins the next fault, unless it is too late for that. Returns its number, from 0.
@@ -290,17 +314,16 @@ impl Explorer {
             if state.is_closed {
                 return None;
             }
+
             if kind.is_delay() || kind == FaultKind::LateReply {
                 state.stage = Stage::Held;
             }
-            let (client, program) = (link.client, Arc::clone(&link.program));
-            let (description, mark) = (None, None);
             state.begun.push(Begun {
                 place,
-                client,
-                program,
-                description,
-                mark,
+                client: link.client,
+                program: Arc::clone(&link.program),
+                description: None,
+                mark: None,
                 is_repaired: false,
             });
             Some(state.begun.len() - 1)
@@ -313,9 +336,10 @@ impl Explorer {
     }
 
     pub(super) async fn until_stage(&self, stage: Stage) {
-        self.until(|state| (state.stage >= stage).then_some(())).await;
+        self.until_true(|state| state.stage >= stage).await;
     }
 
+    /// Changes the state, and wakes the tasks that wait in [`until`](Self::until).
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.lock());
         self.changed.notify_waiters();
@@ -325,12 +349,18 @@ impl Explorer {
     /// Waits until `find` returns a value for the current state.
     pub(super) async fn until<T>(&self, find: impl Fn(&State) -> Option<T>) -> T {
         loop {
+            // This future receives each `notify_waiters` from now on, even before it is polled.
             let changed = self.changed.notified();
             if let Some(found) = find(&self.lock()) {
                 return found;
             }
             changed.await;
         }
+    }
+
+    /// Waits until the state satisfies a condition.
+    pub(super) async fn until_true(&self, condition: impl Fn(&State) -> bool) {
+        self.until(|state| condition(state).then_some(())).await;
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
@@ -364,10 +394,16 @@ impl State {
     }
 
     fn phase(&self, link: &SimulatedLink) -> Phase {
-        match self.begun.first().filter(|_| !link.is_stalled()) {
-            None => Phase::Before,
-            Some(first) if Arc::ptr_eq(&first.program, &link.program) => Phase::AfterOwnFault,
-            Some(_) => Phase::AfterOthersFault,
+        let Some(first) = self.begun.first() else { return Phase::Before };
+        // While the link is stalled, the fault still lasts, and the recovery has not begun.
+        if link.is_stalled() {
+            return Phase::Before;
+        }
+
+        if Arc::ptr_eq(&first.program, &link.program) {
+            Phase::AfterOwnFault
+        } else {
+            Phase::AfterOthersFault
         }
     }
 }
@@ -376,11 +412,13 @@ impl ClientState {
     /// Records a request, and returns whether it only repeats earlier ones.
     fn is_periodic(&mut self, now: Duration, repeatable: Option<&[u8]>) -> bool {
         let Some(bytes) = repeatable else {
+            // A request such as a create or a delete is progress, so the client is not polling.
             self.repeated.clear();
             return false;
         };
-        let (first, count) = self.repeated.entry(bytes.to_vec()).or_insert((now, 0));
+
+        let (first_sent, count) = self.repeated.entry(bytes.to_vec()).or_insert((now, 0));
         *count += 1;
-        *count > PERIODIC_COUNT && now >= *first + PERIODIC_AGE
+        *count > PERIODIC_COUNT && now >= *first_sent + PERIODIC_AGE
     }
 }

@@ -25,7 +25,7 @@ impl World {
     ///
     /// `client` is the writer's client, and `name` describes the write in reports and on the
     /// timeline. `effect` changes the fake. It is called when the write arrives, usually after
-    /// 1 ms. A comparison of tokens belongs into it, since the real system makes it on arrival.
+    /// 1 ms. A check of the fencing token belongs into it, since the real system checks on arrival.
     ///
     /// # Faults
     ///
@@ -79,31 +79,47 @@ impl World {
         effect: impl FnOnce() -> T + Send + 'static,
     ) -> T {
         let session = client.session_id();
+        // Several clients can have had the session, if one has resumed it. The newest one counts.
         let link = self.links().into_iter().rfind(|link| link.sessions().contains(&session));
-        let program = link.as_ref().map(|link| Arc::clone(&link.program)).unwrap_or_default();
+        let program = match &link {
+            Some(link) => Arc::clone(&link.program),
+            // The client has not connected yet, so its program is unknown.
+            None => Arc::default(),
+        };
         // A pause or a crash does not reach the tasks of `tokio::spawn` in another way.
         program.gate(ready(())).await;
-        let explored = self.explorer().zip(link.as_deref());
-        let kind = explored.and_then(|(explorer, link)| explorer.write_sent(link, session, name));
-        if kind == Some(FaultKind::CrashAtWrite) {
+
+        let mut fault = None;
+        if let Some(explorer) = self.explorer()
+            && let Some(link) = &link
+        {
+            fault = explorer.write_sent(link, session, name);
+        }
+        // The program has crashed in place of the write, so nothing is sent.
+        if fault == Some(FaultKind::CrashAtWrite) {
             return std::future::pending().await;
         }
 
         let client_number = link.as_ref().map(|link| link.client);
-        let recording = self.recording();
-        let mark = recording.and_then(|recording| recording.external_write(client_number, name));
+        let mark = match self.recording() {
+            Some(recording) => recording.external_write(client_number, name),
+            None => None,
+        };
         let what = describe_write(name, client_number);
         // A late reply trips the same timeouts of the program as an expiry.
         let reply_delay = client.session_timeout() + AFTER_EXPIRY;
+
         let world = self.clone();
         let travel = async move {
             sleep(LATENCY).await;
-            let is_late = kind.is_some_and(FaultKind::is_delay);
-            if let Some(explorer) = world.explorer().filter(|_| is_late) {
+            let is_late = fault.is_some_and(FaultKind::is_delay);
+            if is_late && let Some(explorer) = world.explorer() {
                 explorer.until_stage(Stage::Released).await;
             }
 
-            if let Some((recording, mark)) = world.recording().zip(mark) {
+            if let Some(recording) = world.recording()
+                && let Some(mark) = mark
+            {
                 recording.end_mark(mark);
             }
             if let Some(explorer) = world.explorer() {
@@ -111,8 +127,9 @@ impl World {
             }
             let result = effect();
 
-            if kind == Some(FaultKind::LateReply)
-                && let Some((explorer, link)) = world.explorer().zip(link)
+            if fault == Some(FaultKind::LateReply)
+                && let Some(explorer) = world.explorer()
+                && let Some(link) = link
             {
                 explorer.delay_reply(&link, &what, reply_delay).await;
             }
@@ -136,14 +153,17 @@ impl Explorer {
     ) -> Option<FaultKind> {
         let description = format!("client {} sent the write `{name}`", link.client);
         self.lock().note_meanwhile(link.client, description, true);
+
         let kind = self.write(link, name)?;
         let what = describe_write(name, Some(link.client));
         let number = self.begin(link, kind, Place { what: what.clone(), server: None })?;
+
         self.lock().late_writer = Some(session);
         first_step(self, link, number, kind, &what);
         Some(kind)
     }
 
+    /// Advances the delay of a late write when that write arrives, or the write of a successor.
     fn write_arrives(&self, session: SessionId, what: &str, is_late: bool) {
         let awaited_writes = match self.name.variant {
             Some(Variant::AfterWrites(count)) => count,
@@ -158,6 +178,8 @@ impl Explorer {
                 state.stage = Stage::Arrived;
                 return;
             }
+
+            // A successor is another session that writes after the late writer's expiry.
             let has_expired = holds_write && state.stage >= Stage::AwaitsSuccessor;
             if !has_expired || state.late_writer == Some(session) {
                 return;

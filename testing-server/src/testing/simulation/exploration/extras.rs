@@ -12,7 +12,12 @@ const SUCCESSOR_WRITES_MAX: usize = 8;
 
 /// Returns the other courses of a run's fault that can make a difference to its programs.
 pub(super) fn variants(run: &Explorer) -> Vec<RunName> {
-    let (&[target], None) = (&run.name.targets[..], run.name.variant) else { return Vec::new() };
+    // Only a run with one fault has variants, and a variant has no further ones.
+    let &[target] = &run.name.targets[..] else { return Vec::new() };
+    if run.name.variant.is_some() {
+        return Vec::new();
+    }
+
     let name = |target, variant| RunName {
         targets: vec![target],
         variant: Some(variant),
@@ -21,6 +26,7 @@ pub(super) fn variants(run: &Explorer) -> Vec<RunName> {
     let state = run.lock();
     let mut names = Vec::new();
 
+    // A `connect` can fail only if the program has created a client during the outage.
     if state.next_link.is_some() {
         names.push(name(target, Variant::FailedConnect));
     }
@@ -33,6 +39,7 @@ pub(super) fn variants(run: &Explorer) -> Vec<RunName> {
         names.push(name(target, Variant::CutOffServer));
     }
 
+    // After the lost reply to a write, only a plain read at another follower can miss that write.
     let slow_commit = Target { kind: FaultKind::SlowCommit, ..target };
     let is_write = state.possible.contains(&slow_commit);
     if state.has_other_follower && is_write && reads_without_sync(&state.sent, target) {
@@ -52,12 +59,14 @@ pub(super) fn variants(run: &Explorer) -> Vec<RunName> {
 /// Returns whether a client begins its next connection after a fault with a plain read. A `sync` or
 /// a write passes through the leader, so no request behind it can overtake an earlier write.
 fn reads_without_sync(sent: &[Sent], fault: Target) -> bool {
-    let later =
-        sent.iter().filter(|sent| sent.client == fault.client && sent.number > fault.number);
+    let is_later = |sent: &&Sent| sent.client == fault.client && sent.number > fault.number;
+    let later = sent.iter().filter(is_later);
     let mut reconnected = later.skip_while(|sent| sent.operation() != "connect");
-    let first = reconnected.find(|sent| sent.request_kind != RequestKind::Session);
-    first
-        .is_some_and(|first| first.request_kind == RequestKind::Read && first.operation() != "sync")
+
+    let Some(first) = reconnected.find(|sent| sent.request_kind != RequestKind::Session) else {
+        return false;
+    };
+    first.request_kind == RequestKind::Read && first.operation() != "sync"
 }
 
 /// Returns the runs that delay a write to another system, in the schedule of a run without a fault.

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 use znode::SessionId;
 
-use super::explorer::{Explorer, Place, Stage};
+use super::explorer::{Explorer, Place, Stage, State};
 use super::fault_kind::{FaultKind, Target};
 use crate::testing::simulation::World;
 use crate::testing::simulation::simulated_link::{Direction, SimulatedLink};
@@ -48,6 +48,7 @@ pub(super) fn first_step(
     what: &str,
 ) {
     let description = match kind {
+        // For the lost frames, the tap cuts the connection.
         FaultKind::LostRequest | FaultKind::LostPing => {
             format!("{what} was lost with the connection, before a server got it")
         }
@@ -57,9 +58,12 @@ pub(super) fn first_step(
         FaultKind::LostEvent => {
             format!("the event for the watch on {what} was lost with the connection")
         }
+        // Nothing has happened yet. A later step describes the fault.
         FaultKind::Lag | FaultKind::PauseAfterReply | FaultKind::LateReply => return,
         FaultKind::KilledLeader | FaultKind::SlowCommit => {
-            return link.stall(Direction::ToClient, true);
+            // The request travels on, but no reply may arrive before a later step loses it.
+            link.stall(Direction::ToClient, true);
+            return;
         }
         FaultKind::Expiry | FaultKind::ExpiryAtPing => {
             link.stall(Direction::ToServer, true);
@@ -67,6 +71,7 @@ pub(super) fn first_step(
             format!("the network failed before {what} reached a server")
         }
         FaultKind::PauseAtReply => {
+            // The session's task must still receive the reply. `Injector::pause` then stops it.
             link.program.pause_except_sessions();
             format!("the program was paused just before it got the reply to {what}")
         }
@@ -74,10 +79,12 @@ pub(super) fn first_step(
             link.program.crash();
             format!("the program crashed just before {what}")
         }
+        // The link holds back a request, and `World::external_write` a write.
         FaultKind::LateRequest | FaultKind::LateWrite | FaultKind::InterleavedWrite => {
             format!("{what} was delayed, and has not arrived")
         }
     };
+
     explorer.describe(link, number, description);
 }
 
@@ -90,7 +97,10 @@ async fn until_idle() {
 impl Explorer {
     /// Waits until each fault of this run begins, and does its further steps and its repair.
     pub(in crate::testing::simulation) async fn inject(self: Arc<Self>, world: World) {
-        join_all((0..self.name.targets.len()).map(|number| self.inject_one(&world, number))).await;
+        // The second fault can begin before the first one is repaired.
+        let numbers = 0..self.name.targets.len();
+        let injections = numbers.map(|number| self.inject_one(&world, number));
+        join_all(injections).await;
     }
 
     /// Replaces the description of the fault with this position in the run.
@@ -107,6 +117,7 @@ impl Explorer {
         self.describe(link, number, description.unwrap_or_default() + more);
     }
 
+    /// Waits until the fault with this position in the run begins, and completes it.
     async fn inject_one(&self, world: &World, number: usize) {
         let Target { kind, client, .. } = self.name.targets[number];
         let place = self.until(|state| Some(state.begun.get(number)?.place.clone())).await;
@@ -114,8 +125,10 @@ impl Explorer {
         let injector = Injector { explorer: self, world, link, number, place };
 
         match kind {
+            // The tap has cut the connection, and the client reconnects by itself.
             FaultKind::LostRequest | FaultKind::LostEvent | FaultKind::LostPing => {}
             FaultKind::LostReply => {
+                // This helps to decide whether the write also gets a run with a slow commit.
                 let has_other_follower = injector.other_follower().is_some();
                 self.lock().has_other_follower = has_other_follower;
             }
@@ -126,15 +139,24 @@ impl Explorer {
             FaultKind::Crash | FaultKind::CrashAtWrite => injector.crash().await,
             FaultKind::LateRequest => injector.delay_request().await,
             FaultKind::LateWrite | FaultKind::InterleavedWrite => injector.delay_write(kind).await,
+            // The task that carries the write delays its reply.
             FaultKind::LateReply => self.until_stage(Stage::Arrived).await,
             FaultKind::SlowCommit => injector.slow_commit().await,
         }
 
-        if let Some((recording, mark)) = world.recording().zip(self.lock().begun[number].mark) {
-            recording.end_mark(mark);
-        }
+        self.end_mark(world, number);
         sleep(RECOVERY).await;
         self.change(|state| state.begun[number].is_repaired = true);
+    }
+
+    /// Ends the mark of a fault on the timeline, if it has one.
+    fn end_mark(&self, world: &World, number: usize) {
+        let begun = &self.lock().begun[number];
+        if let Some(recording) = world.recording()
+            && let Some(mark) = begun.mark
+        {
+            recording.end_mark(mark);
+        }
     }
 }
 
@@ -149,78 +171,117 @@ pub(super) struct Injector<'a> {
 }
 
 impl Injector<'_> {
+    /// Slows the link between the client's server and the leader, until shortly after the client's
+    /// next request.
     async fn lag(&self) {
         let cluster = self.world.cluster();
         let Place { what, server: Some(server) } = &self.place else { return };
-        let Some(leader) = cluster.current_leader().filter(|leader| leader != server) else {
+        let Some(leader) = cluster.current_leader() else { return };
+        // The leader cannot lag behind itself.
+        if leader == *server {
             return;
-        };
+        }
+
         cluster.slow_link(leader, *server, LAG);
         let lagged = format!("server {server} lagged {LAG:?} behind the leader");
         self.describe(format!("{lagged}, from {what} on"));
-        let next = self.explorer.until(|state| {
-            (state.lagged.is_some() || state.is_closed).then(|| state.lagged.clone())
-        });
-        if let Some(Place { what, .. }) = next.await.filter(|next| next.server == Some(*server)) {
-            self.describe(format!("{lagged} when it got {what}"));
+
+        // The client may have moved to another server, which does not lag.
+        if let Some(target) = self.lagged_request().await
+            && target.server == Some(*server)
+        {
+            self.describe(format!("{lagged} when it got {}", target.what));
             sleep(LAG).await;
         }
         cluster.slow_link(leader, *server, Duration::ZERO);
     }
 
+    /// Waits for the request at which a lag is aimed. Returns `None` if the test begins its final
+    /// checks first.
+    async fn lagged_request(&self) -> Option<Place> {
+        let find = |state: &State| {
+            let is_decided = state.lagged.is_some() || state.is_closed;
+            if is_decided { Some(state.lagged.clone()) } else { None }
+        };
+        self.explorer.until(find).await
+    }
+
+    /// Kills the leader while the client's request is in flight, and restarts it.
+    ///
     /// An election breaks all connections. So the test's own clients are disconnected first, while
     /// none of their requests is in flight. Their next requests wait for the new leader.
     async fn kill_leader(&self) {
         let cluster = self.world.cluster();
         let leader = cluster.leader().await;
+
+        // The timer starts here, so the wait for the test's requests counts towards it.
         let in_flight = sleep(IN_FLIGHT);
-        self.explorer.test.pause();
-        // The program may have been given a client of the test.
-        self.link.program.pause_except_sessions();
-        until_idle().await;
-        self.link.after_arrival(Direction::ToServer).await;
-        let replied = self.explorer.until(|state| (state.test_requests == 0).then_some(()));
-        // Tasks that cannot be held back may always have a request in flight.
-        let _ = timeout(REPLIES_WAIT_MAX, replied).await;
-        let mut of_test = self.world.links();
-        of_test.retain(|link| !link.program.is_under_test);
-        join_all(of_test.iter().map(|link| link.after_arrival(Direction::ToClient))).await;
-        until_idle().await;
+        let test_links = self.drain_test_requests().await;
         in_flight.await;
-        for link in &of_test {
+
+        for link in &test_links {
             link.refuse(true);
             link.cut();
         }
         cluster.kill(leader).await;
         let what = &self.place.what;
         self.describe(format!("the leader was killed while {what} was under way"));
+        // The first step has stalled the replies, which are now lost.
         self.link.repair_after_loss();
+
         // The clients notice the end of their connections before they get new requests.
         until_idle().await;
         self.world.resume(&self.explorer.test);
         self.world.resume(&self.link.program);
+
         sleep(DOWNTIME).await;
         self.world.restart(leader).await;
-        let leader = cluster.leader().await;
-        for link in &of_test {
-            link.prefer(leader);
+
+        let new_leader = cluster.leader().await;
+        for link in &test_links {
+            link.prefer(new_leader);
             link.refuse(false);
         }
     }
 
+    /// Pauses the test and the program, and waits until the test's own clients have got their
+    /// replies. Returns the links of these clients. The caller must end both pauses.
+    async fn drain_test_requests(&self) -> Vec<Arc<SimulatedLink>> {
+        self.explorer.test.pause();
+        // The program may have been given a client of the test.
+        self.link.program.pause_except_sessions();
+        until_idle().await;
+        self.link.after_arrival(Direction::ToServer).await;
+
+        let replied = self.explorer.until_true(|state| state.test_requests == 0);
+        // Tasks that cannot be held back may always have a request in flight.
+        let _ = timeout(REPLIES_WAIT_MAX, replied).await;
+
+        // The tap counts a reply when the server sends it, so it may still be in transit.
+        let mut test_links = self.world.links();
+        test_links.retain(|link| !link.program.is_under_test);
+        join_all(test_links.iter().map(|link| link.after_arrival(Direction::ToClient))).await;
+        until_idle().await;
+        test_links
+    }
+
+    /// Pauses the whole program once the reply has arrived, until its sessions have expired.
     async fn pause(&self, kind: FaultKind) {
         self.link.after_arrival(Direction::ToClient).await;
         until_idle().await;
         self.link.program.pause();
+        // The first step has described a pause at the reply already.
         if kind == FaultKind::PauseAfterReply {
             let what = &self.place.what;
             self.describe(format!("the program was paused just after it got the reply to {what}"));
         }
+
         self.await_expiry(self.program_sessions()).await;
         sleep(AFTER_EXPIRY).await;
         self.world.resume(&self.link.program);
     }
 
+    /// Breaks the connections of a program that the first step has stopped.
     async fn crash(&self) {
         // Earlier requests have left the process, and still arrive.
         until_idle().await;
@@ -228,19 +289,25 @@ impl Injector<'_> {
             link.after_arrival(Direction::ToServer).await;
         }
         until_idle().await;
-        self.program_links().for_each(|link| link.cut());
+
+        for link in self.program_links() {
+            link.cut();
+        }
         self.await_expiry(self.program_sessions()).await;
     }
 
-    /// The link delays the request by itself.
+    /// Waits for a late request, and describes it. The link delays the request by itself.
     async fn delay_request(&self) {
         let since = self.world.elapsed();
         self.link.after_arrival(Direction::ToServer).await;
         self.explorer.advance(Stage::Arrived);
+
         let delay = self.world.elapsed() - since;
         self.describe(format!("{} reached its server {delay:.1?} late", self.place.what));
     }
 
+    /// Lets the writer's sessions expire while its write to another system is held back.
+    ///
     /// The program gets its network back as after an expiry, so it can be its own successor.
     async fn delay_write(&self, kind: FaultKind) {
         let since = self.world.elapsed();
@@ -253,40 +320,60 @@ impl Injector<'_> {
         }
         let what = &self.place.what;
         self.describe(format!("the network failed while {what} was under way"));
+
         self.await_expiry(self.program_sessions()).await;
         self.explorer.advance(Stage::AwaitsSuccessor);
+
         let repair = async {
             sleep(AFTER_EXPIRY).await;
-            links.iter().for_each(|link| link.repair_after_loss());
-        };
-        let arrival = async {
-            let overtaken = self.explorer.until_stage(Stage::Overtaken);
-            if timeout(SUCCESSOR_WAIT_MAX, overtaken).await.is_ok() && kind == FaultKind::LateWrite
-            {
-                // The successor may have more to write. Its end releases the write sooner.
-                let _ = timeout(AFTER_EXPIRY, self.explorer.until_stage(Stage::Released)).await;
+            for link in &links {
+                link.repair_after_loss();
             }
-            self.explorer.advance(Stage::Released);
-            let delay = self.world.elapsed() - since;
-            self.extend(&format!("; the write arrived {delay:.1?} late"));
-            let overtaken_by = self.explorer.lock().overtaken_by.clone();
-            if let (FaultKind::InterleavedWrite, Some(other)) = (kind, overtaken_by) {
-                self.extend(&format!(", directly after {other}"));
-            }
-            self.explorer.until_stage(Stage::Arrived).await;
         };
+        let arrival = self.release_after_successor(kind, since);
         tokio::join!(biased; repair, arrival);
     }
 
+    /// Releases a write that has been held back since `since`, and waits for its arrival.
+    async fn release_after_successor(&self, kind: FaultKind, since: Duration) {
+        // The test may have no successor, or one that never writes.
+        let overtaken = self.explorer.until_stage(Stage::Overtaken);
+        let is_overtaken = timeout(SUCCESSOR_WAIT_MAX, overtaken).await.is_ok();
+        if is_overtaken && kind == FaultKind::LateWrite {
+            // The successor may have more to write. Its end releases the write sooner.
+            let _ = timeout(AFTER_EXPIRY, self.explorer.until_stage(Stage::Released)).await;
+        }
+        self.explorer.advance(Stage::Released);
+
+        let delay = self.world.elapsed() - since;
+        self.extend(&format!("; the write arrived {delay:.1?} late"));
+        let overtaken_by = self.explorer.lock().overtaken_by.clone();
+        if kind == FaultKind::InterleavedWrite
+            && let Some(other) = overtaken_by
+        {
+            self.extend(&format!(", directly after {other}"));
+        }
+
+        self.explorer.until_stage(Stage::Arrived).await;
+    }
+
+    /// Waits until the leader has none of these sessions. Describes their end if it is an expiry.
     pub(super) async fn await_expiry(&self, sessions: Vec<SessionId>) {
         let cluster = self.world.cluster();
         let have_ended = || {
-            let leader = cluster.current_leader().map(|id| cluster.server(id));
-            leader.is_some_and(|leader| !sessions.iter().any(|id| leader.has_session(*id)))
+            let Some(leader) = cluster.current_leader() else { return false };
+            let leader = cluster.server(leader);
+            !sessions.iter().any(|id| leader.has_session(*id))
         };
+
         // A session that ends sooner was closed by its client.
-        let is_open = timeout(LAG, cluster.until(have_ended)).await.is_err();
-        if is_open && timeout(EXPIRY_WAIT_MAX, cluster.until(have_ended)).await.is_ok() {
+        let is_closed = timeout(LAG, cluster.until(have_ended)).await.is_ok();
+        if is_closed {
+            return;
+        }
+
+        let has_expired = timeout(EXPIRY_WAIT_MAX, cluster.until(have_ended)).await.is_ok();
+        if has_expired {
             self.extend(", and the session expired");
         }
     }

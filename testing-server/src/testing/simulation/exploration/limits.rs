@@ -119,7 +119,10 @@ impl Limits {
     /// An even share is too small: a mistake in the handling of errors shows at many requests, but
     /// a gap in a fence often at only one write, and one position among those of its successor.
     pub(super) fn write_share(&self, possible: &[Target], seed: u64) -> Option<usize> {
-        let runs = self.runs.filter(|_| self.delays.is_none())?;
+        let runs = self.runs?;
+        if self.delays.is_some() {
+            return None;
+        }
 
         let even_sample = sample(possible.to_vec(), |target| target.kind, runs, seed);
         let even_share = even_sample.iter().filter(|target| target.kind.is_at_write()).count();
@@ -150,6 +153,7 @@ impl Limits {
         let left = self.runs.map(|runs| runs - singles.len());
         singles.extend(sample(delays, kind, self.delays.unwrap_or(RUNS_MAX), seed));
 
+        // Without their own limit, pairs get what the single faults have left of a run limit.
         let default_pairs = singles.len().clamp(PAIRS_MIN, RUNS_MAX);
         let pairs = self.pairs.or(left).unwrap_or(default_pairs);
         (singles, pairs)
@@ -179,6 +183,7 @@ impl Limits {
     pub(super) fn setting_for(&self, run: &RunName) -> Setting {
         match run.targets[..] {
             [_, _] => Setting::Pairs,
+            // A late reply is an extra fault, but `delay_limit(0)` is what leaves it out.
             [only] if !self.allows(only.kind) => Setting::Delays,
             _ if run.is_extra() => Setting::Extras,
             [only] if self.has_delay_limit(only) => Setting::Delays,
@@ -221,6 +226,7 @@ pub(super) fn sample<T: Ord, K: Ord>(
 ) -> Vec<T> {
     Random::new(seed).shuffle(&mut runs);
 
+    // The rank of a run is its position among the runs of its kind.
     let mut counts = BTreeMap::<K, usize>::new();
     let mut ranked = Vec::new();
     for run in runs {

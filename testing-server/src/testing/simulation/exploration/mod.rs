@@ -170,7 +170,8 @@ impl Simulation {
     where
         F: Future<Output = Result<(), Box<dyn Error>>>,
     {
-        self.clone().like_apache().without_sockets().explore_erased(&|world| {
+        let simulation = self.clone().like_apache().without_sockets();
+        simulation.explore_erased(&|world| {
             let test = test(world.clone());
             let checked = async move {
                 if let Err(error) = test.await {
@@ -189,7 +190,11 @@ impl Simulation {
 /// Returns the run that the environment selects.
 fn requested_run() -> Option<RunName> {
     let text = std::env::var(REPLAY).unwrap_or_default();
-    let text = Some(text.trim()).filter(|text| !text.is_empty())?;
+    let text = text.trim();
+    if text.is_empty() {
+        return None;
+    }
+
     let name = RunName::parse(text);
     assert!(name.is_some(), "{REPLAY}={text}: must be from a report, such as lost-reply.1.2");
     name

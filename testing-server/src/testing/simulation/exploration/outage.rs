@@ -24,7 +24,8 @@ impl Explorer {
     /// [`Variant::FailedConnect`], the network of that client fails, too.
     pub(in crate::testing::simulation) fn client_added(&self, link: &Arc<SimulatedLink>) {
         let mut state = self.lock();
-        if let Some(server) = state.refuge {
+        // Only one session is meant to expire, so a new client avoids a server that is cut off.
+        if let Some(server) = state.fallback_server {
             link.prefer(server);
         }
 
@@ -34,6 +35,7 @@ impl Explorer {
             return;
         }
         state.next_link = Some(link.client);
+        // `extend_description` takes the lock again.
         drop(state);
 
         if self.name.variant == Some(Variant::FailedConnect) {
@@ -68,8 +70,10 @@ impl Injector<'_> {
                     () = self.outlast_sessions() => {}
                 }
             }
+            // The first step has stalled the link already.
             None => self.outlast_sessions().await,
         }
+
         self.link.repair_after_loss();
         self.explorer.lock().in_outage = None;
 
@@ -81,7 +85,9 @@ impl Injector<'_> {
         }
     }
 
+    /// Waits until the client's sessions have expired, and contenders have had time to act.
     async fn outlast_sessions(&self) {
+        // This must be checked before the expiry, which deletes the nodes.
         let can_lose_nodes = self.dispensable_server().is_some() && self.has_ephemeral_nodes();
 
         // A container can be empty from the start, or lose its last child with the session, or lose
@@ -105,9 +111,11 @@ impl Injector<'_> {
         owners.any(|owner| sessions.contains(&owner))
     }
 
+    /// Keeps the network of the program's next client down until its `connect` has failed.
     async fn await_failed_connect(&self) {
         let Some(client) = self.explorer.lock().next_link else { return };
         let link = &self.world.links()[client];
+
         // The outage also ends if the client keeps trying.
         let _ = timeout(CONNECT_WAIT_MAX, link.until_abandoned()).await;
         link.repair_after_loss();
@@ -135,6 +143,7 @@ impl Injector<'_> {
 fn empty_containers(server: &TestingServer) -> Vec<String> {
     let engine = server.shared().lock();
     let tree = &engine.core.replica.tree;
+
     let mut paths = Vec::new();
     for node in tree.reapable_nodes().map(|id| tree.at(id)) {
         let is_container = matches!(OwnerKind::of(node.owner), OwnerKind::Container);

@@ -102,22 +102,24 @@ impl World {
         F: Future<Output: Send> + Send + 'static,
     {
         let (number, program) = self.add_program();
-        let servers = self.cluster().connect_string();
-        let servers: Vec<_> =
-            servers.split(',').map(|host| format!("{PREFIX}{number}.{host}")).collect();
-        let task = program.enter(|| self.reporting_panics(main(servers.join(",")).boxed()));
+        let servers = program_connect_string(number, &self.cluster().connect_string());
+        // `main` can create clients and tasks before it returns its future. They belong to the
+        // program, too.
+        let future = program.enter(|| self.reporting_panics(main(servers).boxed()));
+
         let explorer = self.explorer().cloned();
         let task = tokio::spawn(async move {
-            let task = async {
+            let observed = async {
                 match &explorer {
-                    Some(explorer) => explorer.threads.observe(task).await,
-                    None => task.await,
+                    Some(explorer) => explorer.threads.observe(future).await,
+                    None => future.await,
                 }
             };
+            // A crashed program is never polled again, so its future would not end by itself.
             let output = tokio::select! {
                 biased;
                 () = program.crashed() => None,
-                output = task => Some(output),
+                output = observed => Some(output),
             };
 
             program.set_returned();
@@ -126,6 +128,7 @@ impl World {
             }
             output
         });
+
         RunningProgram { task, world: AssertUnwindSafe(self.clone()), number }
     }
 
@@ -135,7 +138,10 @@ impl World {
     ///
     /// Outside an exploration, returns whether any fault was [injected](Self::injected).
     pub fn has_fault(&self) -> bool {
-        self.explorer().map_or_else(|| !self.injected().is_empty(), |explorer| explorer.has_fault())
+        match self.explorer() {
+            Some(explorer) => explorer.has_fault(),
+            None => !self.injected().is_empty(),
+        }
     }
 }
 
@@ -144,4 +150,10 @@ impl World {
 pub(in crate::testing::simulation) fn split_host(host: &HostPort) -> Option<(usize, HostPort)> {
     let (number, server) = host.host().strip_prefix(PREFIX)?.split_once('.')?;
     Some((number.parse().ok()?, HostPort::new(server, host.port())))
+}
+
+/// Returns the connect string `servers`, with the number of a program in each host name.
+fn program_connect_string(number: usize, servers: &str) -> String {
+    let hosts: Vec<_> = servers.split(',').map(|host| format!("{PREFIX}{number}.{host}")).collect();
+    hosts.join(",")
 }

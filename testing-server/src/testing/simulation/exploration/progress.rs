@@ -23,7 +23,7 @@ impl Progress {
     /// Prints a line if one is due. `stage` names the runs that are counted.
     pub(super) fn show(&mut self, stage: &str, done: usize, total: usize) {
         let elapsed = self.started_at.elapsed();
-        if !self.take_turn(elapsed) {
+        if !self.advance_if_due(elapsed) {
             return;
         }
 
@@ -37,7 +37,7 @@ impl Progress {
     }
 
     /// Returns whether a line is due, and then postpones the next one.
-    fn take_turn(&mut self, elapsed: Duration) -> bool {
+    fn advance_if_due(&mut self, elapsed: Duration) -> bool {
         let is_due = elapsed >= self.due;
         if is_due {
             self.due = elapsed + INTERVAL;
@@ -70,7 +70,7 @@ mod tests {
     fn progress_is_silent_at_first_and_never_catches_up_after_a_long_run() {
         let mut progress = Progress::start();
         let mut seconds = vec![0, 9, 10, 11, 19, 20, 75, 76, 84, 85];
-        seconds.retain(|&second| progress.take_turn(Duration::from_secs(second)));
+        seconds.retain(|&second| progress.advance_if_due(Duration::from_secs(second)));
         assert_eq!(seconds, [10, 20, 75, 85]);
     }
 }

@@ -58,57 +58,90 @@ impl Sent {
 /// Returns a request's description without the numbers and GUIDs in its paths, which differ between
 /// runs and between the rounds of a loop.
 pub(super) fn shape(description: &str) -> String {
-    let parts = description.split_inclusive(['/', '-', '_', ' ']);
-    let parts = parts.map(|part| match part.contains(|c: char| c.is_ascii_digit()) {
-        true => part.replace(|c: char| c.is_ascii_hexdigit(), ""),
-        false => part.to_owned(),
-    });
-    parts.collect()
+    let mut shape = String::new();
+    for part in description.split_inclusive(['/', '-', '_', ' ']) {
+        // Words have the letters of hexadecimal digits, too, so a part without a digit stays.
+        if part.contains(|c: char| c.is_ascii_digit()) {
+            shape.extend(part.chars().filter(|c| !c.is_ascii_hexdigit()));
+        } else {
+            shape.push_str(part);
+        }
+    }
+    shape
 }
 
 /// Returns the pairs that begin with the fault `first`, whose run has sent the requests `faulty`.
-/// The recovery consists of the requests that the `baseline` run lacks, each with the next one.
-pub(super) fn pairs(first: Target, baseline: &[Sent], faulty: &[Sent], in_any: bool) -> Vec<Pair> {
+pub(super) fn pairs(
+    first: Target,
+    baseline: &[Sent],
+    faulty: &[Sent],
+    in_any_program: bool,
+) -> Vec<Pair> {
+    let mut recovery = recovery_requests(baseline, faulty, in_any_program);
+    recovery.truncate(REQUESTS_MAX);
+
+    let mut pairs = Vec::new();
+    for (before, sent) in recovery {
+        for kind in second_faults(before.request_kind, sent.request_kind) {
+            let second = Target { kind, client: sent.client, number: sent.number };
+            let shapes = [before.shape.clone(), sent.shape.clone()];
+            pairs.push(Pair { targets: [first, second], shapes });
+        }
+    }
+    pairs
+}
+
+/// Returns the requests of a recovery, each after its client's previous request. The recovery
+/// consists of the requests that the `baseline` run lacks, each with the next one.
+fn recovery_requests<'a>(
+    baseline: &[Sent],
+    faulty: &'a [Sent],
+    in_any_program: bool,
+) -> Vec<(&'a Sent, &'a Sent)> {
     let mut unmatched = BTreeMap::<_, usize>::new();
     for sent in baseline {
         *unmatched.entry((sent.client, &sent.shape)).or_default() += 1;
     }
+
     let mut previous = BTreeMap::new();
     let mut recovery = Vec::new();
     for sent in faulty {
+        // Each request of the baseline matches only one, so a retry counts as new.
         let count = unmatched.entry((sent.client, &sent.shape)).or_default();
         let is_new = *count == 0;
         *count = count.saturating_sub(1);
+
         let Some((before, was_new)) = previous.insert(sent.client, (sent, is_new)) else {
+            // A client's first request is its handshake, which gets no second fault.
             continue;
         };
+
         let may_fail = match sent.phase {
             Phase::Before => false,
             Phase::AfterOwnFault => true,
-            Phase::AfterOthersFault => in_any,
+            Phase::AfterOthersFault => in_any_program,
         };
-        if may_fail && sent.request_kind != RequestKind::Session && (is_new || was_new) {
+        let is_recovery = is_new || was_new;
+        // The client repeats the requests for its session by itself.
+        if may_fail && is_recovery && sent.request_kind != RequestKind::Session {
             recovery.push((before, sent));
         }
     }
-    let pairs = recovery.into_iter().take(REQUESTS_MAX).flat_map(|(before, sent)| {
-        second_faults(before.request_kind, sent.request_kind).map(move |kind| Pair {
-            targets: [first, Target { kind, client: sent.client, number: sent.number }],
-            shapes: [before.shape.clone(), sent.shape.clone()],
-        })
-    });
-    pairs.collect()
+    recovery
 }
 
-/// Leaves out faults that have the same effect as another one: a read whose reply is lost is a lost
-/// request, and a crash leaves other data than an earlier crash only after a write.
-fn second_faults(
-    before: RequestKind,
-    request_kind: RequestKind,
-) -> impl Iterator<Item = FaultKind> {
-    let lost_reply = (request_kind == RequestKind::Write).then_some(FaultKind::LostReply);
-    let crash = (before == RequestKind::Write).then_some(FaultKind::Crash);
-    [Some(FaultKind::LostRequest), lost_reply, crash].into_iter().flatten()
+/// Returns the second faults for a request, without those that have the same effect as another one.
+fn second_faults(before: RequestKind, request_kind: RequestKind) -> Vec<FaultKind> {
+    let mut faults = vec![FaultKind::LostRequest];
+    // A read whose reply is lost is a lost request.
+    if request_kind == RequestKind::Write {
+        faults.push(FaultKind::LostReply);
+    }
+    // A crash leaves other data than an earlier crash only after a write.
+    if before == RequestKind::Write {
+        faults.push(FaultKind::Crash);
+    }
+    faults
 }
 
 /// Returns at most `limit` pairs, with the simplest faults first. Pairs with the same kinds of
@@ -118,13 +151,16 @@ pub(super) fn choose(mut pairs: Vec<Pair>, limit: usize, random: &mut Random) ->
     pairs.sort_by_key(|pair| pair.targets[0]);
     random.shuffle(&mut pairs);
 
+    // The rank of a pair is its position in its group.
     let mut groups = BTreeMap::<_, usize>::new();
-    let ranked = pairs.iter().map(|Pair { targets, shapes }| {
-        let count = groups.entry((targets.map(|target| target.kind), shapes)).or_default();
+    let mut ranked = Vec::new();
+    for Pair { targets, shapes } in &pairs {
+        let kinds = targets.map(|target| target.kind);
+        let count = groups.entry((kinds, shapes)).or_default();
         *count += 1;
-        (*count, *targets)
-    });
-    let mut ranked: Vec<_> = ranked.collect();
+        ranked.push((*count, *targets));
+    }
+    // The sort is stable, so the seed decides among the pairs of one rank.
     ranked.sort_by_key(|(rank, _)| *rank);
 
     let mut chosen: Vec<_> = ranked.into_iter().take(limit).map(|(_, targets)| targets).collect();

@@ -72,6 +72,7 @@ impl fmt::Display for Explored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { requests, possible_runs, runs, faults, possible_pairs, pairs, .. } = self;
         write!(f, "explored {requests} requests: {} runs passed with a fault", faults.len())?;
+
         if *runs > faults.len() {
             write!(f, ", and {} did not reach their fault", runs - faults.len())?;
         }
@@ -111,11 +112,11 @@ pub(in crate::testing::simulation) struct FailedRun {
 }
 
 impl FailedRun {
-    /// Returns the first lines of the report. `said` is the message of the failure.
-    pub(in crate::testing::simulation) fn summary(&self, said: &str) -> String {
+    /// Returns the first lines of the report. `message` is that of the failure.
+    pub(in crate::testing::simulation) fn summary(&self, message: &str) -> String {
         // A fault may have led the program there, but is not what is wrong.
         if self.is_unsupported {
-            return format!("the test cannot be explored: {said}");
+            return format!("the test cannot be explored: {message}");
         }
 
         let mut lines = Vec::new();
@@ -145,7 +146,7 @@ impl FailedRun {
             lines.push("this run has other latencies than the first one".to_owned());
         }
 
-        let mut summary = self.headline(said);
+        let mut summary = self.headline(message);
         for line in lines {
             summary.push('\n');
             summary.push_str(&shorten_guids(&line));
@@ -154,14 +155,14 @@ impl FailedRun {
     }
 
     /// Says what has failed. The simulation's own messages already have the test as their subject.
-    fn headline(&self, said: &str) -> String {
+    fn headline(&self, message: &str) -> String {
         const NO_FAULT: &str = "the test fails before exploration has injected a fault";
 
-        match said.strip_prefix("the test has ") {
+        match message.strip_prefix("the test has ") {
             Some(rest) if self.faults.is_empty() => format!("{NO_FAULT}: it has {rest}"),
-            None if self.faults.is_empty() => format!("{NO_FAULT}: {said}"),
-            Some(_) => said.to_owned(),
-            None => format!("the test fails: {said}"),
+            None if self.faults.is_empty() => format!("{NO_FAULT}: {message}"),
+            Some(_) => message.to_owned(),
+            None => format!("the test fails: {message}"),
         }
     }
 
@@ -198,17 +199,23 @@ impl fmt::Display for Meanwhile {
         if self.0.is_empty() {
             return f.write_str("\n  meanwhile, no other client sent a request");
         }
+
+        // The sort is stable, so it selects the earliest writes, and then the earliest reads.
         let mut shown: Vec<_> = self.0.iter().enumerate().collect();
         shown.sort_by_key(|(_, (_, is_write))| !is_write);
         shown.truncate(STEPS_SHOWN);
-        shown.sort_unstable();
+
+        // The report lists them in the order in which they were sent.
+        shown.sort_unstable_by_key(|(position, _)| *position);
         for (_, (description, _)) in &shown {
             write!(f, "\n  meanwhile, {description}")?;
         }
-        match self.0.len() - shown.len() {
-            0 => Ok(()),
-            more => write!(f, "\n  the timeline has at least {more} more requests"),
+
+        let more = self.0.len() - shown.len();
+        if more > 0 {
+            write!(f, "\n  the timeline has at least {more} more requests")?;
         }
+        Ok(())
     }
 }
 

@@ -62,6 +62,7 @@ impl RunName {
         let first = Target::parse(first)?;
         name.targets.push(first);
 
+        // A second fault or a variant follows the `+`. No run has both.
         match Target::parse(rest) {
             Some(second) if FaultKind::OF_RECOVERY.contains(&second.kind) => {
                 name.targets.push(second);

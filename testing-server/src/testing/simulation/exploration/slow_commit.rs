@@ -26,7 +26,8 @@ impl Injector<'_> {
         cluster.ids().into_iter().find(|id| *id != leader && *id != own && self.is_serving(*id))
     }
 
-    /// The first step has stalled the replies.
+    /// Slows the leader's links, and moves the client to another follower while its write is in
+    /// flight. The first step has stalled the replies.
     pub(super) async fn slow_commit(&self) {
         let leader = self.world.cluster().current_leader();
         let Some((leader, next)) = leader.zip(self.other_follower()) else {
@@ -47,6 +48,7 @@ impl Injector<'_> {
              server did not have that write yet"
         ));
 
+        // A write takes four delays.
         sleep(4 * LATENCY).await;
         self.slow_links_of(leader, Duration::ZERO);
     }

@@ -10,7 +10,7 @@ use super::fault_kind::{FaultKind, Target};
 use super::progress::{Progress, print_uncaptured};
 use super::recovery::{self, Pair, RequestKind, Sent};
 use super::report::{Explored, FailedRun};
-use super::run_name::RunName;
+use super::run_name::{RunName, Variant};
 use super::{REPLAY, extras, limits};
 use crate::testing::simulation::hooks::without_output;
 use crate::testing::simulation::shrink::is_same;
@@ -40,7 +40,8 @@ struct Failed {
     recording: Arc<Recording>,
 }
 
-type Passed<T = ()> = Result<T, Box<Failed>>;
+/// The result of one run or several. The first failure ends the exploration.
+type RunResult<T = ()> = Result<T, Box<Failed>>;
 
 impl<'a, 'test> Exploration<'a, 'test> {
     pub(super) fn new(simulation: &'a Simulation, test: &'a Test<'test>) -> Self {
@@ -77,14 +78,15 @@ impl<'a, 'test> Exploration<'a, 'test> {
         Ok(self.explored)
     }
 
+    /// Makes the runs of all stages.
+    ///
     /// Extra faults come last, so that they do not replace the report of an earlier stage.
-    fn all_stages(&mut self) -> Passed {
+    fn all_stages(&mut self) -> RunResult {
         let seed = self.simulation.seed;
         let baseline = self.baseline(0)?;
-        let possible = baseline.lock().possible.clone();
+        let mut basic = baseline.lock().possible.clone();
         let sent = baseline.lock().sent.clone();
-        let (mut extra, mut basic): (Vec<_>, Vec<_>) =
-            possible.into_iter().partition(|target| target.kind.is_extra());
+        let mut extra: Vec<_> = basic.extract_if(.., |target| target.kind.is_extra()).collect();
 
         // Only the run with the lost reply shows whether a slow commit can matter.
         extra.retain(|target| target.kind != FaultKind::SlowCommit);
@@ -105,22 +107,18 @@ impl<'a, 'test> Exploration<'a, 'test> {
         own_steps_first(&mut singles, &sent);
         pairs.extend(self.single_faults(&singles, &sent)?);
 
-        self.explored.possible_pairs = pairs.len();
-        if let Some(pair) = pairs.first() {
-            self.call_for(&RunName::new(&pair.targets));
-        }
-        let pairs = recovery::choose(pairs, pairs_max, &mut Random::new(seed));
-        self.pairs(&pairs)?;
+        let pairs_made = self.second_faults(pairs, pairs_max)?;
 
-        let allowed = extra.into_iter().filter(|target| limits.allows(target.kind));
-        let extra = allowed.map(|target| RunName::new(&[target])).collect();
-        let room = limits.extra_room(&singles, pairs.len());
-        let room_left = self.extra_faults(extra, room)?;
+        extra.retain(|target| limits.allows(target.kind));
+        let extra_runs = extra.into_iter().map(|target| RunName::new(&[target])).collect();
+        let room = limits.extra_room(&singles, pairs_made);
+        let room_left = self.extra_faults(extra_runs, room)?;
+
         self.other_schedules(room_left)
     }
 
     /// Makes the run without a fault, which shows where faults are possible.
-    fn baseline(&mut self, schedule: u32) -> Passed<Arc<Explorer>> {
+    fn baseline(&mut self, schedule: u32) -> RunResult<Arc<Explorer>> {
         let baseline = self.run(&RunName { schedule, ..RunName::default() })?;
         let state = baseline.lock();
         assert!(
@@ -134,6 +132,7 @@ impl<'a, 'test> Exploration<'a, 'test> {
         self.explored.possible_runs =
             state.possible.iter().filter(|target| !target.kind.is_extra()).count();
 
+        // A pass proves little if the programs only open and close sessions.
         let has_operation = state.sent.iter().any(|sent| sent.request_kind != RequestKind::Session);
         let has_write = state.possible.iter().any(|target| target.kind == FaultKind::LateWrite);
         if !has_operation && !has_write {
@@ -150,9 +149,10 @@ impl<'a, 'test> Exploration<'a, 'test> {
         targets: Vec<Target>,
         share: usize,
         baseline: &[Sent],
-    ) -> Passed<Vec<Pair>> {
+    ) -> RunResult<Vec<Pair>> {
         let targets = limits::sample(targets, |target| target.kind, share, self.simulation.seed);
         let pairs = self.single_faults(&targets, baseline)?;
+        // With their own limit, the variants wait for the stage of extra faults.
         if self.simulation.limits.has_extra_limit() {
             return Ok(pairs);
         }
@@ -169,22 +169,23 @@ impl<'a, 'test> Exploration<'a, 'test> {
     }
 
     /// Tries each target, and returns the pairs that the recoveries call for.
-    fn single_faults(&mut self, targets: &[Target], baseline: &[Sent]) -> Passed<Vec<Pair>> {
+    fn single_faults(&mut self, targets: &[Target], baseline: &[Sent]) -> RunResult<Vec<Pair>> {
         let in_any_program = self.simulation.limits.second_fault_in_any_program;
         let mut pairs = Vec::new();
         for (done, &target) in targets.iter().enumerate() {
             self.progress.show("runs with one fault", done, targets.len());
             let run = match self.run(&RunName::new(&[target])) {
                 Ok(run) => run,
+                // The report of a delay already shows what other clients did meanwhile.
                 Err(failed) if target.kind.is_delay() => return Err(failed),
                 Err(failed) => return Err(self.prefer_race(failed, targets)),
             };
 
             self.explored.runs += 1;
-            if let Some(fault) = run.faults().pop() {
-                self.explored.faults.push(fault);
-                pairs.extend(recovery::pairs(target, baseline, &run.lock().sent, in_any_program));
-            }
+            // A run that takes another course than the baseline can end before its fault.
+            let Some(fault) = run.faults().pop() else { continue };
+            self.explored.faults.push(fault);
+            pairs.extend(recovery::pairs(target, baseline, &run.lock().sent, in_any_program));
         }
         Ok(pairs)
     }
@@ -193,6 +194,7 @@ impl<'a, 'test> Exploration<'a, 'test> {
     /// `failed`. Nearly each fault takes time, and so can expose a race. A report that named only
     /// that fault would send the reader to the program's error handling.
     fn prefer_race(&mut self, failed: Box<Failed>, targets: &[Target]) -> Box<Failed> {
+        // No fault is the cause if the test does something that no simulation can do.
         if failed.run.is_unsupported {
             return failed;
         }
@@ -213,20 +215,29 @@ impl<'a, 'test> Exploration<'a, 'test> {
         failed
     }
 
-    fn pairs(&mut self, pairs: &[[Target; 2]]) -> Passed {
+    /// Tries at most `limit` of the possible pairs of faults. Returns the number of runs.
+    fn second_faults(&mut self, possible: Vec<Pair>, limit: usize) -> RunResult<usize> {
+        self.explored.possible_pairs = possible.len();
+        // All pairs are one kind of run, so the first one stands for all.
+        if let Some(pair) = possible.first() {
+            self.call_for(&RunName::new(&pair.targets));
+        }
+
+        let pairs = recovery::choose(possible, limit, &mut Random::new(self.simulation.seed));
         for (done, pair) in pairs.iter().enumerate() {
             self.progress.show("runs with two faults", done, pairs.len());
             let faults = self.run(&RunName::new(pair))?.faults();
+            // A run that has not reached both faults is not reported as a pair.
             if let Ok(both) = <[String; 2]>::try_from(faults) {
                 self.explored.pairs.push(both);
             }
         }
-        Ok(())
+        Ok(pairs.len())
     }
 
     /// Makes these runs, and those of all variants that are called for, as far as there is `room`.
     /// Returns the room that is left.
-    fn extra_faults(&mut self, mut names: Vec<RunName>, mut room: usize) -> Passed<usize> {
+    fn extra_faults(&mut self, mut names: Vec<RunName>, mut room: usize) -> RunResult<usize> {
         // A variant has no variants, so there are at most two rounds.
         loop {
             names.append(&mut self.variants);
@@ -235,18 +246,18 @@ impl<'a, 'test> Exploration<'a, 'test> {
             }
 
             self.explored.possible_extras += names.len();
-            names.iter().for_each(|name| self.call_for(name));
+            for name in &names {
+                self.call_for(name);
+            }
 
-            let kind =
-                |name: &RunName| (name.targets.first().map(|first| first.kind), name.variant);
-            let chosen =
-                limits::sample(std::mem::take(&mut names), kind, room, self.simulation.seed);
+            let candidates = std::mem::take(&mut names);
+            let chosen = limits::sample(candidates, fault_and_variant, room, self.simulation.seed);
             room -= chosen.len();
             self.try_extras(&chosen)?;
         }
     }
 
-    fn try_extras(&mut self, names: &[RunName]) -> Passed {
+    fn try_extras(&mut self, names: &[RunName]) -> RunResult {
         for (done, name) in names.iter().enumerate() {
             self.progress.show(&extras::stage_name(name.schedule), done, names.len());
             let faults = self.run(name)?.faults();
@@ -257,7 +268,8 @@ impl<'a, 'test> Exploration<'a, 'test> {
 
     /// Repeats the late writes with other latencies. They decide which program gets which lock or
     /// item, and so whether a late write meets a successor that it can harm.
-    fn other_schedules(&mut self, room: usize) -> Passed {
+    fn other_schedules(&mut self, room: usize) -> RunResult {
+        // A late write can harm only a successor, and this test has shown none.
         if !self.has_successor {
             return Ok(());
         }
@@ -270,6 +282,8 @@ impl<'a, 'test> Exploration<'a, 'test> {
             if room == 0 {
                 break;
             }
+
+            // Other latencies can lead to other writes, so each schedule has its own baseline.
             let baseline = self.run(&RunName { schedule, ..RunName::default() })?;
             let late_writes = extras::late_writes(&baseline);
             room = self.extra_faults(late_writes, room)?;
@@ -282,8 +296,9 @@ impl<'a, 'test> Exploration<'a, 'test> {
     }
 
     /// Makes the one run that the environment names.
-    fn replay(&mut self, name: &RunName) -> Passed {
+    fn replay(&mut self, name: &RunName) -> RunResult {
         let baseline = self.baseline(name.schedule)?;
+        // The run `no-fault` is the baseline itself.
         let Some(first) = name.targets.first() else { return Ok(()) };
         assert!(
             baseline.lock().possible.contains(first),
@@ -299,6 +314,7 @@ impl<'a, 'test> Exploration<'a, 'test> {
              changed, or takes another course each time"
         );
 
+        // The result counts the run in the stage to which it belongs.
         match <[String; 2]>::try_from(faults) {
             Ok(pair) => {
                 self.explored.possible_pairs = 1;
@@ -318,7 +334,7 @@ impl<'a, 'test> Exploration<'a, 'test> {
 
     /// Makes a run. Each is recorded, because a repetition of ordinary code may take another
     /// course.
-    fn run(&mut self, name: &RunName) -> Passed<Arc<Explorer>> {
+    fn run(&mut self, name: &RunName) -> RunResult<Arc<Explorer>> {
         let explorer = Arc::new(Explorer::new(name.clone()));
         let recording = Arc::new(Recording::default());
         let outcome = self.simulation.run_with(self.test, Some(&recording), Some(&explorer));
@@ -332,11 +348,13 @@ impl<'a, 'test> Exploration<'a, 'test> {
                 return Err(Box::new(Failed { failure, run, recording }));
             }
         };
+
         if let Some(file) = self.simulation.requested_timeline() {
             self.simulation.draw_passed(&file, &recording, finished.elapsed);
         }
 
         self.coverage.note_tried(name);
+        // What this run has shown decides which extra runs are made.
         self.variants.extend(extras::variants(&explorer));
         self.has_successor |= explorer.lock().successor_writes > 0;
         Ok(explorer)
@@ -360,6 +378,12 @@ impl<'a, 'test> Exploration<'a, 'test> {
     }
 }
 
+/// Returns the kind of an extra run, by which a sample is spread.
+fn fault_and_variant(name: &RunName) -> (Option<FaultKind>, Option<Variant>) {
+    let fault = name.targets.first().map(|first| first.kind);
+    (fault, name.variant)
+}
+
 /// Orders single faults so that the first failure names a step of the user's own program. A fault
 /// at any concurrent request can also stop a program between two of its writes to other systems.
 /// Recipes remove their watches in the background, so those requests are often concurrent.
@@ -368,6 +392,7 @@ fn own_steps_first(targets: &mut [Target], baseline: &[Sent]) {
         baseline.iter().filter(|sent| sent.operation() == "remove_watches").collect();
     let is_at_removal = |target: &Target| {
         let is_at = |sent: &&Sent| sent.client == target.client && sent.number == target.number;
+        // Events, writes and pings have their own numbers.
         FaultKind::OF_OPERATION.contains(&target.kind) && removals.iter().any(is_at)
     };
 

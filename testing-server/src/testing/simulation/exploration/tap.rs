@@ -20,6 +20,10 @@ use crate::testing::simulation::timeline::describe_request;
 /// reply. The client gives up its connection after two thirds.
 const SILENCE_PERCENT: u32 = 60;
 
+/// The number of bytes of the length before each frame, and of the xid at the start of a request.
+const LENGTH_PREFIX_LEN: usize = 4;
+const XID_LEN: usize = 4;
+
 /// The data that a tap lets pass.
 #[derive(Debug, Default)]
 pub(in crate::testing::simulation) struct Passed {
@@ -80,44 +84,63 @@ impl Tap {
     ) -> Passed {
         let mut data = std::mem::take(&mut self.incomplete[direction as usize]);
         data.extend_from_slice(bytes);
+
+        // No frame is so long that its length begins with a letter.
         self.is_four_letter_word |= data.first().is_some_and(u8::is_ascii_lowercase);
         if self.is_four_letter_word {
             return Passed { bytes: data, ..Passed::default() };
         }
+
         let now = self.link.journal.elapsed();
-        let (mut end, mut late, mut is_cut) = (0, None, false);
+        let mut passed = Passed::default();
+        // The end of the frames that pass, and the start and delay of a late request among them.
+        let mut end = 0;
+        let mut late_request = None;
         while let Ok(Some(frame)) = Decoder::new(&data[end..]).buffer() {
-            let kind = self.observe(direction, frame);
-            is_cut = kind.is_some_and(FaultKind::cuts);
-            if is_cut {
+            let fault = self.observe(direction, frame);
+            if fault.is_some_and(FaultKind::cuts) {
+                // This frame is lost with the connection, and so are those behind it.
+                passed.is_cut = true;
                 break;
             }
-            if kind == Some(FaultKind::LateRequest) {
-                let until = self.last_sent + self.timeout * SILENCE_PERCENT / 100;
-                late = Some((end, until.saturating_sub(now)));
+            if fault == Some(FaultKind::LateRequest) {
+                // The reply to the previous frame is the last one that the client gets meanwhile.
+                let arrival = self.last_sent + self.timeout * SILENCE_PERCENT / 100;
+                late_request = Some((end, arrival.saturating_sub(now)));
             }
+
             if direction == Direction::ToServer {
                 self.last_sent = now;
             }
-            end += 4 + frame.len();
+            end += LENGTH_PREFIX_LEN + frame.len();
         }
+
         self.incomplete[direction as usize] = data.split_off(end);
-        let late = late.map(|(start, delay)| (data.split_off(start), delay));
-        Passed { bytes: data, late, is_cut }
+        // A connection keeps its order, so the frames behind a late request are late, too.
+        if let Some((start, delay)) = late_request {
+            passed.late = Some((data.split_off(start), delay));
+        }
+        passed.bytes = data;
+        passed
     }
 
     /// Returns the fault that has begun at a frame.
     fn observe(&mut self, direction: Direction, frame: &[u8]) -> Option<FaultKind> {
-        let is_handshake = !std::mem::replace(&mut self.has_handshake[direction as usize], true);
-        let xid = Decoder::new(frame).read().ok().map(Xid).filter(|_| !is_handshake);
+        // The first frame in each direction is the handshake. All others begin with an xid.
+        let is_handshake = !self.has_handshake[direction as usize];
+        self.has_handshake[direction as usize] = true;
+        let xid = if is_handshake { None } else { Decoder::new(frame).read().ok().map(Xid) };
+
         let is_ping = xid == Some(Xid::PING);
-        let (kind, place) = match direction {
+        let due = match direction {
             Direction::ToServer if is_ping => self.ping(),
             Direction::ToClient if is_ping => None,
             Direction::ToServer => self.request(xid, frame),
             Direction::ToClient if xid == Some(Xid::NOTIFICATION) => self.event(frame),
             Direction::ToClient => self.reply(xid, frame),
-        }?;
+        };
+        let (kind, place) = due?;
+
         let what = place.what.clone();
         let number = self.explorer.begin(&self.link, kind, place)?;
         first_step(&self.explorer, &self.link, number, kind, &what);
@@ -128,10 +151,12 @@ impl Tap {
     fn request(&mut self, xid: Option<Xid>, frame: &[u8]) -> Option<(FaultKind, Place)> {
         let is_under_test = self.link.program.is_under_test;
         if !is_under_test {
+            // The injector waits for the replies to these requests before it kills the leader.
             self.set_test_requests(self.test_requests + 1);
         }
 
         let request = read_request(xid, frame)?;
+        // A request that only manages a session is not listed in a report, and shows no contender.
         if request.request_kind != RequestKind::Session {
             let client = self.link.client;
             let description = format!("client {client} sent `{}`", request.description);
@@ -141,6 +166,7 @@ impl Tap {
             state.note_meanwhile(client, description, is_write);
             state.note_contender(&self.link);
         }
+        // The test's own clients get no faults.
         if !is_under_test {
             return None;
         }
@@ -148,6 +174,7 @@ impl Tap {
         let place = self.place(&request.description);
         let kind = self.explorer.request(&self.link, &request, &place)?;
         if kind.awaits_reply() {
+            // The request must reach its server first. `reply` returns the fault.
             self.awaited = Some((xid, kind, place));
             return None;
         }
@@ -159,11 +186,14 @@ impl Tap {
         if !self.link.program.is_under_test {
             self.set_test_requests(self.test_requests.saturating_sub(1));
         }
+
+        // The delay of a late request depends on the timeout that the handshake grants.
         if xid.is_none()
             && let Ok(ConnectResponse { timeout_ms, .. }) = Decoder::new(frame).read()
         {
             self.timeout = Duration::from_millis(timeout_ms.unsigned_abs().into());
         }
+
         let (_, kind, place) = self.awaited.take_if(|(awaited, ..)| *awaited == xid)?;
         Some((kind, place))
     }
@@ -173,10 +203,13 @@ impl Tap {
         if !self.link.program.is_under_test {
             return None;
         }
+
         let mut body = Decoder::new(frame);
         body.read::<ReplyHeader>().ok()?;
         let WatcherEvent { path, .. } = body.read().ok()?;
-        Some((self.explorer.event(self.link.client)?, self.place(&path)))
+
+        let kind = self.explorer.event(self.link.client)?;
+        Some((kind, self.place(&path)))
     }
 
     /// Returns the fault that begins at a ping.
@@ -198,6 +231,7 @@ impl Tap {
 
 impl Drop for Tap {
     fn drop(&mut self) {
+        // The requests of a closed connection get no reply any more.
         self.set_test_requests(0);
     }
 }
@@ -205,23 +239,32 @@ impl Drop for Tap {
 /// Reads a frame of a client. The handshake has no xid.
 fn read_request(xid: Option<Xid>, frame: &[u8]) -> Option<Request<'_>> {
     let Some(xid) = xid else {
-        let (description, request_kind) = ("connect".to_owned(), RequestKind::Session);
         return Some(Request {
-            description,
-            request_kind,
+            description: "connect".to_owned(),
+            request_kind: RequestKind::Session,
             faults: FaultKind::OF_SESSION,
             repeatable: None,
         });
     };
+
     let mut body = Decoder::new(frame);
-    let op = OpCode::try_from(body.read::<RequestHeader>().ok()?.op).ok()?;
+    let header = body.read::<RequestHeader>().ok()?;
+    let op = OpCode::try_from(header.op).ok()?;
     let description = describe_request(op, body.clone());
-    let (request_kind, faults) = match op {
-        OpCode::CloseSession => (RequestKind::Session, FaultKind::OF_SESSION),
-        _ if xid.0 < 0 || op == OpCode::Sasl => (RequestKind::Session, FaultKind::OF_OPERATION),
-        _ if op.is_write() => (RequestKind::Write, FaultKind::OF_OPERATION),
-        _ => (RequestKind::Read, FaultKind::OF_OPERATION),
+
+    let request_kind = match op {
+        OpCode::CloseSession | OpCode::Sasl => RequestKind::Session,
+        // Negative xids are reserved for requests such as `auth` and `setWatches`.
+        _ if xid.0 < 0 => RequestKind::Session,
+        _ if op.is_write() => RequestKind::Write,
+        _ => RequestKind::Read,
     };
+    let faults = match op {
+        OpCode::CloseSession => FaultKind::OF_SESSION,
+        _ => FaultKind::OF_OPERATION,
+    };
+
+    // Reads, checks and `set_data` leave the same nodes and data when they are repeated.
     let is_repeatable = match op {
         OpCode::Multi => {
             let MultiRequest { ops } = body.read().ok()?;
@@ -230,10 +273,8 @@ fn read_request(xid: Option<Xid>, frame: &[u8]) -> Option<Request<'_>> {
         OpCode::SetData => true,
         op => !op.is_write(),
     };
-    Some(Request {
-        description,
-        request_kind,
-        faults,
-        repeatable: frame.get(4..).filter(|_| is_repeatable),
-    })
+    // Each repetition has another xid.
+    let repeatable = if is_repeatable { frame.get(XID_LEN..) } else { None };
+
+    Some(Request { description, request_kind, faults, repeatable })
 }
