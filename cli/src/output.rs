@@ -179,7 +179,7 @@ pub(crate) fn put_data(object: &mut Map<String, Value>, data: &[u8]) {
 
 /// Returns the metadata of a node: for each value its name in zkCli, the value as text, and the
 /// value as JSON.
-pub(crate) fn figures(stat: &Stat) -> [(&'static str, String, Value); 11] {
+pub(crate) fn stat_fields(stat: &Stat) -> [(&'static str, String, Value); 11] {
     let number = |name, number: i64| (name, number.to_string(), json!(number));
     let id = |name, id: String| (name, id.clone(), json!(id));
     let time = |name, ms: i64| (name, znode::utc::iso(ms), json!(ms));
@@ -199,8 +199,8 @@ pub(crate) fn figures(stat: &Stat) -> [(&'static str, String, Value); 11] {
 }
 
 /// Adds the metadata of a node to a JSON object.
-pub(crate) fn put_figures(object: &mut Map<String, Value>, stat: &Stat) {
-    object.extend(figures(stat).map(|(name, _, value)| (name.to_owned(), value)));
+pub(crate) fn put_stat(object: &mut Map<String, Value>, stat: &Stat) {
+    object.extend(stat_fields(stat).map(|(name, _, value)| (name.to_owned(), value)));
 }
 
 #[cfg(test)]

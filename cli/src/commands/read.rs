@@ -4,7 +4,7 @@ use serde_json::{Map, json};
 use znode::{Client, ErrorKind, TreeNode};
 
 use crate::failure::{Failure, exit_code};
-use crate::output::{Output, figures, put_data, put_figures};
+use crate::output::{Output, put_data, put_stat, stat_fields};
 
 /// The arguments of `znode ls`.
 #[derive(Debug, clap::Args)]
@@ -73,7 +73,7 @@ impl Ls {
                 Ok(TreeNode { path, stat, .. }) if out.is_json() => {
                     let mut object = Map::new();
                     object.insert("path".to_owned(), json!(path));
-                    put_figures(&mut object, &stat);
+                    put_stat(&mut object, &stat);
                     out.json(&object.into());
                 }
                 Ok(node) => out.text(&node.path),
@@ -100,7 +100,7 @@ impl Get {
         let mut object = Map::new();
         object.insert("path".to_owned(), json!(self.path));
         put_data(&mut object, &data);
-        put_figures(&mut object, &stat);
+        put_stat(&mut object, &stat);
         out.json(&object.into());
         Ok(())
     }
@@ -115,10 +115,10 @@ impl Stat {
         if out.is_json() {
             let mut object = Map::new();
             object.insert("path".to_owned(), json!(self.path));
-            put_figures(&mut object, &stat);
+            put_stat(&mut object, &stat);
             out.json(&object.into());
         } else {
-            for (name, text, _) in figures(&stat) {
+            for (name, text, _) in stat_fields(&stat) {
                 out.text(&format!("{name} = {text}"));
             }
         }

@@ -7,7 +7,7 @@ use serde_json::{Map, json};
 use znode::{Acl, Client, CreateMode, ErrorKind, Parents, Version};
 
 use crate::failure::{Failure, exit_code};
-use crate::output::{Output, escape, put_figures};
+use crate::output::{Output, escape, put_stat};
 use crate::values::{acl_entry, duration};
 
 /// The arguments of `znode set`.
@@ -112,7 +112,7 @@ impl Set {
         if out.is_json() {
             let mut object = Map::new();
             object.insert("path".to_owned(), json!(self.path));
-            put_figures(&mut object, &stat);
+            put_stat(&mut object, &stat);
             out.json(&object.into());
         }
         Ok(())

@@ -182,7 +182,7 @@ impl ServerCore {
             Command::IsReadOnly => vec![entry("read_only", Json::Flag(self.is_read_only()))],
             Command::LastSnapshot => last_snapshot(facts.last_snapshot),
             Command::Leader => self.leader_entries(),
-            Command::Monitor => self.figures().entries(),
+            Command::Monitor => self.metrics().entries(),
             Command::Observers => self.observer_entries(),
             // The leader has no statistics of its connections to observers.
             Command::Ruok | Command::Snapshot | Command::ObserverStatReset => Map::new(),

@@ -2,19 +2,19 @@
 //! the admin server.
 //!
 //! [`four_letter_words`] and [`commands`] contain the replies, and [`monitor`] the longest of them.
-//! [`figures`] defines the formats of metrics, [`stats`] the counters, [`distribution`] the
+//! [`metrics`] defines the formats of metrics, [`stats`] the counters, [`distribution`] the
 //! quantiles, and [`json`] and [`text`] the formats of values in Java.
 
 #[cfg(feature = "admin")]
 pub(crate) mod commands;
 #[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "used only by four-letter words"))]
 pub(crate) mod distribution;
-#[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "used only by four-letter words"))]
-pub(crate) mod figures;
 pub(crate) mod four_letter_words;
 #[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "used only by four-letter words"))]
 pub(crate) mod json;
 mod members;
+#[cfg_attr(not(feature = "admin"), allow(dead_code, reason = "used only by four-letter words"))]
+pub(crate) mod metrics;
 pub(crate) mod monitor;
 pub(crate) mod stats;
 pub(crate) mod text;

@@ -1,8 +1,8 @@
 //! The metrics of the server, which `mntr` returns.
 
 use super::distribution::Distribution;
-use super::figures::{Figures, Summary};
 use super::four_letter_words::version;
+use super::metrics::{Metrics, Summary};
 use super::text::mean;
 use crate::core::connection::{Connection, TlsState};
 use crate::core::{Replica, ServerCore};
@@ -10,71 +10,71 @@ use crate::core::{Replica, ServerCore};
 impl ServerCore {
     /// Returns the reply to `mntr`.
     pub(super) fn monitor(&self) -> String {
-        self.figures().words()
+        self.metrics().words()
     }
 
     /// Returns all metrics.
-    pub(crate) fn figures(&self) -> Figures {
-        let mut figures = Figures::default();
-        self.put_gauges(&mut figures);
-        self.replica.put_counters(&mut figures);
+    pub(crate) fn metrics(&self) -> Metrics {
+        let mut metrics = Metrics::default();
+        self.put_gauges(&mut metrics);
+        self.replica.put_counters(&mut metrics);
         for name in COUNTERS {
-            figures.counter(name, 0);
+            metrics.counter(name, 0);
         }
         for name in SUMMARIES {
-            figures.summary(name, Summary::Plain, &Distribution::NONE);
+            metrics.summary(name, Summary::Plain, &Distribution::NONE);
         }
         for name in DISTRIBUTIONS {
-            figures.summary(name, Summary::Distribution, &Distribution::NONE);
+            metrics.summary(name, Summary::Distribution, &Distribution::NONE);
         }
-        figures.summary("readlatency", Summary::Distribution, &self.replica.stats.reads);
-        figures.summary("updatelatency", Summary::Distribution, &self.replica.stats.updates);
-        figures.summary("fsynctime", Summary::Plain, &self.replica.stats.syncs);
-        figures.summary("snapshottime", Summary::Plain, &self.replica.stats.snapshots);
-        figures.summary("election_time", Summary::Plain, &self.replica.stats.elections);
-        figures.summary("unavailable_time", Summary::Plain, &self.replica.stats.unavailable);
+        metrics.summary("readlatency", Summary::Distribution, &self.replica.stats.reads);
+        metrics.summary("updatelatency", Summary::Distribution, &self.replica.stats.updates);
+        metrics.summary("fsynctime", Summary::Plain, &self.replica.stats.syncs);
+        metrics.summary("snapshottime", Summary::Plain, &self.replica.stats.snapshots);
+        metrics.summary("election_time", Summary::Plain, &self.replica.stats.elections);
+        metrics.summary("unavailable_time", Summary::Plain, &self.replica.stats.unavailable);
         let as_leader = &self.replica.stats.unavailable_as_leader;
-        figures.summary("leader_unavailable_time", Summary::Plain, as_leader);
-        figures
+        metrics.summary("leader_unavailable_time", Summary::Plain, as_leader);
+        metrics
     }
 
-    fn put_gauges(&self, figures: &mut Figures) {
+    fn put_gauges(&self, metrics: &mut Metrics) {
         let latency = self.replica.stats.latency();
-        figures.text("version", version(self.replica.settings.rules.server_version));
-        figures.text("server_state", self.mode());
-        figures.gauge("ephemerals_count", self.replica.tree.ephemerals().len());
-        figures.gauge("num_alive_connections", self.replica.connections.len());
-        figures.gauge("avg_latency", mean(latency.mean_ms()));
-        figures.gauge("outstanding_requests", self.replica.order.in_progress());
-        figures.gauge("znode_count", self.replica.tree.len() + 1);
+        metrics.text("version", version(self.replica.settings.rules.server_version));
+        metrics.text("server_state", self.mode());
+        metrics.gauge("ephemerals_count", self.replica.tree.ephemerals().len());
+        metrics.gauge("num_alive_connections", self.replica.connections.len());
+        metrics.gauge("avg_latency", mean(latency.mean_ms()));
+        metrics.gauge("outstanding_requests", self.replica.order.in_progress());
+        metrics.gauge("znode_count", self.replica.tree.len() + 1);
         let local = self.replica.sessions.local_count();
-        figures.gauge("global_sessions", self.replica.sessions.iter().count() - local);
-        figures.gauge("local_sessions", local);
-        figures.gauge("non_mtls_remote_conn_count", 0);
-        figures.gauge("non_mtls_local_conn_count", 0);
+        metrics.gauge("global_sessions", self.replica.sessions.iter().count() - local);
+        metrics.gauge("local_sessions", local);
+        metrics.gauge("non_mtls_remote_conn_count", 0);
+        metrics.gauge("non_mtls_local_conn_count", 0);
         let [last, max, min] = self.replica.response_sizes();
-        figures.gauge("last_client_response_size", last);
-        figures.gauge("max_client_response_size", max);
-        figures.gauge("min_client_response_size", min);
-        figures.gauge("packets_sent", self.replica.sent.frames);
-        figures.gauge("packets_received", self.replica.stats.received);
+        metrics.gauge("last_client_response_size", last);
+        metrics.gauge("max_client_response_size", max);
+        metrics.gauge("min_client_response_size", min);
+        metrics.gauge("packets_sent", self.replica.sent.frames);
+        metrics.gauge("packets_received", self.replica.stats.received);
         let drop_share = self.replica.connection_throttle.drop_share();
-        figures.gauge("connection_drop_probability", format_args!("{drop_share:?}"));
-        figures.gauge("watch_count", self.replica.watches.count());
-        figures.gauge("auth_failed_count", self.replica.stats.auth_failed);
-        figures.gauge("min_latency", latency.min_ms());
-        figures.gauge("max_latency", latency.max_ms);
+        metrics.gauge("connection_drop_probability", format_args!("{drop_share:?}"));
+        metrics.gauge("watch_count", self.replica.watches.count());
+        metrics.gauge("auth_failed_count", self.replica.stats.auth_failed);
+        metrics.gauge("min_latency", latency.min_ms());
+        metrics.gauge("max_latency", latency.max_ms);
         // Apache's server also reports -1 if a number is unknown.
         let known = |count: Option<usize>| count.map_or(-1, usize::cast_signed);
-        figures.gauge("open_file_descriptor_count", known(self.replica.open_files.count));
-        figures.gauge("max_file_descriptor_count", known(self.replica.open_files.max));
-        figures.gauge("approximate_data_size", self.replica.tree.data_size());
-        figures.gauge("uptime", self.replica.now.since(self.replica.started).as_millis());
+        metrics.gauge("open_file_descriptor_count", known(self.replica.open_files.count));
+        metrics.gauge("max_file_descriptor_count", known(self.replica.open_files.max));
+        metrics.gauge("approximate_data_size", self.replica.tree.data_size());
+        metrics.gauge("uptime", self.replica.now.since(self.replica.started).as_millis());
         let securing = |connection: &&Connection| connection.tls == TlsState::Securing;
         let securing = self.replica.connections.iter().filter(securing).count();
-        figures.gauge("outstanding_tls_handshake", securing);
+        metrics.gauge("outstanding_tls_handshake", securing);
         if let Some(peer) = &self.peer {
-            peer.put_figures(self.replica.now, figures);
+            peer.put_metrics(self.replica.now, metrics);
         }
     }
 }
@@ -90,28 +90,28 @@ impl Replica {
         }
     }
 
-    fn put_counters(&self, figures: &mut Figures) {
+    fn put_counters(&self, metrics: &mut Metrics) {
         let stats = &self.stats;
         // The length of a frame has four bytes, and so has a four-letter word.
-        figures.counter("bytes_received_count", stats.bytes_received + 4 * stats.received);
-        figures.counter("response_bytes", self.sent.bytes);
-        figures.counter("connection_request_count", stats.handshakes);
-        figures.counter("connection_revalidate_count", stats.revalidated);
-        figures.counter("connection_drop_count", stats.dropped);
-        figures.counter("connection_rejected", stats.rejected);
-        figures.counter("sessionless_connections_expired", stats.sessionless);
-        figures.counter("stale_sessions_expired", stats.expired);
-        figures.counter("looking_count", stats.looking);
-        figures.counter("proposal_count", stats.proposals);
-        figures.counter("commit_count", stats.commits);
-        figures.counter("diff_count", stats.diffs);
-        figures.counter("snap_count", stats.snaps);
-        figures.counter("learner_proposal_received_count", stats.proposals_received);
-        figures.counter("learner_commit_received_count", stats.commits_received);
-        figures.counter("throttled_ops", stats.throttled);
-        figures.counter("large_requests_rejected", stats.large);
-        figures.counter("digest_mismatches_count", stats.digest_mismatches);
-        figures.counter("unsuccessful_handshake", stats.unsuccessful_handshakes);
+        metrics.counter("bytes_received_count", stats.bytes_received + 4 * stats.received);
+        metrics.counter("response_bytes", self.sent.bytes);
+        metrics.counter("connection_request_count", stats.handshakes);
+        metrics.counter("connection_revalidate_count", stats.revalidated);
+        metrics.counter("connection_drop_count", stats.dropped);
+        metrics.counter("connection_rejected", stats.rejected);
+        metrics.counter("sessionless_connections_expired", stats.sessionless);
+        metrics.counter("stale_sessions_expired", stats.expired);
+        metrics.counter("looking_count", stats.looking);
+        metrics.counter("proposal_count", stats.proposals);
+        metrics.counter("commit_count", stats.commits);
+        metrics.counter("diff_count", stats.diffs);
+        metrics.counter("snap_count", stats.snaps);
+        metrics.counter("learner_proposal_received_count", stats.proposals_received);
+        metrics.counter("learner_commit_received_count", stats.commits_received);
+        metrics.counter("throttled_ops", stats.throttled);
+        metrics.counter("large_requests_rejected", stats.large);
+        metrics.counter("digest_mismatches_count", stats.digest_mismatches);
+        metrics.counter("unsuccessful_handshake", stats.unsuccessful_handshakes);
     }
 }
 

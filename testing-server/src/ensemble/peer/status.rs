@@ -3,7 +3,7 @@
 use znode::Moment;
 
 use super::{QuorumPeer, Role};
-use crate::core::admin::figures::Figures;
+use crate::core::admin::metrics::Metrics;
 use crate::ensemble::zab::leader::Phase as LeaderPhase;
 use crate::ensemble::zab::learner::Phase as LearnerPhase;
 
@@ -78,9 +78,9 @@ impl QuorumPeer {
     }
 
     /// Adds the metrics that exist only for members of an ensemble.
-    pub(crate) fn put_figures(&self, now: Moment, figures: &mut Figures) {
-        figures.gauge("quorum_size", self.state.quorums.committed.voters().count());
-        figures.text("peer_state", self.describe());
+    pub(crate) fn put_metrics(&self, now: Moment, metrics: &mut Metrics) {
+        metrics.gauge("quorum_size", self.state.quorums.committed.voters().count());
+        metrics.text("peer_state", self.describe());
 
         let Role::Leading(leader) = &self.role else { return };
         let mut followers = 0;
@@ -94,16 +94,16 @@ impl QuorumPeer {
             }
         }
 
-        figures.gauge("learners", leader.learners().count());
-        figures.gauge("synced_followers", followers);
-        figures.gauge("synced_non_voting_followers", non_voters);
-        figures.gauge("synced_observers", observers);
-        figures.gauge("pending_syncs", leader.pending_syncs());
+        metrics.gauge("learners", leader.learners().count());
+        metrics.gauge("synced_followers", followers);
+        metrics.gauge("synced_non_voting_followers", non_voters);
+        metrics.gauge("synced_observers", observers);
+        metrics.gauge("pending_syncs", leader.pending_syncs());
 
         let uptime = leader.serves_since.map_or(0, |since| now.since(since).as_millis());
-        figures.gauge("leader_uptime", uptime);
-        figures.gauge("last_proposal_size", leader.sizes.last);
-        figures.gauge("max_proposal_size", leader.sizes.max);
-        figures.gauge("min_proposal_size", leader.sizes.min);
+        metrics.gauge("leader_uptime", uptime);
+        metrics.gauge("last_proposal_size", leader.sizes.last);
+        metrics.gauge("max_proposal_size", leader.sizes.max);
+        metrics.gauge("min_proposal_size", leader.sizes.min);
     }
 }

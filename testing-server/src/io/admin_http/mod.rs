@@ -150,12 +150,12 @@ impl Endpoint {
 /// Returns all metrics in the format of Prometheus.
 fn metrics(shared: &Shared) -> String {
     let open_files = open_files();
-    let figures = shared.lock().with_outbox(|core, out| {
+    let metrics = shared.lock().with_outbox(|core, out| {
         (core.replica.sent, core.replica.open_files) = (out.sent(), open_files);
-        core.figures()
+        core.metrics()
     });
     // Clients need not wait for the text.
-    figures.prometheus()
+    metrics.prometheus()
 }
 
 /// Lets a server answer a request for fuzzing: a path with a query, then a header.

@@ -238,18 +238,18 @@ async fn metrics_report_syncs_snapshots_and_open_files() {
     let server = TestingServer::start_with(dir.spec().snap_count(20)).await.unwrap();
     let client = server.connect().await.unwrap();
     create_nodes(&server, &client, 0..40).await;
-    let figure = async |name: &str| -> i64 {
+    let metric = async |name: &str| -> i64 {
         let answer = word(&server, "mntr").await;
         let value = answer.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('\t'));
         value.unwrap().parse().unwrap()
     };
-    assert!(figure("zk_cnt_fsynctime").await >= 40);
+    assert!(metric("zk_cnt_fsynctime").await >= 40);
     // The snapshot is written by another thread.
-    let written = async { while figure("zk_cnt_snapshottime").await == 0 {} };
+    let written = async { while metric("zk_cnt_snapshottime").await == 0 {} };
     timeout(Duration::from_secs(60), written).await.expect("snapshots must be counted");
     if cfg!(target_os = "linux") {
-        let open = figure("zk_open_file_descriptor_count").await;
-        assert!(open > 0 && open <= figure("zk_max_file_descriptor_count").await);
+        let open = metric("zk_open_file_descriptor_count").await;
+        assert!(open > 0 && open <= metric("zk_max_file_descriptor_count").await);
     }
 }
 

@@ -8,10 +8,10 @@ use super::text::mean;
 
 /// All metrics, in output order.
 #[derive(Debug, Default)]
-pub(crate) struct Figures(Vec<Figure>);
+pub(crate) struct Metrics(Vec<Metric>);
 
 #[derive(Debug)]
-struct Figure {
+struct Metric {
     name: String,
     value: Value,
 }
@@ -37,7 +37,7 @@ pub(super) enum Summary {
     Distribution,
 }
 
-impl Figures {
+impl Metrics {
     pub(crate) fn text(&mut self, name: &str, value: &str) {
         self.put(name, Value::Text(value.to_owned()));
     }
@@ -55,7 +55,7 @@ impl Figures {
     }
 
     fn put(&mut self, name: &str, value: Value) {
-        self.0.push(Figure { name: name.to_owned(), value });
+        self.0.push(Metric { name: name.to_owned(), value });
     }
 
     /// Returns the metrics in the format of `mntr`, one number per line.
@@ -74,7 +74,7 @@ impl Figures {
     /// Returns the metrics as entries of the reply to the admin server's command `monitor`.
     pub(super) fn entries(&self) -> Map {
         let mut entries = Map::new();
-        for Figure { name, value } in &self.0 {
+        for Metric { name, value } in &self.0 {
             match value {
                 Value::Text(text) => entries.push((name.clone(), Json::text(text))),
                 Value::Gauge(number) | Value::Counter(number) => {
@@ -92,7 +92,7 @@ impl Figures {
     /// recent measurements are NaN.
     pub(crate) fn prometheus(&self) -> String {
         let mut text = String::new();
-        for Figure { name, value } in &self.0 {
+        for Metric { name, value } in &self.0 {
             let kind = match value {
                 Value::Text(_) => continue,
                 Value::Gauge(_) => "gauge",
@@ -161,19 +161,19 @@ mod tests {
         let mut latency = Distribution::NONE;
         latency.note(1);
         latency.note(4);
-        let mut figures = Figures::default();
-        figures.text("version", "3.9");
-        figures.gauge("avg", "0.5");
-        figures.counter("seen", 7);
-        figures.summary("fast", Summary::Plain, &Distribution::NONE);
-        figures.summary("slow", Summary::Distribution, &latency);
-        let words = figures.words();
+        let mut metrics = Metrics::default();
+        metrics.text("version", "3.9");
+        metrics.gauge("avg", "0.5");
+        metrics.counter("seen", 7);
+        metrics.summary("fast", Summary::Plain, &Distribution::NONE);
+        metrics.summary("slow", Summary::Distribution, &latency);
+        let words = metrics.words();
         for line in ["zk_version\t3.9", "zk_avg\t0.5", "zk_seen\t7", "zk_avg_slow\t2.5"] {
             assert!(words.lines().any(|text| text == line), "{line}: {words}");
         }
         assert_eq!(words.lines().count(), 3 + 5 + 9);
-        assert_eq!(figures.entries().len(), 3 + 5 + 9);
-        let text = figures.prometheus();
+        assert_eq!(metrics.entries().len(), 3 + 5 + 9);
+        let text = metrics.prometheus();
         let samples: Vec<_> = text.lines().filter(|line| !line.starts_with('#')).collect();
         let expected = [
             "avg 0.5",
