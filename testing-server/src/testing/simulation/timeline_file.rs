@@ -36,6 +36,7 @@ fn name(seed: u64) -> String {
     let program = program.file_stem().map(OsStr::to_string_lossy).unwrap_or_default();
     // The test harness names each thread after its test.
     let name = thread.name().filter(|name| *name != "main").unwrap_or(&program);
+
     let is_plain = |c: char| c.is_alphanumeric() || c == '_';
     let name: String = name.chars().map(|c| if is_plain(c) { c } else { '-' }).collect();
     format!("{name}-seed-{seed}.html")
@@ -47,10 +48,8 @@ fn name(seed: u64) -> String {
 /// The file or its directory cannot be written. The message names the file.
 pub(super) fn write(file: &Path, page: &str) -> Result<PathBuf, String> {
     let file = absolute(file).unwrap_or_else(|_| file.to_owned());
-    let written = match file.parent() {
-        Some(directory) => fs::create_dir_all(directory).and_then(|()| fs::write(&file, page)),
-        None => fs::write(&file, page),
-    };
+    let created = file.parent().map_or(Ok(()), fs::create_dir_all);
+    let written = created.and_then(|()| fs::write(&file, page));
     match written {
         Ok(()) => Ok(file),
         Err(error) => Err(format!("cannot write the timeline {}: {error}", file.display())),

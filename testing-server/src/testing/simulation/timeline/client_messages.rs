@@ -2,7 +2,6 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::mem::replace;
 
 use znode::proto::multi::{MultiOp, MultiRequest};
 use znode::proto::replies::{Create2Reply, PathReply};
@@ -46,16 +45,20 @@ impl ClientMessages {
 
     fn read_request(&mut self, frame: &[u8]) -> Result<Description, DecodeError> {
         let mut from = Decoder::new(frame);
-        if !replace(&mut self.has_request, true) {
+        // The first frame is the connect request, which has no header.
+        if !self.has_request {
+            self.has_request = true;
             let ConnectRequest { session_id, timeout_ms, .. } = from.read()?;
             return Ok(Description::new(match session_id {
                 SessionId::NONE => format!("asks for a session, timeout {timeout_ms} ms"),
                 _ => format!("asks to resume session {session_id}"),
             }));
         }
+
         let RequestHeader { xid, op } = from.read()?;
         let op = OpCode::try_from(op)?;
         let description = request(op, &mut from)?;
+        // Pings and other special requests have fixed negative xids, which identify no request.
         if xid.0 > 0 {
             let paths = description.paths.clone();
             self.pending.push_back(Pending { xid, op, paths });
@@ -70,7 +73,9 @@ impl ClientMessages {
 
     fn read_reply(&mut self, frame: &[u8]) -> Result<Description, DecodeError> {
         let mut from = Decoder::new(frame);
-        if !replace(&mut self.has_response, true) {
+        // The first frame is the connect response, which has no header.
+        if !self.has_response {
+            self.has_response = true;
             let ConnectResponse { session_id, timeout_ms, .. } = from.read()?;
             if session_id == SessionId::NONE || timeout_ms <= 0 {
                 return Ok(Description::new("refuses the session: it has expired"));
@@ -78,6 +83,7 @@ impl ClientMessages {
             let text = format!("confirms session {session_id}, timeout {timeout_ms} ms");
             return Ok(Description { session: Some(session_id), ..Description::new(text) });
         }
+
         let ReplyHeader { xid, error, .. } = from.read()?;
         match xid {
             Xid::PING => return Ok(Description::new("reply to Ping")),
@@ -88,8 +94,10 @@ impl ClientMessages {
             }
             _ => {}
         }
+
         let at = self.pending.iter().position(|pending| pending.xid == xid);
         let Some(Pending { op, paths, .. }) = at.and_then(|at| self.pending.remove(at)) else {
+            // The request had a special xid, or could not be decoded.
             return Ok(Description::new("reply"));
         };
         if error != ErrorCode::Ok {
@@ -97,6 +105,8 @@ impl ClientMessages {
             description.text.push_str(&format!(": {error}"));
             return Ok(description);
         }
+
+        // Only the reply has the full name of a sequential node.
         let paths = match op {
             OpCode::Create => vec![from.read::<PathReply<'_>>()?.path.into_owned()],
             OpCode::Create2 | OpCode::CreateContainer | OpCode::CreateTtl => {
@@ -141,7 +151,9 @@ pub(super) fn request(op: OpCode, from: &mut Decoder<'_>) -> Result<Description,
         }
         OpCode::Exists | OpCode::GetData | OpCode::GetChildren | OpCode::GetChildren2 => {
             let ReadRequest { path, watch } = from.read()?;
-            details.push_str(if watch { ", with a watch" } else { "" });
+            if watch {
+                details.push_str(", with a watch");
+            }
             vec![path.into_owned()]
         }
         OpCode::GetAcl | OpCode::Sync | OpCode::GetEphemerals | OpCode::GetAllChildrenNumber => {
@@ -167,6 +179,7 @@ pub(super) fn request(op: OpCode, from: &mut Decoder<'_>) -> Result<Description,
         // The others name no node.
         _ => Vec::new(),
     };
+
     let mut description = Description::about(&format!("{op:?}"), paths);
     description.text.push_str(&details);
     Ok(description)
@@ -181,6 +194,7 @@ pub(crate) fn describe_request(op: OpCode, mut body: Decoder<'_>) -> String {
         }
         method.push(letter.to_ascii_lowercase());
     }
+
     let paths = request(op, &mut body).map(|request| request.paths).unwrap_or_default();
     Description::about(&method, paths).text
 }

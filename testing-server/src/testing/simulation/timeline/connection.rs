@@ -78,6 +78,7 @@ impl Connection {
         let Self { protocol, flows: [caller, other], .. } = self;
         let flow = if from.is_caller { caller } else { other };
         flow.partial.extend_from_slice(bytes);
+
         let mut messages = Vec::new();
         while let Some((len, description)) = protocol.next(from.is_caller, &flow.partial) {
             flow.partial.drain(..len);
@@ -100,6 +101,7 @@ impl Connection {
         let [caller, other] = &mut self.flows;
         let flow = if at.is_caller { other } else { caller };
         flow.arrived += len;
+
         let arrived = flow.arrived;
         let count = flow.in_transit.iter().take_while(|(end, _)| *end <= arrived).count();
         flow.in_transit.drain(..count).map(|(_, number)| number).collect()
@@ -115,19 +117,23 @@ impl Protocol {
                 let (head, rest) = bytes.split_first_chunk::<4>()?;
                 let len = usize::try_from(u32::from_be_bytes(*head)).ok()?;
                 let frame = rest.get(..len)?;
+
                 let described =
                     if is_caller { messages.request(frame) } else { messages.reply(frame) };
                 Some((head.len() + len, Some(described)))
             }
             Self::Election { is_greeted } => {
+                // Only the caller sends a greeting, as its first message.
                 let is_greeting = is_caller && !*is_greeted;
                 let mesh::Next::Message(range, len) = mesh::next(bytes, is_greeting) else {
                     return None;
                 };
+
                 *is_greeted |= is_greeting;
-                let described = match is_greeting {
-                    true => Description::new("greeting before an election"),
-                    false => server_messages::notification(bytes.get(range)?),
+                let described = if is_greeting {
+                    Description::new("greeting before an election")
+                } else {
+                    server_messages::notification(bytes.get(range)?)
                 };
                 Some((len, Some(described)))
             }
@@ -135,7 +141,9 @@ impl Protocol {
                 let reader = if is_caller { caller } else { other };
                 match reader.next(bytes) {
                     stream::Next::Packet(range) => {
-                        Some((range.end, server_messages::packet(bytes.get(range)?)))
+                        let len = range.end;
+                        let described = server_messages::packet(bytes.get(range)?);
+                        Some((len, described))
                     }
                     stream::Next::Snapshot(_, len) => {
                         Some((len, Some(Description::new("snapshot of the tree"))))

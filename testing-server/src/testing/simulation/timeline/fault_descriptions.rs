@@ -40,6 +40,7 @@ pub(super) fn describe(fault: &Fault) -> String {
         Fault::ResumeClient(client) => format!("the program of client {client} resumes"),
         Fault::LoseReply(id, _) => format!("server {id} will lose a reply"),
         Fault::Delete(path) => format!("an operator deletes {path}"),
+        // If there is such a node, the fault has become a `Delete` before it is recorded.
         Fault::DeleteBelow(path, _) => format!("an operator finds no node to delete below {path}"),
         Fault::Wipe(id) => format!("server {id} loses its data"),
         Fault::WipeAll => "all servers lose their data".to_owned(),

@@ -38,14 +38,17 @@ impl LockQueues {
         self.change(path, None)
     }
 
+    /// Adds a node of this session, or removes the node if there is no session.
     fn change(&mut self, path: &str, session: Option<SessionId>) -> Option<Handover> {
         let (lock, place) = place(path);
         let queue = self.0.entry(lock.clone()).or_default();
         let before = queue.keys().next().cloned();
+
         match session {
             Some(session) => queue.insert(place, session),
             None => queue.remove(&place),
         };
+
         let first = queue.first_key_value();
         let has_changed = first.map(|(place, _)| place) != before.as_ref();
         let first = first.map(|((_, path), session)| (path.clone(), *session));
@@ -61,9 +64,11 @@ fn place(path: &str) -> (String, QueueNode) {
     let digits = path.len().checked_sub(DIGITS).and_then(|at| path.get(at..));
     let digits = digits.filter(|digits| digits.bytes().all(|digit| digit.is_ascii_digit()));
     let number = digits.and_then(|digits| digits.parse().ok());
+
     match (number, path.rsplit_once('/')) {
         (Some(number), Some(("", _))) => ("/".to_owned(), (number, path.to_owned())),
         (Some(number), Some((parent, _))) => (parent.to_owned(), (number, path.to_owned())),
+        // A node that is not sequential is a lock of its own.
         _ => (path.to_owned(), (0, path.to_owned())),
     }
 }

@@ -80,7 +80,7 @@ struct State {
     /// The marks of all sessions.
     sessions: BTreeMap<SessionId, usize>,
     /// The server to which each session was connected last.
-    homes: BTreeMap<SessionId, Lane>,
+    last_servers: BTreeMap<SessionId, Lane>,
     locks: LockQueues,
     /// The marks of the current holders of locks.
     holders: BTreeMap<String, usize>,
@@ -102,6 +102,7 @@ impl Recording {
             state.start = Some(start);
             state.records.servers.clone_from(&ids);
         }
+
         for id in ids {
             self.server_changed(&cluster.server(id).shared().lock().core);
         }
@@ -137,10 +138,13 @@ impl Recording {
     ) -> Option<RecordedLink> {
         let mut state = self.lock();
         let now = state.now()?;
-        let (client, text) = (Lane::Client(client), format!("connected to server {server}"));
+
+        let lane = Lane::Client(client);
         let number = state.connections.len();
-        state.connections.push(Connection::of_client(client.clone(), Lane::Server(server)));
-        let mark = state.records.marks.push(Mark::new(Kind::Connection, client, now, text));
+        state.connections.push(Connection::of_client(lane.clone(), Lane::Server(server)));
+
+        let text = format!("connected to server {server}");
+        let mark = state.records.marks.push(Mark::new(Kind::Connection, lane, now, text));
         Some(RecordedLink { recording: Arc::clone(self), number, mark })
     }
 
@@ -149,18 +153,22 @@ impl Recording {
         let mut state = self.lock();
         let Some(now) = state.now() else { return };
         let State { records, faults, .. } = &mut *state;
-        faults.retain(|(broken, mark)| {
-            let is_repaired = *fault == Fault::MendAll || fault.repairs(broken);
-            if is_repaired {
+
+        // A repair ends the marks of the faults that it repairs.
+        let is_repaired = |broken: &Fault| *fault == Fault::MendAll || fault.repairs(broken);
+        for (broken, mark) in faults.iter() {
+            if is_repaired(broken) {
                 records.end(*mark, now);
             }
-            !is_repaired
-        });
+        }
+        faults.retain(|(broken, _)| !is_repaired(broken));
+
         let kind = if is_planned { Kind::PlannedFault } else { Kind::OwnFault };
         let mark = Mark::new(kind, Lane::System, now, fault_descriptions::describe(fault));
         let mark = Mark { lanes: fault_descriptions::lanes(fault), ..mark };
         if fault_descriptions::lasts(fault) {
-            faults.push((fault.clone(), records.marks.push(mark)));
+            let number = records.marks.push(mark);
+            faults.push((fault.clone(), number));
         } else {
             records.marks.push(mark.at_once());
         }
@@ -175,9 +183,16 @@ impl Recording {
         description: &str,
     ) -> Option<usize> {
         let mut state = self.lock();
-        let new = Mark::new(Kind::PlannedFault, Lane::Client(client), state.now()?, String::new());
-        let number = mark.unwrap_or_else(|| state.records.marks.push(new));
-        description.clone_into(&mut state.records.marks.get_mut(number)?.text);
+        let now = state.now()?;
+        let marks = &mut state.records.marks;
+
+        let number = match mark {
+            Some(number) => number,
+            None => {
+                marks.push(Mark::new(Kind::PlannedFault, Lane::Client(client), now, String::new()))
+            }
+        };
+        description.clone_into(&mut marks.get_mut(number)?.text);
         Some(number)
     }
 
@@ -207,25 +222,30 @@ impl Recording {
     /// Records that all servers have started with other data: the sessions and the locks are now
     /// those in that data.
     pub(super) fn rebuilt(&self, cluster: &TestingCluster) {
+        // All servers have the same data now.
         let engine = cluster.server(1).shared().lock();
         let mut state = self.lock();
         let Some(now) = state.now() else { return };
         let why = "until the ensemble lost its data";
         state.last_applied = engine.core.replica.last_processed;
+
         state.locks = LockQueues::default();
-        for lock in state.holders.keys().cloned().collect::<Vec<_>>() {
+        let held_locks: Vec<String> = state.holders.keys().cloned().collect();
+        for lock in held_locks {
             state.hand_over(now, Some(Handover { lock, first: None }), why);
         }
+
+        // The sessions that a backup contains go on.
         let State { sessions, records, .. } = &mut *state;
         for (id, number) in sessions.clone() {
-            if engine.core.replica.sessions.find(id).is_none()
-                && let Some(mark) = records.marks.get_mut(number)
-            {
-                mark.end = Some(now);
-                mark.text.push_str(&format!(", {why}"));
+            let is_lost = engine.core.replica.sessions.find(id).is_none();
+            if is_lost && let Some(mark) = records.marks.get_mut(number) {
+                mark.end_because(now, why);
                 sessions.remove(&id);
             }
         }
+
+        // The wait queues follow from the ephemeral nodes in the new data.
         for (session, paths) in engine.core.replica.ephemeral_views() {
             for path in paths {
                 let handover = state.locks.created(&path, session);
@@ -267,6 +287,8 @@ impl Recorder for Recording {
         let before = state.last_applied;
         state.last_applied = before.max(core.replica.last_processed);
         let Some(now) = state.now() else { return };
+
+        // Each transaction is recorded once, when the first server has applied it.
         if core.replica.last_processed > before {
             let entries = peer.state.history.entries_after(before);
             for entry in entries.filter(|entry| entry.zxid <= core.replica.last_processed) {
@@ -276,6 +298,7 @@ impl Recorder for Recording {
                 }
             }
         }
+
         let role = match core.mode() {
             "leader" if peer.is_serving() => format!("leader, epoch {}", core.epoch()),
             mode if peer.is_serving() || peer.is_read_only() => mode.to_owned(),
@@ -286,14 +309,17 @@ impl Recorder for Recording {
 
     fn server_stopped(&self, core: &ServerCore) {
         let mut state = self.lock();
-        if let (Some(peer), Some(now)) = (core.peer.as_deref(), state.now()) {
+        if let Some(peer) = core.peer.as_deref()
+            && let Some(now) = state.now()
+        {
             state.role(now, id(peer.state.me), "stopped".to_owned());
         }
     }
 
     fn servers_connected(&self, kind: LinkKind, from: Sid, to: Sid) -> usize {
         let mut state = self.lock();
-        let (from, to) = (Lane::Server(id(from)), Lane::Server(id(to)));
+        let from = Lane::Server(id(from));
+        let to = Lane::Server(id(to));
         state.connections.push(Connection::of_servers(kind, from, to));
         state.connections.len() - 1
     }
@@ -301,7 +327,9 @@ impl Recorder for Recording {
     fn sent(&self, from: RecordedEnd, bytes: &[u8]) {
         let mut state = self.lock();
         let Some(connection) = state.connections.get_mut(from.connection) else { return };
-        let (lanes, messages) = (connection.lanes(from), connection.sent(from, bytes));
+        let lanes = connection.lanes(from);
+        let messages = connection.sent(from, bytes);
+
         for (end, description) in messages {
             let number = state.message(&lanes, description);
             if let Some(number) = number
@@ -316,6 +344,7 @@ impl Recorder for Recording {
         let mut state = self.lock();
         let Some(connection) = state.connections.get_mut(at.connection) else { return };
         let arrived = connection.arrived(at, len);
+
         let Some(now) = state.now() else { return };
         for number in arrived {
             if let Some(message) = state.records.messages.get_mut(number) {
@@ -342,6 +371,8 @@ impl State {
             self.records.ping_count += 1;
             return None;
         };
+
+        // An acknowledgement or a commit has only a zxid, so it gets the paths of its proposal.
         if let Some(zxid) = zxid {
             if paths.is_empty() {
                 paths = self.proposals.get(&zxid).cloned().unwrap_or_default();
@@ -352,11 +383,13 @@ impl State {
                 self.proposals.pop_first();
             }
         }
+
         if let Some(session) = session {
             self.confirmed(now, session, from, to);
         }
-        let (from, to) = (from.clone(), to.clone());
-        let message = Message { from, to, sent: now, arrived: None, text, paths };
+
+        let message =
+            Message { from: from.clone(), to: to.clone(), sent: now, arrived: None, text, paths };
         Some(self.records.messages.push(message))
     }
 
@@ -365,8 +398,11 @@ impl State {
         if let Lane::Client(number) = client {
             self.records.clients.insert(session, *number);
         }
-        let before = self.homes.insert(session, server.clone());
-        if let Some(before) = before.filter(|before| before != server) {
+
+        let before = self.last_servers.insert(session, server.clone());
+        if let Some(before) = before
+            && before != *server
+        {
             let text = format!("session {session} moves from {before} to {server}");
             let mark = Mark::new(Kind::Note, client.clone(), now, text).of(session);
             self.records.marks.push(mark.at_once());
@@ -389,8 +425,10 @@ impl State {
                 mark.end = Some(now);
             }
         }
+
         let mark = Mark::new(Kind::Role, Lane::Server(id), now, role.clone());
-        self.roles.insert(id, (role, self.records.marks.push(mark)));
+        let number = self.records.marks.push(mark);
+        self.roles.insert(id, (role, number));
     }
 
     /// Records what a transaction means for sessions and locks.
@@ -405,16 +443,19 @@ impl State {
             }
             Body::CloseSession(paths) => {
                 // No client has requested the end of a session that expires.
-                let (how, why) = match logged.header.cxid {
-                    Xid(0) => ("expired", "until its session expired"),
-                    _ => ("closed by its client", "until its client closed the session"),
-                };
+                let has_expired = logged.header.cxid == Xid(0);
+                let how = if has_expired { "expired" } else { "closed by its client" };
                 if let Some(number) = self.sessions.remove(&session)
                     && let Some(mark) = self.records.marks.get_mut(number)
                 {
-                    mark.end = Some(now);
-                    mark.text.push_str(&format!(", {how}"));
+                    mark.end_because(now, how);
                 }
+
+                let why = if has_expired {
+                    "until its session expired"
+                } else {
+                    "until its client closed the session"
+                };
                 for path in paths {
                     let handover = self.locks.deleted(&String::from_utf8_lossy(path));
                     self.hand_over(now, handover, why);
@@ -424,9 +465,11 @@ impl State {
         }
     }
 
+    /// Records what the creation or deletion of nodes means for locks.
     fn changed(&mut self, now: Duration, body: &Body<'_>) {
         match body {
             Body::Create { path, owner, .. } => {
+                // Only ephemeral nodes count as nodes of a lock.
                 if let OwnerKind::Session(session) = OwnerKind::of(*owner) {
                     let path = String::from_utf8_lossy(path);
                     let handover = self.locks.created(&path, session);
@@ -437,7 +480,11 @@ impl State {
                 let handover = self.locks.deleted(&String::from_utf8_lossy(path));
                 self.hand_over(now, handover, "until its node was deleted");
             }
-            Body::Multi(bodies) => bodies.iter().for_each(|body| self.changed(now, body)),
+            Body::Multi(bodies) => {
+                for body in bodies {
+                    self.changed(now, body);
+                }
+            }
             _ => {}
         }
     }
@@ -448,9 +495,9 @@ impl State {
         if let Some(number) = self.holders.remove(&lock)
             && let Some(mark) = self.records.marks.get_mut(number)
         {
-            mark.end = Some(now);
-            mark.text.push_str(&format!(", {why}"));
+            mark.end_because(now, why);
         }
+
         if let Some((path, session)) = first {
             let lane = Lane::Lock(lock.clone());
             let mark = Mark::new(Kind::Lock, lane, now, format!("with {path}")).of(session);

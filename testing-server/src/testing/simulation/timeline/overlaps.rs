@@ -14,6 +14,7 @@ pub(super) fn overlaps(marks: &[&Mark], end_of_run: Duration) -> Vec<Mark> {
     let held: Vec<&Mark> = marks.iter().copied().filter(|mark| mark.kind == Kind::Held).collect();
     let mut overlaps = Vec::new();
     for (at, second) in held.iter().enumerate() {
+        // Holders on the same lanes are the same client.
         let is_still_held = |first: &&&Mark| {
             first.text == second.text
                 && first.lanes != second.lanes
@@ -23,6 +24,7 @@ pub(super) fn overlaps(marks: &[&Mark], end_of_run: Duration) -> Vec<Mark> {
             if overlaps.len() == OVERLAPS_MAX {
                 return overlaps;
             }
+
             let ends = [first.end, second.end].into_iter().flatten();
             let end = ends.fold(end_of_run, Duration::min);
             let mark = Mark {
@@ -39,13 +41,15 @@ pub(super) fn overlaps(marks: &[&Mark], end_of_run: Duration) -> Vec<Mark> {
 
 /// Describes an overlap, the end of the first client's session, and the faults before that.
 fn explain(marks: &[&Mark], first: &Mark, second: &Mark, end: Duration) -> String {
-    let (one, other) = (names(first), names(second));
+    let one = names(first);
+    let other = names(second);
     let mut text = format!(
         "{one} and {other} both hold \"{}\" from {} to {}.",
         first.text,
         seconds(second.start),
         seconds(end)
     );
+
     let is_its_session =
         |mark: &&&Mark| mark.kind == Kind::Session && mark.session == first.session;
     let session = marks.iter().find(is_its_session);
@@ -55,6 +59,9 @@ fn explain(marks: &[&Mark], first: &Mark, second: &Mark, end: Duration) -> Strin
     };
     text.push_str(&format!(" On the servers, the session of {one} ended at {}", seconds(ended)));
     text.push_str(&format!(" ({}).", session.text));
+
+    // A fault may be the cause if it has affected the first client between the start of its
+    // holding and the end of its session.
     let is_cause = |mark: &&&Mark| {
         matches!(mark.kind, Kind::PlannedFault | Kind::OwnFault)
             && mark.lanes.iter().any(|lane| first.lanes.contains(lane))

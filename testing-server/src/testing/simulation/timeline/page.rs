@@ -23,12 +23,15 @@ pub(super) fn print(records: &Records, run: &Run<'_>) -> String {
     let marks: Vec<&Mark> = records.marks.iter().collect();
     let overlaps = overlaps(&marks, run.elapsed);
     let (locks, locks_left_out) = contended_locks(&marks);
-    let lanes = [Lane::System]
-        .into_iter()
-        .chain(records.servers.iter().map(|id| Lane::Server(*id)))
-        .chain(locks)
-        .chain((0..records.client_count).map(Lane::Client))
-        .chain(marks.iter().any(|mark| mark.kind == Kind::Write).then_some(Lane::External));
+
+    let mut lanes = vec![Lane::System];
+    lanes.extend(records.servers.iter().map(|id| Lane::Server(*id)));
+    lanes.extend(locks);
+    lanes.extend((0..records.client_count).map(Lane::Client));
+    if marks.iter().any(|mark| mark.kind == Kind::Write) {
+        lanes.push(Lane::External);
+    }
+
     let ending = if run.failure.is_some() { "failed" } else { "passed" };
     let title = format!("Simulation with seed {}: {ending} after", run.seed);
     let is_shrunk = run.unneeded_faults.is_some();
@@ -38,10 +41,11 @@ pub(super) fn print(records: &Records, run: &Run<'_>) -> String {
         ("failure", run.failure.map_or(Json::Null, Json::text)),
         ("remarks", texts(remarks(records, run, locks_left_out))),
         ("elapsed", time(run.elapsed)),
-        ("lanes", texts(lanes.map(|lane| lane.to_string()))),
+        ("lanes", texts(lanes.iter().map(Lane::to_string))),
         ("marks", Json::List(marks.collect())),
         ("messages", Json::List(records.messages.iter().map(message).collect())),
     ]);
+
     let data = escaped(&data.print());
     format!("{PAGE}<script type=\"application/json\" id=\"run\">{data}</script>\n")
 }
@@ -55,6 +59,7 @@ fn contended_locks(marks: &[&Mark]) -> (Vec<Lane>, usize) {
             sessions.entry(lane).or_default().insert(mark.session);
         }
     }
+
     sessions.retain(|_, sessions| sessions.len() > 1);
     let left_out = sessions.len().saturating_sub(LOCKS_MAX);
     (sessions.into_keys().take(LOCKS_MAX).cloned().collect(), left_out)
@@ -70,14 +75,18 @@ fn remarks(records: &Records, run: &Run<'_>, locks_left_out: usize) -> Vec<Strin
              the fault plan are left out."
         ));
     }
+
     let counts = [
         (records.messages.left_out, "older messages are left out to keep this page small."),
         (records.marks.left_out, "older events are left out to keep this page small."),
         (locks_left_out, "more contended locks are shown only in the table."),
         (records.ping_count, "pings between servers are not shown."),
     ];
-    let counts = counts.into_iter().filter(|(count, _)| *count > 0);
-    remarks.extend(counts.map(|(count, what)| format!("{count} {what}")));
+    for (count, what) in counts {
+        if count > 0 {
+            remarks.push(format!("{count} {what}"));
+        }
+    }
     remarks
 }
 
@@ -91,9 +100,11 @@ fn mark(mark: &Mark, is_shrunk: bool) -> Json {
         Kind::Overlap => "overlap",
         Kind::Write => "write",
         Kind::Note => "note",
+        // The search has removed the planned faults that the failure does not need.
         Kind::PlannedFault if is_shrunk => "needed",
         Kind::PlannedFault | Kind::OwnFault => "fault",
     };
+
     map([
         ("kind", Json::text(kind)),
         ("lanes", texts(mark.lanes.iter().map(Lane::to_string))),

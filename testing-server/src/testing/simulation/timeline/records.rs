@@ -69,7 +69,9 @@ impl Description {
             text.push_str(if at == 0 { " " } else { ", " });
             text.push_str(path);
         }
-        if let Some(more) = paths.len().checked_sub(Self::PATHS_SHOWN).filter(|more| *more > 0) {
+
+        let more = paths.len().saturating_sub(Self::PATHS_SHOWN);
+        if more > 0 {
             text.push_str(&format!(" and {more} more"));
         }
         Self { paths, ..Self::new(text) }
@@ -136,6 +138,12 @@ impl Mark {
     /// Sets the end of the mark to its start, for an event without a duration.
     pub(super) fn at_once(self) -> Self {
         Self { end: Some(self.start), ..self }
+    }
+
+    /// Ends the mark, and adds the reason to its text.
+    pub(super) fn end_because(&mut self, now: Duration, reason: &str) {
+        self.end = Some(now);
+        self.text.push_str(&format!(", {reason}"));
     }
 
     /// Sets the session that the mark belongs to.
@@ -226,7 +234,10 @@ impl Records {
                     *lane = Lane::Client(*client);
                 }
             }
-            if let (Kind::Lock, Some(session)) = (mark.kind, mark.session) {
+
+            if mark.kind == Kind::Lock
+                && let Some(session) = mark.session
+            {
                 let client = clients.get(&session).map(|client| Lane::Client(*client));
                 let holder = client.unwrap_or(Lane::Owner(session));
                 mark.text = format!("{holder}, {}", mark.text);

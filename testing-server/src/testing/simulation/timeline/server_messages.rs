@@ -15,6 +15,7 @@ pub(super) fn notification(bytes: &[u8]) -> Description {
         Ok(notification) => notification.ballot,
         Err(error) => return Description::new(format!("unreadable election message: {error}")),
     };
+
     let state = match ballot.state {
         ServerState::Looking => "looking",
         ServerState::Following => "following",
@@ -22,9 +23,10 @@ pub(super) fn notification(bytes: &[u8]) -> Description {
         ServerState::Observing => "observing",
     };
     let Vote { leader, zxid, .. } = ballot.vote;
-    let vote = match leader {
-        leader if leader == Vote::NONE.leader => "no vote".to_owned(),
-        leader => format!("votes for server {}, last zxid {zxid}", leader.0),
+    let vote = if leader == Vote::NONE.leader {
+        "no vote".to_owned()
+    } else {
+        format!("votes for server {}, last zxid {zxid}", leader.0)
     };
     Description::new(format!("election round {}, {state}: {vote}", ballot.round))
 }
@@ -35,25 +37,33 @@ pub(super) fn packet(bytes: &[u8]) -> Option<Description> {
         Ok(packet) => packet,
         Err(error) => return Some(unreadable(&error)),
     };
-    let (kind, zxid) = (packet.kind, packet.zxid);
+
+    let QuorumPacket { kind, zxid, .. } = packet;
     let named = format!("{kind:?} {zxid}");
-    Some(match kind {
+    let description = match kind {
         Kind::Ping => return None,
         Kind::Request => forwarded(&packet).unwrap_or_else(|error| unreadable(&error)),
         Kind::Proposal | Kind::Inform => {
-            let logged = match Logged::read(packet.data.unwrap_or_default()) {
-                Ok(logged) => logged,
-                Err(error) => return Some(unreadable(&error)),
-            };
-            let op = OpCode::try_from(logged.header.kind);
-            let op = op.map_or_else(|_| "transaction".to_owned(), |op| format!("{op:?}"));
-            let described = Description::about(&format!("{named}: {op}"), paths(&logged.body));
-            Description { zxid: Some(zxid), ..described }
+            proposal(&packet, &named).unwrap_or_else(|error| unreadable(&error))
         }
+        // With the zxid, the recording finds the paths of the proposal.
         Kind::Ack | Kind::Commit => Description { zxid: Some(zxid), ..Description::new(named) },
         Kind::UpToDate | Kind::Sync | Kind::Revalidate => Description::new(format!("{kind:?}")),
         _ => Description::new(named),
-    })
+    };
+    Some(description)
+}
+
+/// Describes a packet that contains a transaction. `named` has the packet's kind and zxid.
+fn proposal(packet: &QuorumPacket<'_>, named: &str) -> Result<Description, DecodeError> {
+    let logged = Logged::read(packet.data.unwrap_or_default())?;
+    let op = match OpCode::try_from(logged.header.kind) {
+        Ok(op) => format!("{op:?}"),
+        Err(_) => "transaction".to_owned(),
+    };
+
+    let described = Description::about(&format!("{named}: {op}"), paths(&logged.body));
+    Ok(Description { zxid: Some(packet.zxid), ..described })
 }
 
 /// Describes the request of a client that a learner forwards to its leader.
