@@ -38,16 +38,21 @@ impl Eras {
 
     /// Begins the next era. All servers must be stopped, and have their new data.
     pub(super) fn begin(&mut self, cluster: &TestingCluster) {
+        // The test has not started the recording.
         if self.writes.is_empty() {
             return;
         }
         self.collect(cluster);
+
+        // All servers have the same data now.
         let replica = &cluster.server(cluster.ids()[0]).shared().lock().core.replica;
         self.current += 1;
         self.restored = replica.last_processed;
         self.last = self.restored;
         self.forced.clear();
         self.late.clear();
+
+        // The era begins with one write for each restored node.
         let nodes = subtree(replica, "/").into_iter().filter_map(|path| {
             let node = replica.node_view(&path)?;
             Some(Write { zxid: node.stat.mzxid, path, node: Some(node), is_forced: false })
@@ -62,6 +67,7 @@ impl Eras {
             self.forced.extend(engine.writes().forced.drain(..));
             all.extend(engine.writes().take().into_iter().map(|write| (id, write)));
         }
+
         // A server that has received a snapshot lacks some transactions. Each one is taken from the
         // first server that has applied it.
         all.sort_by_key(|(id, write)| (write.zxid, *id));
@@ -90,10 +96,15 @@ pub(super) struct EraConnector {
 impl Connector for EraConnector {
     fn connect(&self, host: &HostPort) -> Connecting {
         let connecting = self.link.connect(host);
-        let (world, era) = (self.world.clone(), self.era);
+        let world = self.world.clone();
+        let era = self.era;
         Box::pin(async move {
             let stream = connecting.await?;
-            (world.era().0 == era).then_some(stream).ok_or(io::ErrorKind::ConnectionRefused.into())
+            let (current_era, _) = world.era();
+            if current_era != era {
+                return Err(io::ErrorKind::ConnectionRefused.into());
+            }
+            Ok(stream)
         })
     }
 }

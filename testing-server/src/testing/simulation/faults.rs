@@ -234,8 +234,13 @@ impl Faults {
     /// the 30 seconds are over. Methods such as [`with_paused_clients`](Self::with_paused_clients)
     /// add further kinds.
     pub fn random() -> Self {
-        let (until, interval) = (Duration::from_secs(30), Duration::from_secs(1));
-        Self(Source::Random { until, interval, clients: 4, expires: true, optional: Vec::new() })
+        Self(Source::Random {
+            until: Duration::from_secs(30),
+            interval: Duration::from_secs(1),
+            clients: 4,
+            expires: true,
+            optional: Vec::new(),
+        })
     }
 
     /// Sets for how long random faults are injected. A fixed plan is not affected.
@@ -281,22 +286,37 @@ impl Faults {
 
     /// Returns the faults for this seed, in order of time.
     pub(super) fn draw(&self, seed: u64, servers: u64) -> Plan {
-        let (until, interval, clients, expires, optional) = match &self.0 {
-            Source::Plan(plan) => return plan.clone(),
-            Source::Random { until, interval, clients, expires, optional } => {
-                (*until, *interval, *clients, *expires, optional)
+        match self.0 {
+            Source::Plan(ref plan) => plan.clone(),
+            Source::Random { until, interval, clients, expires, ref optional } => {
+                let random = Random::stream(seed, 0);
+                let mut draw = Draw { random, servers, clients, plan: Vec::new() };
+                let mut now = draw.gap(interval);
+                while now < until {
+                    draw.fault(now);
+                    now += draw.gap(interval);
+                }
+
+                // Each optional kind has its own stream, so the other faults stay the same.
+                for (kind, every) in optional {
+                    draw.random = Random::stream(seed, kind.stream());
+                    let mut now = draw.gap(*every);
+                    while now < until {
+                        kind.draw(&mut draw, now);
+                        now += draw.gap(*every);
+                    }
+                }
+
+                // `MendAll` replaces the repairs that would come after the end.
+                let mut plan = draw.plan;
+                plan.retain(|(at, _)| *at < until);
+                if !expires {
+                    plan.retain(|(_, fault)| !matches!(fault, Fault::Expire(_)));
+                }
+                plan.push((until, Fault::MendAll));
+                Plan::new(plan)
             }
-        };
-        let mut draw = Draw { random: Random::stream(seed, 0), servers, clients, plan: Vec::new() };
-        draw.repeat(interval, until, Draw::fault);
-        for (kind, every) in optional {
-            draw.random = Random::stream(seed, kind.stream());
-            draw.repeat(*every, until, |draw, now| kind.draw(draw, now));
         }
-        let mut plan = draw.plan;
-        plan.retain(|(at, fault)| *at < until && (expires || !matches!(fault, Fault::Expire(_))));
-        plan.push((until, Fault::MendAll));
-        Plan::new(plan)
     }
 }
 
@@ -309,21 +329,14 @@ pub(super) struct Draw {
 }
 
 impl Draw {
-    /// Calls `fault` for random times before `until`, which are `interval` apart on average.
-    fn repeat(&mut self, interval: Duration, until: Duration, fault: impl Fn(&mut Self, Duration)) {
+    /// Draws the time until the next fault, which is `interval` on average.
+    fn gap(&mut self, interval: Duration) -> Duration {
         let interval_ms = u64::try_from(interval.as_millis()).unwrap_or(u64::MAX).min(u64::MAX / 4);
-        let mut now = Duration::ZERO;
-        loop {
-            now += Duration::from_millis(self.random.between(1, interval_ms * 2));
-            if now >= until {
-                break;
-            }
-            fault(self, now);
-        }
+        Duration::from_millis(self.random.between(1, interval_ms * 2))
     }
 
     /// Draws the duration of a fault: often a moment, sometimes longer than a session timeout.
-    pub(super) fn while_broken(&mut self) -> Duration {
+    pub(super) fn fault_duration(&mut self) -> Duration {
         let most = *self.random.pick(&[50, 500, 5_000, 20_000]);
         Duration::from_millis(self.random.between(1, most))
     }
@@ -334,9 +347,11 @@ impl Draw {
 
     /// Draws a fault and its repair.
     fn fault(&mut self, now: Duration) {
-        let then = now + self.while_broken();
+        let repair_at = now + self.fault_duration();
+        // The first five kinds are faults of servers, and the others need a client.
         let kinds = if self.clients > 0 { 12 } else { 5 };
         let client = self.random.below(self.clients);
+
         let (fault, repair) = match self.random.below(kinds) {
             0 => {
                 let server = self.server();
@@ -349,17 +364,20 @@ impl Draw {
             2 => {
                 let one = self.server();
                 let others: Vec<u64> = (1..=self.servers).filter(|other| *other != one).collect();
+                // Half of the partitions are in both directions.
                 if self.random.once_in(2) {
                     self.plan.push((now, Fault::Cut(others.clone(), vec![one])));
                 }
                 (Fault::Cut(vec![one], others), Some(Fault::HealServers))
             }
             3 => {
-                let (one, other) = (self.server(), self.server());
+                let one = self.server();
+                let other = self.server();
                 let by = Duration::from_millis(self.random.between(1, 300));
                 (Fault::SlowServers(one, other, by), Some(Fault::HealServers))
             }
             4 => {
+                // Up to ten seconds, forward or back.
                 let by = i64::try_from(self.random.between(0, 20_000)).unwrap_or(0) - 10_000;
                 (Fault::SetClock(self.server(), by), None)
             }
@@ -376,8 +394,11 @@ impl Draw {
                 (Fault::SlowLink(client, by), Some(Fault::MendLink(client)))
             }
         };
+
         self.plan.push((now, fault));
-        self.plan.extend(repair.map(|repair| (then, repair)));
+        if let Some(repair) = repair {
+            self.plan.push((repair_at, repair));
+        }
     }
 }
 

@@ -85,6 +85,8 @@ pub(super) fn count_steps(count: u32) {
         let now = world.elapsed();
         let (last, before) = steps.take();
         let total = if now == last { before + count } else { count };
+
+        // A second panic during unwinding would abort the process.
         if total > STEPS_MAX && !std::thread::panicking() {
             world.fail(TIME_STANDS_STILL.to_owned());
             panic!("{TIME_STANDS_STILL}");
@@ -124,14 +126,7 @@ fn extend_panic_hook() {
         let before = take_hook();
         set_hook(Box::new(move |info| {
             let message = panic_message(info.payload());
-            let mut has_failed_run = false;
-            // A thread that is ending has no run.
-            let _ = RUN.try_with(|run| {
-                if let Some(run) = run.borrow().as_ref().filter(|run| run.fails_at_any_panic) {
-                    run.world.fail(message.clone());
-                    has_failed_run = true;
-                }
-            });
+            let has_failed_run = fail_run_at_panic(&message);
             if IS_QUIET.get() {
                 return;
             }
@@ -147,4 +142,17 @@ fn extend_panic_hook() {
             }
         }));
     });
+}
+
+/// Fails the run on this thread, if it is one that fails at any panic. Returns whether it is.
+fn fail_run_at_panic(message: &str) -> bool {
+    let has_failed = RUN.try_with(|run| match &*run.borrow() {
+        Some(run) if run.fails_at_any_panic => {
+            run.world.fail(message.to_owned());
+            true
+        }
+        _ => false,
+    });
+    // A thread that is ending has no run.
+    has_failed.unwrap_or(false)
 }

@@ -44,10 +44,15 @@ impl Journal {
     /// Adds data that has arrived, and the current time, to the hash.
     pub(super) fn note(&self, client: usize, direction: Direction, bytes: &[u8]) {
         let now = u64::try_from(self.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        let header = [now, client as u64, direction as u64];
+
         let mut trace = self.trace.lock().unwrap_or_else(PoisonError::into_inner);
-        let what = [now, client as u64, direction as u64];
-        *trace = what.into_iter().fold(*trace, mix);
-        *trace = bytes.iter().fold(*trace, |trace, byte| mix(trace, u64::from(*byte)));
+        for word in header {
+            *trace = mix(*trace, word);
+        }
+        for byte in bytes {
+            *trace = mix(*trace, u64::from(*byte));
+        }
     }
 
     /// Returns the current hash.
@@ -56,6 +61,6 @@ impl Journal {
     }
 }
 
-fn mix(trace: u64, what: u64) -> u64 {
-    (trace.rotate_left(5) ^ what).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+fn mix(trace: u64, word: u64) -> u64 {
+    (trace.rotate_left(5) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

@@ -28,6 +28,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
+use tokio::runtime::Runtime;
 use tokio::time::timeout;
 use znode::Random;
 
@@ -158,6 +159,7 @@ impl fmt::Display for Failure {
                 writeln!(f, "seed {} fails after {:?}: {}", self.seed, self.elapsed, self.said)?;
             }
         }
+
         for (at, fault) in &self.faults {
             writeln!(f, "  {at:?} {fault}")?;
         }
@@ -167,6 +169,7 @@ impl fmt::Display for Failure {
         if let Some(error) = &self.timeline_error {
             writeln!(f, "{error}")?;
         }
+
         if let Some(run) = &self.explored {
             return write!(f, "to repeat this run of seed {}, set {}", self.seed, run.replay());
         }
@@ -191,13 +194,11 @@ impl Simulation {
     /// Creates a simulation with three servers, no faults, and a timeout of ten minutes of virtual
     /// time.
     pub fn new(seed: u64) -> Self {
-        let (spec, faults) = (ClusterSpec::new(3), Faults::none());
-        let timeout = Duration::from_secs(600);
         Self {
             seed,
-            spec,
-            faults,
-            timeout,
+            spec: ClusterSpec::new(3),
+            faults: Faults::none(),
+            timeout: Duration::from_secs(600),
             timeline: None,
             has_sockets: true,
             like_apache: false,
@@ -287,12 +288,18 @@ impl Simulation {
     /// If `run` panics, or if the environment variable is neither a number nor a range.
     pub fn seeds(seeds: impl IntoIterator<Item = u64>, run: impl Fn(Self)) {
         // CI systems set variables to an empty text when they have no value for them.
-        match std::env::var(REPLAY).ok().filter(|seeds| !seeds.is_empty()) {
-            Some(text) => match parse_seeds(&text) {
-                Some(selected) => selected.for_each(|seed| run(Self::new(seed))),
-                None => panic!("{REPLAY}={text}: must be a number, or a range such as 1..=1000"),
-            },
-            None => seeds.into_iter().for_each(|seed| run(Self::new(seed))),
+        let Some(text) = std::env::var(REPLAY).ok().filter(|text| !text.is_empty()) else {
+            for seed in seeds {
+                run(Self::new(seed));
+            }
+            return;
+        };
+
+        let Some(selected) = parse_seeds(&text) else {
+            panic!("{REPLAY}={text}: must be a number, or a range such as 1..=1000");
+        };
+        for seed in selected {
+            run(Self::new(seed));
         }
     }
 
@@ -343,17 +350,21 @@ impl Simulation {
         &self,
         test: impl FnOnce(World) -> F,
     ) -> Result<Finished<T>, Failure> {
-        let (test, value) = (Cell::new(Some(test)), Cell::new(None));
+        // A `Test` is an `Fn`, so it can take the test and store the value only through cells.
+        let test = Cell::new(Some(test));
+        let value = Cell::new(None);
         let finished = self.try_run_erased(&|world| {
             let test = test.take().expect("the test is run once")(world);
             async { value.set(Some(test.await)) }.boxed_local()
         })?;
+
         let value = value.take().expect("a test that passes has returned a value");
         Ok(Finished { value, elapsed: finished.elapsed, trace: finished.trace })
     }
 
     fn try_run_erased(&self, test: &Test<'_>) -> Result<Finished<()>, Failure> {
         let Some(file) = self.requested_timeline() else { return self.run_once(test, None) };
+
         let recording = Arc::new(Recording::default());
         let finished = match self.run_once(test, Some(&recording)) {
             Ok(finished) => finished,
@@ -392,41 +403,44 @@ impl Simulation {
         explorer: Option<&Arc<Explorer>>,
     ) -> Result<Finished<()>, Failure> {
         let _hooks = Installed::new();
-        let mut runtime = tokio::runtime::Builder::new_current_thread();
-        if self.has_sockets {
-            runtime.enable_all();
-        }
-        // A paused clock advances only when all tasks are waiting.
-        let runtime = runtime.enable_time().start_paused(true).build();
-        let runtime =
-            runtime.unwrap_or_else(|error| panic!("cannot create a tokio runtime: {error}"));
+        let runtime = self.build_runtime();
         let spec =
             if self.like_apache { self.spec.clone().like_apache() } else { self.spec.clone() };
         let world = runtime.block_on(self.begin(&spec, recording, explorer));
+
         let _observed = Observed::new(&world, spec.is_like_apache());
         let run = AssertUnwindSafe(|| runtime.block_on(self.run_and_check(&world, test)));
         let outcome = catch_unwind(run).unwrap_or_else(|payload| Err(panic_message(&*payload)));
+
+        // Outside of the runtime, tokio would read the real clock.
         let _guard = runtime.enter();
         let elapsed = world.elapsed();
         if let Some(recording) = recording {
             recording.end();
         }
+
         match outcome {
             Ok(()) => Ok(Finished { value: (), elapsed, trace: world.trace() }),
-            Err(said) => {
-                let (seed, faults) = (self.seed, world.happened());
-                let (timeline, timeline_error) = (None, None);
-                Err(Failure {
-                    seed,
-                    said,
-                    elapsed,
-                    faults,
-                    timeline,
-                    timeline_error,
-                    explored: None,
-                })
-            }
+            Err(said) => Err(Failure {
+                seed: self.seed,
+                said,
+                elapsed,
+                faults: world.happened(),
+                timeline: None,
+                timeline_error: None,
+                explored: None,
+            }),
         }
+    }
+
+    /// Builds the runtime of one run. Its paused clock advances only when all tasks wait.
+    fn build_runtime(&self) -> Runtime {
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        if self.has_sockets {
+            builder.enable_all();
+        }
+        builder.enable_time().start_paused(true);
+        builder.build().unwrap_or_else(|error| panic!("cannot create a tokio runtime: {error}"))
     }
 
     /// Returns the planned faults of this run.
@@ -444,29 +458,35 @@ impl Simulation {
         let beginning = SystemTime::UNIX_EPOCH + BEGINNING;
         // `Installed` restores the previous clock after the run.
         znode::task::replace_wall_clock(Some((beginning, tokio::time::Instant::now())));
-        let (switchboard, recording) = (Switchboard::default(), recording.cloned());
-        if let Some(recording) = recording.clone() {
+
+        let switchboard = Switchboard::default();
+        if let Some(recording) = recording.cloned() {
             switchboard.record_to(recording);
         }
-        let cluster =
-            TestingCluster::start_on(spec.clone().simulated(beginning), switchboard.clone()).await;
-        let cluster = cluster.unwrap_or_else(|error| panic!("cannot start the cluster: {error}"));
+
+        let simulated = spec.clone().simulated(beginning);
+        let started = TestingCluster::start_on(simulated, switchboard.clone()).await;
+        let cluster = started.unwrap_or_else(|error| panic!("cannot start the cluster: {error}"));
         if spec.is_like_apache() {
             let seed = explorer.map_or(self.seed, |explorer| explorer.timing_seed(self.seed));
             switchboard.delay_randomly(spec.count(), Random::stream(seed, DELAYS_STREAM));
         }
-        World::new(cluster, self.seed, recording, explorer.cloned())
+
+        World::new(cluster, self.seed, recording.cloned(), explorer.cloned())
     }
 
     /// Runs the test until it ends, the timeout is reached, or one of its spawned tasks panics.
     async fn run_and_check(&self, world: &World, test: &Test<'_>) -> Result<(), String> {
-        let (plan, faults) = (self.plan(), world.clone());
-        tokio::spawn(async move { faults.carry_out(plan).await }.boxed());
+        let plan = self.plan();
+        let injector = world.clone();
+        tokio::spawn(async move { injector.carry_out(plan).await }.boxed());
+
         let mut test = test(world.clone());
         if let Some(explorer) = world.explorer() {
             tokio::spawn(Arc::clone(explorer).inject(world.clone()).boxed());
             test = explorer.test.gate(test).boxed_local();
         }
+
         let counted = poll_fn(|context| {
             count_steps(1);
             test.poll_unpin(context)
@@ -479,10 +499,20 @@ impl Simulation {
                 format!("the test has not ended within {limit:?} of virtual time; {TIMEOUT_CAUSES}")
             })?,
         }
+
+        // A failure during the last poll of the test has not been seen above.
+        if let Some(said) = world.first_failure().now_or_never() {
+            return Err(said);
+        }
+
         let cluster = world.cluster();
-        let of_server = |id| cluster.server(id).shared().lock().test_failure();
-        let late = world.first_failure().now_or_never();
-        late.or_else(|| cluster.ids().into_iter().find_map(of_server)).map_or(Ok(()), Err)
+        for id in cluster.ids() {
+            let failure = cluster.server(id).shared().lock().test_failure();
+            if let Some(said) = failure {
+                return Err(said);
+            }
+        }
+        Ok(())
     }
 }
 

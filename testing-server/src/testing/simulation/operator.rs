@@ -50,12 +50,14 @@ impl Operator {
 
     /// Copies the data of the server that has applied the most transactions.
     pub(super) fn back_up(&self, cluster: &TestingCluster) {
-        let newest =
-            servers(cluster).max_by_key(|at| at.shared().lock().core.replica.last_processed);
-        self.lock().backup = newest.map(|server| {
+        let last_processed =
+            |server: &&TestingServer| server.shared().lock().core.replica.last_processed;
+        let newest = servers(cluster).max_by_key(last_processed);
+        let backup = newest.map(|server| {
             let core = &mut server.shared().lock().core;
             Backup { snapshot: core.replica.snapshot(), zxid: core.replica.last_processed }
         });
+        self.lock().backup = backup;
     }
 
     pub(super) fn has_backup(&self) -> bool {
@@ -67,23 +69,28 @@ impl Operator {
     pub(super) async fn rebuild(&self, cluster: &TestingCluster, restores: bool) -> io::Result<()> {
         let _servers = self.servers.lock().await;
         self.lock().left.clear();
-        let backup = self.lock().backup.clone().filter(|_| restores);
+        let backup = if restores { self.lock().backup.clone() } else { None };
+
+        // Only these are started again: a server that a fault has stopped stays stopped.
         let running: Vec<_> = servers(cluster).filter(|server| server.is_running()).collect();
         for server in &running {
             server.kill().await;
         }
+
         for server in servers(cluster) {
             let settings = server.shared().lock().core.replica.settings.clone();
             let replica = match &backup {
-                Some(Backup { snapshot, zxid }) => Snapshot::read(snapshot)
-                    .map_err(|damage| damage.to_string())
-                    .and_then(|snapshot| Replica::from_snapshot(settings, &snapshot, *zxid))
-                    .map_err(io::Error::other)?,
+                Some(Backup { snapshot, zxid }) => {
+                    let snapshot = Snapshot::read(snapshot)
+                        .map_err(|damage| io::Error::other(damage.to_string()))?;
+                    Replica::from_snapshot(settings, &snapshot, *zxid).map_err(io::Error::other)?
+                }
                 None => Replica::new(settings),
             };
             server.replace_data(replica, None);
         }
         self.eras().begin(cluster);
+
         for server in running {
             server.restart().await?;
         }
@@ -94,23 +101,15 @@ impl Operator {
     pub(super) async fn wipe(&self, cluster: &TestingCluster, id: u64) -> io::Result<()> {
         let _servers = self.servers.lock().await;
         let voters = cluster.voters();
+        // The other voters with data must be a quorum, or they could not elect a leader.
         if others_with_data(cluster, id) * 2 <= voters.len() {
             return Ok(());
         }
+
         let server = cluster.server(id);
         let was_running = server.is_running();
         server.kill().await;
-        let (settings, quorums) = {
-            let core = &server.shared().lock().core;
-            (
-                core.replica.settings.clone(),
-                core.peer.as_ref().map(|peer| peer.state.quorums.clone()),
-            )
-        };
-        server.replace_data(Replica::new(settings), quorums);
-        if let Some(peer) = &mut server.shared().lock().core.peer {
-            peer.state.trust_data(false);
-        }
+        clear_data(server);
         if was_running { server.restart().await } else { Ok(()) }
     }
 
@@ -119,6 +118,7 @@ impl Operator {
         // A configuration without a quorum of voters with data could never elect a leader.
         let others = cluster.voters().into_iter().filter(|other| *other != id).count();
         cluster.until(|| others == 0 || others_with_data(cluster, id) * 2 > others).await;
+
         let is_observer = cluster.observers().contains(&id);
         // The leader refuses to remove the only voter, or if the members must not change.
         if cluster.remove(id).await.is_ok() {
@@ -133,14 +133,17 @@ impl Operator {
     pub(super) async fn join(&self, cluster: &TestingCluster, id: u64) -> io::Result<()> {
         let Some(role) = self.lock().left.remove(&id) else { return Ok(()) };
         self.wipe(cluster, id).await?;
+
         // The members that this server knows may have left, too.
-        let (server, quorums) = (cluster.server(id), Quorums::new(cluster.config()));
-        if let Some(peer) =
-            server.shared().lock().core.peer.as_mut().filter(|peer| !peer.state.is_trusted)
+        let server = cluster.server(id);
+        let quorums = Quorums::new(cluster.config());
+        if let Some(peer) = &mut server.shared().lock().core.peer
+            && !peer.state.is_trusted
         {
             peer.state.quorums = quorums;
         }
         self.start(cluster, id).await?;
+
         // The leader may not have noticed the restart yet. If it proposed a voter without data, the
         // new configuration might never have a quorum.
         cluster.until(|| server.shared().lock().core.is_serving()).await;
@@ -157,9 +160,12 @@ impl Operator {
 /// Returns the path of the node with this number among the descendants of `path`. The numbers begin
 /// again after the last descendant.
 pub(super) fn descendant(cluster: &TestingCluster, path: &str, number: usize) -> Option<String> {
-    let mut paths = subtree(&leader(cluster)?.shared().lock().core.replica, path);
+    let leader = leader(cluster)?;
+    let mut paths = subtree(&leader.shared().lock().core.replica, path);
     paths.retain(|found| found != path);
-    paths.get(number.checked_rem(paths.len())?).cloned()
+
+    let index = number.checked_rem(paths.len())?;
+    paths.get(index).cloned()
 }
 
 /// Lets the leader delete a node after its descendants. Returns the paths in that order.
@@ -167,21 +173,46 @@ pub(super) fn delete(cluster: &TestingCluster, path: &str) -> Vec<String> {
     let Some(leader) = leader(cluster) else { return Vec::new() };
     let mut paths = subtree(&leader.shared().lock().core.replica, path);
     paths.reverse();
-    paths.iter().for_each(|path| leader.shared().delete(path));
+    for path in &paths {
+        leader.shared().delete(path);
+    }
     paths
 }
 
 /// Returns the paths of a node and its descendants, each before its children, except for the root
 /// and ZooKeeper's own nodes.
 pub(super) fn subtree(replica: &Replica, path: &str) -> Vec<String> {
-    let (mut paths, mut next) = (Vec::new(), vec![path.to_owned()]);
-    while let Some(path) = next.pop() {
-        let is_own = path.split('/').nth(1) == Some("zookeeper");
-        let Some(node) = replica.node_view(&path).filter(|_| !is_own) else { continue };
-        next.extend(node.children.iter().map(|name| znode::path::join(&path, name)));
-        paths.extend((path != "/").then_some(path));
+    let mut paths = Vec::new();
+    let mut unvisited = vec![path.to_owned()];
+    while let Some(path) = unvisited.pop() {
+        let is_system_node = path.split('/').nth(1) == Some("zookeeper");
+        if is_system_node {
+            continue;
+        }
+        let Some(node) = replica.node_view(&path) else { continue };
+
+        unvisited.extend(node.children.iter().map(|name| znode::path::join(&path, name)));
+        if path != "/" {
+            paths.push(path);
+        }
     }
     paths
+}
+
+/// Removes the data of a stopped server. It keeps its settings, and the members that it knows.
+fn clear_data(server: &TestingServer) {
+    let engine = server.shared().lock();
+    let settings = engine.core.replica.settings.clone();
+    let quorums = engine.core.peer.as_ref().map(|peer| peer.state.quorums.clone());
+    // `replace_data` takes the same lock.
+    drop(engine);
+    server.replace_data(Replica::new(settings), quorums);
+
+    // The server has lost what it has acknowledged, so it must not vote until it has the data
+    // of a leader.
+    if let Some(peer) = &mut server.shared().lock().core.peer {
+        peer.state.trust_data(false);
+    }
 }
 
 /// Returns how many voters other than `id` have the data of the ensemble.

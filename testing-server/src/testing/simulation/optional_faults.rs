@@ -91,7 +91,9 @@ impl OptionalFault {
 
     /// Draws a fault of this kind, and what follows it.
     pub(super) fn draw(&self, draw: &mut Draw, now: Duration) {
-        let (mut then, server) = (now + draw.while_broken(), draw.server());
+        let mut later_at = now + draw.fault_duration();
+        let server = draw.server();
+
         let (fault, later) = match self {
             Self::PausedClients | Self::LateRequests if draw.clients == 0 => return,
             Self::PausedClients => {
@@ -112,15 +114,20 @@ impl OptionalFault {
             Self::MemberChanges => (Fault::Leave(server), Some(Fault::Join(server))),
             Self::LateRequests => {
                 let client = draw.random.below(draw.clients);
-                then = now + Duration::from_millis(draw.random.between(1_500, 8_000));
+                // The client needs time to give up the silent server.
+                later_at = now + Duration::from_millis(draw.random.between(1_500, 8_000));
                 (Fault::FreezeServerOf(client), Some(Fault::ThawServerOf(client)))
             }
         };
+
         // The repair of an earlier fault would cut this one short, and long faults would be rare.
         if draw.plan.iter().any(|(at, planned)| *at >= now && planned.repairs(&fault)) {
             return;
         }
+
         draw.plan.push((now, fault));
-        draw.plan.extend(later.map(|later| (then, later)));
+        if let Some(later) = later {
+            draw.plan.push((later_at, later));
+        }
     }
 }

@@ -95,9 +95,11 @@ impl Program {
     /// Polls a future only while this program is not paused. The tasks that it starts do not belong
     /// to the program.
     pub(super) async fn gate<F: Future + Unpin>(&self, mut future: F) -> F::Output {
-        poll_fn(|context| match self.holds_back(context.waker(), false) {
-            true => Poll::Pending,
-            false => Pin::new(&mut future).poll(context),
+        poll_fn(|context| {
+            if self.holds_back(context.waker(), false) {
+                return Poll::Pending;
+            }
+            Pin::new(&mut future).poll(context)
         })
         .await
     }
@@ -121,7 +123,8 @@ impl Program {
         let mut state = self.lock();
         if let State::Paused { held_back, .. } = &mut *state {
             while !held_back.is_empty() {
-                held_back.swap_remove(random.below(held_back.len())).wake();
+                let next = random.below(held_back.len());
+                held_back.swap_remove(next).wake();
             }
             *state = State::Running;
         }
@@ -180,9 +183,12 @@ impl Future for Task {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Self { future, owner } = &mut *self;
-        if owner.program.as_ref().is_some_and(|it| it.holds_back(cx.waker(), owner.is_session)) {
+        if let Some(program) = &owner.program
+            && program.holds_back(cx.waker(), owner.is_session)
+        {
             return Poll::Pending;
         }
+
         count_steps(1);
         let _entered = Entered::new(owner);
         future.as_mut().map_or(Poll::Ready(()), |future| future.as_mut().poll(cx))

@@ -15,6 +15,7 @@ const RUNS_MAX: usize = 200;
 /// with its repair. A repair that may undo a fault injected by the test itself is kept. The run
 /// with the remaining faults is drawn as a timeline.
 pub(super) fn shrink(simulation: &Simulation, failure: Failure, test: &Test<'_>) -> Failure {
+    // The search needs a failure that the seed reproduces.
     let again = match without_output(|| simulation.run_once(test, None)) {
         Err(again) if is_same(&again, &failure) => again,
         Err(again) => {
@@ -22,34 +23,42 @@ pub(super) fn shrink(simulation: &Simulation, failure: Failure, test: &Test<'_>)
         }
         Ok(_) => return note_nondeterminism(failure, "passed"),
     };
+
     let plan = simulation.plan();
     let units = Units::of(&plan);
+    let mut smallest = again;
+    let mut kept = units.injected_before(&smallest, &units.optional);
     let mut runs = 1;
-    let mut fails = |kept: &[usize]| {
-        runs += 1;
-        if runs > RUNS_MAX {
-            return None;
-        }
-        let chosen = units.chosen(kept);
-        let simulation = simulation.clone().faults(Faults::exactly(plan.only(&chosen)));
-        let again = without_output(|| simulation.run_once(test, None).err())?;
-        is_same(&again, &failure).then(|| units.happened(again, kept))
-    };
-    let all: Vec<usize> = units.optional.clone();
-    let (mut least, mut kept) = units.happened(again, &all);
-    let mut len = kept.len().div_ceil(2);
-    while len > 0 {
-        let mut at = 0;
-        while at < kept.len() {
-            let end = (at + len).min(kept.len());
-            match fails(&[&kept[..at], &kept[end..]].concat()) {
-                Some(found) => (least, kept) = found,
-                None => at = end,
+
+    // As in delta debugging, try to remove chunks of entries, and halve the chunks in each pass.
+    let mut chunk_len = kept.len().div_ceil(2);
+    while chunk_len > 0 {
+        let mut start = 0;
+        while start < kept.len() && runs < RUNS_MAX {
+            let end = (start + chunk_len).min(kept.len());
+            let remaining = [&kept[..start], &kept[end..]].concat();
+            let smaller_plan = plan.only(&units.chosen(&remaining));
+
+            runs += 1;
+            match run_with_plan(simulation, smaller_plan, test) {
+                // The chunk is not needed, and the next one moves to `start`.
+                Some(again) if is_same(&again, &failure) => {
+                    kept = units.injected_before(&again, &remaining);
+                    smallest = again;
+                }
+                _ => start = end,
             }
         }
-        len /= 2;
+        chunk_len /= 2;
     }
-    draw(simulation, &plan, least, test)
+
+    draw(simulation, &plan, smallest, test)
+}
+
+/// Runs the test with another plan and without output, and returns its failure.
+fn run_with_plan(simulation: &Simulation, plan: Plan, test: &Test<'_>) -> Option<Failure> {
+    let simulation = simulation.clone().faults(Faults::exactly(plan));
+    without_output(|| simulation.run_once(test, None).err())
 }
 
 /// Repeats the run of a failure with a recording, and writes its timeline.
@@ -57,6 +66,7 @@ fn draw(simulation: &Simulation, plan: &Plan, failure: Failure, test: &Test<'_>)
     let unneeded_faults = plan.faults.len().saturating_sub(failure.faults.len());
     let plan = Plan { faults: failure.faults.clone(), until: plan.until };
     let repeated = simulation.clone().faults(Faults::exactly(plan));
+
     let recording = Arc::new(Recording::default());
     match without_output(|| repeated.run_once(test, Some(&recording))) {
         Err(again) if is_same(&again, &failure) => {
@@ -102,8 +112,11 @@ impl Units {
             later.find(|repair| faults[*repair].repairs(faults[at]))
         };
         let repairs: Vec<_> = (0..faults.len()).map(repair).collect();
+
         let is_optional = |at: &usize| match faults[*at] {
+            // It may repair any fault, also one that the test injects itself.
             Fault::MendAll => false,
+            // A repair is kept or removed with its fault.
             _ if repairs.contains(&Some(*at)) => false,
             // A repair without a matching fault in the plan may repair a fault that the test
             // injects itself.
@@ -117,19 +130,21 @@ impl Units {
     fn chosen(&self, kept: &[usize]) -> Vec<usize> {
         let is_repair = |at: usize| self.repairs.contains(&Some(at));
         let is_needed = |at: usize| kept.iter().any(|kept| self.repairs[*kept] == Some(at));
-        let is_left = |at: &usize| match at {
-            at if is_repair(*at) => is_needed(*at),
-            at => kept.contains(at) || !self.optional.contains(at),
+        let is_left = |at: &usize| {
+            // A repair stays as long as one of its faults does.
+            if is_repair(*at) {
+                return is_needed(*at);
+            }
+            kept.contains(at) || !self.optional.contains(at)
         };
         (0..self.repairs.len()).filter(is_left).collect()
     }
 
-    /// Returns the failure, and the kept entries that were injected before it. Later entries cannot
-    /// have caused it.
-    fn happened(&self, failure: Failure, kept: &[usize]) -> (Failure, Vec<usize>) {
-        let mut happened = self.chosen(kept);
-        happened.truncate(failure.faults.len());
-        let kept = kept.iter().copied().filter(|at| happened.contains(at)).collect();
-        (failure, kept)
+    /// Returns the kept entries that were injected before the failure. Later entries cannot have
+    /// caused it.
+    fn injected_before(&self, failure: &Failure, kept: &[usize]) -> Vec<usize> {
+        let mut injected = self.chosen(kept);
+        injected.truncate(failure.faults.len());
+        kept.iter().copied().filter(|at| injected.contains(at)).collect()
     }
 }

@@ -112,11 +112,18 @@ impl SimulatedLink {
             cut_at: [None; 2],
             sessions: Vec::new(),
         };
-        let program = Program::of_caller();
-        let (state, relay, changed) = (Mutex::new(state), LateRelay::default(), Notify::new());
-        let abandoned = Notify::new();
-        let transit = Default::default();
-        Self { client, program, servers, journal, relay, state, changed, abandoned, transit }
+
+        Self {
+            client,
+            program: Program::of_caller(),
+            servers,
+            journal,
+            relay: LateRelay::default(),
+            state: Mutex::new(state),
+            changed: Notify::new(),
+            abandoned: Notify::new(),
+            transit: Default::default(),
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -146,7 +153,9 @@ impl SimulatedLink {
     /// Sets the minimum and maximum latency of a piece.
     pub(super) fn latency(&self, least: Duration, most: Duration) {
         let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        self.change(|state| state.latency_ms = (ms(least), ms(most).max(ms(least))));
+        let least_ms = ms(least);
+        let most_ms = ms(most).max(least_ms);
+        self.change(|state| state.latency_ms = (least_ms, most_ms));
     }
 
     /// Closes the connection instead of delivering the frame with this number. Frames are counted
@@ -206,7 +215,8 @@ impl SimulatedLink {
     fn arrival(&self, before: Option<Instant>) -> Instant {
         let mut state = self.lock();
         let (least, most) = state.latency_ms;
-        let due = Instant::now() + Duration::from_millis(state.random.between(least, most));
+        let latency = Duration::from_millis(state.random.between(least, most));
+        let due = Instant::now() + latency;
         before.map_or(due, |before| before.max(due))
     }
 
@@ -224,21 +234,26 @@ impl SimulatedLink {
         let (from_client, mut to_client) = split(client);
         let mut up = Pieces { recorded: recorded.clone(), tap: tap.clone(), ..Pieces::default() };
         let mut down = Pieces { recorded: recorded.clone(), tap, ..Pieces::default() };
-        let ended = {
+
+        let is_cut = {
             let up = self.carry(Direction::ToServer, &mut up, from_client, &mut to_server);
             let down = self.carry(Direction::ToClient, &mut down, from_server, &mut to_client);
             tokio::select! {
                 biased;
-                () = self.until(|state| state.cuts > since) => false,
-                () = async { tokio::join!(biased; up, down); } => true,
+                () = self.until(|state| state.cuts > since) => true,
+                () = async { tokio::join!(biased; up, down); } => false,
             }
         };
+
+        // The remaining pieces arrive now or never, so `after_arrival` must not wait for them.
         self.transit[Direction::ToServer as usize].count_ended(up.in_transit.len());
         self.transit[Direction::ToClient as usize].count_ended(down.in_transit.len());
-        if !ended && self.lock().total_loss != Some(since + 1) {
+        // The cut that has ended this connection has the number `since + 1`.
+        if is_cut && self.lock().total_loss != Some(since + 1) {
             self.tear(Direction::ToServer, &mut up, &mut to_server);
             self.tear(Direction::ToClient, &mut down, &mut to_client);
         }
+
         if let Some(recorded) = recorded {
             recorded.ended();
         }
@@ -248,11 +263,13 @@ impl SimulatedLink {
     fn tear(&self, direction: Direction, pieces: &mut Pieces, to: &mut (impl AsyncWrite + Unpin)) {
         let bytes: Vec<u8> = pieces.in_transit.drain(..).flat_map(|(_, bytes)| bytes).collect();
         let len = self.lock().random.below(bytes.len() + 1);
+
         let mut at = 0;
         // Data that does not fit into the buffer is lost.
         while let Some(Ok(count @ 1..)) = to.write(&bytes[at..len]).now_or_never() {
             at += count;
         }
+
         self.arrived(direction, pieces, &bytes[..at]);
         self.note_session(direction, pieces, &bytes[..at]);
     }
@@ -268,15 +285,20 @@ impl SimulatedLink {
     /// Records the session id in a connect response. `bytes` must have reached their receiver: a
     /// session that a slow server confirms on an abandoned connection is not the client's.
     fn note_session(&self, direction: Direction, pieces: &mut Pieces, bytes: &[u8]) {
-        let is_to_client = direction == Direction::ToClient;
-        if let Some(session) = pieces.handshake.push_bytes(bytes).filter(|_| is_to_client) {
-            let sessions = &mut self.lock().sessions;
-            if !sessions.contains(&session) {
-                sessions.push(session);
-            }
+        if direction != Direction::ToClient {
+            return;
+        }
+        let Some(session) = pieces.handshake.push_bytes(bytes) else { return };
+
+        // A session that is resumed is confirmed again.
+        let sessions = &mut self.lock().sessions;
+        if !sessions.contains(&session) {
+            sessions.push(session);
         }
     }
 
+    /// Forwards the data of one direction, each piece at its arrival time, until the stream ends or
+    /// the receiver is gone.
     async fn carry(
         &self,
         direction: Direction,
@@ -287,18 +309,21 @@ impl SimulatedLink {
         let mut buffer = vec![0; PIECE_LEN];
         loop {
             let due = pieces.in_transit.front().map(|(due, _)| *due);
-            let flows = async {
+            let next_arrival = async {
                 if let Some(due) = due {
                     sleep_until(due).await;
                     self.until(|state| !state.stalled[direction as usize]).await;
                 }
             };
+
             tokio::select! {
                 biased;
-                () = flows, if due.is_some() => {
+                () = next_arrival, if due.is_some() => {
                     let Some((_, bytes)) = pieces.in_transit.pop_front() else { continue };
                     self.transit[direction as usize].count_ended(1);
                     self.arrived(direction, pieces, &bytes);
+
+                    // An empty piece marks the end of the stream.
                     if bytes.is_empty() {
                         let _ = to.shutdown().await;
                         return;
@@ -307,6 +332,7 @@ impl SimulatedLink {
                         return;
                     }
                     self.note_session(direction, pieces, &bytes);
+
                     if pieces.is_cut && pieces.in_transit.is_empty() {
                         // `connect` waits for the cut and then drops this future.
                         self.cut();
@@ -314,17 +340,21 @@ impl SimulatedLink {
                     }
                 }
                 read = from.read(&mut buffer), if pieces.has_room() => {
+                    // An error ends the stream, too.
                     let len = read.unwrap_or(0);
                     if let Some(recorded) = &pieces.recorded {
                         recorded.sent(direction, &buffer[..len]);
                     }
+
                     let bytes = self.counted(direction, pieces, &buffer[..len]);
                     let passed = pieces.tapped(direction, bytes);
                     let is_empty = passed.bytes.is_empty() && passed.late.is_none();
                     if pieces.is_cut && is_empty && pieces.in_transit.is_empty() {
+                        // No piece is left whose arrival would cause the cut.
                         self.cut();
                         return pending().await;
                     }
+
                     pieces.has_ended = len == 0;
                     self.send(direction, pieces, passed);
                 }
@@ -338,13 +368,14 @@ impl SimulatedLink {
         let mut state = self.lock();
         let mut at = 0;
         while at < bytes.len() {
-            if pieces.head.is_empty() && pieces.rest == 0 {
-                let number = &mut state.frames[direction as usize];
-                *number += 1;
-                let number = *number;
+            let begins_frame = pieces.head.is_empty() && pieces.rest == 0;
+            if begins_frame {
+                state.frames[direction as usize] += 1;
+                let number = state.frames[direction as usize];
                 if state.cut_at[direction as usize] == Some(number) {
                     state.cut_at[direction as usize] = None;
                     pieces.is_cut = true;
+                    // This wakes `after_planned_cuts`.
                     self.changed.notify_waiters();
                     return &bytes[..at];
                 }
@@ -390,12 +421,14 @@ impl Handshake {
     fn push_bytes(&mut self, bytes: &[u8]) -> Option<SessionId> {
         let len = bytes.len().min(Self::LEN - self.0.len());
         self.0.extend_from_slice(&bytes[..len]);
+
         // The reply to a four-letter word is text. The length of a frame begins with a zero.
         if len == 0 || self.0.len() < Self::LEN || self.0[0] != 0 {
             return None;
         }
-        let id = self.0[12..].try_into().ok().map(|id| SessionId(i64::from_be_bytes(id)));
-        id.filter(|id| *id != SessionId::NONE)
+
+        let id = SessionId(i64::from_be_bytes(self.0[12..].try_into().ok()?));
+        (id != SessionId::NONE).then_some(id)
     }
 }
 
@@ -422,6 +455,7 @@ impl Pieces {
             self.rest -= len;
             return len;
         }
+
         let len = bytes.len().min(4 - self.head.len());
         self.head.extend_from_slice(&bytes[..len]);
         if let Ok(head) = <[u8; 4]>::try_from(&self.head[..]) {

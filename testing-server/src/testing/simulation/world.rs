@@ -106,11 +106,13 @@ impl World {
             happened: Vec::new(),
             is_over: false,
         };
+
         let timing_seed = explorer.as_ref().map_or(seed, |explorer| explorer.timing_seed(seed));
         let journal = Arc::new(Journal::new(recording, explorer));
         if let Some(recording) = journal.recording() {
             recording.begin(journal.start(), &cluster);
         }
+
         Self {
             inner: Arc::new(Inner {
                 cluster,
@@ -192,24 +194,32 @@ impl World {
     /// ```
     pub fn linked(&self, options: ConnectOptions) -> ConnectOptions {
         let number = self.lock().links.len();
-        let stream =
-            |kind: u64| Random::stream(self.inner.timing_seed, 2 + 2 * number as u64 + kind);
-        let (servers, journal) = (self.inner.cluster.connector(), Arc::clone(&self.inner.journal));
+        // Each client has two streams. Stream 0 is for the faults, and stream 1 for the test.
+        let first_stream = 2 + 2 * number as u64;
+        let link_random = Random::stream(self.inner.timing_seed, first_stream);
+        let client_seed = Random::stream(self.inner.timing_seed, first_stream + 1).next_u64();
+
+        let servers = self.inner.cluster.connector();
+        let journal = Arc::clone(&self.inner.journal);
         if let Some(recording) = journal.recording() {
             recording.client_added(number);
         }
-        let link = Arc::new(SimulatedLink::new(number, servers, journal, stream(0)));
+
+        let link = Arc::new(SimulatedLink::new(number, servers, journal, link_random));
         if let Some(explorer) = self.explorer() {
             self.choose_server(&link);
             explorer.client_added(&link);
         }
         self.change(|state| state.links.push(Arc::clone(&link)));
-        options.connector(LinkConnector(link)).seed(stream(1).next_u64())
+
+        options.connector(LinkConnector(link)).seed(client_seed)
     }
 
     /// Does what [`linked`](Self::linked) does, for a client whose connect string has this host.
     pub(super) fn linked_for(&self, options: ConnectOptions, host: &HostPort) -> ConnectOptions {
-        match split_host(host).and_then(|(number, _)| self.lock().programs.get(number).cloned()) {
+        let Some((number, _)) = split_host(host) else { return self.linked(options) };
+        let program = self.lock().programs.get(number).cloned();
+        match program {
             Some(program) => program.enter(|| self.linked(options)),
             None => self.linked(options),
         }
@@ -219,11 +229,16 @@ impl World {
     /// programs get the other servers in turn, which can lag.
     fn choose_server(&self, link: &SimulatedLink) {
         let Some(leader) = self.cluster().current_leader() else { return };
+        if !link.program.is_under_test {
+            link.prefer(leader);
+            return;
+        }
+
         let others = self.cluster().ids().into_iter().filter(|id| *id != leader);
         let turn = self.lock().links.iter().filter(|link| link.program.is_under_test).count();
-        link.prefer(
-            others.cycle().nth(turn).filter(|_| link.program.is_under_test).unwrap_or(leader),
-        );
+        // A cluster of one server has no others.
+        let server = others.cycle().nth(turn).unwrap_or(leader);
+        link.prefer(server);
     }
 
     /// Returns a new program under test, and its number.
@@ -318,11 +333,9 @@ impl World {
     /// });
     /// ```
     pub fn holding(&self, client: &Client, what: impl Into<String>) -> Holding {
-        let recording = self.inner.journal.recording();
-        Holding(recording.and_then(|recording| {
-            let mark = recording.hold(client.session_id(), what.into())?;
-            Some((Arc::clone(recording), mark))
-        }))
+        let Some(recording) = self.recording() else { return Holding(None) };
+        let mark = recording.hold(client.session_id(), what.into());
+        Holding(mark.map(|mark| (Arc::clone(recording), mark)))
     }
 
     /// Returns the virtual time since the start of the simulation.
@@ -342,8 +355,8 @@ impl World {
     /// # Cancel safety
     /// Dropping the future ends the sleep. The random number has already been drawn.
     pub async fn random_pause(&self, most: Duration) {
-        let ms = usize::try_from(most.as_millis()).unwrap_or(usize::MAX - 1);
-        let ms = self.random_below(ms + 1);
+        let most_ms = usize::try_from(most.as_millis()).unwrap_or(usize::MAX - 1);
+        let ms = self.random_below(most_ms + 1);
         sleep(Duration::from_millis(ms as u64)).await;
     }
 

@@ -22,20 +22,26 @@ impl Connector for LinkConnector {
     fn connect(&self, host: &HostPort) -> Connecting {
         // The caller is the task of the session.
         self.0.program.adopt_session();
+
         let host = split_host(host).map_or_else(|| host.clone(), |(_, server)| server);
         let id = ClusterSpec::simulated_server_at(host.port());
         let link = Arc::clone(&self.0);
         let servers = link.servers.connect(&host);
+        // Each cut from now on breaks this connection.
         let since = link.lock().cuts;
+
         Box::pin(async move {
             // One latency for the TCP handshake, before any data can be sent.
             sleep_until(link.arrival(None)).await;
+            // The handshake needs both directions, but a refusal ends the wait.
             link.until(|state| state.stalled == [false; 2] || state.refusing).await;
             if link.lock().refusing || !link.admits(id) {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             }
             link.lock().server = Some(id);
+
             let server = servers.await?;
+            // A fault may have been injected while the server accepted the connection.
             let is_lost = {
                 let state = link.lock();
                 state.refusing || state.cuts > since
@@ -43,12 +49,15 @@ impl Connector for LinkConnector {
             if is_lost {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
+
             let (ours, theirs) = duplex(BUFFER_LEN);
             let recording = link.journal.recording();
             let recorded =
                 recording.and_then(|recording| recording.client_connected(link.client, id));
-            let explorer = link.journal.explorer.clone();
-            let tap = explorer.map(|it| Arc::new(Mutex::new(Tap::new(it, Arc::clone(&link), id))));
+            let tap = link.journal.explorer.clone().map(|explorer| {
+                let tap = Tap::new(explorer, Arc::clone(&link), id);
+                Arc::new(Mutex::new(tap))
+            });
             let ours = link.relay.wrap(&host, Box::new(ours));
             tokio::spawn(link.connect(since, server, theirs, recorded, tap).boxed());
             Ok(ours)
@@ -80,11 +89,13 @@ impl SimulatedLink {
         self.lock().server
     }
 
+    /// Returns whether a connection may reach this server; see [`prefer`](Self::prefer).
     fn admits(&self, server: u64) -> bool {
         let preferred = &mut self.lock().preferred;
         if preferred.contains(&server) {
             preferred.clear();
         } else if !preferred.is_empty() {
+            // This server is refused now, and admitted the next time.
             preferred.push(server);
         }
         preferred.is_empty()

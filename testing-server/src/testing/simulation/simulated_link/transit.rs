@@ -41,10 +41,14 @@ impl SimulatedLink {
         if *has_ended && *has_delay {
             // The client has left. Its late request arrives before its next handshake can.
             let now = self.journal.start() + self.journal.elapsed();
-            in_transit.iter_mut().for_each(|(due, _)| *due = now);
+            for (due, _) in in_transit.iter_mut() {
+                *due = now;
+            }
         }
-        let before = in_transit.len();
+
+        let len_before = in_transit.len();
         let arrival = self.arrival(in_transit.back().map(|(due, _)| *due));
+        // An empty piece marks the end of the stream, so no other piece may be empty.
         if *has_ended || !passed.bytes.is_empty() {
             in_transit.push_back((arrival, passed.bytes));
         }
@@ -52,7 +56,9 @@ impl SimulatedLink {
             in_transit.push_back((arrival + delay, bytes));
             *has_delay = true;
         }
-        self.transit[direction as usize].sent.fetch_add(in_transit.len() - before, Relaxed);
+
+        let added = in_transit.len() - len_before;
+        self.transit[direction as usize].sent.fetch_add(added, Relaxed);
     }
 
     /// Waits until the data that is now in transit in a direction has arrived or is lost, or until

@@ -1,12 +1,13 @@
-//! Carries out faults.
+//! Injects faults, and repairs them.
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
-use znode::Zxid;
+use znode::{SessionId, Zxid};
 
 use super::World;
 use crate::testing::simulation::faults::{Fault, Plan};
@@ -21,23 +22,34 @@ enum Change {
 }
 
 impl World {
+    /// Records a fault, and makes it take effect.
     pub(super) async fn inject(&self, fault: Fault, is_planned: bool) {
-        let (cluster, operator) = (self.cluster(), &self.inner.operator);
         let fault = match fault {
+            // Without a leader or a descendant, the fault stays as it is, and has no effect.
             Fault::DeleteBelow(ref path, number) => {
-                operator::descendant(cluster, path, number).map_or(fault, Fault::Delete)
+                operator::descendant(self.cluster(), path, number).map_or(fault, Fault::Delete)
             }
             fault => fault,
         };
-        if let Some(recording) = self.inner.journal.recording() {
+
+        if let Some(recording) = self.recording() {
             recording.fault(&fault, is_planned);
         }
         let now = self.elapsed();
+        // A deletion is listed when it is executed, with one entry for each node.
         if !matches!(fault, Fault::Delete(_) | Fault::DeleteBelow(..)) {
             self.lock().injected.push((now, fault.clone()));
         }
+
+        self.execute(fault, now).await;
+    }
+
+    async fn execute(&self, fault: Fault, now: Duration) {
+        let cluster = self.cluster();
+        let operator = &self.inner.operator;
         let is_there = |id: &u64| cluster.ids().contains(id);
         let existing = |ids: Vec<u64>| ids.into_iter().filter(is_there).collect::<Vec<_>>();
+
         match fault {
             Fault::Kill(id) if is_there(&id) => {
                 let _servers = operator.servers.lock().await;
@@ -53,6 +65,7 @@ impl World {
             }
             Fault::HealServers => cluster.heal(),
             Fault::SetClock(id, by_ms) if is_there(&id) => cluster.clock_skew(id, by_ms),
+
             Fault::Expire(client) => self.expire(client),
             Fault::CutLink(client) => self.with_link(client, SimulatedLink::cut),
             Fault::CutAtRequest(client, number) => {
@@ -77,18 +90,23 @@ impl World {
             }
             Fault::SlowLink(client, by) => self.with_link(client, |link| link.latency(by, by)),
             Fault::MendLink(client) => self.with_link(client, SimulatedLink::repair),
-            Fault::FreezeServerOf(client) => self.with_link(client, |it| it.relay.freeze_after(0)),
+            Fault::FreezeServerOf(client) => {
+                self.with_link(client, |link| link.relay.freeze_after(0));
+            }
             Fault::ThawServerOf(client) => self.with_link(client, |link| self.thaw(link)),
             Fault::MendAll => self.repair_all().await,
+
             Fault::PauseClient(client) => self.with_link(client, |link| link.program.pause()),
             Fault::ResumeClient(client) => {
                 self.with_link(client, |link| self.resume(&link.program));
             }
             Fault::LoseReply(id, reply) if is_there(&id) => cluster.server(id).lose_reply(reply),
+
             Fault::Delete(path) => {
                 let paths = operator::delete(cluster, &path).into_iter();
                 self.lock().injected.extend(paths.map(|path| (now, Fault::Delete(path))));
             }
+            // `Operator::wipe` counts the voters that have data, so the voters must not change.
             Fault::Wipe(id) if is_there(&id) && !self.are_members_changing() => {
                 self.fail_if("cannot wipe a server", operator.wipe(cluster, id).await);
             }
@@ -97,6 +115,8 @@ impl World {
             Fault::Restore if operator.has_backup() => self.rebuild(true).await,
             Fault::Leave(id) if is_there(&id) => self.change_members(Change::Leave(id)),
             Fault::Join(id) if is_there(&id) => self.change_members(Change::Join(vec![id])),
+
+            // The server does not exist, or the fault has no effect now, as `Fault` documents.
             _ => {}
         }
     }
@@ -114,8 +134,11 @@ impl World {
         let delivery = link.relay.thaw(self.cluster().connector());
         if has_frozen {
             let world = self.clone();
-            let record = move |late: Vec<Zxid>| world.inner.operator.eras().late.extend(late);
-            tokio::spawn(delivery.map(record).boxed());
+            let record = async move {
+                let late = delivery.await;
+                world.inner.operator.eras().late.extend(late);
+            };
+            tokio::spawn(record.boxed());
         }
     }
 
@@ -139,12 +162,16 @@ impl World {
         {
             // A change must not be cancelled while it has stopped a server.
             let _servers = self.inner.operator.servers.lock().await;
-            std::mem::take(&mut self.lock().member_changes).iter().for_each(JoinHandle::abort);
+            for change in self.lock().member_changes.drain(..) {
+                change.abort();
+            }
         }
+
         // All servers are restarted, so the requests in their sockets are lost.
         for link in self.links() {
             drop(link.relay.thaw(self.cluster().connector()));
         }
+
         let rebuilt = self.inner.operator.rebuild(self.cluster(), restores).await;
         if let Some(recording) = self.inner.journal.recording() {
             recording.rebuilt(self.cluster());
@@ -155,22 +182,25 @@ impl World {
     /// Runs in its own task, for the same reason as [`expire`](Self::expire).
     fn change_members(&self, change: Change) {
         let world = self.clone();
-        let task = tokio::spawn(
-            async move {
-                let (cluster, operator) = (world.cluster(), &world.inner.operator);
-                let _turn = operator.members.lock().await;
-                match change {
-                    Change::Leave(id) => operator.leave(cluster, id).await,
-                    Change::Join(ids) => {
-                        for id in ids {
-                            world.fail_if("a server cannot join", operator.join(cluster, id).await);
-                        }
-                    }
+        let task = tokio::spawn(async move { world.change_members_in_turn(change).await }.boxed());
+        self.lock().member_changes.push(task);
+    }
+
+    /// Waits for the earlier changes of the members, and then makes this one.
+    async fn change_members_in_turn(&self, change: Change) {
+        let cluster = self.cluster();
+        let operator = &self.inner.operator;
+
+        let _turn = operator.members.lock().await;
+        match change {
+            Change::Leave(id) => operator.leave(cluster, id).await,
+            Change::Join(ids) => {
+                for id in ids {
+                    let joined = operator.join(cluster, id).await;
+                    self.fail_if("a server cannot join", joined);
                 }
             }
-            .boxed(),
-        );
-        self.lock().member_changes.push(task);
+        }
     }
 
     fn are_members_changing(&self) -> bool {
@@ -181,32 +211,40 @@ impl World {
     /// wait for one.
     fn expire(&self, client: usize) {
         let sessions = self.lock().links.get(client).map(|link| link.sessions());
-        if let Some(sessions) = sessions.filter(|sessions| !sessions.is_empty()) {
-            let world = self.clone();
-            let expiring = tokio::spawn(
-                async move {
-                    // An expiry that is lost with its leader is a fault that should be tested, too.
-                    let cluster = world.cluster();
-                    let leader = cluster.server(cluster.leader().await);
-                    let newest = sessions.into_iter().rfind(|id| leader.has_session(*id));
-                    newest.is_some_and(|session| leader.begin_expiry(session))
-                }
-                .boxed(),
-            );
-            self.change(|state| state.expiring.push(expiring));
-        }
+        let Some(sessions) = sessions.filter(|sessions| !sessions.is_empty()) else { return };
+
+        let world = self.clone();
+        let expiring = tokio::spawn(async move { world.expire_newest(sessions).await }.boxed());
+        self.change(|state| state.expiring.push(expiring));
+    }
+
+    /// Waits for a leader, and lets it expire the newest of these sessions that it knows. Returns
+    /// whether the expiry has begun.
+    async fn expire_newest(&self, sessions: Vec<SessionId>) -> bool {
+        let cluster = self.cluster();
+        let leader = cluster.server(cluster.leader().await);
+        let Some(newest) = sessions.into_iter().rfind(|id| leader.has_session(*id)) else {
+            return false;
+        };
+
+        // An expiry that is lost with its leader is a fault that should be tested, too.
+        leader.begin_expiry(newest)
     }
 
     async fn repair_all(&self) {
         // Cancel the expiries that no leader has received yet, so that they do not happen after the
         // repair.
-        std::mem::take(&mut self.lock().expiring).iter().for_each(JoinHandle::abort);
+        for expiry in self.lock().expiring.drain(..) {
+            expiry.abort();
+        }
+
         let links = self.lock().links.clone();
         for link in links {
             link.repair();
             self.thaw(&link);
             self.resume(&link.program);
         }
+
         let cluster = self.cluster();
         cluster.heal();
         for id in cluster.ids() {
@@ -214,6 +252,9 @@ impl World {
             cluster.server(id).shared().lock().keep_replies();
             self.restart(id).await;
         }
+
+        // A server may still be leaving, so each one is asked to join after the earlier changes.
+        // That has no effect on those that have not left.
         if !self.lock().member_changes.is_empty() {
             self.change_members(Change::Join(cluster.ids()));
         }
@@ -228,11 +269,16 @@ impl World {
             self.inject(fault, true).await;
         }
         sleep(plan.until.saturating_sub(self.elapsed())).await;
-        let last_change = is_repaired.then(|| self.lock().member_changes.pop()).flatten();
-        if let Some(change) = last_change
-            && let Err(error) = change.await
-        {
-            self.fail_if("cannot change the members", Err(error.into()));
+
+        // The final repair lets servers join in a task. Changes of the members take turns, so it is
+        // enough to wait for the last one.
+        if is_repaired {
+            let last_change = self.lock().member_changes.pop();
+            if let Some(change) = last_change
+                && let Err(error) = change.await
+            {
+                self.fail_if("cannot change the members", Err(error.into()));
+            }
         }
         self.change(|state| state.is_over = true);
     }

@@ -45,6 +45,7 @@ impl World {
 
         let cluster = self.cluster();
         let have_expired = || {
+            // Only a leader expires sessions.
             let Some(leader) = cluster.current_leader() else { return false };
             let mut sessions = links.iter().flat_map(|link| link.sessions());
             !sessions.any(|session| cluster.server(leader).has_session(session))
