@@ -13,6 +13,7 @@
 //! | `walk`, `tree` | subtrees as streams, and as values that are exported and imported |
 //! | `sequence_counter` | the numbers of sequential nodes in a copy |
 //! | `proven`, `protected`, `witness` | writes whose outcome is found out after a lost reply |
+//! | `after_sync` | the reads that show whether such a write was executed |
 //! | `late` | whether a write without a reply can still be executed |
 //! | `guaranteed` | deletions that a background task completes |
 //! | `sweeper` | the task that deletes nodes after a refused deletion or a late write |
@@ -60,6 +61,7 @@ mod containers;
 
 mod guid;
 
+pub(crate) mod after_sync;
 pub(crate) mod ephemeral_budget;
 pub(crate) mod late;
 pub(crate) mod resends;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::try_join_all;
+use znode::__private::read_after_sync;
 use znode::{
     Client, CreateMode, ErrorKind, EventType, OneshotWatcher, Op, Outcome, Parents, SessionId,
     Stat, State, StateStream, Version, Zxid,
@@ -16,7 +17,6 @@ use znode::{
 use super::inside::Inside;
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
-use crate::node::read_after_sync::read_after_sync;
 use crate::support::debug::debug_fields;
 use crate::support::per_session::SessionState;
 use crate::support::recipe_span::RecipeSpan;

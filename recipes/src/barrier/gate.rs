@@ -4,12 +4,12 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use znode::__private::read_after_sync;
 use znode::{
     Client, CreateMode, ErrorKind, Op, Outcome, Parents, Resends, Supervisor, Version, Zxid,
 };
 
 use crate::error::RecipeError;
-use crate::node::read_after_sync::read_after_sync;
 use crate::support::per_session::{PerSession, SessionState};
 use crate::support::recipe_span::RecipeSpan;
 

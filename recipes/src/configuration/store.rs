@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use znode::__private::read_after_sync;
 use znode::{Client, CreateMode, ErrorKind, Op, Stat, Version, Zxid};
 
 use super::format::{decode_index, decode_names, encode_names};
 use super::settings::Tree;
 use super::version_index::VersionIndex;
 use crate::error::RecipeError;
-use crate::node::read_after_sync::read_after_sync;
 use crate::node::witness::{Committed, Witnesses};
 
 /// The name of the node below the version index that is the parent of the trees of all versions.

@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
+use znode::__private::read_after_sync;
 use znode::{Client, CreateMode, ErrorKind, Op, OpResult, Parents, Stat, Version};
 
 use crate::error::RecipeError;
-use crate::node::read_after_sync::read_after_sync;
 use crate::node::witness::{Committed, WitnessId, Witnesses};
 use crate::support::retry::make_parent;
 

@@ -1,7 +1,7 @@
 //! Exchanges the queue node of a client that holds or wants a lock for another node with the same
 //! sequence number, so that the client keeps its place in the queue.
 
-use znode::__private::{OrphanNode, SendMark};
+use znode::__private::{OrphanNode, SendMark, find_own};
 use znode::{CreateMode, Error, ErrorKind, Op, OpResult, Resends, Reservation, Version, Zxid};
 
 use super::acquire::LockQueue;
@@ -9,7 +9,6 @@ use crate::error::LockError;
 use crate::guard::LostReason;
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
-use crate::node::read_after_sync::find_own;
 use crate::node::sequence::{ContenderNode, Refusal};
 use crate::support::retry::races;
 

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use znode::__private::{OrphanNode, SendMark, check_transaction};
+use znode::__private::{OrphanNode, SendMark, check_transaction, find_own, read_after_sync};
 use znode::{
     ChildNames, CreateMode, Error, ErrorKind, Op, OpResult, Path, Reply, Resends, Reservation,
     Version, Zxid,
@@ -22,7 +22,6 @@ use crate::guard::renewal::renew;
 use crate::guard::{Guard, GuardParams, LockOptions};
 use crate::node::Mode;
 use crate::node::queue_node::QueueNode;
-use crate::node::read_after_sync::{find_own, read_after_sync};
 use crate::node::sequence::Naming;
 use crate::support::in_task::in_task;
 use crate::support::retry::races;

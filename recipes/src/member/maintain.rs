@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use tokio::time::Instant;
+use znode::__private::read_after_sync;
 use znode::{
     Client, CreateMode, Error, ErrorKind, OneshotWatcher, Outcome, Parents, Resends, SessionId,
     Stat, Version, Zxid,
@@ -15,7 +16,6 @@ use super::upkeep::{Lifetime, NodeSpec};
 use crate::error::RecipeError;
 use crate::node::owned_node::OwnedNode;
 use crate::node::owner::belongs_to_session;
-use crate::node::read_after_sync::read_after_sync;
 use crate::support::interruption::{Refusals, is_transient};
 use crate::support::retry::{ATTEMPTS_MAX, is_retryable};
 

@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use znode::__private::read_after_sync;
 use znode::{Client, CreateMode, Error, ErrorKind, Version};
 
 use crate::error::RecipeError;
 use crate::node::owner::belongs_to_session;
-use crate::node::read_after_sync::read_after_sync;
 use crate::support::retry::races;
 
 /// The name of the child that is written to keep its parent from expiring. Curator uses the same

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use znode::__private::read_after_sync;
 use znode::{Client, Error, ErrorKind};
 
 use super::queue_node::QueueNode;
-use super::read_after_sync::read_after_sync;
 use crate::support::retry::empty_if_no_node;
 
 /// The number of nodes that are remembered. Older ones were deleted long ago, by the candidate or

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use znode::__private::read_after_sync;
 use znode::{Client, Error, Zxid};
-
-use super::read_after_sync::read_after_sync;
 
 /// How long a client assumes that a node which it has read was not replaced. Within this time it is
 /// very unlikely that a queue is deleted and a new one gets an item with the same name.

@@ -9,7 +9,6 @@ mod mode;
 pub(crate) mod owned_node;
 pub(crate) mod owner;
 pub(crate) mod queue_node;
-pub(crate) mod read_after_sync;
 pub(crate) mod sequence;
 pub(crate) mod tombstone;
 pub(crate) mod witness;

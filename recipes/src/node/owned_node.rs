@@ -5,14 +5,13 @@ mod deletion;
 use std::iter::once;
 use std::mem;
 
-use znode::__private::{self, OrphanNode, Ownership, SendMark};
+use znode::__private::{self, OrphanNode, Ownership, SendMark, read_after_sync};
 use znode::{
     Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Parents, Resends, Reservation,
     Zxid,
 };
 
 use super::identity::NodeIdentity;
-use super::read_after_sync::read_after_sync;
 use crate::support::retry::is_unreadable;
 
 /// How often other clients can delete the parent while a call creates the node, before that call

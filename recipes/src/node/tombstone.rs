@@ -3,9 +3,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use znode::__private::read_after_sync;
 use znode::{Client, Error, ErrorKind, Op, Stat, Version};
-
-use super::read_after_sync::read_after_sync;
 
 /// The tombstone of a lock: the record that this client holds it.
 #[derive(Debug)]

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use znode::__private::SendMark;
+use znode::__private::{SendMark, find_own};
 use znode::{Client, CreateMode, Error, ErrorKind, Op, OpResult, Outcome, Stat, Version};
 
 use super::consumer::Consumer;
@@ -18,7 +18,6 @@ use super::{claim, delays};
 use crate::error::RecipeError;
 use crate::node::identity::NodeIdentity;
 use crate::node::owned_node::{CheckedCleanup, OwnedNode};
-use crate::node::read_after_sync::find_own;
 use crate::support::recipe_span::RecipeSpan;
 use crate::support::retry::{ATTEMPTS_MAX, RetryBackoff, is_retryable};
 use crate::support::telemetry::{DeliveryOutcome, DeliveryReport};

@@ -3,10 +3,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use znode::__private::{OrphanNode, SendMark};
+use znode::__private::{OrphanNode, SendMark, find_own};
 use znode::{Client, Error, ErrorKind, Op, Reservation, Version};
 
-use crate::node::read_after_sync::find_own;
 use crate::node::sweep_refused;
 use crate::support::retry::RetryBackoff;
 

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
+use znode::__private::read_after_sync;
 use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome, RetryPolicy, Stat, Version};
 
 use super::decision::{Decision, TransactionRole, Vote};
 use super::record::{Header, Record, decode_vote, encode_vote};
 use super::rules::{Intent, Plan, Step, StoredVote, View, next_step};
 use crate::error::RecipeError;
-use crate::node::read_after_sync::read_after_sync;
 use crate::support::debug::debug_fields;
 use crate::support::retry::RetryBackoff;
 

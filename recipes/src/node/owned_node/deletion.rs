@@ -3,11 +3,10 @@
 use std::mem;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use znode::__private::OrphanNode;
+use znode::__private::{OrphanNode, find_own};
 use znode::{Client, Error, ErrorKind, Op, Outcome, Version, Zxid};
 
 use super::{CheckedCleanup, Found, OwnedNode, PathSharing, State, find_marked, is_about_node};
-use crate::node::read_after_sync::find_own;
 use crate::node::sweep_refused;
 use crate::support::runtime::task_result;
 

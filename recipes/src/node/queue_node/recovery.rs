@@ -5,14 +5,13 @@ use std::iter::successors;
 use std::mem;
 
 use futures::future::{OptionFuture, join, join_all};
-use znode::__private::OrphanNode;
+use znode::__private::{OrphanNode, find_own, read_after_sync};
 use znode::refusals::ErrorClass;
 use znode::{
     ChildNames, Client, CreateMode, Created, Error, ErrorKind, Parents, Reply, Resends, Reservation,
 };
 
 use super::{Node, State, guid_tail, name};
-use crate::node::read_after_sync::{find_own, read_after_sync};
 use crate::support::retry::empty_if_no_node;
 
 /// How often a request can find the parent missing before it fails. After the first four times,

@@ -1,8 +1,8 @@
 //! Reads after a `sync`, which return the effects of all writes that were sent before them.
 
-use std::future::Future;
-
-use znode::{Client, Error, ErrorKind, Stat};
+use crate::client::Client;
+use crate::error::{Error, ErrorKind};
+use crate::proto::Stat;
 
 /// Sends a `sync` and then the request `read`. Retries both if the connection is lost.
 ///
@@ -14,7 +14,10 @@ use znode::{Client, Error, ErrorKind, Stat};
 /// # Errors
 /// Returns the client's error if the session ends or a server refuses a request, such as
 /// `NotReadOnly` from a server without a quorum.
-pub(crate) async fn read_after_sync<T, F>(
+///
+/// # Cancel safety
+/// Cancel safe: it only reads.
+pub async fn read_after_sync<T, F>(
     client: &Client,
     path: &str,
     mut read: impl FnMut() -> F,
@@ -46,7 +49,10 @@ where
 ///
 /// # Errors
 /// As [`read_after_sync`].
-pub(crate) async fn find_own(client: &Client, path: &str) -> Result<Option<Stat>, Error> {
+///
+/// # Cancel safety
+/// Cancel safe: it only reads.
+pub async fn find_own(client: &Client, path: &str) -> Result<Option<Stat>, Error> {
     let found = read_after_sync(client, path, || client.exists(path)).await?;
     Ok(found.filter(|stat| stat.ephemeral_owner == client.session_id()))
 }
