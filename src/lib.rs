@@ -290,7 +290,7 @@ pub mod task {
 #[doc(hidden)]
 pub mod __private {
     pub use crate::connect::options::service::contender_name;
-    pub use crate::framework::after_sync::{find_own, read_after_sync};
+    pub use crate::framework::after_sync::{find_own, find_own_sequential, read_after_sync};
     pub use crate::framework::late::{LATE_MAX, SendMark};
     pub use crate::framework::sweeper::{CleanupOp, OrphanNode, Ownership};
     pub use crate::framework::witness::node::{MakeParent, Witness};

@@ -1,8 +1,11 @@
-//! Reads after a `sync`, which return the effects of all writes that were sent before them.
+//! Reads after a `sync`, which return the effects of all writes that were sent before them. They
+//! find the node of a create whose reply was lost.
 
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
+use crate::ops::Created;
 use crate::proto::Stat;
+use crate::types::path;
 
 /// Sends a `sync` and then the request `read`. Retries both if the connection is lost.
 ///
@@ -23,18 +26,16 @@ pub async fn read_after_sync<T, F>(
     mut read: impl FnMut() -> F,
 ) -> Result<T, Error>
 where
-    F: Future<Output = Result<T, Error>> + Send,
+    F: Future<Output = Result<T, Error>>,
 {
     let attempt = || {
         // Both requests are sent in one write, in this order.
         let sync_reply = client.sync(path);
         let read_reply = read();
         async move {
-            match sync_reply.await {
-                Err(error) if error.kind() != ErrorKind::NoNode => Err(error),
-                // The read itself reports a missing node, in the form that its caller expects.
-                _ => read_reply.await,
-            }
+            // A `sync` does not look at its node, so only the read can report a missing one.
+            sync_reply.await?;
+            read_reply.await
         }
     };
     client.retry_idempotent(attempt).await
@@ -55,4 +56,44 @@ where
 pub async fn find_own(client: &Client, path: &str) -> Result<Option<Stat>, Error> {
     let found = read_after_sync(client, path, || client.exists(path)).await?;
     Ok(found.filter(|stat| stat.ephemeral_owner == client.session_id()))
+}
+
+/// Finds the ephemeral sequential nodes that this session has created with the path `prefix`, which
+/// must contain a GUID. Stops when it has found `count` nodes.
+///
+/// # Errors
+/// As [`read_after_sync`].
+///
+/// # Cancel safety
+/// Cancel safe: it only reads.
+pub async fn find_own_sequential(
+    client: &Client,
+    prefix: &str,
+    count: usize,
+) -> Result<Vec<Created>, Error> {
+    let mut found = Vec::new();
+    for path in list_sequential(client, prefix).await? {
+        if let Some(stat) = find_own(client, &path).await? {
+            found.push(Created { path, stat });
+        }
+        if found.len() == count {
+            break;
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the paths that begin with `prefix`, among the children of its parent. The server chooses
+/// the number of a sequential node, so after a lost reply only a listing can show its path.
+pub(super) async fn list_sequential(client: &Client, prefix: &str) -> Result<Vec<String>, Error> {
+    let parent = path::parent(prefix).unwrap_or("/");
+    let names = match read_after_sync(client, parent, || client.child_names(parent)).await {
+        Ok(names) => names,
+        Err(error) if error.kind() == ErrorKind::NoNode => return Ok(Vec::new()),
+        Err(error) => return Err(error),
+    };
+
+    let name_prefix = path::name(prefix);
+    let matching = names.iter().filter(|name| name.starts_with(name_prefix));
+    Ok(matching.map(|name| path::join(parent, name)).collect())
 }

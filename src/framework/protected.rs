@@ -3,6 +3,7 @@
 
 use std::mem;
 
+use super::after_sync::{list_sequential, read_after_sync};
 use super::ephemeral_budget::Reservation;
 use super::guid;
 use super::late::SendMark;
@@ -253,34 +254,14 @@ impl ProtectedNode {
     /// session owns it.
     async fn find(&self) -> Result<Option<Created>, Error> {
         let client = &self.client;
+        let prefix = self.prefix.as_str();
         if !self.mode.is_sequential() {
-            return match client.sync_and_exists(&self.prefix).await? {
-                Some(stat) if self.is_ours(&stat) => {
-                    Ok(Some(Created { path: self.prefix.clone(), stat }))
-                }
-                _ => Ok(None),
-            };
+            let stat = read_after_sync(client, prefix, || client.exists(prefix)).await?;
+            let ours = stat.filter(|stat| self.is_ours(stat));
+            return Ok(ours.map(|stat| Created { path: prefix.to_owned(), stat }));
         }
 
-        // The server has chosen the node's number, so only a listing can show its path.
-        let parent = path::parent(&self.prefix).unwrap_or("/");
-        let listing = client.retry_idempotent(|| {
-            let sync = client.sync(parent);
-            let children = client.get_children(parent);
-            async move {
-                sync.await?;
-                children.await
-            }
-        });
-        let names = match listing.await {
-            Ok(names) => names,
-            Err(error) if error.kind() == ErrorKind::NoNode => return Ok(None),
-            Err(error) => return Err(error),
-        };
-
-        let name_prefix = path::name(&self.prefix);
-        for name in names.iter().filter(|name| name.starts_with(name_prefix)) {
-            let path = path::join(parent, name);
+        for path in list_sequential(client, prefix).await? {
             let stat = client.retry_idempotent(|| client.exists(&path)).await?;
             if let Some(stat) = stat
                 && self.is_ours(&stat)

@@ -1,8 +1,7 @@
 //! Writes whose outcome the client finds out after a lost reply. It reports success or failure only
 //! if that is certain.
 
-use bytes::Bytes;
-
+use super::after_sync::read_after_sync;
 use super::late::SendMark;
 use super::resends::Resends;
 use crate::client::Client;
@@ -86,8 +85,9 @@ impl Client {
             };
 
             // The reply was lost, so the state of the node has to decide.
-            let stat =
-                self.sync_and_exists(path).await.map_err(|error| error.unproven(NAME, path))?;
+            let stat = read_after_sync(self, path, || self.exists(path))
+                .await
+                .map_err(|error| error.unproven(NAME, path))?;
             let Some(stat) = stat else {
                 // A missing node proves nothing while a silent server may still create it.
                 if mark.may_be_late(self) {
@@ -176,11 +176,12 @@ impl Client {
 
             // The reply was lost, so the state of the node has to decide. A node that was deleted,
             // or deleted and recreated, no longer shows whether the write was executed.
-            let (current_data, stat) = match self.sync_and_get_data(path).await {
-                Ok(node) => node,
-                Err(error) if error.kind() == ErrorKind::NoNode => return Err(connection_loss),
-                Err(error) => return Err(error.unproven(NAME, path)),
-            };
+            let (current_data, stat) =
+                match read_after_sync(self, path, || self.get_data(path)).await {
+                    Ok(node) => node,
+                    Err(error) if error.kind() == ErrorKind::NoNode => return Err(connection_loss),
+                    Err(error) => return Err(error.unproven(NAME, path)),
+                };
             if stat.czxid != read.czxid {
                 return Err(connection_loss);
             }
@@ -201,31 +202,5 @@ impl Client {
             }
             resends.pause(self, connection_loss).await?;
         }
-    }
-
-    /// Returns the metadata of a node after a `sync`, so that all earlier requests are included.
-    pub(crate) async fn sync_and_exists(&self, path: &str) -> Result<Option<Stat>, Error> {
-        self.retry_idempotent(|| {
-            let sync = self.sync(path);
-            let exists = self.exists(path);
-            async {
-                sync.await?;
-                exists.await
-            }
-        })
-        .await
-    }
-
-    /// Returns the data and the metadata of a node after a `sync`.
-    pub(super) async fn sync_and_get_data(&self, path: &str) -> Result<(Bytes, Stat), Error> {
-        self.retry_idempotent(|| {
-            let sync = self.sync(path);
-            let read = self.get_data(path);
-            async {
-                sync.await?;
-                read.await
-            }
-        })
-        .await
     }
 }

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 
 use self::attempt::{Attempt, NodeState, Refusal, Write};
+use super::after_sync::read_after_sync;
 use super::late::SendMark;
 use super::resends::Resends;
 use crate::client::Client;
@@ -503,7 +504,8 @@ impl Client {
             return Ok(attempt.is_read_only());
         };
 
-        let stat = self.sync_and_exists(path).await.map_err(|error| error.unproven(NAME, path))?;
+        let stat = read_after_sync(self, path, || self.exists(path)).await;
+        let stat = stat.map_err(|error| error.unproven(NAME, path))?;
         Ok(stat.as_ref().map(NodeState::from) == Some(state_when_read))
     }
 }

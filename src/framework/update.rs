@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::after_sync::read_after_sync;
 use super::retry::RetryPolicy;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
@@ -78,7 +79,7 @@ impl Client {
             }
 
             // Without the sync, a server that lags behind would show the same version again.
-            (data, stat) = self.sync_and_get_data(path).await?;
+            (data, stat) = read_after_sync(self, path, || self.get_data(path)).await?;
         }
     }
 

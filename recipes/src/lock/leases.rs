@@ -6,10 +6,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use znode::__private::{OrphanNode, SendMark, check_transaction, find_own, read_after_sync};
+use znode::__private::{OrphanNode, SendMark, check_transaction, find_own_sequential};
 use znode::{
-    ChildNames, CreateMode, Error, ErrorKind, Op, OpResult, Path, Reply, Resends, Reservation,
-    Version, Zxid,
+    ChildNames, CreateMode, Created, Error, ErrorKind, Op, OpResult, Path, Reply, Resends,
+    Reservation, Version,
 };
 
 use super::acquire::{Attempts, LockQueue, Turn};
@@ -458,7 +458,7 @@ impl Leases {
                 Ok(results) => {
                     head.forget();
                     let created = results.into_iter().filter_map(|result| match result {
-                        OpResult::Created(created) => Some((created.path, created.stat.czxid)),
+                        OpResult::Created(created) => Some(created),
                         _ => None,
                     });
                     return Ok(Some(self.lease_nodes(created)));
@@ -476,14 +476,13 @@ impl Leases {
                 Err(error) => {
                     // Without a reply, the transaction may have been executed.
                     if Resends::needs_check(&error) {
-                        let found = self
-                            .find_leases(&name)
+                        let found = find_own_sequential(client, &prefix, count as usize)
                             .await
                             .map_err(|error| self.client_error(error))?;
                         if !found.is_empty() {
                             head.forget();
                             let leases = self.lease_nodes(found);
-                            // If one is missing, dropping the others deletes them.
+                            // Another client may have deleted one. Dropping the others deletes them.
                             if leases.len() != count as usize {
                                 return Ok(None);
                             }
@@ -516,32 +515,11 @@ impl Leases {
         }
     }
 
-    /// Finds the leases of this request after the reply to the transaction that creates them was
-    /// lost. Returns their paths, each with its `czxid`. Another client may have deleted some.
-    async fn find_leases(&self, name: &str) -> Result<Vec<(String, Zxid)>, Error> {
+    /// Returns the handles of leases that exist.
+    fn lease_nodes(&self, leases: impl IntoIterator<Item = Created>) -> Vec<QueueNode> {
         let client = &self.queue.client;
-        let parent = self.parent.as_str();
-        let listed = read_after_sync(client, parent, || client.get_children(parent)).await;
-        let children = match listed {
-            Ok(children) => children,
-            Err(error) if error.kind() == ErrorKind::NoNode => Vec::new(),
-            Err(error) => return Err(error),
-        };
-
-        let mut found = Vec::new();
-        for child in children.iter().filter(|child| child.starts_with(name)) {
-            let path = znode::path::join(parent, child);
-            if let Some(stat) = find_own(client, &path).await? {
-                found.push((path, stat.czxid));
-            }
-        }
-        Ok(found)
-    }
-
-    /// Returns the handles of leases that exist, given their paths and `czxid`s.
-    fn lease_nodes(&self, leases: impl IntoIterator<Item = (String, Zxid)>) -> Vec<QueueNode> {
-        let client = &self.queue.client;
-        leases.into_iter().map(|(path, czxid)| QueueNode::existing(client, path, czxid)).collect()
+        let leases = leases.into_iter();
+        leases.map(|lease| QueueNode::existing(client, lease.path, lease.stat.czxid)).collect()
     }
 
     fn build_guard(&self, lease: QueueNode) -> Guard {

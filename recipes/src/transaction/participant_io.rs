@@ -1,12 +1,10 @@
 //! The requests that a participant or the coordinator sends in a transaction.
 
 use std::collections::BTreeMap;
-use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
-use znode::__private::read_after_sync;
 use znode::{Client, Error, ErrorKind, Op, OpResult, Outcome, RetryPolicy, Stat, Version};
 
 use super::decision::{Decision, TransactionRole, Vote};
@@ -349,7 +347,7 @@ const UNDECIDED: Version = Version(0);
 /// # Errors
 /// Returns an error if the session ends.
 pub(super) async fn sync(client: &Client, path: &str) -> Result<(), Error> {
-    read_after_sync(client, path, || ready(Ok(()))).await
+    client.retry_idempotent(|| client.sync(path)).await
 }
 
 /// Executes a ZooKeeper transaction, and retries it while the client has too many pending requests.

@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use super::proof::{Finding, Proof, ProofStep, Proved, write};
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
+use crate::framework::after_sync::find_own;
 use crate::framework::ephemeral_budget::Reservation;
 use crate::framework::late::SendMark;
 use crate::framework::resends::Resends;
@@ -117,9 +118,8 @@ impl Witness {
 
     /// Reads the witness after a `sync`. A node of another session counts as missing.
     async fn read(&mut self, client: &Client, needs_data: bool) -> Result<Finding, Error> {
-        let stat = match client.sync_and_exists(&self.path).await? {
-            Some(stat) if stat.ephemeral_owner == client.session_id() => stat,
-            _ => return Ok(Finding::Missing),
+        let Some(stat) = find_own(client, &self.path).await? else {
+            return Ok(Finding::Missing);
         };
         self.czxid = stat.czxid;
         if !needs_data {

@@ -5,14 +5,13 @@ use std::iter::successors;
 use std::mem;
 
 use futures::future::{OptionFuture, join, join_all};
-use znode::__private::{OrphanNode, find_own, read_after_sync};
+use znode::__private::{OrphanNode, find_own_sequential};
 use znode::refusals::ErrorClass;
 use znode::{
     ChildNames, Client, CreateMode, Created, Error, ErrorKind, Parents, Reply, Resends, Reservation,
 };
 
-use super::{Node, State, guid_tail, name};
-use crate::support::retry::empty_if_no_node;
+use super::{Node, State, guid_tail};
 
 /// How often a request can find the parent missing before it fails. After the first four times,
 /// another client has deleted the parent again.
@@ -104,18 +103,10 @@ impl Node {
         }
 
         let client = &self.client;
-        let parent = self.parent();
-        let listed = read_after_sync(client, parent, || client.child_names(parent)).await;
-        let children = empty_if_no_node(listed)?;
-
-        // The server has chosen the sequence number, so only the GUID identifies the node.
-        let name_prefix = name(&self.prefix);
-        for child in children.iter().filter(|child| child.starts_with(name_prefix)) {
-            let path = self.child(child);
-            if let Some(stat) = find_own(client, &path).await? {
-                self.state = State::Exists { path, token: stat.czxid };
-                return Ok(());
-            }
+        let mut found = find_own_sequential(client, &self.prefix, 1).await?;
+        if let Some(Created { path, stat }) = found.pop() {
+            self.state = State::Exists { path, token: stat.czxid };
+            return Ok(());
         }
         self.state = State::Absent;
 
