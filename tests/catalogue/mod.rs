@@ -3,11 +3,13 @@
 //! A use needs one client and no tokio runtime. Its nodes are at its path, below it or beside it.
 //! It survives lost replies, and can be repeated at the same path. A recipe that is added to
 //! [`USES`] is tested with lost connections, on plain threads, on older servers, and for its costs.
+//! A suite that needs its own table of recipes calls [`assert_covers`], so it misses no new one.
 
 mod coordination;
 mod data;
 mod locks;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -101,6 +103,21 @@ pub const USES: &[Use] = uses![
     coordination::discovery of "Discovery" since 4,
     coordination::partitioner of "Partitioner" since 4,
 ];
+
+/// Checks that the rows of a table have each recipe of the catalogue, except those in `left_out`.
+/// The name of a row contains its recipe as a whole word, as in `Mutex::lock, waiting`.
+///
+/// # Panics
+/// If a recipe has no row, or if `left_out` names one that has a row or does not exist.
+#[track_caller]
+pub fn assert_covers<'a>(rows: impl IntoIterator<Item = &'a str>, left_out: &[&str]) {
+    let is_separator = |letter: char| !letter.is_alphanumeric() && letter != '_';
+    let words: BTreeSet<_> = rows.into_iter().flat_map(|row| row.split(is_separator)).collect();
+
+    let recipes = USES.iter().map(|it| it.recipe);
+    let missing: BTreeSet<_> = recipes.filter(|recipe| !words.contains(recipe)).collect();
+    assert_eq!(missing, left_out.iter().copied().collect(), "the recipes without a row");
+}
 
 /// From this scale on, a [`sampled`] exploration has each single fault.
 const EXHAUSTIVE_SCALE: usize = 200;

@@ -15,6 +15,7 @@ use znode_recipes::{
     ServiceInstance, ShardedQueue, SimpleQueue, Strategy, TtlNode, TwoPhaseCommit, UniqueIds,
     Upgrade, Vote,
 };
+use znode_tests::catalogue::assert_covers;
 use znode_tests::support::run_one_period;
 
 use crate::meter::{Meter, simulate};
@@ -47,21 +48,39 @@ impl Calls<'_> {
     }
 }
 
-/// Runs the calls twice with one handle, and compares the second run with the manual.
-fn check<H>(recipe: &str, open: impl Fn(&Client) -> H, run: impl AsyncFn(&Calls<'_>, &H)) {
-    simulate(async |meter| {
-        meter.round_trip.set(ROUND_TRIP);
-        let handle = open(&meter.client().await);
-        let calls = Calls { meter, figures: RefCell::default() };
-        run(&calls, &handle).await;
-        calls.figures.take();
-        let cost = meter.measure(run(&calls, &handle)).await;
-        let counted = calls.figures.take().join(", ");
-        println!("{recipe}: {counted}");
-        let cell = documented(recipe, "round trips (requests)");
-        assert!(cell.contains(&counted), "{recipe} takes {counted}, but the manual says {cell}");
-        cost
-    });
+/// The manual's table of costs.
+#[derive(Default)]
+struct Table {
+    /// The recipes whose rows were checked.
+    checked: Vec<&'static str>,
+}
+
+impl Table {
+    /// Runs the calls twice with one handle, and compares the second run with the manual.
+    fn check<H>(
+        &mut self,
+        recipe: &'static str,
+        open: impl Fn(&Client) -> H,
+        run: impl AsyncFn(&Calls<'_>, &H),
+    ) {
+        self.checked.push(recipe);
+        simulate(async |meter| {
+            meter.round_trip.set(ROUND_TRIP);
+            let handle = open(&meter.client().await);
+            let calls = Calls { meter, figures: RefCell::default() };
+            run(&calls, &handle).await;
+            calls.figures.take();
+            let cost = meter.measure(run(&calls, &handle)).await;
+            let counted = calls.figures.take().join(", ");
+            println!("{recipe}: {counted}");
+            let cell = documented(recipe, "round trips (requests)");
+            assert!(
+                cell.contains(&counted),
+                "{recipe} takes {counted}, but the manual says {cell}"
+            );
+            cost
+        });
+    }
 }
 
 async fn lock_and_release(calls: &Calls<'_>, mutex: &Mutex) {
@@ -71,7 +90,7 @@ async fn lock_and_release(calls: &Calls<'_>, mutex: &Mutex) {
 
 #[test]
 fn lock_on_a_new_path_costs_what_the_manual_says() {
-    check("Mutex", Client::clone, async |calls, client| {
+    Table::default().check("Mutex", Client::clone, async |calls, client| {
         let new = || format!("/home/{}", client.guid());
         for (call, path) in
             [("`lock` on a new path", new()), ("with two new parents", new() + "/a/b")]
@@ -82,22 +101,37 @@ fn lock_on_a_new_path_costs_what_the_manual_says() {
 }
 
 #[test]
-fn calls_of_locks_cost_what_the_manual_says() {
+fn calls_of_each_recipe_cost_what_the_manual_says() {
+    let mut table = Table::default();
+    check_locks(&mut table);
+    check_elections(&mut table);
+    check_queues(&mut table);
+    check_numbers_and_values(&mut table);
+    check_barriers_and_transactions(&mut table);
+    check_members_and_caches(&mut table);
+    assert_covers(table.checked, &["Client"]);
+}
+
+fn check_locks(table: &mut Table) {
     let mutex = |client: &Client| Mutex::new(client, PATH);
-    check("Mutex", mutex, lock_and_release);
-    check("Mutex", mutex, async |calls, mutex| {
+    table.check("Mutex", mutex, lock_and_release);
+    table.check("Mutex", mutex, async |calls, mutex| {
         let _holder = Mutex::new(&calls.meter.other, PATH).lock().await.unwrap();
         assert!(calls.count("`try_lock` of a held lock", mutex.try_lock()).await.is_none());
     });
-    check("strict", |it| mutex(it).with_options(LockOptions::new().strict()), lock_and_release);
-    check("with_lock_delay", |it| mutex(it).with_lock_delay(MINUTE), lock_and_release);
-    check("GuardedClient", mutex, async |calls, mutex| {
+    table.check(
+        "strict",
+        |it| mutex(it).with_options(LockOptions::new().strict()),
+        lock_and_release,
+    );
+    table.check("with_lock_delay", |it| mutex(it).with_lock_delay(MINUTE), lock_and_release);
+    table.check("GuardedClient", mutex, async |calls, mutex| {
         let guard = mutex.lock().await.unwrap();
         calls
             .count("a write", async { guard.client().set_data("/home", "", Version::ANY).await })
             .await;
     });
-    check(
+    table.check(
         "ReadWriteLock",
         |it| ReadWriteLock::new(it, PATH),
         async |calls, lock| {
@@ -111,7 +145,7 @@ fn calls_of_locks_cost_what_the_manual_says() {
         },
     );
     let both = |it: &Client| MultiLock::new().mutex(&mutex(it)).mutex(&Mutex::new(it, "/home/two"));
-    check("MultiLock", both, async |calls, both| {
+    table.check("MultiLock", both, async |calls, both| {
         let guard = calls.count("`lock` of two", both.lock()).await;
         calls.count("`release`", async { guard.release().await }).await;
     });
@@ -119,39 +153,42 @@ fn calls_of_locks_cost_what_the_manual_says() {
         let permit = calls.count("`acquire`", semaphore.acquire()).await;
         calls.count("`release`", async { permit.release().await }).await;
     };
-    check("Semaphore", |it| Semaphore::new(it, PATH, 2), acquire);
-    check("with_shared_limit", |it| Semaphore::with_shared_limit(it, PATH, "/limit", 2), acquire);
+    table.check("Semaphore", |it| Semaphore::new(it, PATH, 2), acquire);
+    table.check(
+        "with_shared_limit",
+        |it| Semaphore::with_shared_limit(it, PATH, "/limit", 2),
+        acquire,
+    );
 }
 
-#[test]
-fn calls_of_elections_cost_what_the_manual_says() {
-    check(
+fn check_elections(table: &mut Table) {
+    table.check(
         "LeaderLatch",
         |it| LeaderLatch::new(it, PATH),
         async |calls, latch| {
             drop(calls.count("`lead`", latch.lead()).await);
         },
     );
-    check(
+    table.check(
         "LeaderSelector",
         |it| LeaderSelector::new(it, PATH),
         async |calls, selector| {
             calls.count("a whole term", selector.run(|_| async { ControlFlow::Break(()) })).await;
         },
     );
-    check(
+    table.check(
         "HotStandby",
         |it| HotStandby::new(it, PATH),
         async |calls, standby| {
             calls.count("a whole shift", standby.run(|_| async { ControlFlow::Break(()) })).await;
         },
     );
-    check(
+    table.check(
         "PeriodicJob",
         |client| PeriodicJob::new(client, PATH, |time| time + ROUND_TRIP, MINUTE),
         async |calls, job| calls.count("a period", run_one_period(job)).await,
     );
-    check(
+    table.check(
         "ColdStandby",
         |it| ColdStandby::new(it, "/home"),
         async |calls, standby| {
@@ -163,9 +200,8 @@ fn calls_of_elections_cost_what_the_manual_says() {
     );
 }
 
-#[test]
-fn calls_of_queues_cost_what_the_manual_says() {
-    check(
+fn check_queues(table: &mut Table) {
+    table.check(
         "Queue",
         |it| Queue::new(it, PATH),
         async |calls, queue| {
@@ -176,7 +212,7 @@ fn calls_of_queues_cost_what_the_manual_says() {
             calls.count("`ack`", delivery.ack()).await;
         },
     );
-    check(
+    table.check(
         "ShardedQueue",
         |it| ShardedQueue::new(it, PATH),
         async |calls, queue| {
@@ -185,7 +221,7 @@ fn calls_of_queues_cost_what_the_manual_says() {
             calls.count("`ack`", delivery.ack()).await;
         },
     );
-    check(
+    table.check(
         "SimpleQueue",
         |it| SimpleQueue::new(it, PATH),
         async |calls, queue| {
@@ -197,21 +233,20 @@ fn calls_of_queues_cost_what_the_manual_says() {
     );
 }
 
-#[test]
-fn calls_of_numbers_and_values_cost_what_the_manual_says() {
+fn check_numbers_and_values(table: &mut Table) {
     let counter = |client: &Client| Counter::<i64>::new(client, PATH);
-    check("Counter", counter, async |calls, counter| {
+    table.check("Counter", counter, async |calls, counter| {
         calls.count("`add`", counter.add(1)).await;
         calls.count("`get`", counter.get()).await;
     });
-    check(
+    table.check(
         "AtomicValue",
         |it| AtomicValue::new(it, PATH),
         async |calls, value| {
             calls.count("`set`", value.set(calls.meter.other.guid())).await;
         },
     );
-    check(
+    table.check(
         "CachedCounter",
         |it| CachedCounter::new(counter(it), 2).unwrap(),
         async |calls, numbers| {
@@ -219,7 +254,7 @@ fn calls_of_numbers_and_values_cost_what_the_manual_says() {
             calls.count("otherwise", numbers.next()).await;
         },
     );
-    check(
+    table.check(
         "UniqueIds",
         |it| UniqueIds::new(it, PATH),
         async |calls, ids| {
@@ -228,7 +263,7 @@ fn calls_of_numbers_and_values_cost_what_the_manual_says() {
             calls.count("otherwise", ids.next()).await;
         },
     );
-    check(
+    table.check(
         "Configuration",
         |it| Configuration::<String>::new(it, PATH),
         async |calls, settings| {
@@ -238,9 +273,8 @@ fn calls_of_numbers_and_values_cost_what_the_manual_says() {
     );
 }
 
-#[test]
-fn calls_of_barriers_and_transactions_cost_what_the_manual_says() {
-    check(
+fn check_barriers_and_transactions(table: &mut Table) {
+    table.check(
         "Barrier",
         |it| Barrier::new(it, PATH),
         async |calls, barrier| {
@@ -249,7 +283,7 @@ fn calls_of_barriers_and_transactions_cost_what_the_manual_says() {
             calls.count("`wait`", barrier.wait()).await;
         },
     );
-    check(
+    table.check(
         "DoubleBarrier",
         |it| DoubleBarrier::new(it, PATH, 1).unwrap(),
         async |calls, barrier| {
@@ -257,14 +291,14 @@ fn calls_of_barriers_and_transactions_cost_what_the_manual_says() {
             calls.count("`leave`", inside.leave()).await;
         },
     );
-    check(
+    table.check(
         "CountdownLatch",
         |it| CountdownLatch::new(it, PATH, 9).unwrap(),
         async |calls, latch| {
             calls.count("`count_down`", latch.count_down()).await;
         },
     );
-    check(
+    table.check(
         "TwoPhaseCommit",
         |it| TwoPhaseCommit::new(it, PATH),
         async |calls, commit| {
@@ -282,9 +316,8 @@ fn calls_of_barriers_and_transactions_cost_what_the_manual_says() {
     );
 }
 
-#[test]
-fn calls_of_members_and_caches_cost_what_the_manual_says() {
-    check("PersistentNode", Client::clone, async |calls, client| {
+fn check_members_and_caches(table: &mut Table) {
+    table.check("PersistentNode", Client::clone, async |calls, client| {
         let create = async {
             let node = PersistentNode::ephemeral(client, PATH, "x")?;
             node.until_created().await.map(|_| node)
@@ -293,7 +326,7 @@ fn calls_of_members_and_caches_cost_what_the_manual_says() {
         calls.count("`set`", async { node.set("y").await }).await;
         calls.count("`remove`", node.remove()).await;
     });
-    check("TtlNode", Client::clone, async |calls, client| {
+    table.check("TtlNode", Client::clone, async |calls, client| {
         let create = async {
             let node = TtlNode::new(client, PATH, MINUTE, "x")?;
             node.until_created().await.map(|_| node)
@@ -301,7 +334,7 @@ fn calls_of_members_and_caches_cost_what_the_manual_says() {
         let node = calls.count("creation", create).await;
         calls.count("`remove`", node.remove()).await;
     });
-    check(
+    table.check(
         "Group",
         |it| Group::new(it, PATH),
         async |calls, group| {
@@ -310,7 +343,7 @@ fn calls_of_members_and_caches_cost_what_the_manual_says() {
             calls.count("`leave`", member.leave()).await;
         },
     );
-    check(
+    table.check(
         "Discovery",
         |it| Discovery::new(it, PATH),
         async |calls, services| {
@@ -323,14 +356,14 @@ fn calls_of_members_and_caches_cost_what_the_manual_says() {
             calls.count("`unregister`", instance.unregister()).await;
         },
     );
-    check(
+    table.check(
         "Partitioner",
         |it| Partitioner::new(it, PATH, ["a"]).unwrap(),
         async |calls, parts| {
             calls.count("`join`", parts.join("me")).await.leave().await.unwrap();
         },
     );
-    check("Cache", Client::clone, async |calls, client| {
+    table.check("Cache", Client::clone, async |calls, client| {
         drop(calls.count("`start` for one node", Cache::node(client, "/home").start()).await);
     });
 }

@@ -2,149 +2,148 @@
 //! and are registered as soon as a server accepts writes.
 
 use std::any::Any;
+use std::future::ready;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::{Stream, StreamExt};
 use tokio::time::{sleep, timeout};
-use znode::{ConnectOptions, State, Supervisor};
+use znode::{ConnectOptions, Parents, State, Supervisor};
 use znode_recipes::{
-    Discovery, DoubleBarrier, Group, HotStandby, LeaderLatch, LeaderSelector, Mutex, Partitioner,
-    PersistentNode, Queue, Semaphore, ServiceInstance, TtlNode,
+    ColdStandby, Discovery, Group, HotStandby, LeaderLatch, LeaderSelector, Partitioner,
+    PeriodicJob, PersistentNode, Queue, RecipeError, ServiceInstance, ShardedQueue, SimpleQueue,
+    TtlNode,
 };
 use znode_testing::{ClusterSpec, Fault, World};
+use znode_tests::catalogue::{USES, Use, assert_covers};
+use znode_tests::support::run_one_period;
 
 use crate::{SECOND, simulation};
 
 /// The result of a successful registration.
 type KeptHandle = Box<dyn Any + Send>;
 type Failure = Box<dyn std::error::Error + Send + Sync>;
-type Registration = fn(Supervisor) -> BoxFuture<'static, Result<KeptHandle, Failure>>;
+type Registering = BoxFuture<'static, Result<KeptHandle, Failure>>;
+type Registration = fn(Supervisor) -> Registering;
 
 /// Registrations that continue in later sessions, with the names of their recipes.
-const SUPERVISED: [(&str, Registration); 10] = [
-    ("node", |supervisor| {
+const SUPERVISED: [(&str, Registration); 14] = [
+    ("PersistentNode, ephemeral", |supervisor| {
         Box::pin(async move {
             let node = PersistentNode::supervised(&supervisor, "/app/node", "x")?;
             node.until_created().await?;
             Ok(Box::new(node) as KeptHandle)
         })
     }),
-    ("persistent node", |supervisor| {
+    ("PersistentNode, persistent", |supervisor| {
         Box::pin(async move {
             let node = PersistentNode::supervised_persistent(&supervisor, "/app/persistent", "x")?;
             node.until_created().await?;
             Ok(Box::new(node) as KeptHandle)
         })
     }),
-    ("node with a time to live", |supervisor| {
+    ("TtlNode", |supervisor| {
         Box::pin(async move {
             let node = TtlNode::supervised(&supervisor, "/app/ttl", 60 * SECOND, "x")?;
             node.until_created().await?;
             Ok(Box::new(node) as KeptHandle)
         })
     }),
-    ("member", |supervisor| {
+    ("Group", |supervisor| {
         Box::pin(async move {
             Ok(Box::new(Group::supervised(&supervisor, "/app/group").join("me", "x").await?)
                 as KeptHandle)
         })
     }),
-    ("candidate", |supervisor| {
+    ("LeaderLatch", |supervisor| {
         Box::pin(async move {
             let candidacy = LeaderLatch::supervised(&supervisor, "/app/latch").join();
             candidacy.until_leader().await?;
             Ok(Box::new(candidacy) as KeptHandle)
         })
     }),
-    ("instance", |supervisor| {
+    ("Discovery", |supervisor| {
         Box::pin(async move {
             let discovery = Discovery::supervised(&supervisor, "/app/services");
             Ok(Box::new(discovery.register(ServiceInstance::new("mail", "me")).await?)
                 as KeptHandle)
         })
     }),
-    ("selector", |supervisor| {
+    ("LeaderSelector", |supervisor| {
         Box::pin(async move {
             let selector = LeaderSelector::supervised(&supervisor, "/app/selector");
             selector.run(|_| async { ControlFlow::Break(()) }).await?;
             Ok(Box::new(selector) as KeptHandle)
         })
     }),
-    ("standby", |supervisor| {
+    ("HotStandby", |supervisor| {
         Box::pin(async move {
             let standby = HotStandby::supervised(&supervisor, "/app/standby");
             standby.run(|_| async { ControlFlow::Break(()) }).await?;
             Ok(Box::new(standby) as KeptHandle)
         })
     }),
-    ("partitioner", |supervisor| {
+    ("ColdStandby", |supervisor| {
+        Box::pin(async move {
+            let standby = ColdStandby::supervised(&supervisor, "/jobs");
+            standby.run(|_| async { ControlFlow::Break(()) }).await?;
+            Ok(Box::new(standby) as KeptHandle)
+        })
+    }),
+    ("PeriodicJob", |supervisor| {
+        Box::pin(async move {
+            let job =
+                PeriodicJob::supervised(&supervisor, "/app/job", |time| time + SECOND, SECOND);
+            run_one_period(&job).await?;
+            Ok(Box::new(job) as KeptHandle)
+        })
+    }),
+    ("Partitioner", |supervisor| {
         Box::pin(async move {
             let partitioner = Partitioner::supervised(&supervisor, "/app/parts", ["a"])?;
             Ok(Box::new(partitioner.join("me").await?) as KeptHandle)
         })
     }),
-    ("worker", |supervisor| {
-        Box::pin(async move {
-            let deliveries = Queue::supervised(&supervisor, "/queue").deliveries();
-            let taken = deliveries.filter_map(async |delivery| delivery.ok()).boxed().next().await;
-            Ok(Box::new(taken.expect("the supervisor is open")) as KeptHandle)
-        })
+    ("Queue", |supervisor| first_item(Queue::supervised(&supervisor, "/queue").deliveries())),
+    ("ShardedQueue", |supervisor| {
+        first_item(ShardedQueue::supervised(&supervisor, "/sharded").deliveries())
+    }),
+    ("SimpleQueue", |supervisor| {
+        first_item(SimpleQueue::supervised(&supervisor, "/simple").items())
     }),
 ];
 
-/// Registrations in a single session. These may return the error to the caller instead of waiting.
-const IN_ONE_SESSION: [(&str, Registration); 8] = [
-    ("node", |supervisor| {
-        Box::pin(async move {
-            let node = PersistentNode::ephemeral(&supervisor.client(), "/one/node", "x")?;
-            node.until_created().await?;
-            Ok(Box::new(node) as KeptHandle)
-        })
-    }),
-    ("member", |supervisor| {
-        Box::pin(async move {
-            Ok(Box::new(Group::new(&supervisor.client(), "/one/group").join("me", "x").await?)
-                as KeptHandle)
-        })
-    }),
-    ("candidate", |supervisor| {
-        Box::pin(async move {
-            let candidacy = LeaderLatch::new(&supervisor.client(), "/one/latch").join();
-            candidacy.until_leader().await?;
-            Ok(Box::new(candidacy) as KeptHandle)
-        })
-    }),
-    ("lock", |supervisor| {
-        Box::pin(async move {
-            Ok(Box::new(Mutex::new(&supervisor.client(), "/one/lock").lock().await?) as KeptHandle)
-        })
-    }),
-    ("semaphore", |supervisor| {
-        Box::pin(async move {
-            let semaphore = Semaphore::new(&supervisor.client(), "/one/semaphore", 2);
-            Ok(Box::new(semaphore.acquire().await?) as KeptHandle)
-        })
-    }),
-    ("double barrier", |supervisor| {
-        Box::pin(async move {
-            let barrier = DoubleBarrier::new(&supervisor.client(), "/one/barrier", 1)?;
-            Ok(Box::new(barrier.enter().await?) as KeptHandle)
-        })
-    }),
-    ("partitioner", |supervisor| {
-        Box::pin(async move {
-            let partitioner = Partitioner::new(&supervisor.client(), "/one/parts", ["a"])?;
-            Ok(Box::new(partitioner.join("me").await?) as KeptHandle)
-        })
-    }),
-    ("queue", |supervisor| {
-        Box::pin(async move {
-            Ok(Box::new(Queue::new(&supervisor.client(), "/one-queue").take().await?) as KeptHandle)
-        })
-    }),
+/// The recipes that keep no registration. Their calls return a refusal to the caller.
+const UNREGISTERED: &[&str] = &[
+    "Client",
+    "Mutex",
+    "with_lock_delay",
+    "GuardedClient",
+    "ReadWriteLock",
+    "Semaphore",
+    "MultiLock",
+    "Counter",
+    "CachedCounter",
+    "UniqueIds",
+    "AtomicValue",
+    "Cache",
+    "Configuration",
+    "Barrier",
+    "DoubleBarrier",
+    "CountdownLatch",
+    "TwoPhaseCommit",
 ];
+
+/// Waits for the first item of a worker's stream, and ignores the errors before it.
+fn first_item<T: Send + 'static>(
+    items: impl Stream<Item = Result<T, RecipeError>> + Send + 'static,
+) -> Registering {
+    Box::pin(async move {
+        let taken = items.filter_map(|item| ready(item.ok())).boxed().next().await;
+        Ok(Box::new(taken.expect("the supervisor is open")) as KeptHandle)
+    })
+}
 
 /// Connects a supervisor for each registration, and leaves a single server, which is read-only.
 async fn lose_quorum(world: &World, count: usize) -> Vec<Supervisor> {
@@ -155,9 +154,10 @@ async fn lose_quorum(world: &World, count: usize) -> Vec<Supervisor> {
         supervisors.push(Supervisor::connect(world.linked(options), &servers).await.unwrap());
     }
     let client = supervisors[0].client();
-    for path in ["/queue", "/one-queue"] {
-        Queue::new(&client, path).put("x").await.unwrap();
-    }
+    Queue::new(&client, "/queue").put("x").await.unwrap();
+    ShardedQueue::new(&client, "/sharded").put("x").await.unwrap();
+    SimpleQueue::new(&client, "/simple").put("x").await.unwrap();
+    client.ensure_path("/jobs/one", Parents::Persistent).await.unwrap();
     for server in [1, 2] {
         world.apply(Fault::Kill(server)).await;
     }
@@ -171,17 +171,17 @@ async fn lose_quorum(world: &World, count: usize) -> Vec<Supervisor> {
 
 /// Begins all registrations while the only server is read-only, and checks that they send few
 /// requests. Returns the results after there is a leader again.
-async fn register<const N: usize>(
+async fn register(
     world: World,
-    registrations: [(&'static str, Registration); N],
+    registrations: &[(&'static str, impl Fn(Supervisor) -> Registering)],
 ) -> Vec<(&'static str, Result<KeptHandle, Failure>)> {
-    let supervisors = lose_quorum(&world, N).await;
+    let supervisors = lose_quorum(&world, registrations.len()).await;
     let mut registering = Vec::new();
-    for ((name, register), supervisor) in registrations.into_iter().zip(&supervisors) {
-        registering.push((name, world.spawn(register(supervisor.clone()))));
+    for ((name, register), supervisor) in registrations.iter().zip(&supervisors) {
+        registering.push((*name, world.spawn(register(supervisor.clone()))));
     }
     sleep(20 * SECOND).await; // virtual: the clock is paused
-    let requests = || (0..N).map(|link| world.requests(link)).collect::<Vec<_>>();
+    let requests = || (0..supervisors.len()).map(|link| world.requests(link)).collect::<Vec<_>>();
     let before = requests();
     sleep(60 * SECOND).await; // virtual: the clock is paused
     let counts = requests().into_iter().zip(before).map(|(after, before)| after - before);
@@ -197,8 +197,8 @@ async fn register<const N: usize>(
     results
 }
 
-fn simulate<const N: usize>(
-    registrations: [(&'static str, Registration); N],
+fn simulate(
+    registrations: &[(&'static str, impl Fn(Supervisor) -> Registering)],
     check: fn(&str, Result<KeptHandle, Failure>),
 ) {
     let spec = ClusterSpec::new(3).read_only_after(SECOND / 2);
@@ -212,14 +212,23 @@ fn simulate<const N: usize>(
 
 #[test]
 fn supervised_recipes_wait_until_a_read_only_server_accepts_writes() {
-    simulate(SUPERVISED, |name, result| {
+    assert_covers(SUPERVISED.map(|(name, _)| name), UNREGISTERED);
+    simulate(&SUPERVISED, |name, result| {
         assert!(result.is_ok(), "{name}: {:?}", result.err());
     });
 }
 
+/// A handle of a single session may return the error to the caller instead of waiting.
 #[test]
 fn recipes_send_few_requests_to_a_read_only_server() {
-    simulate(IN_ONE_SESSION, |name, result| {
+    let begin = |used: Use| {
+        move |supervisor: Supervisor| -> Registering {
+            let begun = used.begin(&supervisor.client(), &format!("/one/{used}"));
+            Box::pin(async { Ok(Box::new(begun.await?) as KeptHandle) })
+        }
+    };
+    let uses: Vec<_> = USES.iter().map(|&used| (used.name, begin(used))).collect();
+    simulate(&uses, |name, result| {
         if let Err(error) = result {
             assert!(format!("{error:?}").contains("NotReadOnly"), "{name}: {error:?}");
         }

@@ -10,12 +10,11 @@ mod locks;
 mod parts;
 mod service;
 
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use znode_testing::Simulation;
-use znode_tests::catalogue::USES;
+use znode_tests::catalogue::assert_covers;
 use znode_tests::support::{given_seed, scale, size};
 
 use self::service::{Main, Trouble, measure};
@@ -111,9 +110,7 @@ fn healthy_replicas_do_as_much_work_as_the_manual_says() {
 
 #[test]
 fn each_recipe_of_the_catalogue_has_a_row() {
-    let in_rows = ROWS.iter().flat_map(|row| row.recipes).copied();
-    let covered: BTreeSet<_> = in_rows.chain(SHORT_LIVED).collect();
-    assert_eq!(covered, USES.iter().map(|it| it.recipe).collect());
+    assert_covers(ROWS.iter().flat_map(|row| row.recipes).copied(), &SHORT_LIVED);
     assert!(SAMPLE.iter().all(|(name, _)| ROWS.iter().any(|row| row.name == *name)));
 }
 

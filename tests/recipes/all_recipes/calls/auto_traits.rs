@@ -3,11 +3,14 @@
 
 use znode::*;
 use znode_recipes::*;
+use znode_tests::catalogue::assert_covers;
 
+/// Evaluates to the names of the types.
 macro_rules! assert_all {
     ($bounds:path: $($type:ty),+ $(,)?) => {{
         fn check<T: $bounds + Send + 'static>() {}
         $(check::<$type>();)+
+        [$(stringify!($type)),+]
     }};
 }
 
@@ -19,7 +22,7 @@ fn handles_and_errors_are_send_and_sync() {
         PersistentWatcher, Retries, RetryPolicy, SessionTicket, SupervisedEphemeral,
         SupervisedSession, SupervisedWatcher, Supervisor, TransactionContext, Typed<u8>,
     );
-    assert_all!(Sync:
+    let recipes = assert_all!(Sync:
         AtomicValue, Ballot, Barrier, Cache, CacheBuilder, CachedCounter<i64>, Candidacy,
         ColdStandby, Configuration<Json<u8>>, CountdownLatch, Counter<i64>, Decided, Delivery,
         Discovery, DoubleBarrier, Group, Guard, GuardedClient, HotStandby, Inside, Latest<Json<u8>>,
@@ -29,6 +32,7 @@ fn handles_and_errors_are_send_and_sync() {
         Shift, SimpleQueue, Subscription<Json<u8>>, Term, TtlNode, TwoPhaseCommit, UniqueIds, Voted,
         WriteGuard,
     );
+    assert_covers(recipes, &["Client", "with_lock_delay"]);
 }
 
 #[test]

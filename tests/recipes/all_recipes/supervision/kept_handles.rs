@@ -1,7 +1,6 @@
 //! A supervised handle of each recipe is made before the first session, and works in the first three
 //! sessions, with the chroot, the access control list and the compression of its supervisor.
 
-use std::collections::BTreeSet;
 use std::error::Error;
 use std::ops::ControlFlow::Break;
 use std::rc::Rc;
@@ -16,7 +15,7 @@ use znode_recipes::{
     MultiLock, Mutex, Partitioner, PeriodicJob, PersistentNode, Queue, ReadWriteLock, Semaphore,
     ServiceInstance, ShardedQueue, SimpleQueue, TtlNode, TwoPhaseCommit, UniqueIds, Vote,
 };
-use znode_tests::catalogue::{TTL, USES};
+use znode_tests::catalogue::{TTL, assert_covers};
 
 use crate::fixture::{Fixture, Wire, soon};
 
@@ -163,8 +162,7 @@ async fn handle_from_before_the_first_session_works_in_the_third_one() {
     let supervisor = supervisor.with_default_acl(private).with_compression();
     let calls: Vec<_> = [locks, data, coordination].iter().flat_map(|it| it(&supervisor)).collect();
     assert_eq!(supervisor.state(), znode::State::Connecting);
-    let recipes: BTreeSet<_> = calls.iter().map(|(recipe, _)| *recipe).chain(["Client"]).collect();
-    assert_eq!(recipes, USES.iter().map(|it| it.recipe).collect());
+    assert_covers(calls.iter().map(|(recipe, _)| *recipe), &["Client"]);
 
     for generation in 0..3 {
         let mut held = Vec::new();

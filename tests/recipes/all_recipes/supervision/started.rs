@@ -10,14 +10,17 @@ use futures::future::{BoxFuture, join_all};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::timeout;
-use znode::{Client, ConnectOptions, CreateMode, Parents, Supervisor};
+use znode::{Client, ConnectOptions, CreateMode, Parents, Supervisor, Version};
 use znode_recipes::{
-    AtomicValue, Cache, CloseMode, ColdStandby, Configuration, Counter, Discovery, Group,
-    HotStandby, LeaderEvent, LeaderLatch, LeaderSelector, LockErrorKind, LockOptions, Mutex,
-    NodeState, Partitioner, PersistentNode, Queue, ServiceInstance, ShardedQueue, SimpleQueue,
-    Strategy, Subscription, TtlNode,
+    AtomicValue, Barrier, Cache, CloseMode, ColdStandby, Configuration, CountdownLatch, Counter,
+    Discovery, DoubleBarrier, Group, HotStandby, LeaderEvent, LeaderLatch, LeaderSelector,
+    LockErrorKind, LockOptions, MultiLock, Mutex, NodeState, Partitioner, PeriodicJob,
+    PersistentNode, Queue, ReadWriteLock, Semaphore, ServiceInstance, ShardedQueue, SimpleQueue,
+    Strategy, Subscription, TtlNode, TwoPhaseCommit,
 };
 use znode_testing::{InstanceSpec, TestingServer};
+use znode_tests::catalogue::assert_covers;
+use znode_tests::support::run_one_period;
 
 use crate::fixture::{Wire, soon};
 
@@ -50,6 +53,13 @@ impl Early {
         Queue::new(&other, "/queue").put("item").await.unwrap();
         ShardedQueue::new(&other, "/sharded").put("item").await.unwrap();
         SimpleQueue::new(&other, "/simple").put("item").await.unwrap();
+        CountdownLatch::new(&other, "/countdown", 1).unwrap().count_down().await.unwrap();
+        let commits = TwoPhaseCommit::new(&other, "/commits");
+        drop(commits.propose("one", ["a"], "").await.unwrap());
+        // A period of the job is overdue, so it needs no wall clock that advances.
+        other.ensure_path("/periodic", Parents::Persistent).await.unwrap();
+        let checkpoint = "2001-01-01T00:00:00Z";
+        other.create("/periodic/checkpoint", checkpoint, CreateMode::Persistent).await.unwrap();
 
         let wire = Wire::over(server.connector());
         wire.refuse();
@@ -78,11 +88,38 @@ fn uses(supervisor: &Supervisor) -> Vec<Use> {
             uses.push(($name, async move { $body }.map(|right| right == Some(true)).boxed()));
         };
     }
-    add!("lock", |it| {
+    add!("Mutex of the client", |it| {
         let guard = Mutex::new(&it.client(), "/lock").lock().await.ok()?;
         Some(guard.state().is_held() && guard.release().await.is_ok())
     });
-    add!("ephemeral node", |it| {
+    add!("Mutex::with_lock_delay", |it| {
+        Some(Mutex::supervised(&it, "/delay").with_lock_delay(OUTAGE).lock().await.is_ok())
+    });
+    add!("GuardedClient", |it| {
+        let guard = Mutex::supervised(&it, "/guarded").lock().await.ok()?;
+        Some(guard.client().set_data("/jobs", "", Version::ANY).await.is_ok())
+    });
+    add!("ReadWriteLock", |it| {
+        Some(ReadWriteLock::supervised(&it, "/read-write").write().await.is_ok())
+    });
+    add!("Semaphore", |it| {
+        Some(Semaphore::supervised(&it, "/permits", 1).acquire().await.is_ok())
+    });
+    add!("MultiLock", |it| {
+        Some(MultiLock::new().mutex(&Mutex::supervised(&it, "/multi")).lock().await.is_ok())
+    });
+    add!("Barrier", |it| { Some(Barrier::supervised(&it, "/open").wait().await.is_ok()) });
+    add!("DoubleBarrier", |it| {
+        let inside = DoubleBarrier::supervised(&it, "/double", 1).ok()?.enter().await.ok()?;
+        Some(inside.leave().await.is_ok())
+    });
+    add!("CountdownLatch", |it| {
+        Some(CountdownLatch::supervised(&it, "/countdown", 1).ok()?.wait().await.is_ok())
+    });
+    add!("TwoPhaseCommit", |it| {
+        Some(TwoPhaseCommit::supervised(&it, "/commits").ballots("a").recv().await?.is_ok())
+    });
+    add!("PersistentNode, ephemeral", |it| {
         let node = PersistentNode::supervised(&it, "/nodes/ephemeral", "").ok()?;
         let first = node
             .states()
@@ -90,105 +127,119 @@ fn uses(supervisor: &Supervisor) -> Vec<Use> {
         node.until_created().await.ok()?;
         Some(pin!(first).next().now_or_never().is_none() && node.remove().await.is_ok())
     });
-    add!("persistent node", |it| {
+    add!("PersistentNode, persistent", |it| {
         let node = PersistentNode::supervised_persistent(&it, "/nodes/persistent", "").ok()?;
         Some(node.set("newer").await.is_ok())
     });
-    add!("node with a time to live", |it| {
+    add!("TtlNode", |it| {
         let node = TtlNode::supervised(&it, "/nodes/ttl", OUTAGE, "").ok()?;
         Some(node.until_created().await.is_ok())
     });
-    add!("member", |it| { Some(Group::supervised(&it, "/group").join("a", "").await.is_ok()) });
-    add!("members", |it| {
+    add!("Group::join", |it| {
+        Some(Group::supervised(&it, "/group").join("a", "").await.is_ok())
+    });
+    add!("Group::members", |it| {
         Some(Group::supervised(&it, "/none").members().await.ok()?.is_empty())
     });
-    add!("changes of members", |it| {
+    add!("Group::changes", |it| {
         Some(Group::supervised(&it, "/none").changes().recv().await?.ok()?.is_empty())
     });
-    add!("registration", |it| {
+    add!("Discovery::register", |it| {
         let instance = ServiceInstance::new("billing", "a");
         Some(Discovery::supervised(&it, "/services").register(instance).await.is_ok())
     });
-    add!("instances", |it| {
+    add!("Discovery::instances", |it| {
         Some(Discovery::supervised(&it, "/none").instances("billing").await.ok()?.is_empty())
     });
-    add!("changes of instances", |it| {
+    add!("Discovery::changes", |it| {
         let mut changes = Discovery::supervised(&it, "/none").changes("billing").ok()?;
         Some(changes.recv().await?.ok()?.is_empty())
     });
-    add!("provider", |it| {
+    add!("Discovery::provider", |it| {
         let discovery = Discovery::supervised(&it, "/none");
         let provider = discovery.provider("billing", Strategy::round_robin()).ok()?;
         Some(provider.instance().await.ok()?.is_none() && provider.is_current())
     });
-    add!("lead", |it| {
+    add!("LeaderLatch::lead", |it| {
         let strict = LockOptions::new().strict();
         let guard = LeaderLatch::supervised(&it, "/lead").with_options(strict).lead().await.ok()?;
         Some(guard.state().is_held())
     });
-    add!("candidacy", |it| {
+    add!("LeaderLatch::join", |it| {
         let candidacy = LeaderLatch::supervised(&it, "/latch").join();
         let first = candidacy.events().recv().await?;
         Some(matches!(first, LeaderEvent::Elected { .. }) && candidacy.is_leader())
     });
-    add!("leader", |it| {
+    add!("LeaderLatch::leader", |it| {
         Some(LeaderLatch::supervised(&it, "/none").leader().await.ok()?.is_none())
     });
-    add!("changes of the leader", |it| {
+    add!("LeaderLatch::changes", |it| {
         Some(LeaderLatch::supervised(&it, "/none").changes().recv().await?.ok()?.is_none())
     });
-    add!("selector", |it| {
+    add!("LeaderSelector", |it| {
         let selector = &LeaderSelector::supervised(&it, "/selector");
         selector.run(|_| async move { Break(selector.is_leader()) }).await.ok()
     });
-    add!("hot standby", |it| {
+    add!("HotStandby", |it| {
         HotStandby::supervised(&it, "/hot").run(|_| async { Break(true) }).await.ok()
     });
-    add!("cold standby", |it| {
+    add!("ColdStandby", |it| {
         let standby = ColdStandby::supervised(&it, "/jobs");
         standby.run(|shift| async move { Break(shift.path() == "/jobs/one") }).await.ok()
     });
-    add!("partitioner", |it| {
+    add!("PeriodicJob", |it| {
+        let job = PeriodicJob::supervised(&it, "/periodic", |time| time + OUTAGE, OUTAGE);
+        Some(run_one_period(&job).await.is_ok())
+    });
+    add!("Partitioner", |it| {
         let mut share = Partitioner::supervised(&it, "/parts", ["a"]).ok()?.join("a").await.ok()?;
         Some(share.recv().await?.ok()?.name() == "a")
     });
-    add!("cache of a node", |it| {
+    add!("Cache of a node", |it| {
         let cache = Cache::supervised_node(&it, "/value").start().await.ok()?;
         Some(cache.get("/value").is_some() && cache.is_current())
     });
-    add!("cache of children", |it| {
+    add!("Cache of children", |it| {
         Some(
             Cache::supervised_children(&it, "/jobs").start().await.ok()?.get("/jobs/one").is_some(),
         )
     });
-    add!("cache of a tree", |it| {
+    add!("Cache of a tree", |it| {
         Some(Cache::supervised_tree(&it, "/jobs").start().await.ok()?.get("/jobs/one").is_some())
     });
-    add!("subscription", |it| {
+    add!("Subscription of a Configuration", |it| {
         let mut motd = Subscription::<String>::supervised(&it, "/motd", "a");
         Some(motd.recv().await?.ok()?.settings == "hello")
     });
-    add!("counter", |it| {
+    add!("Counter", |it| {
         let mut values = Counter::<i64>::supervised(&it, "/counter").values();
         Some(values.recv().await?.ok()? == 7)
     });
-    add!("value", |it| {
+    add!("AtomicValue", |it| {
         let mut values = AtomicValue::supervised(&it, "/value").values();
         Some(values.recv().await?.ok()?? == b"text")
     });
-    add!("queue", |it| {
+    add!("Queue", |it| {
         let mut items = Queue::supervised(&it, "/queue").deliveries();
         Some(items.recv().await?.ok()?.ack().await.is_ok())
     });
-    add!("sharded queue", |it| {
+    add!("ShardedQueue", |it| {
         let mut items = ShardedQueue::supervised(&it, "/sharded").deliveries();
         Some(items.recv().await?.ok()?.ack().await.is_ok())
     });
-    add!("simple queue", |it| {
+    add!("SimpleQueue", |it| {
         let mut items = SimpleQueue::supervised(&it, "/simple").items();
         Some(items.recv().await?.ok()? == b"item")
     });
     uses
+}
+
+/// The recipes that are left out only have calls that give up after a session timeout.
+#[tokio::test(start_paused = true)]
+async fn each_recipe_of_the_catalogue_that_waits_has_a_use() {
+    let early = Early::start().await;
+    let names = uses(&early.supervisor).into_iter().map(|(name, _)| name);
+    assert_covers(names, &["Client", "CachedCounter", "UniqueIds"]);
 }
 
 #[tokio::test(start_paused = true)]

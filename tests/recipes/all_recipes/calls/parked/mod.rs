@@ -7,7 +7,6 @@ mod coordination;
 mod data;
 mod locks;
 
-use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
@@ -16,7 +15,7 @@ use futures::future::{FutureExt, LocalBoxFuture, maybe_done};
 use tokio::time::{sleep, timeout};
 use znode::Client;
 use znode_testing::{ClusterSpec, InstanceSpec, Simulation};
-use znode_tests::catalogue::{Failure, USES};
+use znode_tests::catalogue::{Failure, assert_covers};
 
 /// A call that is not woken for this time waits for something. It is shorter than the time after
 /// which a transaction is aborted.
@@ -210,6 +209,5 @@ fn parked_calls_block_only_those_that_want_what_they_keep() {
 
 #[test]
 fn each_recipe_of_the_catalogue_has_parked_calls() {
-    let parked: BTreeSet<_> = ROWS.iter().map(|row| row.recipe).collect();
-    assert_eq!(parked, USES.iter().map(|used| used.recipe).collect());
+    assert_covers(ROWS.iter().map(|row| row.recipe), &[]);
 }

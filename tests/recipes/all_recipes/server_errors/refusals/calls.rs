@@ -1,12 +1,13 @@
 //! All public calls of the recipes that send requests.
 
 use std::any::Any;
+use std::convert::Infallible;
 use std::error::Error;
-use std::future::{Future, pending};
+use std::future::{Future, pending, ready};
 use std::ops::ControlFlow;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::future::{BoxFuture, MaybeDone, maybe_done};
 use futures::{Stream, StreamExt, TryStreamExt};
@@ -16,9 +17,11 @@ use znode::{Client, Supervisor, Version, Zxid};
 use znode_recipes::{
     AtomicValue, Barrier, Cache, CachedCounter, CloseMode, ColdStandby, Configuration,
     CountdownLatch, Counter, DoubleBarrier, Group, HotStandby, Item, LeaderLatch, LeaderSelector,
-    LockOptions, Mode, MultiLock, Mutex, Partitioner, PersistentNode, Queue, ReadWriteLock,
-    Semaphore, ShardedQueue, SimpleQueue, Subscription, TtlNode, TwoPhaseCommit, UniqueIds, Vote,
+    LockOptions, Mode, MultiLock, Mutex, Partitioner, PeriodicJob, PersistentNode, Queue,
+    ReadWriteLock, Semaphore, ShardedQueue, SimpleQueue, Subscription, TtlNode, TwoPhaseCommit,
+    UniqueIds, Vote,
 };
+use znode_tests::catalogue::assert_covers;
 use znode_tests::support::in_time;
 
 /// A duration that is longer than any test.
@@ -81,6 +84,15 @@ async fn keep<T>(kept: T) {
     drop(kept);
 }
 
+/// The schedule of a job whose periods keep coming during a refusal.
+fn every_half_minute(time: SystemTime) -> SystemTime {
+    time + 30 * MOMENT
+}
+
+fn run_job(job: &PeriodicJob) -> impl Future<Output: Send> + Send + use<> {
+    job.run(|_, _| ready(Ok::<_, Infallible>(())))
+}
+
 impl At {
     fn mutex(&self) -> Mutex {
         let options = LockOptions::new().data(&self.data);
@@ -108,6 +120,14 @@ impl At {
 
     fn latch(&self) -> LeaderLatch {
         LeaderLatch::new(&self.client, &self.path).with_id(&self.data)
+    }
+
+    fn job(&self) -> PeriodicJob {
+        PeriodicJob::new(&self.client, &self.path, every_half_minute, LONG)
+    }
+
+    fn supervised_job(&self) -> PeriodicJob {
+        PeriodicJob::supervised(&self.supervisor, &self.path, every_half_minute, LONG)
     }
 
     fn queue(&self) -> Queue {
@@ -156,7 +176,7 @@ const LOCKS: &[(&str, Call)] = calls! {
     "Mutex::lock" => [at] at.mutex().lock().await,
     "Mutex::lock, waiting" => [at, guard = at.mutex().lock().await?,
         waiting = begin(at.mutex().lock()).await] (waiting.await, guard),
-    "Mutex::lock, with a lock-delay" => [at] at.mutex().with_lock_delay(MOMENT).lock().await,
+    "Mutex::with_lock_delay" => [at] at.mutex().with_lock_delay(MOMENT).lock().await,
     "Mutex::lock, strict" => [at] {
         let mutex = Mutex::new(&at.client, &at.path);
         mutex.with_options(LockOptions::new().strict()).lock().await
@@ -250,6 +270,11 @@ const LEADERS: &[(&str, Call)] = calls! {
         let standby = ColdStandby::supervised(&at.supervisor, &at.path);
         standby.run(|_| pending::<ControlFlow<()>>()).await
     },
+    "PeriodicJob::run" => [at] run_job(&at.job()).await,
+    "PeriodicJob::run, waiting" => [at, waiting = begin(run_job(&at.job())).await] waiting.await,
+    "PeriodicJob::supervised" => [at] run_job(&at.supervised_job()).await,
+    "PeriodicJob::supervised, waiting" => [at,
+        waiting = begin(run_job(&at.supervised_job())).await] waiting.await,
 };
 
 const QUEUES: &[(&str, Call)] = calls! {
@@ -516,4 +541,9 @@ pub(super) mod services {
             registration.unregister().await
         },
     };
+}
+
+#[test]
+fn each_recipe_of_the_catalogue_has_a_call() {
+    assert_covers(all().into_iter().map(|(name, _)| name), &["Client"]);
 }
