@@ -18,6 +18,7 @@ pub mod short_programs;
 mod transaction_log;
 mod waiting;
 mod wire;
+mod witness;
 
 pub use addresses::{Addresses, Silent};
 pub use apache::{Apache, ApacheEnsemble, zookeeper_script};
@@ -35,3 +36,4 @@ pub use waiting::{
     GUARD, Soon, Task, drop_at, ignore_stalls, in_time, is_pending, reach, soon, spawn,
 };
 pub use wire::{Handshake, Wire};
+pub use witness::is_fence;

@@ -145,7 +145,8 @@ impl CallContext<'_> {
                 let parent = znode::path::parent(&path).unwrap();
                 run.truth.had_deletion_ban(parent, self.started_at)
             }
-            ErrorKind::Overloaded => run.swarm.is_throttled,
+            ErrorKind::Overloaded => run.swarm.is_throttled || run.swarm.fills_clients,
+            ErrorKind::NotReadOnly => run.swarm.has_read_only_server,
             ErrorKind::Timeout => {
                 let waited = self.process.now() - self.started_at;
                 if profile.request_timeout.is_some_and(|timeout| waited >= timeout) {

@@ -21,7 +21,7 @@ use super::progress::reacquire_with_lost_guard;
 use super::{locked, server_path};
 use crate::SECOND;
 
-const LATCH: &str = "/latch";
+pub(super) const LATCH: &str = "/latch";
 const JOBS: [&str; 2] = ["/jobs/a", "/jobs/b"];
 const PARTS: [&str; 3] = ["p", "q", "r"];
 
@@ -110,9 +110,12 @@ pub(super) async fn cold_standby(process: &Process) -> Option<()> {
 /// Joins a partitioner, uses the parts that it gets, and leaves after 1 to 8 seconds.
 ///
 /// Promise (progress): in the end, each member has exactly the parts that are assigned to it.
+///
+/// Promise (sessions): a supervised member joins again in each session.
 pub(super) async fn partitioner(process: &Process) -> Option<()> {
     let partitioner = new_handle!(process, Partitioner("/parts", PARTS));
     let partitioner = partitioner.unwrap().with_options(process.lock_options());
+    let partitioner = partitioner.with_division(process.run.swarm.division);
     let id = format!("{}-{}", process.number, process.random_below(1_000_000));
     let mut share = process.call(partitioner.with_settling(SECOND / 5).join(&id)).await?.ok()?;
 
@@ -134,7 +137,10 @@ pub(super) async fn partitioner(process: &Process) -> Option<()> {
             Some(_) = parts_in_use.next() => {}
             received = timeout(SECOND / 2, share.recv()) => match received {
                 Ok(Some(Ok(part))) => parts_in_use.push(use_part(process, part)),
-                Ok(None) => return None,
+                Ok(None) => {
+                    assert!(!process.profile.is_supervised, "a supervised share has ended");
+                    return None;
+                }
                 Ok(Some(Err(_))) | Err(_) => {}
             },
         }
@@ -158,7 +164,7 @@ async fn use_part(process: &Process, part: Part) -> Option<()> {
     release(process, nodes, part.release()).await
 }
 
-fn cached_latch(process: &Process) -> LeaderLatch {
+pub(super) fn cached_latch(process: &Process) -> LeaderLatch {
     process.cached_handle(LATCH, || {
         new_handle!(process, LeaderLatch(LATCH)).with_options(process.lock_options())
     })

@@ -31,8 +31,8 @@
 //! | cancel safety | A dropped future or handle leaks no node, watch or item, and costs an item no attempt. | [`process`], [`item_audit`] |
 //! | polling | A future that is not polled blocks nothing but what it has asked for. | [`calls`], [`locks`] |
 //! | one holder | Holders exclude each other, fencing tokens increase, deadlines are safe, and guarded writes are fenced. | [`holders`], [`leaders`], [`items`] |
-//! | progress | What is free and wanted is granted, and each call ends after the faults. | [`process`], [`progress`], [`calls`] |
-//! | watches and caches | Nothing is missed silently, and copies converge once writes stop. | [`watches`], [`caches`], [`counters`], [`settings`] |
+//! | progress | What is free and wanted is granted, each call ends after the faults, and retries back off. | [`process`], [`progress`], [`calls`], [`traffic`] |
+//! | watches and caches | Nothing is missed silently, and copies converge once writes stop. | [`watches`], [`caches`], [`members`], [`counters`], [`settings`] |
 //! | views | Chroot, default ACL and compression hold for each node, in each session. | [`views`] |
 //! | sessions | What is supervised outlasts a session. What is held ends with it. | [`errors`], [`calls`], [`registrations`], [`holders`], [`items`] |
 //! | recipe | A guarantee of a single recipe, such as the order of a queue. | the recipe's file |
@@ -47,12 +47,14 @@
 //! | [`calls`], [`handles`] | how a process parks and cancels calls, and for how long it keeps handles |
 //! | [`existing_nodes`] | nodes that exist before a recipe uses them, and reaped containers |
 //! | [`operator`] | an operator who deletes two nodes of a lock together, or forbids deletions |
+//! | [`injected_bugs`] | wrong recipes, which the checks must find |
 //! | **what results are compared with** | |
 //! | [`ground_truth`], [`history`] | the committed state, the injected faults, and all committed writes |
 //! | [`exemptions`] | the exceptions that the manual makes, each with its quotation |
 //! | **checks for all recipes** | |
 //! | [`errors`] | the cause that each error needs |
 //! | [`views`] | chroot, ACL and compression |
+//! | [`traffic`] | the requests of a client that makes no progress |
 //! | **recipes, with their checks** | |
 //! | [`locks`], [`leaders`] | locks, semaphores, elections, standbys and partitioners |
 //! | [`holders`] | the checks for all of these |
@@ -61,6 +63,7 @@
 //! | [`queues`] | producers and workers of all queues |
 //! | [`items`], [`item_audit`] | the checks of each delivery, and of each item in the end |
 //! | [`registrations`] | groups, persistent nodes, TTL nodes and service discovery |
+//! | [`members`] | streams of members, instances and leaders |
 //! | [`watches`], [`caches`] | watches, streams of values, and caches |
 //! | [`counters`] | counters, atomic values and unique numbers |
 //! | [`settings`] | published configuration |
@@ -86,11 +89,13 @@ mod ground_truth;
 mod handles;
 mod history;
 mod holders;
+mod injected_bugs;
 mod item_audit;
 mod items;
 mod jobs;
 mod leaders;
 mod locks;
+mod members;
 mod operator;
 mod process;
 mod progress;
@@ -98,6 +103,7 @@ mod queues;
 mod registrations;
 mod settings;
 mod swarm;
+mod traffic;
 mod transactions;
 mod views;
 mod watches;
@@ -108,6 +114,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use tokio::time::sleep;
 use znode_testing::{Fault, World};
 
 use crate::{SECOND, assert_per_seed, seeds};
@@ -238,6 +245,9 @@ async fn check_seed(world: World, swarm: Swarm) -> (u64, BTreeSet<Exemption>) {
             world.spawn(inject_outages(world.clone(), client));
         }
     }
+    if swarm.has_read_only_server {
+        world.spawn(kill_majority(world.clone()));
+    }
     let mut processes = Vec::new();
     for number in 0..swarm.profiles.len() {
         processes.push(world.spawn(process::run(runs.clone(), number)));
@@ -251,6 +261,10 @@ async fn check_seed(world: World, swarm: Swarm) -> (u64, BTreeSet<Exemption>) {
     }
 
     let uses = try_join_all(processes).await.unwrap().into_iter().sum();
+    // This takes as long as a session timeout, so only some runs do it.
+    if swarm.has_refusals() {
+        check_sessions_end(&world).await;
+    }
 
     let mut used_exemptions = BTreeSet::new();
     for run in locked(&runs.0).iter() {
@@ -268,6 +282,29 @@ async fn inject_outages(world: World, client: usize) {
         world.random_pause(SECOND).await;
         world.apply(Fault::MendLink(client)).await;
         world.random_pause(3 * SECOND).await;
+    }
+}
+
+/// Kills two of three servers. They restart with the repair of all faults, at the latest.
+async fn kill_majority(world: World) {
+    world.random_pause(FAULTS_END / 2).await;
+    let survivor = 1 + world.random_below(3) as u64;
+    for server in (1..=3).filter(|server| *server != survivor) {
+        world.apply(Fault::Kill(server)).await;
+    }
+}
+
+/// Promise (sessions): a closed supervisor keeps none of its sessions alive.
+async fn check_sessions_end(world: &World) {
+    let deadline = world.elapsed() + 30 * SECOND;
+    loop {
+        let leader = world.cluster().leader().await;
+        let sessions = world.cluster().server(leader).sessions().await;
+        if sessions.is_empty() {
+            return;
+        }
+        assert!(world.elapsed() < deadline, "sessions are left over: {sessions:?}");
+        sleep(POLL).await; // virtual: the clock is paused
     }
 }
 

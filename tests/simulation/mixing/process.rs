@@ -7,19 +7,21 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::time::{sleep, timeout};
-use znode::{Client, ConnectOptions, Parents, Supervisor, Zxid};
+use znode::{Client, ConnectOptions, Parents, State, Supervisor, Zxid};
 use znode_recipes::{Layout, LockOptions};
 use znode_testing::NodeView;
+use znode_tests::support::is_fence;
 
 use super::exemptions::Exemption;
 use super::ground_truth::Committed;
 use super::handles::HandleCache;
 use super::history::History;
-use super::swarm::{Chroot, Profile, Recipe};
+use super::swarm::{Chroot, Profile, Recipe, Swarm};
+use super::traffic::{BURST, Traffic};
 use super::{
-    CALLS_END, POLL, ROOT, Run, Runs, WORK_ENDS, barriers, commits, counters, existing_nodes, jobs,
-    leaders, locked, locks, progress, queues, registrations, server_path, settings, transactions,
-    views, watches,
+    CALLS_END, FAULTS_END, POLL, ROOT, Run, Runs, WORK_ENDS, barriers, commits, counters,
+    existing_nodes, jobs, leaders, locked, locks, members, progress, queues, registrations,
+    server_path, settings, transactions, views, watches,
 };
 use crate::SECOND;
 
@@ -41,6 +43,7 @@ pub(super) struct Process {
     /// A time shortly before the current session was opened.
     pub(super) session_opened_at: Arc<Mutex<Duration>>,
     last_seen_zxid: Arc<Mutex<Zxid>>,
+    traffic: Traffic,
     uses: Arc<AtomicU64>,
 }
 
@@ -53,13 +56,8 @@ pub(super) async fn run(runs: Runs, number: usize) -> u64 {
     let world = &first_run.world;
     let profile = &first_run.swarm.profiles[number];
 
-    let options = ConnectOptions::new()
-        .session_timeout(profile.session_timeout)
-        .tick_time(first_run.swarm.tick)
-        .leave_silent_server(profile.leaves_silent_server)
-        .create_chroot(true)
-        .auth("digest", "mixed:secret");
-    let options = world.linked(options);
+    let traffic = Traffic::new(world);
+    let options = world.linked(connect_options(&first_run.swarm, profile, &traffic));
     let chroot = if profile.chroot == Chroot::InConnectString { ROOT } else { "" };
     let servers = format!("{}{chroot}", world.cluster().connect_string());
     let uses = Arc::new(AtomicU64::new(0));
@@ -96,6 +94,7 @@ pub(super) async fn run(runs: Runs, number: usize) -> u64 {
             handles: Arc::default(),
             session_opened_at: Arc::new(Mutex::new(started_at)),
             last_seen_zxid: Arc::default(),
+            traffic: traffic.clone(),
             uses: Arc::clone(&uses),
         };
 
@@ -105,6 +104,24 @@ pub(super) async fn run(runs: Runs, number: usize) -> u64 {
             return process.uses.load(Relaxed);
         }
     }
+}
+
+fn connect_options(swarm: &Swarm, profile: &Profile, traffic: &Traffic) -> ConnectOptions {
+    let mut options = ConnectOptions::new()
+        .session_timeout(profile.session_timeout)
+        .tick_time(swarm.tick)
+        .leave_silent_server(profile.leaves_silent_server)
+        .read_only(swarm.has_read_only_server)
+        .create_chroot(true)
+        .auth("digest", "mixed:secret");
+    if swarm.fills_clients {
+        options = options.in_flight_max(16).waiting_max(32);
+    }
+    // A tap costs processor time, and cannot tell retries from new calls.
+    if swarm.has_refusals() && !swarm.has_bursts_of_calls() {
+        options = options.wire_tap(traffic.clone());
+    }
+    options
 }
 
 /// The main loop.
@@ -118,7 +135,7 @@ impl Process {
             tasks.push(self.run.world.spawn(self.clone().use_repeatedly(recipe)));
         }
 
-        self.track_sessions().await;
+        tokio::join!(biased; self.track_sessions(), self.fill_client());
 
         let is_current_era = self.is_current_era();
         let ignores_restores = self.run.swarm.ignores_restores;
@@ -132,6 +149,7 @@ impl Process {
             _ = task.await;
         }
 
+        self.traffic.check(self.number);
         locked(&self.handles).clear();
         if is_current_era {
             self.check_leaks().await;
@@ -158,6 +176,18 @@ impl Process {
                 last_alive_at = self.now();
             }
             sleep(SECOND).await; // virtual: the clock is paused
+        }
+    }
+
+    /// In some runs, repeatedly sends more requests than the client accepts, until the faults end.
+    async fn fill_client(&self) {
+        while self.run.swarm.fills_clients && self.now() < FAULTS_END && self.is_current_era() {
+            let client = self.client();
+            // A request is queued when it is called, so these are sent without being awaited.
+            for _ in 0..50 {
+                drop(client.exists(BURST));
+            }
+            self.run.world.random_pause(SECOND).await;
         }
     }
 
@@ -188,15 +218,19 @@ impl Process {
             Recipe::ChangingLimit => progress::changing_limit(self).boxed(),
             Recipe::Latch => leaders::latch(self).boxed(),
             Recipe::Candidacy => leaders::candidacy(self).boxed(),
+            Recipe::LeaderChanges => members::leader_changes(self).boxed(),
             Recipe::Selector => leaders::selector(self).boxed(),
             Recipe::HotStandby => leaders::hot_standby(self).boxed(),
             Recipe::ColdStandby => leaders::cold_standby(self).boxed(),
             Recipe::PeriodicJob => jobs::periodic_job(self).boxed(),
             Recipe::Partitioner => leaders::partitioner(self).boxed(),
             Recipe::Group => registrations::group(self).boxed(),
+            Recipe::GroupChanges => members::group_changes(self).boxed(),
+            Recipe::SupervisedEphemeral => registrations::supervised_ephemeral(self).boxed(),
             Recipe::PersistentNode => registrations::persistent_node(self).boxed(),
             Recipe::TtlNode => registrations::ttl_node(self).boxed(),
             Recipe::Discovery => registrations::discovery(self).boxed(),
+            Recipe::Provider => members::provider(self).boxed(),
             Recipe::Queue => queues::queue(self, queues::QUEUE).boxed(),
             Recipe::ShardedQueue => queues::queue(self, queues::SHARDED).boxed(),
             Recipe::SimpleQueue => queues::queue(self, queues::SIMPLE).boxed(),
@@ -257,7 +291,7 @@ impl Process {
     fn may_stay(&self, node: &NodeView) -> bool {
         let parent = znode::path::parent(&node.path).unwrap();
         node.path.ends_with("witness")
-            && (views::text(node).starts_with("fence")
+            && (is_fence(&views::data(node))
                 || self.run.truth.had_deletion_ban(parent, Duration::ZERO)
                 || self.run.is_exempt(Exemption::Witness, &node.path, ..node.stat.czxid))
     }
@@ -401,6 +435,10 @@ impl Process {
 
     pub(super) async fn idle(&self) {
         self.run.world.random_pause(self.profile.idle_max).await;
+        // Calls fail at once there, and frequent ones would look like retries without backoff.
+        if self.client().state() == State::ConnectedReadOnly {
+            sleep(SECOND).await; // virtual: the clock is paused
+        }
     }
 
     /// Awaits `main`, and concurrently repeats `step` until `main` completes or the work ends.

@@ -4,9 +4,11 @@
 use std::time::Duration;
 
 use znode::Random;
-use znode_recipes::Layout;
+use znode_recipes::{Division, Layout};
 use znode_testing::{ClusterSpec, Faults, InstanceSpec};
+use znode_tests::catalogue::assert_covers;
 
+use super::injected_bugs::InjectedBug;
 use super::views::{View, Views};
 use super::{FAULTS_END, ROOT};
 use crate::SECOND;
@@ -26,15 +28,19 @@ pub(super) enum Recipe {
     ChangingLimit,
     Latch,
     Candidacy,
+    LeaderChanges,
     Selector,
     HotStandby,
     ColdStandby,
     PeriodicJob,
     Partitioner,
     Group,
+    GroupChanges,
+    SupervisedEphemeral,
     PersistentNode,
     TtlNode,
     Discovery,
+    Provider,
     Queue,
     ShardedQueue,
     SimpleQueue,
@@ -60,8 +66,17 @@ const FAMILIES: &[&[Recipe]] = {
     &[
         &[Mutex, ReadWriteLock, Semaphore, MultiLock],
         &[Mutex, Latch, LockOverload, ChangingLimit, ChangingLimit],
-        &[Latch, Candidacy, Selector, HotStandby, ColdStandby, PeriodicJob, Partitioner],
-        &[Group, PersistentNode, TtlNode, Discovery],
+        &[
+            Latch,
+            Candidacy,
+            LeaderChanges,
+            Selector,
+            HotStandby,
+            ColdStandby,
+            PeriodicJob,
+            Partitioner,
+        ],
+        &[Group, GroupChanges, SupervisedEphemeral, PersistentNode, TtlNode, Discovery, Provider],
         &[Queue, Queue, ShardedQueue, SimpleQueue, SimpleQueue],
         &[Cache, Cache, WatchedValue, OneShotWatch, PersistentWatch],
         &[Configuration, Configuration, Counter, AtomicValue, UniqueNumbers],
@@ -102,10 +117,16 @@ pub(super) struct QueueOptions {
 /// The configuration of a seed, which all processes share.
 #[derive(Debug, Clone)]
 pub(super) struct Swarm {
-    servers: u64,
+    pub(super) servers: u64,
     pub(super) tick: Duration,
     /// Whether the servers refuse requests that have to wait for others.
     pub(super) is_throttled: bool,
+    /// Whether two of three servers are killed, and the clients use the third for reading.
+    pub(super) has_read_only_server: bool,
+    /// Whether processes send so many requests that their clients refuse further ones.
+    pub(super) fills_clients: bool,
+    /// Whether a server opens sessions by itself, even before it has caught up with the others.
+    has_local_sessions: bool,
     /// How often the servers look for empty containers.
     container_checks: Duration,
     /// Whether the nodes of the recipes are created before their first use.
@@ -126,6 +147,7 @@ pub(super) struct Swarm {
     pub(super) profiles: Vec<Profile>,
     pub(super) has_kazoo_layout: bool,
     pub(super) has_lock_delay: bool,
+    pub(super) division: Division,
     /// Whether recipes that wait for each other's nodes use the same path.
     pub(super) shares_paths: bool,
     /// The limit of the semaphore. The sizes of barriers and latches are derived from it.
@@ -138,6 +160,8 @@ pub(super) struct Swarm {
     pub(super) queues: QueueOptions,
     /// Whether processes are not restarted after the ensemble was wiped or restored.
     pub(super) ignores_restores: bool,
+    /// A bug of the first process. No seed draws one.
+    pub(super) bug: Option<InjectedBug>,
 }
 
 /// The options of one process, and the ways in which it uses the API.
@@ -193,6 +217,36 @@ impl Recipe {
             || matches!(self, Latch | Candidacy | Selector | HotStandby | ColdStandby | PeriodicJob)
     }
 
+    /// Returns whether the recipe works in the background, and so has to outlast refusals.
+    fn is_long_lived(self) -> bool {
+        use Recipe::*;
+        matches!(
+            self,
+            Candidacy | LeaderChanges | Selector | HotStandby | ColdStandby | PeriodicJob
+        ) || matches!(self, Partitioner | Group | GroupChanges | Discovery | Provider)
+            || matches!(self, SupervisedEphemeral | PersistentNode | TtlNode)
+            || matches!(self, Queue | ShardedQueue | SimpleQueue)
+            || self.is_follower()
+    }
+
+    /// Returns whether the recipe creates no ephemeral node.
+    fn only_watches(self) -> bool {
+        use Recipe::*;
+        matches!(self, Cache | WatchedValue | OneShotWatch | PersistentWatch)
+    }
+
+    /// Returns the recipes of the catalogue that the processes use for this one.
+    fn catalogue_names(self) -> String {
+        match self {
+            Self::Mutex => "Mutex, with_lock_delay, GuardedClient".to_owned(),
+            Self::Latch => "LeaderLatch".to_owned(),
+            Self::Selector => "LeaderSelector".to_owned(),
+            Self::UniqueNumbers => "CachedCounter, UniqueIds".to_owned(),
+            Self::Transact => "Client".to_owned(),
+            _ => format!("{self:?}"),
+        }
+    }
+
     /// Returns whether the recipe shows the data of a rebuilt ensemble in its next session.
     pub(super) fn is_follower(self) -> bool {
         matches!(
@@ -223,15 +277,26 @@ impl Swarm {
         }
 
         let has_restores = random.once_in(8);
+        let servers = *random.pick(&[1, 3]);
+        let is_long_lived = recipes.iter().all(|recipe| recipe.is_long_lived());
+        let has_read_only_server = is_long_lived && servers == 3 && random.once_in(2);
+        // A read-only server would open a local session with stale data, as the manual warns. And
+        // the checks after a restore expire a session, which only the leader can do.
+        let allows_local_sessions = recipes.iter().all(|recipe| recipe.only_watches())
+            && !has_read_only_server
+            && !has_restores;
         Self {
             tick,
-            servers: *random.pick(&[1, 3]),
+            servers,
             faults: draw_faults(random, profiles.len(), has_restores),
             has_outages: random.once_in(2),
             // The backoff after a throttled request is longer than the whole overload.
             is_throttled: has_only_locks
                 && !recipes.contains(&Recipe::LockOverload)
                 && random.once_in(2),
+            has_read_only_server,
+            fills_clients: is_long_lived && random.once_in(4),
+            has_local_sessions: allows_local_sessions && servers == 3 && random.once_in(2),
             ignores_restores: recipes.iter().any(|recipe| recipe.is_follower())
                 && random.once_in(2),
             container_checks: Duration::from_millis(*random.pick(&[100, 700, 60_000])),
@@ -242,6 +307,7 @@ impl Swarm {
             profiles,
             has_kazoo_layout: random.once_in(3),
             has_lock_delay: random.once_in(3),
+            division: *random.pick(&[Division::RoundRobin, Division::Stable]),
             shares_paths: random.once_in(2),
             permits: *random.pick(&[1, 2, 3]),
             views: Views {
@@ -261,6 +327,7 @@ impl Swarm {
             deletes_neighbours: random.once_in(3),
             // A restore could bring back the ACL that forbids the deletions.
             forbids_deletions: !has_restores && random.once_in(4),
+            bug: None,
         }
     }
 
@@ -268,6 +335,21 @@ impl Swarm {
     /// of a mutex are those of a writer. A mutex is refused if it finds the node of a reader.
     pub(super) fn has_readers_at_mutex(&self) -> bool {
         self.shares_paths && self.has_kazoo_layout && !self.has_lock_delay
+    }
+
+    /// Returns whether clients or servers refuse requests for seconds.
+    pub(super) fn has_refusals(&self) -> bool {
+        self.has_read_only_server || self.fills_clients
+    }
+
+    /// Returns whether processes make dozens of calls without a pause, even if these fail.
+    pub(super) fn has_bursts_of_calls(&self) -> bool {
+        use Recipe::{AtomicValue, Counter, Queue, ShardedQueue, SimpleQueue};
+        self.recipes.iter().any(|recipe| match recipe {
+            Counter | AtomicValue => true,
+            Queue | ShardedQueue | SimpleQueue => self.queues.has_burst,
+            _ => false,
+        })
     }
 
     pub(super) fn layout(&self) -> Layout {
@@ -282,7 +364,15 @@ impl Swarm {
         if self.is_throttled {
             each = each.request_throttle(1).throttled_op_wait(Duration::from_millis(1));
         }
-        ClusterSpec::new(self.servers).each(each)
+
+        let mut cluster = ClusterSpec::new(self.servers).each(each);
+        if self.has_read_only_server {
+            cluster = cluster.read_only_after(SECOND / 2);
+        }
+        if self.has_local_sessions {
+            cluster = cluster.local_sessions(true);
+        }
+        cluster
     }
 }
 
@@ -370,4 +460,10 @@ fn draw_faults(random: &mut Random, clients: usize, has_restores: bool) -> Fault
         }
     }
     faults
+}
+
+#[test]
+fn each_recipe_of_the_catalogue_can_be_drawn() {
+    let names: Vec<_> = FAMILIES.concat().into_iter().map(Recipe::catalogue_names).collect();
+    assert_covers(names.iter().map(String::as_str), &[]);
 }

@@ -18,7 +18,7 @@ use znode_recipes::RecipeErrorKind;
 use znode_testing::__private::LateRelay;
 use znode_testing::{ClusterSpec, InstanceSpec, TestingCluster};
 use znode_tests::catalogue::{Failure, USES, Use, stride};
-use znode_tests::support::{ApacheEnsemble, GUARD};
+use znode_tests::support::{ApacheEnsemble, GUARD, is_fence};
 
 /// By then no node without an owner may be left of a late request.
 const CLEANUP_MAX: Duration = Duration::from_secs(15);
@@ -197,7 +197,7 @@ fn describe(node: &TreeNode) -> Option<String> {
     let path = node.path.split('-').filter(|part| !part.chars().all(|it| it.is_ascii_hexdigit()));
     let path = path.collect::<Vec<_>>().join("-");
     match is_ephemeral {
-        true => (!data.starts_with(b"fence")).then(|| format!("ephemeral {path}")),
+        true => (!is_fence(data)).then(|| format!("ephemeral {path}")),
         false if data.len() > 16 => Some(path),
         false => (is_numbered || !data.is_empty()).then(|| format!("{path} = {data:?}")),
     }
