@@ -1,23 +1,21 @@
-//! Locks and elections whose clients, servers and connections fail at random. There are never two
-//! holders or two leaders.
+//! With a short tick, even a guard that is not strict learns of its loss before the next holder
+//! begins. The mixing checker has longer ticks, and expects that only of strict guards.
 
 mod local_queue;
 
-use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex as Std};
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use znode::{Client, ConnectOptions, CreateMode, State, Version, Zxid};
-use znode_recipes::{LeaderLatch, LeaderSelector, Mutex, Term};
+use znode_recipes::Mutex;
 use znode_testing::{Faults, World};
 
 use crate::with_short_tick;
 
 const SECOND: Duration = Duration::from_secs(1);
 const LOCK: &str = "/locks/one";
-const LEADERS: &str = "/leaders/one";
 
 /// A resource that never has two users at the same time, and the client that uses it.
 #[derive(Clone, Default)]
@@ -94,7 +92,7 @@ async fn contend(world: World, resource: Resource, who: usize) -> Option<Client>
 
 /// Waits until the faults are over and all tasks have ended, and checks that no node is left.
 /// Returns how many clients still have their session.
-async fn nothing_left(world: &World, path: &str, last: Vec<JoinHandle<Option<Client>>>) -> u64 {
+async fn nothing_left(world: &World, last: Vec<JoinHandle<Option<Client>>>) -> u64 {
     let mut clients = Vec::new();
     for contender in last {
         clients.extend(contender.await.unwrap());
@@ -104,7 +102,7 @@ async fn nothing_left(world: &World, path: &str, last: Vec<JoinHandle<Option<Cli
     sleep(10 * SECOND).await; // virtual: the clock is paused
     let other = world.connect().await.unwrap();
     other.sync("/").await.unwrap();
-    let left = other.get_children(path).await.unwrap();
+    let left = other.get_children(LOCK).await.unwrap();
     assert_eq!(left, Vec::<String>::new(), "nodes were left over");
     clients.iter().filter(|client| client.state() == State::Connected).count() as u64
 }
@@ -120,7 +118,7 @@ fn a_mutex_never_has_two_holders() {
             let resource = Resource::default();
             let contenders = (0..4).map(|who| contend(world.clone(), resource.clone(), who));
             let contenders = contenders.map(|contender| world.spawn(contender)).collect();
-            let living = nothing_left(&world, LOCK, contenders).await;
+            let living = nothing_left(&world, contenders).await;
             let last = world.connect().await.unwrap();
             let guard = Mutex::new(&last, LOCK).lock().await.unwrap();
             guard.release().await.unwrap();
@@ -165,52 +163,4 @@ fn simulation_finds_two_holders_of_a_naive_lock() {
     });
     let found = found.expect("one of 20 seeds shows the mistake");
     assert!(found.said.contains("and another client use the resource"), "{found}");
-}
-
-/// Takes part in an election again and again, and uses the resource while it leads. Returns the
-/// client of its last session.
-async fn take_part(world: World, resource: Resource, who: usize) -> Option<Client> {
-    let mut last = None;
-    while world.elapsed() < 20 * SECOND {
-        let Some(client) = connect(&world).await else { continue };
-        let selector = LeaderSelector::new(&client, LEADERS).with_id(who.to_string());
-        let work = |term: Term| {
-            let (world, resource) = (world.clone(), resource.clone());
-            async move {
-                resource.begin(who, term.epoch());
-                let _using = Using(resource, who);
-                world.random_pause(3 * SECOND).await;
-                if world.elapsed() < 20 * SECOND {
-                    ControlFlow::Continue(())
-                } else {
-                    ControlFlow::Break(())
-                }
-            }
-        };
-        // The selector ends with the session.
-        let _ = selector.run(work).await;
-        last = Some(client);
-    }
-    last
-}
-
-#[test]
-fn an_election_never_has_two_leaders() {
-    let (mut terms, mut living) = (0, 0);
-    for seed in 1..=crate::seed_count() {
-        let faults = Faults::random().until(20 * SECOND).without_expiry();
-        let (led, live) = with_short_tick(seed).faults(faults).run(|world| async move {
-            let resource = Resource::default();
-            let candidates = (0..4).map(|who| take_part(world.clone(), resource.clone(), who));
-            let candidates = candidates.map(|candidate| world.spawn(candidate)).collect();
-            let living = nothing_left(&world, LEADERS, candidates).await;
-            let last = world.connect().await.unwrap();
-            let guard = LeaderLatch::new(&last, LEADERS).lead().await.unwrap();
-            guard.release().await.unwrap();
-            (resource.count(), living)
-        });
-        (terms, living) = (terms + led, living + live);
-    }
-    crate::assert_per_seed(terms, 7.0, "terms");
-    crate::assert_per_seed(living, 1.0, "sessions that were open when nodes were checked");
 }

@@ -13,7 +13,6 @@ mod jobs;
 mod kills;
 mod like_apache;
 mod locks;
-mod long_lived;
 mod mixing;
 mod optional_faults;
 mod ordinary_code;

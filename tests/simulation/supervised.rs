@@ -1,8 +1,6 @@
 //! Supervised nodes and watches that are refused for a while. They are created after the reason has
 //! ended, and the supervisor sends few requests in the meantime.
 
-mod random_faults;
-
 use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use tokio::time::sleep;
 use znode::{Client, CreateMode, Parents, SessionId, Version, Zxid};
 use znode_recipes::{
-    Cache, CacheChange, CacheChanges, CloseMode, Configuration, DoubleBarrier, Group, Guard,
-    LeaderLatch, LeaderSelector, LockError, Membership, Mutex, NodeState, Partitioner,
+    Cache, CacheChange, CacheChanges, CachedNode, CloseMode, Configuration, DoubleBarrier, Group,
+    Guard, LeaderLatch, LeaderSelector, LockError, Membership, Mutex, NodeState, Partitioner,
     PersistentNode, RecipeError, RecipeErrorKind, TtlNode, TwoPhaseCommit, Vote,
 };
 use znode_tests::catalogue::Failure;
@@ -19,7 +20,6 @@ use super::{
     TABLES, TRANSACTIONS, checks, explore, share, take_part,
 };
 use crate::SECOND;
-use crate::cache::{contents, read_tree};
 
 /// Releases the lock after a moment, so that others can contend for it.
 async fn release_later(guard: Guard) -> Result<(), LockError> {
@@ -318,4 +318,28 @@ async fn decide_together(client: Client, other: Client, vote: Vote) -> Result<()
     let theirs = theirs?;
     assert_eq!([outcome, ours, theirs], [vote == Vote::Yes; 3]);
     Ok(())
+}
+
+/// The czxid, mzxid and data of each node, by path.
+type Contents = BTreeMap<String, (Zxid, Zxid, Vec<u8>)>;
+
+/// Returns the contents of cached nodes.
+fn contents<'a>(nodes: impl IntoIterator<Item = &'a Arc<CachedNode>>) -> Contents {
+    let of = |node: &Arc<CachedNode>| {
+        (node.path.to_string(), (node.stat.czxid, node.stat.mzxid, node.data.to_vec()))
+    };
+    nodes.into_iter().map(of).collect()
+}
+
+/// Reads a node and everything below it from the servers. The result is empty if the node does not
+/// exist.
+async fn read_tree(client: &Client, path: &str) -> Contents {
+    let nodes: Vec<_> = match client.walk_with_data(path).try_collect().await {
+        Err(error) if error.kind() == znode::ErrorKind::NoNode => Vec::new(),
+        nodes => nodes.unwrap(),
+    };
+    let of = |node: znode::TreeNode| {
+        (node.path, (node.stat.czxid, node.stat.mzxid, node.data.unwrap().to_vec()))
+    };
+    nodes.into_iter().map(of).collect()
 }
