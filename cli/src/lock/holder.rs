@@ -239,8 +239,10 @@ impl HeldLock {
         let mut command = None;
         let has_succeeded = loop {
             self.deadlines.detect_suspend()?;
+
             let kill_at = match command {
                 Some(_) => fallback_kill_time(self.grace, session_timeout, safe_until, lost_at),
+                // No command has started that this process could end.
                 None => Moment::NEVER,
             };
             let is_late = now()? >= kill_at;

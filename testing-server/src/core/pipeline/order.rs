@@ -164,6 +164,7 @@ impl Replica {
         out: &mut Outbox,
     ) {
         let Some(connection) = self.connections.get(conn) else { return };
+        // A read is executed later, but its reply already counts against `REPLIES_LEN_MAX`.
         let reserved = match &work {
             Work::Read(body) => self.reply_len(op, body, connection.requests.longest_write()),
             _ => 0,
@@ -171,6 +172,7 @@ impl Replica {
 
         let is_write = matches!(work, Work::Commit);
         let after = if is_write { Zxid::ZERO } else { barrier };
+        // One entry is enough for all requests of a connection that wait for this transaction.
         if after != Zxid::ZERO && self.order.readers.back() != Some(&(after, conn)) {
             self.order.readers.push_back((after, conn));
         }

@@ -168,6 +168,7 @@ impl LearnerRole<'_> {
         };
         if let Some(session) = self.replica.sessions.get_mut(slot) {
             session.timeout = timeout;
+            // A session has one connection at a time, so the newer one replaces the older one.
             if let Some(old_conn) = session.conn.replace(conn)
                 && old_conn != conn
             {

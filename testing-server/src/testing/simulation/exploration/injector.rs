@@ -17,6 +17,9 @@ use crate::testing::simulation::simulated_link::{Direction, SimulatedLink};
 /// succeeds with the shortest session timeout.
 const LAG: Duration = Duration::from_millis(500);
 
+/// A session that ends within this time was closed by its client, and has not expired.
+const CLOSE_WAIT: Duration = Duration::from_millis(500);
+
 /// For how long a request is in flight, at least, before the leader is killed. By then, some writes
 /// are committed and others are not.
 const IN_FLIGHT: Duration = Duration::from_millis(6);
@@ -366,8 +369,7 @@ impl Injector<'_> {
             !sessions.iter().any(|id| leader.has_session(*id))
         };
 
-        // A session that ends sooner was closed by its client.
-        let is_closed = timeout(LAG, cluster.until(have_ended)).await.is_ok();
+        let is_closed = timeout(CLOSE_WAIT, cluster.until(have_ended)).await.is_ok();
         if is_closed {
             return;
         }
