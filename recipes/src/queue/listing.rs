@@ -54,7 +54,9 @@ impl Watches {
     }
 }
 
-/// Lists the items and their claims, and watches both lists if `watch` is set.
+/// Lists the items and their claims, and watches both lists if `watch` is set. The backlog sets it
+/// only for a call that may wait, and that either knows of no contenders, is the head of the wait
+/// queue, or cannot use that queue.
 ///
 /// With `expects_items`, the client requests both lists at once, which saves a round trip.
 /// Otherwise it requests the claims only if there are items, which can save a request. A missing
