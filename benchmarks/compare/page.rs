@@ -188,14 +188,13 @@ pub(crate) fn readme(old: &str, results: &Results) -> Result<String, Error> {
 }
 
 /// Returns the rows of the README, with titles that need no explanation. They include our losses.
-fn readme_rows() -> [(&'static str, Row); 8] {
+fn readme_rows() -> [(&'static str, Row); 9] {
     let distant = |workload| Row { workload, delay: Some(DELAYS[1]) };
     let recovery =
         |fault, setup| Trial { clients: 400, fault, setup }.row(trials::Measure::Recovery);
-    let locks_kept = Workload::LocksKept {
-        fault: Fault::FrozenLeader,
-        setup: Setup::Default,
-        holders: Holders::Writing,
+    let locks_kept = |setup| {
+        let fault = Fault::FrozenLeader;
+        Row::direct(Workload::LocksKept { fault, setup, holders: Holders::Writing })
     };
     [
         ("Taking a free lock, with a network round trip of 20 ms", distant(Workload::FreeLock)),
@@ -216,8 +215,9 @@ fn readme_rows() -> [(&'static str, Row); 8] {
         ),
         (
             "Locks of busy holders that survive a frozen ZooKeeper leader (10 s session timeout)",
-            Row::direct(locks_kept),
+            locks_kept(Setup::Default),
         ),
+        ("The same with the service preset (30 s session timeout)", locks_kept(Setup::Service)),
     ]
 }
 
