@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex as Std};
 use std::time::Duration;
 
 use futures::StreamExt;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use znode::{Client, ConnectOptions, CreateMode, Parents, Version, Zxid};
 use znode_recipes::{Part, Partitioner};
 use znode_testing::{ClusterSpec, Fault, World};
@@ -101,6 +101,37 @@ fn no_member_gets_a_part_while_a_disconnected_member_uses_the_part() {
             assert_eq!(one.held(), BTreeSet::new());
         });
     }
+}
+
+/// A holder keeps a part until it sees a request, and a contender does not watch its own node.
+#[test]
+fn part_moves_although_its_request_was_deleted_before_the_holder_saw_it() {
+    with_short_tick(1).run(|world| async move {
+        let table = Table::default();
+        let holder = world.connect().await.unwrap();
+        let mut first = tables(&holder, SECOND).join("1").await.unwrap();
+        for _ in PARTS {
+            use_it(&world, &table, 1, first.next().await.unwrap().unwrap());
+        }
+
+        // The holder's next requests arrive only after the deletions.
+        world.apply(Fault::MuteLink(0)).await;
+        let newcomer = world.connect().await.unwrap();
+        let mut second = tables(&newcomer, Duration::ZERO).join("2").await.unwrap();
+        sleep(SECOND / 2).await; // virtual: the clock is paused
+        let owned = newcomer.get_ephemerals("/tables/locks").await.unwrap();
+        assert_eq!(owned.len(), 2);
+        for request in owned {
+            newcomer.delete(&request, Version::ANY).await.unwrap();
+        }
+        world.apply(Fault::MendLink(0)).await;
+
+        sleep(10 * SECOND).await; // virtual: the clock is paused
+        assert_eq!(first.held().len(), PARTS.len(), "the holder has seen a request");
+        let moved = async { [second.next().await, second.next().await] };
+        let parts = timeout(30 * SECOND, moved).await.expect("the newcomer asks again");
+        assert!(parts.iter().all(|part| matches!(part, Some(Ok(_)))));
+    });
 }
 
 /// The parts are divided again only after the members have not changed for a while.

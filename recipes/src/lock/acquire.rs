@@ -53,6 +53,9 @@ pub(crate) struct LockQueue {
     /// The lock-delay, if there is one. The holder then leaves a record, the tombstone, which asks
     /// the next holder to wait for this time if this client does not release the lock.
     pub(crate) lock_delay: Option<Duration>,
+    /// The longest time between two lists of a waiting contender. Without it, a contender notices
+    /// the deletion of its own node only when the node ahead changes.
+    pub(crate) list_interval: Option<Duration>,
 }
 
 debug_fields!(LockQueue: path);
@@ -110,6 +113,7 @@ impl LockQueue {
             mode,
             options: LockOptions::new(),
             lock_delay: None,
+            list_interval: None,
         }
     }
 
@@ -143,7 +147,8 @@ impl LockQueue {
         let acquiring = pin!(async {
             let mut attempts = Attempts::new(self)?;
             loop {
-                let limits = wait.queue_limits(self.client.runtime());
+                let mut limits = wait.queue_limits(self.client.runtime());
+                limits.list_interval = self.list_interval;
                 let contender = self.create_node(attempts.new_node(), limits).await?;
                 let turn = self.wait_until_first(contender, None).await?;
                 match turn {

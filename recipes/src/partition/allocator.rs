@@ -30,6 +30,10 @@ use crate::support::sessions::SessionError;
 /// a crash loop.
 const SETTLINGS_MAX: u32 = 10;
 
+/// How often a member that waits for a part checks that its node is still in the part's lock. The
+/// holder keeps the part until it sees that node, and misses one that is deleted early.
+const REQUEST_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
 /// The settings of a member of a partitioner, which are the same in all its sessions.
 #[derive(Debug)]
 pub(super) struct MemberConfig {
@@ -210,7 +214,8 @@ impl Allocator {
 
         for part in to_request {
             let path = znode::path::join(&self.locks.path, &part);
-            let queue = LockQueue { path: path.into(), ..self.locks.clone() };
+            let list_interval = Some(REQUEST_CHECK_INTERVAL);
+            let queue = LockQueue { path: path.into(), list_interval, ..self.locks.clone() };
             // Only a supervised member retries after a refusal.
             let report_to = self.member.is_supervised.then(|| Arc::clone(&self.shared));
             let acquire = acquire_lock(queue, Arc::clone(&part), report_to);

@@ -98,7 +98,8 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 /// # What it costs
 /// A member has one watch on the list of members, and each part costs what a
 /// [`Mutex`](crate::Mutex) does. While a member keeps a part that is assigned to another one, it
-/// also watches that part's lock, which adds up to two requests to a move.
+/// also watches that part's lock, which adds up to two requests to a move. A member that waits for
+/// a part lists its lock every 30 seconds.
 #[derive(Clone)]
 #[doc(alias = "SetPartitioner", alias = "sharding", alias = "rebalance")]
 pub struct Partitioner {
