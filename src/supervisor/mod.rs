@@ -244,7 +244,8 @@ impl Supervisor {
     /// example by a server because the parent is an empty container, the supervisor creates the
     /// parent again, as a container.
     ///
-    /// The new parent gets the ACL of the deleted parent. If the client had no permission to read
+    /// The new parent gets the ACL that the deleted parent had when the node was last created or
+    /// changed: a later change of that ACL causes no event. If the client had no permission to read
     /// that ACL, the new parent gets this handle's default ACL instead; see
     /// [`with_default_acl`](Self::with_default_acl). There is one exception: if the default ACL
     /// allows everything to everybody, the supervisor does not create the parent, and reports
