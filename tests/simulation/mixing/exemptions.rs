@@ -31,6 +31,9 @@ pub(super) enum Exemption {
     /// `docs/queues.md`: "A client that removes items, by `remove` or as an operator, counts as
     /// another consumer."
     Consumer,
+    /// `docs/security.md`: without the permission to delete claims, "items can be taken out of
+    /// order".
+    Permission,
     /// `docs/sessions.md`: "All clients that delete these nodes must use the same witness."
     Transact,
     /// `docs/recipes.md`: "If another client deletes a node of a recipe, what the node has stored is

@@ -101,7 +101,7 @@ fn checker_finds_each_injected_bug() {
     for (bug, message) in [
         (InjectedBug::ForgottenSession, "is not registered again"),
         (InjectedBug::NodeLeftBehind, "a process has left behind"),
-        (InjectedBug::NoBackoff, "requests without progress"),
+        (InjectedBug::NoBackoff, "retries without backoff"),
     ] {
         let failure = first_failure(bug).unwrap_or_else(|| panic!("{bug:?} is not found"));
         assert!(failure.contains(message), "{bug:?}: {failure}");

@@ -267,14 +267,19 @@ impl Audit<'_> {
         delivery: &DeliveryRecord,
     ) {
         // Lazy, because an exemption is counted when it is found.
-        let is_exempt =
-            || self.had_other_consumer(overtaken) || self.is_path_force_deleted(overtaker);
+        let is_exempt = || {
+            self.had_other_consumer(overtaken)
+                || self.is_path_force_deleted(overtaker)
+                || self.had_undeletable_claims(record.queue, overtaken)
+        };
 
         let mut claims = self.claims(record.queue, overtaken);
         claims.retain(|claim| claim.created() <= delivery.zxid);
         assert!(
             !claims.is_empty() || is_exempt(),
-            "an item has overtaken one that no worker had taken"
+            "{} has overtaken {}, which no worker had taken",
+            overtaker.name(),
+            overtaken.name()
         );
 
         // The time that a worker may need to notice the end of a delay.
@@ -443,6 +448,14 @@ impl Audit<'_> {
         let queue = self.observed.items[item].queue;
         effect == Effect::Applied
             && self.node(item).is_some_and(|stored| self.has_lost_claim(queue, stored))
+    }
+
+    /// Returns whether the operator has forbidden to delete the claims beside that of an item. The
+    /// effects outlast the faults of a run, so the time does not matter.
+    fn had_undeletable_claims(&self, queue: &str, stored: Incarnation<'_>) -> bool {
+        let claims = claim_path(queue, stored.parent());
+        let had_ban = self.run.truth.had_deletion_ban(&claims, Duration::ZERO);
+        self.run.is_exempt_if(Exemption::Permission, had_ban)
     }
 
     /// Returns whether the operator has removed items while an overtaken one was waiting, or one of

@@ -54,7 +54,7 @@
 //! | **checks for all recipes** | |
 //! | [`errors`] | the cause that each error needs |
 //! | [`views`] | chroot, ACL and compression |
-//! | [`traffic`] | the requests of a client that makes no progress |
+//! | [`traffic`] | the backoff of retries |
 //! | **recipes, with their checks** | |
 //! | [`locks`], [`leaders`] | locks, semaphores, elections, standbys and partitioners |
 //! | [`holders`] | the checks for all of these |

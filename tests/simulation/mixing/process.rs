@@ -17,7 +17,7 @@ use super::ground_truth::Committed;
 use super::handles::HandleCache;
 use super::history::History;
 use super::swarm::{Chroot, Profile, Recipe, Swarm};
-use super::traffic::{BURST, Traffic};
+use super::traffic::Traffic;
 use super::{
     CALLS_END, FAULTS_END, POLL, ROOT, Run, Runs, WORK_ENDS, barriers, commits, counters,
     existing_nodes, jobs, leaders, locked, locks, members, progress, queues, registrations,
@@ -185,7 +185,7 @@ impl Process {
             let client = self.client();
             // A request is queued when it is called, so these are sent without being awaited.
             for _ in 0..50 {
-                drop(client.exists(BURST));
+                drop(client.exists("/"));
             }
             self.run.world.random_pause(SECOND).await;
         }

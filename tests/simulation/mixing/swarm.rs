@@ -285,6 +285,8 @@ impl Swarm {
         let allows_local_sessions = recipes.iter().all(|recipe| recipe.only_watches())
             && !has_read_only_server
             && !has_restores;
+        // A restore, or a supervisor that recreates a parent, could bring back an earlier ACL.
+        let keeps_acls = !has_restores && !recipes.contains(&Recipe::SupervisedEphemeral);
         Self {
             tick,
             servers,
@@ -325,8 +327,7 @@ impl Swarm {
             has_witness: random.once_in(2),
             edits_once_in: *random.pick(&[1, 3, 6]),
             deletes_neighbours: random.once_in(3),
-            // A restore could bring back the ACL that forbids the deletions.
-            forbids_deletions: !has_restores && random.once_in(4),
+            forbids_deletions: keeps_acls && random.once_in(4),
             bug: None,
         }
     }
