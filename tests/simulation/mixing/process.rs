@@ -103,6 +103,10 @@ pub(super) async fn run(runs: Runs, number: usize) -> u64 {
         if is_done {
             return process.uses.load(Relaxed);
         }
+        // A read-only server refuses the root at once, so the restarts would be a busy loop.
+        if !has_root {
+            sleep(POLL).await; // virtual: the clock is paused
+        }
     }
 }
 
