@@ -319,6 +319,7 @@ fn simulation_fails_if_a_task_panics_or_the_test_never_ends() {
     assert!(message.contains("a task has panicked"), "{message}");
     let message = failure(&simulation, |_| Box::pin(std::future::pending()));
     assert!(message.contains("after 10s: the test has not ended within 10s"), "{message}");
+    assert!(message.contains("raise Simulation::time_limit"), "{message}");
 }
 
 #[test]

@@ -13,7 +13,8 @@ pub(super) const WOKEN_BY_THREAD: &str = "a program has awaited another thread. 
 
 /// The likely reasons why a test has timed out.
 pub(super) const TIMEOUT_CAUSES: &str = "it waits for something that never happens, or it awaits \
-    another thread, which needs a blocking call instead";
+    another thread, which needs a blocking call instead. If it only needs more time, raise \
+    Simulation::time_limit";
 
 const NEEDS_IO: &str = "the test uses a socket, a signal or a child process of tokio, but IO is \
     disabled, because virtual time does not wait for it. Replace the other system by a fake, or \
