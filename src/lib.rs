@@ -32,7 +32,7 @@
 //! | test without Java or Docker | | the `znode-testing` package |
 //!
 //! The [manual] covers all three packages. If you are new to them, begin with its
-//! [first steps](manual::first_steps). The rest of this page has the rules that hold for all
+//! [tutorial](manual::first_steps). The rest of this page has the rules that hold for all
 //! methods of the client.
 //!
 //! # Sessions
@@ -166,12 +166,12 @@
 //!
 //! # What may change
 //!
-//! The guide in the [manual] holds the promises. Where this documentation names an internal delay,
+//! The [manual] states the guarantees. Where this documentation names an internal delay,
 //! a threshold or a number of requests, it describes the current version, and any version may
 //! change it. The defaults of options are covered by semver.
 
-// docs.rs builds with a nightly compiler, which can show the feature that an item needs.
 #![forbid(unsafe_code)]
+// docs.rs builds with a nightly compiler, which can show the feature that an item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod proto;

@@ -7,6 +7,12 @@ pub mod support;
 /// The pages of the manual with examples. `cargo test` compiles and runs these.
 #[cfg(doctest)]
 pub mod manual {
+    #[doc = include_str!("../docs/busy-locks.md")]
+    pub struct BusyLocks;
+
+    #[doc = include_str!("../docs/checkpoints.md")]
+    pub struct Checkpoints;
+
     #[doc = include_str!("../docs/configuration.md")]
     pub struct Configuration;
 
@@ -15,6 +21,9 @@ pub mod manual {
 
     #[doc = include_str!("../docs/first-steps.md")]
     pub struct FirstSteps;
+
+    #[doc = include_str!("../docs/jobs.md")]
+    pub struct Jobs;
 
     #[doc = include_str!("../docs/leaders.md")]
     pub struct Leaders;
@@ -51,11 +60,17 @@ pub mod manual {
     #[doc = include_str!("../docs/simulation.md")]
     pub struct Simulations;
 
+    #[doc = include_str!("../docs/strict-locks.md")]
+    pub struct StrictLocks;
+
     #[doc = include_str!("../docs/synchronous.md")]
     pub struct Synchronous;
 
     #[doc = include_str!("../docs/tls.md")]
     pub struct Tls;
+
+    #[doc = include_str!("../docs/transactions.md")]
+    pub struct Transactions;
 
     #[doc = include_str!("../docs/watches.md")]
     pub struct Watches;

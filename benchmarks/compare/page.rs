@@ -7,7 +7,7 @@ use znode_benchmarks::Error;
 
 use crate::Options;
 use crate::contention::{Contest, Measure};
-use crate::fleets::trials::{self, SIZES, Trial};
+use crate::fleets::trials::SIZES;
 use crate::plan::{DELAYS, Fault, Holders, Program, Row, Section, Setup, Workload};
 use crate::range::Range;
 use crate::run::{Results, WARM_UP_ROUNDS};
@@ -177,10 +177,12 @@ pub(crate) fn readme(old: &str, results: &Results) -> Result<String, Error> {
         };
 
         let unit = row.workload.unit().0;
-        let is_equal = verdict(results, row) == Some(Verdict::Equal);
-        let remark = if is_equal { ", which counts as equal" } else { "" };
         let our_cell = ours.median_text(unit);
-        let other_cell = format!("{}: {}{remark}", other.name(), best.median_text(unit));
+        let their_figure = best.median_text(unit);
+        // Two different figures would otherwise read as a win or a loss.
+        let is_tie = verdict(results, row) == Some(Verdict::Equal) && our_cell != their_figure;
+        let remark = if is_tie { " (a tie)" } else { "" };
+        let other_cell = format!("{}: {their_figure}{remark}", other.name());
         text += &format!("{start} {our_cell} | {other_cell} |\n");
     }
     text.extend(lines.skip(old_rows.len()));
@@ -188,10 +190,9 @@ pub(crate) fn readme(old: &str, results: &Results) -> Result<String, Error> {
 }
 
 /// Returns the rows of the README, with titles that need no explanation. They include our losses.
-fn readme_rows() -> [(&'static str, Row); 9] {
+/// The fleets are left out, because they are measured in a single round.
+fn readme_rows() -> [(&'static str, Row); 7] {
     let distant = |workload| Row { workload, delay: Some(DELAYS[1]) };
-    let recovery =
-        |fault, setup| Trial { clients: 400, fault, setup }.row(trials::Measure::Recovery);
     let locks_kept = |setup| {
         let fault = Fault::FrozenLeader;
         Row::direct(Workload::LocksKept { fault, setup, holders: Holders::Writing })
@@ -200,24 +201,16 @@ fn readme_rows() -> [(&'static str, Row); 9] {
         ("Taking a free lock, with a network round trip of 20 ms", distant(Workload::FreeLock)),
         ("Handing a lock to the next waiter, on that network", distant(Workload::HandOver)),
         (
-            "Additions to one counter by 100 tasks in five sessions",
+            "Additions to one counter by 100 tasks in five clients",
             Row::direct(Workload::Contention(Contest::HOT_COUNTER, Measure::Rate)),
         ),
-        ("Reads by 64 tasks in one session", Row::direct(Workload::Reads { tasks: 64 })),
+        ("Reads by 64 tasks in one client", Row::direct(Workload::Reads { tasks: 64 })),
         ("Starting a test server", Row::direct(Workload::Start)),
         (
-            "Recovery of 400 TLS clients from a killed ZooKeeper leader (30 s session timeout)",
-            recovery(Fault::KilledLeader, Setup::Service),
-        ),
-        (
-            "Recovery of 400 TLS clients from a frozen ZooKeeper leader (10 s session timeout)",
-            recovery(Fault::FrozenLeader, Setup::Default),
-        ),
-        (
-            "Locks of busy holders that survive a frozen ZooKeeper leader (10 s session timeout)",
+            "Locks kept while the leading server freezes, with a session timeout of 10 s",
             locks_kept(Setup::Default),
         ),
-        ("The same with the service preset (30 s session timeout)", locks_kept(Setup::Service)),
+        ("The same with 30 s, as in the `for_service` preset", locks_kept(Setup::Service)),
     ]
 }
 
@@ -308,6 +301,7 @@ fn verdict(results: &Results, row: Row) -> Option<Verdict> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fleets::trials;
 
     /// Returns results in which the first column has about 20, the second one 40, and so on.
     fn results() -> Results {
@@ -403,13 +397,24 @@ mod tests {
     }
 
     #[test]
+    fn committed_readme_has_exactly_the_rows_that_a_run_writes() {
+        let committed = include_str!("../../README.md");
+        assert_eq!(readme(committed, &Results::default()).unwrap(), committed);
+        for (title, row) in readme_rows() {
+            assert!(committed.contains(&format!("| {title} |")), "{title}");
+            assert_ne!(row.workload.section(), Section::Fleets, "{title} is a single run");
+        }
+    }
+
+    #[test]
     fn page_and_readme_agree_on_which_programs_are_equal() {
         let row = Row::direct(Workload::Start);
         let old = format!("{README_TABLE}\n");
-        // The ranges overlap in the first case, and not in the second.
+        // The ranges overlap in the first case, and not in the second. The third needs no remark.
         for (ours, theirs, verdict, cell) in [
             ([10.0, 30.0], [20.0, 60.0], "2.0× better", "Curator: 40 ms |"),
-            ([50.0, 50.0], [52.0, 52.0], "equal", "Curator: 52 ms, which counts as equal |"),
+            ([50.0, 50.0], [52.0, 52.0], "equal", "Curator: 52 ms (a tie) |"),
+            ([50.0, 50.0], [50.0, 50.0], "equal", "Curator: 50 ms |"),
         ] {
             let mut results = Results::default();
             results.cells.insert((row, Program::Znode), ours.into());

@@ -3,29 +3,32 @@
 use std::time::Duration;
 
 use tokio::time::sleep;
-use znode::{ConnectOptions, Supervisor};
-use znode_recipes::{Counter, Mutex, RecipeError};
+use znode::{ConnectOptions, CreateMode, Parents, Supervisor};
+use znode_recipes::{LockError, Mutex};
 
-async fn replica(servers: String) -> Result<(), RecipeError> {
+async fn instance(servers: String) -> Result<(), LockError> {
     let zk = Supervisor::start(ConnectOptions::new().for_service(), &servers)?;
+    zk.client().ensure_path("/done", Parents::Persistent).await?;
     loop {
-        let _guard = Mutex::supervised(&zk, "/lock").lock().await?;
+        let guard = Mutex::supervised(&zk, "/lock").lock().await?;
         sleep(Duration::from_secs(1)).await; // the work
-        Counter::<i64>::supervised(&zk, "/done").add(1).await?;
+        guard.client().create("/done/step-", "", CreateMode::PersistentSequential).await?;
     }
 }
 
 #[test]
 fn crash_loop_stalls_a_busy_lock() {
-    znode_testing::Simulation::new(1).run(async |world| {
-        let _healthy = world.program(replica);
+    let seed = 1; // for the simulation's random choices
+    znode_testing::Simulation::new(seed).run(async |world| {
+        let _healthy = world.program(instance);
         for _ in 0..12 {
-            let doomed = world.program(replica);
+            let doomed = world.program(instance);
             sleep(Duration::from_millis(500)).await;
             doomed.kill();
             sleep(Duration::from_secs(10)).await;
         }
-        let done = Counter::<i64>::new(&world.connect().await.unwrap(), "/done");
-        assert!(done.get().await.unwrap() < 10); // instead of 120
+        let client = world.connect().await.unwrap();
+        let steps = client.get_children("/done").await.unwrap().len();
+        assert!((1..10).contains(&steps), "{steps} steps");
     });
 }

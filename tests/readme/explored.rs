@@ -15,7 +15,10 @@ fn order_is_placed_once() {
     znode_testing::explore(async |world| {
         let client = world.connect().await?; // the test's own client gets no faults
         client.create("/orders", "", Persistent).await?;
-        world.program(place_order).await; // may fail or crash
+        let ended = world.program(place_order).await; // `None` after a crash
+        assert!(matches!(ended, Some(Ok(()))) || world.has_fault());
+
+        world.after_faults().await;
         assert!(client.get_children("/orders").await?.len() <= 1, "ordered twice");
         Ok(())
     });

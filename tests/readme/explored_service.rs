@@ -25,7 +25,8 @@ fn service_empties_its_queue() {
         while mails.item_count().await? > 0 {
             tokio::time::sleep(Duration::from_secs(5)).await; // virtual time
             if service.is_finished() {
-                assert!(service.await.is_none(), "the service has ended without a crash");
+                let has_crashed = service.await.is_none();
+                assert!(has_crashed, "the service has returned, but it should run forever");
                 service = world.program(serve); // as an orchestrator does
             }
         }

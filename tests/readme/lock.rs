@@ -10,7 +10,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     // Waits until no other program holds this lock.
     let guard = Mutex::new(&client, "/locks/invoices").lock().await?;
 
-    // ZooKeeper refuses this write if the lock has been lost in the meantime.
+    // Stores a numbered invoice. ZooKeeper refuses this write if the lock has been lost.
     guard.client().create("/invoice-", "tea", CreateMode::PersistentSequential).await?;
 
     Ok(()) // Dropping the guard releases the lock.

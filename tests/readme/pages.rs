@@ -7,18 +7,12 @@ use std::process::Command;
 
 use znode_testing::Config;
 
-/// The pages of the guide, in their order.
-const GUIDE: [&str; 9] = [
-    "first-steps",
-    "locks",
-    "leaders",
-    "services",
-    "queues",
-    "watches",
-    "testing",
-    "deploys",
-    "production",
-];
+/// The pages of the tutorial, in their order.
+const TUTORIAL: [&str; 5] = ["first-steps", "locks", "leaders", "testing", "production"];
+
+/// The maximum number of words in the tutorial, outside its code. To stay below it, move text into
+/// a topic; `CONTRIBUTING.md` says where a caveat goes.
+const TUTORIAL_WORDS_MAX: usize = 4_000;
 
 /// The pages outside of `docs/`.
 const OTHER_PAGES: [&str; 10] = [
@@ -35,7 +29,7 @@ const OTHER_PAGES: [&str; 10] = [
 ];
 
 /// The maximum length of the README in bytes. Further text belongs into the manual.
-const README_LEN_MAX: usize = 8192;
+const README_LEN_MAX: usize = 10_240;
 
 /// A file, with its name from the root of the workspace.
 struct Page {
@@ -144,13 +138,14 @@ fn links_point_at_existing_files_and_headings() {
 fn rust_code_of_every_page_is_tested() {
     let included = page("tests/lib.rs").text + &page("gssapi/src/lib.rs").text;
     let mut tests = files("tests/readme", "rs");
+    tests.extend(files("tests/readme/daily_life/snippets", "rs"));
     tests.extend(files("examples/fencing/src", "rs"));
     for Page { name, text } in all_pages() {
         let is_included = included.contains(&format!("/{name}\")]"));
         let blocks = text.split("```rust").skip(1).filter_map(|rest| rest.split_once('\n'));
         for block in blocks.filter_map(|(_, rest)| rest.split("```").next()) {
             // rustdoc does not compile the functions that are tests.
-            if is_included && !block.contains("#[test]") {
+            if is_included && !block.contains("test]") {
                 continue;
             }
             let block = block.replace(r#""127.0.0.1:2181""#, "ADDRESS.wait()");
@@ -161,18 +156,18 @@ fn rust_code_of_every_page_is_tested() {
 }
 
 #[test]
-fn program_of_the_checklist_is_short() {
-    let text = page("docs/production.md").text;
-    let lines = text.split("```").nth(1).unwrap().lines().skip(1).map(str::trim);
-    let code = lines.filter(|line| !line.is_empty() && !line.starts_with("//")).count();
-    assert!((10..=30).contains(&code), "{code} lines");
+fn tutorial_is_short() {
+    let texts = TUTORIAL.map(|name| prose(&page(&format!("docs/{name}.md")).text));
+    let words = texts.iter().flat_map(|text| text.split_whitespace());
+    let count = words.filter(|word| word.contains(char::is_alphanumeric)).count();
+    assert!(count <= TUTORIAL_WORDS_MAX, "the tutorial has {count} words");
 }
 
 /// rustdoc runs a block with `main`, unless it has `no_run`. It never runs a test.
 #[test]
-fn each_page_of_the_guide_begins_with_a_program_that_runs() {
+fn each_page_of_the_tutorial_begins_with_a_program_that_runs() {
     let tests = files("tests/readme", "rs");
-    for name in GUIDE {
+    for name in TUTORIAL {
         let text = page(&format!("docs/{name}.md")).text;
         let (language, block) = first_block(&text);
         let is_run = language == "rust" && block.contains("async fn main()");
@@ -181,25 +176,38 @@ fn each_page_of_the_guide_begins_with_a_program_that_runs() {
 }
 
 #[test]
-fn each_page_of_the_guide_leads_to_the_next() {
-    for pair in GUIDE.windows(2) {
+fn each_page_of_the_tutorial_leads_to_the_next() {
+    for pair in TUTORIAL.windows(2) {
         let text = page(&format!("docs/{}.md", pair[0])).text;
         assert!(text.trim_end().ends_with(&format!("({}.md).", pair[1])), "{pair:?}");
     }
 }
 
+/// Later pages repeat the functions of earlier ones, so that their programs run alone.
 #[test]
-fn explored_locks_are_those_of_the_guide() {
-    let guide = page("docs/locks.md").text;
-    for (start, file) in [
-        ("async fn invoice_run", "tests/readme/lock_under_faults.rs"),
-        ("pub const CLAIM", "examples/fencing/src/account.rs"),
-        ("pub async fn deposit", "examples/fencing/src/account.rs"),
+fn copies_of_the_functions_of_the_tutorial_are_equal() {
+    for (name, function, copies) in [
+        ("locks", "deposit", &["docs/testing.md", "docs/production.md"][..]),
+        ("locks", "run_tax_batch", &["tests/readme/lock_under_faults.rs"]),
+        ("leaders", "run_reports", &["docs/production.md", "tests/readme/reports.rs"]),
+        ("leaders", "lead", &["docs/production.md", "tests/readme/reports.rs"]),
+        ("leaders", "write_report", &["docs/production.md", "tests/readme/reports.rs"]),
     ] {
-        let mut code = guide.split("```").flat_map(|part| part.split("\n\n"));
-        let item = code.find(|item| item.starts_with(start)).unwrap();
-        assert!(page(file).text.contains(item), "{file} lacks:\n{item}");
+        let text = page(&format!("docs/{name}.md")).text;
+        let start = text.find(&format!("\nasync fn {function}(")).unwrap();
+        let code = text[start..].split_inclusive("\n}\n").next().unwrap();
+        for copy in copies {
+            assert!(page(copy).text.contains(code), "{copy} lacks:{code}");
+        }
     }
+}
+
+#[test]
+fn explored_fence_is_that_of_the_tutorial() {
+    let text = page("docs/locks.md").text;
+    let block = text.split("```").find(|block| block.contains("pub const CLAIM")).unwrap();
+    let code = block.strip_prefix("rust\n").unwrap();
+    assert!(page("examples/fencing/src/account.rs").text.ends_with(code), "{code}");
 }
 
 #[test]

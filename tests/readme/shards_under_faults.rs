@@ -33,6 +33,8 @@ macro_rules! println {
 #[expect(dead_code, reason = "`run` has too many shards")]
 mod guide {
     include!("daily_life/snippets/shards.rs");
+    include!("daily_life/snippets/shards_work.rs");
+    include!("daily_life/snippets/shards_routes.rs");
 
     pub(super) async fn serve_two(
         zk: Supervisor,

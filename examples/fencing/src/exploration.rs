@@ -3,9 +3,10 @@
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
 
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use rusqlite::Connection;
-use znode::Client;
+use znode::{ConnectOptions, Supervisor};
 use znode_testing::World;
 
 use crate::account::{Database, Error, deposit};
@@ -13,17 +14,17 @@ use crate::sqlite::{open, query};
 
 struct TestDatabase {
     world: World,
-    client: Client,
+    zk: Supervisor,
     sqlite: Arc<Mutex<Connection>>,
     is_fenced: bool,
 }
 
 impl Database for TestDatabase {
     async fn update(&self, sql: &str, values: Vec<i64>) -> Result<Option<i64>, Error> {
-        let text = if self.is_fenced { sql.into() } else { sql.replace("WHERE token = ?1", "") };
+        let text = if self.is_fenced { sql.into() } else { sql.replace("AND token = ?2", "") };
         let sqlite = Arc::clone(&self.sqlite);
         let arrive = move || query(&sqlite.lock().unwrap(), &text, &values);
-        self.world.external_write(&self.client, sql, arrive).await
+        self.world.external_write(&self.zk.client(), sql, arrive).await
     }
 }
 
@@ -34,20 +35,24 @@ fn explore_two_deposits(is_fenced: bool) {
         let contenders = sums.map(|sum| {
             let (for_program, sqlite) = (world.clone(), Arc::clone(&sqlite));
             world.program(move |servers| async move {
-                let client = Client::connect(&servers).await?;
-                let db = TestDatabase { world: for_program, client, sqlite, is_fenced };
-                deposit(&db.client, &db, sum).await
+                let options = ConnectOptions::new().session_timeout(Duration::from_secs(4));
+                let zk = Supervisor::start(options, &servers)?;
+                let db = TestDatabase { world: for_program, zk, sqlite, is_fenced };
+                deposit(&db.zk, &db, 1, sum).await
             })
         });
         let mut possible = vec![100];
         for (contender, sum) in contenders.into_iter().zip(sums) {
             let deposited: Vec<i64> = possible.iter().map(|balance| balance + sum).collect();
             match contender.await {
+                // A confirmed deposit must be in the balance.
                 Some(Ok(())) => possible = deposited,
+                // One that has failed or crashed may be in it.
                 _ if world.has_fault() => possible.extend(deposited),
                 failed => panic!("{failed:?}"),
             }
         }
+        // Waits until the fault is over, and a late write has arrived.
         world.after_faults().await;
         let balance = query(&sqlite.lock().unwrap(), "SELECT balance FROM account", &[]);
         assert!(possible.contains(&balance.unwrap().unwrap()), "a deposit is lost");

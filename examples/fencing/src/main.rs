@@ -10,10 +10,14 @@ mod sqlite;
 
 use rusqlite::Connection;
 use tokio::sync::{Mutex, Notify};
+use znode::{ConnectOptions, Supervisor};
 use znode_testing::TestingServer;
 
 use crate::account::{CLAIM, Database, Error, deposit};
 use crate::sqlite::{open, query};
+
+/// The id of the only account in the database.
+const ACCOUNT: i64 = 1;
 
 /// The database of a program that is paused after its claim, until it is resumed.
 struct Pausing<'a> {
@@ -36,20 +40,21 @@ impl Database for Pausing<'_> {
 #[tokio::main]
 async fn main() -> Result<(), Error> {
     let server = TestingServer::start().await?;
-    let (a, b) = (server.connect().await?, server.connect().await?);
+    let a = start(&server)?;
+    let b = start(&server)?;
     let sqlite = Mutex::new(open()?);
     let pausing = Pausing { sqlite: &sqlite, paused: Notify::new(), resumed: Notify::new() };
 
     let meanwhile = async {
         pausing.paused.notified().await;
         println!("A has the lock, has read the balance, and is paused. Its session expires");
-        server.expire(a.session_id()).await;
-        let deposited = deposit(&b, &sqlite, 50).await;
+        server.expire(a.client().session_id()).await;
+        let deposited = deposit(&b, &sqlite, ACCOUNT, 50).await;
         println!("B deposits 50: {deposited:?}");
         pausing.resumed.notify_one();
         deposited
     };
-    let (of_a, of_b) = tokio::join!(deposit(&a, &pausing, 10), meanwhile);
+    let (of_a, of_b) = tokio::join!(deposit(&a, &pausing, ACCOUNT, 10), meanwhile);
     println!("A continues, and deposits 10: {of_a:?}");
 
     let sqlite = sqlite.into_inner();
@@ -57,6 +62,10 @@ async fn main() -> Result<(), Error> {
     println!("the balance is {balance}");
     assert!(of_a.is_err() && of_b.is_ok() && balance == 150);
     Ok(())
+}
+
+fn start(server: &TestingServer) -> Result<Supervisor, znode::Error> {
+    Supervisor::start(ConnectOptions::new().for_service(), &server.connect_string())
 }
 
 #[test]
@@ -67,13 +76,10 @@ fn paused_holder_is_refused() -> Result<(), Error> {
 /// Compiles only if the futures of each `Database` are `Send`.
 #[tokio::test]
 async fn generic_caller_can_spawn_a_deposit() -> Result<(), Error> {
-    async fn spawn(
-        client: znode::Client,
-        db: impl Database + Send + Sync + 'static,
-    ) -> Result<(), Error> {
-        tokio::spawn(async move { deposit(&client, &db, 10).await }).await?
+    async fn spawn(zk: Supervisor, db: impl Database + Send + Sync + 'static) -> Result<(), Error> {
+        tokio::spawn(async move { deposit(&zk, &db, ACCOUNT, 10).await }).await?
     }
 
     let server = TestingServer::start().await?;
-    spawn(server.connect().await?, Mutex::new(open()?)).await
+    spawn(start(&server)?, Mutex::new(open()?)).await
 }

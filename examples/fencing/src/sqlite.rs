@@ -4,10 +4,10 @@ use rusqlite::{Connection, OptionalExtension, params_from_iter};
 
 use crate::account::{Database, Error};
 
-/// Opens a database with one account, whose balance is 100.
+/// Opens a database with the account 1, whose balance is 100.
 pub(crate) fn open() -> rusqlite::Result<Connection> {
     let sqlite = Connection::open_in_memory()?;
-    sqlite.execute("CREATE TABLE account AS SELECT 100 AS balance, 0 AS token", [])?;
+    sqlite.execute("CREATE TABLE account AS SELECT 1 AS id, 100 AS balance, 0 AS token", [])?;
     Ok(sqlite)
 }
 

@@ -1,10 +1,11 @@
-//! The system behind the guide's code, and the errors that this code logs.
+//! The system behind the manual's code, and the errors that this code logs.
 //!
 //! The snippets have no argument for it, so it belongs to the thread of the simulation.
 
 #![allow(clippy::disallowed_methods, reason = "tokio's clock is the simulation's virtual time")]
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -14,8 +15,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use znode::{Error, ErrorKind, Outcome};
 
+use super::deposits::Deposits;
+
 // How the statements of the snippets begin.
-pub(super) const CLEANUP: &str = "cleaning up";
+pub(super) const LEADER_STEP: &str = "report written";
 pub(super) const REPORT: &str = "reporting";
 pub(super) const ROW: &str = "importing";
 pub(super) const MAIL: &str = "mailing";
@@ -43,6 +46,8 @@ pub(super) struct Database {
     pub(super) errors: Vec<String>,
     /// Is notified when the import gets a reply, so it is about to save a checkpoint.
     pub(super) row_done: Arc<Notify>,
+    /// What the instances were told about their deposits, for each customer.
+    pub(super) deposits: BTreeMap<&'static str, Deposits>,
     statements: Vec<Statement>,
 }
 

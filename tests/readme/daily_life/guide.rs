@@ -1,8 +1,8 @@
-//! The guide's code. Each file in `snippets/` is one block of a page, which `pages.rs` checks.
+//! The manual's code. Each file in `snippets/` is one block of a page, which `pages.rs` checks.
 //!
 //! The functions of a snippet are private, so each module adds one that calls them.
 
-/// In the guide, a printed line stands for the real work. Here it is a statement for the database,
+/// In the manual, a printed line stands for the real work. Here it is a statement for the database,
 /// which takes time and can fail.
 macro_rules! println {
     ($($line:tt)*) => { crate::daily_life::database::execute(format!($($line)*)).await? };
@@ -17,11 +17,23 @@ pub(super) type Ended = Result<(), znode_recipes::RecipeError>;
 /// Resolves at SIGTERM.
 pub(super) type Stop = futures::future::Shared<futures::future::BoxFuture<'static, ()>>;
 
+pub(super) mod lock {
+    include!("snippets/deposit.rs");
+
+    pub(crate) async fn run(zk: &Supervisor, customer: &str) -> Result<(), Error> {
+        deposit(zk, customer, 1).await
+    }
+}
+
+#[expect(dead_code, reason = "the instances take the place of `main`")]
 pub(super) mod leader {
     include!("snippets/lead.rs");
 
-    pub(crate) async fn run(supervisor: znode::Supervisor, stop: super::Stop) -> super::Ended {
-        Ok(lead(&supervisor, stop).await?)
+    pub(crate) async fn run(zk: Supervisor, name: String, stop: super::Stop) -> super::Ended {
+        run_reports(&zk, &name, stop).await.map_err(|error| {
+            let error = error.downcast::<znode_recipes::LockError>().expect("the election's error");
+            (*error).into()
+        })
     }
 }
 
@@ -83,6 +95,8 @@ pub(super) mod service {
 
 pub(super) mod shards {
     include!("snippets/shards.rs");
+    include!("snippets/shards_work.rs");
+    include!("snippets/shards_routes.rs");
 
     pub(crate) async fn serve_all(
         zk: Supervisor,

@@ -1,4 +1,4 @@
-//! One instance of an application that was copied from the guide.
+//! One instance of an application that was copied from the manual.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use tokio::time::timeout;
 use znode::{ConnectOptions, SessionId, Supervisor};
 use znode_testing::World;
 
+use super::deposits;
 use super::guide::{self, Ended};
 
 /// The time after SIGTERM at which Kubernetes kills a process.
@@ -20,7 +21,7 @@ pub(super) struct Instance {
     /// Dropping it is the SIGTERM.
     running: oneshot::Sender<()>,
     /// The parts that run until the stop, with their names.
-    parts: [(&'static str, JoinHandle<Ended>); 5],
+    parts: [(&'static str, JoinHandle<Ended>); 6],
     import: Option<JoinHandle<Ended>>,
 }
 
@@ -33,10 +34,12 @@ impl Instance {
         // The service closes its supervisor, so it needs its own.
         let service =
             guide::service::run(start_supervisor(world), format!("host-{host}"), stop.clone());
+        let leader = guide::leader::run(supervisor.clone(), format!("host-{host}"), stop.clone());
         let shards = guide::shards::serve_all(supervisor.clone(), address(host), stop.clone());
 
         let parts = [
-            ("leader", world.spawn(guide::leader::run(supervisor.clone(), stop.clone()))),
+            ("deposits", world.spawn(deposits::take(supervisor.clone(), stop.clone()))),
+            ("leader", world.spawn(leader)),
             ("job", world.spawn(guide::job::run(supervisor.clone(), stop.clone()))),
             ("worker", world.spawn(guide::worker::run(mails, stop))),
             ("service", world.spawn(service)),

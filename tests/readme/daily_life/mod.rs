@@ -1,8 +1,9 @@
-//! Runs the guide's leaders, jobs, workers, shards and services, with their numbers as printed,
-//! through what happens to each application. Three instances work during each [`Event`], in virtual
-//! time.
+//! Runs the manual's locks, leaders, jobs, workers, shards and services, with their numbers as
+//! printed, through what happens to each application. Three instances work during each [`Event`], in
+//! virtual time.
 
 mod database;
+mod deposits;
 mod guide;
 mod instance;
 mod jobs;
@@ -19,7 +20,7 @@ use znode_recipes::{Group, Mutex, Queue};
 use znode_testing::{Simulation, World};
 use znode_tests::support::{given_seed, scale};
 
-use self::database::{BATCH, CLEANUP, Database, INVOICE, ITEM_TIME, MAIL, POISON, REPORT, ROW};
+use self::database::{BATCH, Database, INVOICE, ITEM_TIME, LEADER_STEP, MAIL, POISON, REPORT, ROW};
 use self::instance::{Instance, address, start_supervisor};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -34,10 +35,11 @@ const INSTANCES: usize = 3;
 const MAILS: usize = 72;
 const INVOICES: usize = 12;
 
-// The guide's numbers.
+// The manual's numbers.
 const ROWS: usize = 1_000;
 const MAILS_AT_ONCE: usize = 8;
 const SHARDS: usize = 64;
+const LEADER_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Event {
@@ -54,7 +56,7 @@ enum Event {
 }
 
 #[test]
-fn code_of_the_guide_survives_daily_life() {
+fn code_of_the_manual_survives_daily_life() {
     let first = given_seed().unwrap_or(1);
     Simulation::seeds(first..first + u64::from(scale()), |simulation| {
         let simulation = simulation.like_apache().without_sockets().time_limit(180 * MINUTE);
@@ -148,7 +150,7 @@ impl Life {
     /// Gives the instances work, lets the event happen in the middle of it, and checks the results.
     async fn work_through(&mut self, event: Event) {
         self.event = event;
-        let earlier_steps = database::executed(CLEANUP).len();
+        let earlier_steps = database::executed(LEADER_STEP).len();
         let names = |count| (0..count).map(|number| format!("{event:?} {number}"));
         let invoices = Queue::supervised(&self.operator, "/billing/invoices");
         invoices.put_all(names(INVOICES)).await.unwrap();
@@ -175,6 +177,7 @@ impl Life {
         self.check_done(MAIL, &mails.collect(), repeated_items);
         self.check_done(INVOICE, &invoices.collect(), repeated_items);
         self.check_instances().await;
+        self.check_deposits().await;
         self.check_leader(earlier_steps);
         self.check_report();
         self.check_shards();
@@ -192,7 +195,7 @@ impl Life {
                 database::with(|database| {
                     database.is_down = true;
                     // These snippets have timeouts of some seconds.
-                    database.hanging = vec![CLEANUP, ROW, MAIL];
+                    database.hanging = vec![LEADER_STEP, ROW, MAIL];
                 });
                 sleep(MINUTE).await;
                 database::with(|database| database.is_down = false);
@@ -276,11 +279,18 @@ impl Life {
         self.check(hosts.len() == INSTANCES, format!("the hosts are {:?}", hosts.keys()));
     }
 
+    async fn check_deposits(&mut self) {
+        for customer in deposits::CUSTOMERS {
+            let checked = deposits::check(&self.operator, customer).await;
+            self.check_ok(customer, checked);
+        }
+    }
+
     /// Checks that a leader works, and has changed only if its process or its session has ended.
     fn check_leader(&mut self, earlier_steps: usize) {
-        let steps = database::executed(CLEANUP);
+        let steps = database::executed(LEADER_STEP);
         let pause = steps.last().map(|step| step.arrived_at.elapsed());
-        let is_working = pause.is_some_and(|pause| pause <= MINUTE + ITEM_TIME);
+        let is_working = pause.is_some_and(|pause| pause <= LEADER_PAUSE + ITEM_TIME);
         self.check(is_working, format!("the time since the leader's last step is {pause:?}"));
 
         if matches!(self.event, Event::DatabaseOutage | Event::ServerRestarts) {
@@ -357,6 +367,10 @@ impl Life {
         match self.event {
             Event::FirstStart | Event::SecondStart => {
                 self.check(errors.is_empty(), format!("the log has {:?}", errors.first()));
+            }
+            Event::RollingDeploy => {
+                let failed = errors.iter().find(|error| error.contains("a deposit"));
+                self.check(failed.is_none(), format!("the log has {failed:?}"));
             }
             Event::ServerRestarts => {
                 let is_logged = errors.iter().any(|error| error.contains("the checkpoint"));

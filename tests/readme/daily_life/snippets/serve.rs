@@ -9,18 +9,22 @@ async fn serve(zk: Supervisor, id: &str, stop: impl Future<Output = ()>) -> Resu
     let announce = async {
         let hosts = Group::supervised(&zk, "/billing/hosts");
         let membership = tokio::select! {
-            biased;
+            biased; // Checks `stop` first, so that a stopping instance does not join.
             () = stop.clone() => return Ok(()),
             joined = hosts.join(id, "ready") => joined?,
         };
         stop.clone().await;
         membership.leave().await
     };
-    let selector = LeaderSelector::supervised(&zk, "/billing/leader");
-    let lead = selector.run_until(stop.clone(), |term: Term| async move {
-        term.until_stopping().await; // in place of the leader's work
-        ControlFlow::<()>::Continue(())
-    });
+    let lead = async {
+        let while_leading = |term: Term| async move {
+            term.until_stopping().await; // in place of the leader's work
+            ControlFlow::Break(())
+        };
+        let election = LeaderSelector::supervised(&zk, "/billing/leader");
+        election.run_until(stop.clone(), while_leading).await?;
+        Ok(())
+    };
     let work = async {
         let invoices = Queue::supervised(&zk, "/billing/invoices");
         let mut deliveries = pin!(invoices.deliveries().take_until(stop.clone()));
@@ -36,6 +40,6 @@ async fn serve(zk: Supervisor, id: &str, stop: impl Future<Output = ()>) -> Resu
         }
         Ok(())
     };
-    tokio::try_join!(announce, lead.map(|ended| Ok(ended?)), work)?;
+    tokio::try_join!(announce, lead, work)?;
     Ok(zk.close().await?)
 }

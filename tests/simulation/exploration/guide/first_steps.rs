@@ -1,4 +1,4 @@
-//! The warnings of `docs/first-steps.md`.
+//! The warnings of `docs/first-steps.md` and `docs/transactions.md`.
 
 use tokio::time::sleep;
 use znode::CreateMode::{Persistent, PersistentSequential};

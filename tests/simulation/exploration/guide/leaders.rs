@@ -1,4 +1,4 @@
-//! The warnings of `docs/leaders.md`.
+//! The warnings of `docs/leaders.md`, `docs/jobs.md` and `docs/checkpoints.md`.
 
 use std::convert::Infallible;
 use std::ops::{ControlFlow, Range};

@@ -1,4 +1,4 @@
-//! The warnings of `docs/locks.md`.
+//! The warnings of `docs/locks.md` and `docs/strict-locks.md`.
 
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};

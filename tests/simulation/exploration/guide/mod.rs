@@ -1,4 +1,4 @@
-//! The mistakes that the guide warns of, page by page. Exploration finds each, and passes the
+//! The mistakes that the manual warns of, page by page. Exploration finds each, and passes the
 //! repaired program.
 //!
 //! The small form explores only a sample of a repaired program, and leaves out a mistake that is
