@@ -45,8 +45,8 @@
 //!
 //! `Release` and `Scheme` are deprecated names of [`ServerVersion`] and [`AuthScheme`].
 
-// docs.rs builds with a nightly compiler, which can show the feature that an item needs.
 #![forbid(unsafe_code)]
+// docs.rs builds with a nightly compiler, which can show the feature that an item needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 mod config;

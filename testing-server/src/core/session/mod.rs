@@ -4,6 +4,28 @@
 //! generates ids and passwords, and [`closing`] contains sessions whose end takes several
 //! transactions. This module only reports expired sessions. The server then closes them with a
 //! transaction, like any other write.
+//!
+//! # Sessions that move
+//!
+//! On the leader, each session has an [`Owner`]: the server through which its client was last
+//! admitted. A write that arrives through any other server is refused with `SessionMoved`, also
+//! after the client's last connection has ended.
+//!
+//! Clients rely on this. After a lost reply, they connect again, call `sync`, and look for their
+//! write. A write that they do not find takes effect only if a later handshake gives the session
+//! back to the old server. On Apache's server, an abandoned handshake can do that, because its
+//! threads can let it overtake the old write. This server has one order, so a test needs
+//! `testing/late_relay.rs` to produce that case.
+//!
+//! A server closes the old connection of a session before it asks the leader for that session. If
+//! the client returns to the same server, or connects to the leader, its first requests wait for
+//! writes of the old connection that are still in flight. After a move to another follower or
+//! observer, they do not wait. A read there may miss such a write, unless the client calls `sync`
+//! first.
+//!
+//! With `localSessionsEnabled`, there is one exception, as with Apache's leader. The leader cannot
+//! tell a session that has ended from one that only the learner knows, so it accepts late writes of
+//! both.
 
 pub(crate) mod buckets;
 pub(crate) mod closing;

@@ -9,7 +9,11 @@
 //! | [`reconfig`] | changes of the members, and their effects on this server |
 //! | [`state`] | the state that is kept when the role changes |
 //!
-//! [`QuorumPeer`] matches the role once for each input, and passes the input to this role.
+//! [`QuorumPeer`] matches the role once for each input, and passes the input to this role. The
+//! match yields a `LeaderRole` or a `LearnerRole`, which borrows what that role needs. So the role
+//! cannot change while one of its methods runs: the method returns a `RoleChange`, and the caller
+//! makes the change. For a client's write, `core/role.rs` yields a `Sequencer` in the same way, and
+//! only that type assigns zxids.
 //!
 //! A leader and a learner are implemented in [`zab`](crate::ensemble::zab), and the search for a
 //! leader in [`election`](crate::ensemble::election). A server that gives up its role first looks

@@ -3,6 +3,12 @@
 //! A configuration takes effect in two steps. When it is proposed, a quorum is required both in it
 //! and in the current configuration. When it is committed, the role of this server can change: it
 //! may become a voter or an observer, or follow another leader.
+//!
+//! The version of a configuration is the zxid of its transaction. A server takes note of the
+//! proposal before it logs that transaction, and a learner acts on the commit only when it has
+//! applied the transaction. A leader that is replaced follows the new one once it has no learners
+//! left. If a leader fails between the two steps, the next one completes the proposed
+//! configuration, or tells the learners to discard it.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -18,6 +18,17 @@
 //! | [`outage`] | does that for an expiry and its variants |
 //! | [`cut_off`], [`slow_commit`] | do it for the extra faults between servers |
 //! | [`report`], [`progress`] | the result, the report of a failure, and the lines before them |
+//!
+//! # Adding a fault
+//!
+//! - Users store the name of a run and its seed, so both must keep their meaning. Therefore a new
+//!   kind of fault is a stage of its own, after the existing ones.
+//! - A fault must not last much longer than an expiry, because tests have their own timeouts.
+//! - It must fail no request of the test's own clients. A program is told apart from these by its
+//!   connect string, which names the program.
+//! - The report describes a fault step by step, each step after it has happened. A step waits for
+//!   the arrival of the data that it depends on, never for a time that should be enough.
+//! - A sample must have each kind of fault. A kill by the test itself does not count as a fault.
 
 mod coverage;
 mod cut_off;
