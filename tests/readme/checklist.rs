@@ -14,6 +14,7 @@ type Error = Box<dyn std::error::Error + Send + Sync>;
 async fn main() -> Result<(), Error> {
     tracing_subscriber::fmt().init();
     let name = std::env::var("INSTANCE").map_err(|_| "set INSTANCE to this instance's name")?;
+    // This service may change its nodes, and everybody else may only read them.
     let acl = vec![Acl::creator_all(), Acl::read_only()];
     let zk = Supervisor::from_env()?.with_default_acl(acl);
 

@@ -47,7 +47,7 @@ fn explore_two_deposits(is_fenced: bool) {
             match contender.await {
                 // A confirmed deposit must be in the balance.
                 Some(Ok(())) => possible = deposited,
-                // One that has failed or crashed may be in it.
+                // After a fault, a program may fail or crash, with or without depositing.
                 _ if world.has_fault() => possible.extend(deposited),
                 failed => panic!("{failed:?}"),
             }

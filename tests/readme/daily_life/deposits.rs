@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
-use znode::{Outcome, Supervisor, path::encode_key};
-use znode_recipes::LockError;
+use znode::{Supervisor, path::encode_key};
 
 use super::database;
 use super::guide::{self, Ended, Stop};
@@ -64,9 +63,7 @@ async fn deposit(zk: &Supervisor, customer: &'static str) {
             deposits.confirmed_at = Some(Instant::now());
         }),
         Err(error) => {
-            // Errors of other types come before the guarded write.
-            let outcome = error.downcast_ref::<LockError>().map(LockError::outcome);
-            if outcome != Some(Outcome::Unknown) {
+            if guide::lock_errors::is_safe_to_retry(&error) {
                 update(customer, |deposits| deposits.refused += 1);
             }
             database::log_error(format!("a deposit has failed: {error}"));

@@ -25,6 +25,14 @@ pub(super) mod lock {
     }
 }
 
+pub(super) mod lock_errors {
+    include!("snippets/may_have_deposited.rs");
+
+    pub(crate) fn is_safe_to_retry(error: &Error) -> bool {
+        !may_have_deposited(error)
+    }
+}
+
 #[expect(dead_code, reason = "the instances take the place of `main`")]
 pub(super) mod leader {
     include!("snippets/lead.rs");

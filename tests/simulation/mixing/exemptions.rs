@@ -15,21 +15,20 @@ use super::{Run, locked};
 /// A documented limit of a promise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Exemption {
-    /// `docs/locks.md`: no other client can get the lock, "unless another client deletes the lock's
-    /// node".
+    /// `docs/strict-locks.md`: the deadline holds only if no other client "deletes the lock's node".
     LockNode,
     /// `Guard::release`: "if the connection is lost during the release, and another client deletes
     /// the node at the same time, the two deletions cannot be distinguished".
     Release,
-    /// `docs/recipes.md`: a witness proves that a change was made once, "so no other client may
+    /// `docs/recipes.md`: a witness proves that a change was made once, "so other clients must not
     /// delete it".
     Witness,
-    /// `docs/recipes.md`: "no other client may delete the claims of a running worker".
+    /// `docs/recipes.md`: "other clients must not delete the claims of a running worker".
     Claim,
     /// `docs/recipes.md`: "Stop the workers before you delete a queue".
     Item,
-    /// `docs/queues.md`: "A client that removes items, by `remove` or as an operator, counts as
-    /// another consumer."
+    /// `docs/queues.md`: "A client that removes items without processing them, such as an
+    /// operator, counts as another consumer."
     Consumer,
     /// `docs/security.md`: without the permission to delete claims, "items can be taken out of
     /// order".
@@ -43,7 +42,7 @@ pub(super) enum Exemption {
     Error,
     /// `docs/recipes.md`: the anchor of a value does not help "if the container had no child yet".
     NewContainer,
-    /// `docs/locks.md`: the deadline does not hold if an operator "ends the session".
+    /// `docs/strict-locks.md`: the deadline does not hold if an operator "ends the holder's session".
     Expiry,
     /// `docs/queues.md`: if the leader's clock is set, "running delays become shorter or longer by
     /// the difference".

@@ -30,7 +30,7 @@ async fn serve<F: Future<Output = ()>>(
             biased;
             () = &mut stop => break,
             Some(()) = working.next() => {}
-            // A supervised member handles errors itself, so this `?` does not end it in an outage.
+            // This `?` returns only if the supervisor was closed. Outages cause no error here.
             Some(part) = share.recv() => working.push(work(part?)),
         }
     }

@@ -1,8 +1,8 @@
 async fn work(zk: &Supervisor, part: Part) {
     let steps = async {
         while !part.is_recalled() {
-            let step = async { timeout(Duration::from_secs(10), step(zk, &part)).await? };
-            if let Err(error) = step.await {
+            let timed = async { timeout(Duration::from_secs(10), step(zk, &part)).await? };
+            if let Err(error) = timed.await {
                 eprintln!("shard {} will repeat its step: {error}", part.name());
             }
             // Pauses for a minute, or until the part is recalled.

@@ -6,7 +6,7 @@ use znode_recipes::Term;
 /// Runs only the newest period.
 async fn refresh(period: Range<SystemTime>, term: Term, schedule: impl Fn(SystemTime) -> SystemTime) -> std::io::Result<()> {
     let next = schedule(period.end);
-    // A schedule that has run out says so by returning its argument. Then this period is the last.
+    // If a schedule has no further due time, it returns its argument. Then this period is the last.
     let has_next = period.end < next;
     if has_next && next <= term.began_at() {
         return Ok(()); // the next period is due, too
