@@ -28,6 +28,7 @@ pub fn choose() -> Result<Arc<CryptoProvider>, NoProvider> {
     }
 
     #[cfg(feature = "tls")]
+    #[allow(deprecated, reason = "since 0.23.48, because ring has no post-quantum key exchange")]
     return Ok(Arc::new(rustls::crypto::ring::default_provider()));
     #[cfg(not(feature = "tls"))]
     return Err(NoProvider);
