@@ -67,8 +67,9 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-/// With the feature `metrics`, each request also allocates a description and a list of labels.
-const FOR_METRICS: f64 = if cfg!(feature = "metrics") { 2.0 } else { 0.0 };
+/// With the feature `metrics`, each request also allocates a description, and a list of labels for
+/// each of the two versions of the `metrics` crate.
+const FOR_METRICS: f64 = if cfg!(feature = "metrics") { 3.0 } else { 0.0 };
 
 /// Runs a test on one thread, with a server on another one.
 fn run<F: Future>(test: impl FnOnce(TestingServer) -> F) -> F::Output {

@@ -2,6 +2,7 @@
 //! clock.
 
 mod caches;
+mod exporters;
 mod jobs;
 mod leaders;
 mod locks;
