@@ -88,6 +88,10 @@ impl Error {
             (ErrorKind::BadArguments, Outcome::Rejected) if self.op == "reconfig" => {
                 Some("the server refuses this change as invalid; its log says why")
             }
+            (ErrorKind::BadArguments, Outcome::Rejected) if self.op == "multi_read" => Some(
+                "the request exceeds the server's multiRead.maxOps (1000 reads by default) or \
+                 multiRead.maxResponseBytes (64 MiB by default); split it into several requests",
+            ),
             (ErrorKind::BadArguments, Outcome::Rejected) => Some(match self.action() {
                 Some(Action::Delete) => "the root and ZooKeeper's own nodes cannot be deleted",
                 _ => "the server refuses the arguments as invalid; its log may say why",

@@ -105,6 +105,11 @@ impl Client {
     /// The request as a whole fails with the errors of the connection, with `InvalidPath` before
     /// anything is sent, or with `Unimplemented` from servers before ZooKeeper 3.6. A single read
     /// fails with `NoNode` or `NoAuth`.
+    ///
+    /// Since ZooKeeper 3.9.7, the request as a whole also fails with `BadArguments` if it has more
+    /// than 1,000 reads, or if the data and the names in its results exceed 64 MiB. The servers'
+    /// keys `multiRead.maxOps` and `multiRead.maxResponseBytes` change these limits. The session
+    /// continues, so you can split the request. Its parts may then see different states of the tree.
     #[doc(alias = "multiRead")]
     pub fn multi_read(
         &self,

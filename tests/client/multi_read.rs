@@ -1,6 +1,7 @@
 //! Operations that few programs need: many reads at once, and the configuration of the ensemble.
 
-use znode::{Acl, CreateMode, ErrorKind, Outcome, ReadOp, ReadResult, Reconfig};
+use znode::{Acl, Client, CreateMode, Error, ErrorKind, Outcome, ReadOp, ReadResult, Reconfig};
+use znode_testing::{Config, InstanceSpec, TestingServer};
 
 use crate::fixture::{Fixture, settle, soon};
 
@@ -54,6 +55,48 @@ async fn an_invalid_path_in_a_multi_read_is_refused_without_a_request() {
     assert_eq!(error.op_index(), Some(1));
     assert_eq!(error.outcome(), Outcome::NotSent);
     assert_eq!(wire.requests(), sent);
+}
+
+/// Reads the data of one node several times in one request.
+async fn read_repeatedly(client: &Client, path: &str, count: usize) -> Result<(), Error> {
+    let results = soon(client.multi_read(vec![ReadOp::get_data(path); count])).await?;
+    assert_eq!(results.len(), count);
+    Ok(())
+}
+
+#[tokio::test]
+async fn error_of_a_multi_read_above_apaches_limits_names_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let data_dir = directory.path().display().to_string().replace('\\', "/");
+    let zoo_cfg =
+        format!("dataDir={data_dir}\nclientPort=0\nclientPortAddress=127.0.0.1\npreAllocSize=64");
+    let from_file = Config::parse("zoo.cfg", &zoo_cfg).unwrap().into_spec();
+
+    for spec in [InstanceSpec::new().like_apache(), from_file] {
+        let server = TestingServer::start_with(spec).await.unwrap();
+        let client = server.connect().await.unwrap();
+        soon(client.create("/large", vec![7; 1_000_000], PERSISTENT)).await.unwrap();
+
+        for (path, count) in [("/", 1_001), ("/large", 68)] {
+            let error = read_repeatedly(&client, path, count).await.unwrap_err();
+            assert_eq!(error.kind(), ErrorKind::BadArguments);
+            assert_eq!(error.outcome(), Outcome::Rejected);
+            for key in ["multiRead.maxOps", "multiRead.maxResponseBytes"] {
+                assert!(error.to_string().contains(key), "{error}");
+            }
+        }
+        read_repeatedly(&client, "/", 1_000).await.unwrap();
+        server.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn number_of_reads_has_no_limit_by_default_or_if_the_limit_is_zero() {
+    let without_limit = InstanceSpec::new().zoo_cfg("multiRead.maxOps=0").unwrap().like_apache();
+    for spec in [InstanceSpec::new(), without_limit] {
+        let server = TestingServer::start_with(spec).await.unwrap();
+        read_repeatedly(&server.connect().await.unwrap(), "/", 1_001).await.unwrap();
+    }
 }
 
 /// `get_config` reads the configuration, although it is outside of the client's chroot.

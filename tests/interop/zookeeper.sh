@@ -32,8 +32,8 @@
 #
 # Environment:
 #
-#   ZK_VERSION     the release: 3.9.6 by default, or 3.8.0, 3.6.4, 3.5.10 or 3.4.14. The older ones
-#                  have no admin server and no Prometheus metrics, and 3.4.14 only runs standalone
+#   ZK_VERSION     the release: 3.9.7 by default, or 3.10.0, 3.8.0, 3.6.4, 3.5.10 or 3.4.14. Only the
+#                  default has the admin server and Prometheus metrics, and 3.4.14 only runs standalone
 #   ZK_JVM_FLAGS   heap, collector and compiler; the default suits short test runs. For a
 #                  benchmark, use for example ZK_JVM_FLAGS="-Xmx1g -XX:+UseG1GC"
 #   ZK_JVM_EXTRA   further flags, none by default, for settings that zoo.cfg does not have, such as
@@ -44,8 +44,10 @@
 
 set -euo pipefail
 
-readonly REFERENCE_VERSION=3.9.6
+readonly REFERENCE_VERSION=3.9.7
+readonly NEWER_VERSION=3.10.0
 readonly OLDER_VERSIONS=(3.8.0 3.6.4 3.5.10 3.4.14)
+readonly VERSIONS="$NEWER_VERSION $REFERENCE_VERSION ${OLDER_VERSIONS[*]}"
 readonly VERSION="${ZK_VERSION:-$REFERENCE_VERSION}"
 # The last release of this module that has a jar. It works with any 3.9 server.
 readonly PROMETHEUS_VERSION=3.9.4
@@ -70,8 +72,8 @@ readonly LIB="$INTEROP/zookeeper-$VERSION/lib"
 
 main() {
     local lib
-    if [[ " $REFERENCE_VERSION ${OLDER_VERSIONS[*]} " != *" $VERSION "* ]]; then
-        say "ZK_VERSION must be one of $REFERENCE_VERSION ${OLDER_VERSIONS[*]}, not '$VERSION'"
+    if [[ " $VERSIONS " != *" $VERSION "* ]]; then
+        say "ZK_VERSION must be one of $VERSIONS, not '$VERSION'"
         exit 2
     fi
     case "${1:-}" in
@@ -155,11 +157,11 @@ fetch_with_maven() {
 }
 
 write_pom() {
-    if [ "$VERSION" = "$REFERENCE_VERSION" ]; then
-        write_reference_pom
-    else
-        write_older_pom
-    fi
+    case "$VERSION" in
+    "$REFERENCE_VERSION") write_recent_pom "$(reference_dependencies)" ;;
+    "$NEWER_VERSION") write_recent_pom "$(newer_dependencies)" ;;
+    *) write_older_pom ;;
+    esac
 }
 
 # Servers since 3.6 need the metrics and snappy, which their poms declare as `provided`. The poms of 3.5
@@ -189,10 +191,9 @@ dependency() {
 }
 
 # The server's pom declares some of its dependencies as `provided`, so they are listed here again. Their
-# versions come from the release's parent pom. Jetty and Jackson are the admin
-# server's. The boringssl binaries, five platforms of them, are left out: TLS works with the JDK's own
-# provider.
-write_reference_pom() {
+# versions come from the release's parent pom. The argument has further dependencies. The boringssl
+# binaries, five platforms of them, are left out: TLS works with the JDK's own provider.
+write_recent_pom() {
     cat <<POM
 <project>
   <modelVersion>4.0.0</modelVersion>
@@ -223,21 +224,28 @@ write_reference_pom() {
         </exclusion>
       </exclusions>
     </dependency>
-    <dependency>
-      <groupId>org.apache.zookeeper</groupId>
-      <artifactId>zookeeper-prometheus-metrics</artifactId>
-      <version>$PROMETHEUS_VERSION</version>
-    </dependency>
+$1
 $(provided ch.qos.logback logback-classic)
 $(provided com.fasterxml.jackson.core jackson-databind)
 $(provided commons-cli commons-cli)
 $(provided io.dropwizard.metrics metrics-core)
-$(provided org.eclipse.jetty jetty-server)
-$(provided org.eclipse.jetty jetty-servlet)
 $(provided org.xerial.snappy snappy-java)
   </dependencies>
 </project>
 POM
+}
+
+# The Prometheus metrics, and the admin server's Jetty.
+reference_dependencies() {
+    dependency org.apache.zookeeper zookeeper-prometheus-metrics "$PROMETHEUS_VERSION"
+    provided org.eclipse.jetty jetty-server
+    provided org.eclipse.jetty jetty-servlet
+}
+
+# TLS needs Netty, which is optional since 3.10.
+newer_dependencies() {
+    provided io.netty netty-handler
+    provided io.netty netty-transport-classes-epoll
 }
 
 provided() {

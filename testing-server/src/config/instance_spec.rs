@@ -108,6 +108,7 @@ impl InstanceSpec {
     ///
     /// - The tick is 2 s, so a server that is cut off serves its clients for ten more seconds.
     /// - Session timeouts are between two ticks and 40 s, and one address can have 60 connections.
+    /// - A `multi_read` can have 1,000 reads, and return 64 MiB of data and names.
     /// - An election waits 200 ms for a better vote.
     /// - Children are listed in a fixed order, which is not that of their names or their creation.
     /// - In a simulation, some messages between servers take up to 20 ms, so followers lag.
@@ -307,7 +308,8 @@ impl InstanceSpec {
     }
 
     /// Sets the time after which the server deletes a container that never had a child
-    /// (`znode.container.maxNeverUsedIntervalMs`). By default, such containers are never deleted.
+    /// (`znode.container.maxNeverUsedIntervalMs`). By default, such containers are never deleted,
+    /// as in Apache ZooKeeper 3.9. The default of 3.10 is five minutes.
     pub fn unused_containers(mut self, max: Duration) -> Self {
         self.rules.container_never_used_max = Some(max);
         self

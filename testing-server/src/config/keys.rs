@@ -124,9 +124,8 @@ fn file(key: &str) -> Option<Key> {
         "autopurge.snapRetainCount" => {
             Key::Used(Kind::AtLeast(3), |raw, v| raw.snapshots_kept = v.count())
         }
-        "autopurge.purgeInterval" => Key::Used(Kind::Limit, |raw, v| {
-            raw.disk.purge_interval =
-                v.limit().map(|hours| Duration::from_secs(hours.saturating_mul(3600)));
+        "autopurge.purgeInterval" => Key::Used(Kind::Interval, |raw, v| {
+            raw.disk.purge_interval = v.limit().map(Duration::from_millis);
         }),
         "db.autocreate" => Key::Used(Kind::OnlyTrue, |raw, v| raw.disk.trust_missing = v.flag()),
         "datadir.autocreate" => {
@@ -163,6 +162,12 @@ fn limit(key: &str) -> Option<Key> {
         "largeRequestMaxBytes" => Key::Used(Kind::DecodedProperty(&Kind::Positive), |raw, v| {
             raw.spec.rules.large_request_bytes_max = v.count();
         }),
+        "multiRead.maxOps" => {
+            Key::Used(LIMIT, |raw, v| raw.spec.rules.multi_read.ops = Some(v.number()))
+        }
+        "multiRead.maxResponseBytes" => {
+            Key::Used(LIMIT, |raw, v| raw.spec.rules.multi_read.bytes = Some(v.number()))
+        }
         "4lw.commands.whitelist" => Key::Used(Kind::AnyText, |raw, v| raw.spec.words = v.text()),
         "commitLogCount" => Key::Used(Kind::DecodedProperty(&Kind::Count), |raw, v| {
             raw.spec.rules.committed_log_count = v.count();

@@ -135,6 +135,7 @@ const SETTLED: &[(FixedBehaviour, &[&str])] = &[
         &[
             "kerberos.canonicalizeHostNames",
             "kerberos.minReLoginTimeMs",
+            "kerberos.shutdownTimeoutMs",
             "kinit",
             "quorum.auth.kerberos.servicePrincipal",
         ],

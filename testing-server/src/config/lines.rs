@@ -6,7 +6,7 @@ use super::keys::{self, Key};
 use super::member_lines::MemberLines;
 use super::notes::Note;
 use super::values::Reading;
-use super::{ConfigError, RawSettings, is_secret, known, misreadings, protection};
+use super::{ConfigError, RawSettings, is_secret, known, misreadings, protection, shown_value};
 use crate::ensemble::quorum::member::Member;
 use crate::properties::{self, Property};
 
@@ -29,7 +29,8 @@ impl RawSettings {
             let (key, value) = (key_of(property), property.value.trim());
             let place = format!("{name}:{}: {key}", property.line);
             let hint = misreadings::hint(value);
-            let wrong = |allowed: String| ConfigError(format!("{place}={value}: {allowed}{hint}"));
+            let shown = shown_value(key, value);
+            let wrong = |allowed: String| ConfigError(format!("{place}={shown}: {allowed}{hint}"));
             let found = keys::find(key);
             if matches!(found, Some(Key::Membership)) {
                 let taken = members.take(&mut self.ensemble.config, property.line, key, value);

@@ -160,11 +160,14 @@ struct RawSettings {
 
 impl Default for RawSettings {
     fn default() -> Self {
+        // Use Apache's defaults where those of a testing server differ.
+        let mut spec = InstanceSpec::new().four_letter_words("srvr").connections_per_address(60);
+        spec.rules.multi_read.imitate_apache();
+
         Self {
             notes: Vec::new(),
             look_up: hosts::look_up,
-            // Use Apache's defaults where those of a testing server differ.
-            spec: InstanceSpec::new().four_letter_words("srvr").connections_per_address(60),
+            spec,
             security: Security::default(),
             peers: PeerTlsKeys::default(),
             operators: Operators::default(),
@@ -305,6 +308,11 @@ fn my_id(data_dir: &Path) -> Result<Option<u64>, String> {
 fn is_secret(key: &str) -> bool {
     let key = key.trim_end().to_ascii_lowercase();
     ["password", "passwd", "secret", "superdigest"].iter().any(|end| key.ends_with(end))
+}
+
+/// Returns a value as messages may show it.
+fn shown_value<'a>(key: &str, value: &'a str) -> &'a str {
+    if is_secret(key) { "***" } else { value }
 }
 
 impl InstanceSpec {

@@ -23,9 +23,17 @@ impl RawSettings {
                 "{key}: this line sets the role {counts}, so peerType={role} has no effect"
             ));
         }
-        if let Some((_, port)) = &me.secure_client
+        if let Some((host, port)) = &me.secure_client
             && self.security.secure_port != Some(*port)
         {
+            let has_plain_port = me.client.is_some() || self.client_port.is_some();
+            if !has_plain_port && self.security.secure_port.is_none() {
+                return Err(format!(
+                    "{key}: the only port for clients is the one for TLS, which this server does \
+                     not take from this line; set secureClientPort={port} and \
+                     secureClientPortAddress={host}"
+                ));
+            }
             let why = "has no effect in this line; set secureClientPort";
             notes.push(format!("{key}: the port {port} for TLS {why}={port}"));
         }

@@ -2,8 +2,8 @@
 //!
 //! None of these keys is ignored, since the server would then provide less protection than its
 //! configuration file requires. Each key either has the same effect as in Apache ZooKeeper 3.9, or
-//! the server refuses to start. `keys.txt` lists every key of that release with what it protects,
-//! and a test compares it with this table.
+//! the server refuses to start. `keys.txt` lists every key of that release and of 3.10 with what it
+//! protects, and a test compares it with this table.
 
 use self::Concern::{Access, Data, Encryption};
 use self::Handling::{Always, Never, Only, Opens, Works};
@@ -56,6 +56,11 @@ const NO_SASL: &str = "this server cannot authenticate other servers by SASL; ss
 const NO_KERBEROS: &str = "this server does not support Kerberos";
 const NO_REVOCATION: &str = "this server does not check whether certificates were revoked";
 const NO_HTTPS: &str = "the admin server speaks plain HTTP only";
+const NO_METRICS_HTTPS: &str = "this server serves its metrics by plain HTTP only";
+const ONE_TRUST_STORE: &str = "this server does not have the separate trust store for incoming \
+                               connections of ZooKeeper 3.10; use the key without `server.`";
+const ONE_KEY_STORE: &str = "this server does not have the separate key store for outgoing \
+                             connections of ZooKeeper 3.10; use the key without `client.`";
 const NO_REVERSE_LOOKUP: &str = "this server never looks up the host name of an address";
 const NO_SUPPLIER: &str = "this server cannot load a Java class; set the key store and the trust \
                            store instead";
@@ -136,6 +141,10 @@ pub(super) const PROTECTIONS: &[Protection] = &[
     key("admin.forceHttps", Encryption, Only("false", NO_HTTPS)),
     key("admin.portUnification", Encryption, Only("false", NO_HTTPS)),
     key("metricsProvider.httpHost", Access, Opens),
+    key("metricsProvider.httpsPort", Encryption, Never(NO_METRICS_HTTPS)),
+    key("metricsProvider.ssl.need.client.auth", Access, Only("false", NO_METRICS_HTTPS)),
+    key("metricsProvider.ssl.want.client.auth", Access, Only("false", NO_METRICS_HTTPS)),
+    key("metricsProvider.ssl.*", Encryption, Never(NO_METRICS_HTTPS)),
     key("secureClientPort", Encryption, Works),
     key("client.portUnification", Encryption, Opens),
     key("sslQuorum", Encryption, Works),
@@ -144,6 +153,10 @@ pub(super) const PROTECTIONS: &[Protection] = &[
     key("ssl.quorum.keyStore.*", Encryption, Works),
     key("ssl.trustStore.*", Encryption, Works),
     key("ssl.quorum.trustStore.*", Encryption, Works),
+    key("ssl.server.trustStore.*", Encryption, Never(ONE_TRUST_STORE)),
+    key("ssl.quorum.server.trustStore.*", Encryption, Never(ONE_TRUST_STORE)),
+    key("ssl.client.keyStore.*", Encryption, Never(ONE_KEY_STORE)),
+    key("ssl.quorum.client.keyStore.*", Encryption, Never(ONE_KEY_STORE)),
     key("ssl.protocol", Encryption, Works),
     key("ssl.quorum.protocol", Encryption, Works),
     key("ssl.enabledProtocols", Encryption, Works),
@@ -282,10 +295,9 @@ mod tests {
                 Never(_) => {
                     let text = format!("dataDir=/d\nclientPort=1\n{key}=x\n");
                     let error = Config::parse("z", &text).unwrap_err().to_string();
-                    assert!(
-                        error.starts_with(&format!("z:3: {key}=x: must not be set")),
-                        "{error}"
-                    );
+                    let shown = if key.ends_with(".password") { "***" } else { "x" };
+                    let told = format!("z:3: {key}={shown}: must not be set");
+                    assert!(error.starts_with(&told), "{error}");
                 }
             }
         }

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::{env, fmt};
 
-use super::{ConfigError, RawSettings, is_secret, keys, known};
+use super::{ConfigError, RawSettings, keys, known, shown_value};
 use crate::InstanceSpec;
 
 /// The names and values of system properties. `Debug` prints only the names, since the values may
@@ -157,7 +157,8 @@ impl RawSettings {
         let is_known = found.is_some();
         let place = format!("-D{name}");
         let taken = self.set(&place, found, key, value);
-        let note = taken.map_err(|allowed| ConfigError(format!("{place}={value}: {allowed}")))?;
+        let shown = shown_value(key, value);
+        let note = taken.map_err(|allowed| ConfigError(format!("{place}={shown}: {allowed}")))?;
         self.notes.extend(note.filter(|_| is_known));
         Ok(())
     }
@@ -168,7 +169,7 @@ impl RawSettings {
         if known::is_system_property(key) {
             let name = format!("zookeeper.{key}");
             self.properties.set(&name, value);
-            let value = if is_secret(key) { "***" } else { value };
+            let value = shown_value(key, value);
             let told = &mut self.spec.rules.system_properties;
             told.retain(|(known, _)| *known != name);
             told.push((name, value.to_owned()));

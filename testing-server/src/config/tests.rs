@@ -78,7 +78,7 @@ fn error_about_an_invalid_value_says_what_is_allowed() {
     let wrong = [
         "initLimit=x",
         "tickTime=0x10",
-        "autopurge.purgeInterval=1h",
+        "autopurge.purgeInterval=1w",
         "clientPort=70000",
         "standaloneEnabled=si",
     ];
@@ -88,6 +88,75 @@ fn error_about_an_invalid_value_says_what_is_allowed() {
     assert!(error("clientPort=1").contains("dataDir: must be set"));
     assert!(error("dataDir=/d").contains("clientPort: must be set"));
     assert!(parse("minSessionTimeout=99999").unwrap_err().to_string().contains("at most"));
+}
+
+#[test]
+fn purge_interval_can_have_a_unit() {
+    let interval = |value: &str| {
+        let config = parse(&format!("autopurge.purgeInterval={value}"))?;
+        Ok::<_, ConfigError>(config.into_spec().disk_options().purge_interval)
+    };
+
+    for (values, ms) in [
+        (["1500ms", "1500MS"], 1_500),
+        (["90s", "90S"], 90_000),
+        (["10m", "10M"], 600_000),
+        (["2h", "2"], 7_200_000),
+        (["30d", "720H"], 2_592_000_000),
+    ] {
+        for value in values {
+            assert_eq!(interval(value), Ok(Some(Duration::from_millis(ms))), "{value}");
+        }
+    }
+    for value in ["0", "0h", "-1", "-5m"] {
+        assert_eq!(interval(value), Ok(None), "{value}");
+    }
+    for value in ["", "h", "1Ms", "1.5h", "1 h", "1hour", "1h30m"] {
+        let error = interval(value).unwrap_err().to_string();
+        assert!(error.contains("with the unit ms, s, m, h or d"), "{value}: {error}");
+    }
+}
+
+/// With the common store in its place, the server would trust clients that Apache's refuses.
+#[test]
+fn separate_stores_and_https_for_metrics_are_refused_by_their_names() {
+    let mut keys = vec![
+        "metricsProvider.httpsPort".to_owned(),
+        "metricsProvider.ssl.keyStore.password".to_owned(),
+    ];
+    for prefix in ["ssl", "ssl.quorum"] {
+        for store in ["server.trustStore", "client.keyStore"] {
+            let fields = ["location", "password", "passwordPath", "type"];
+            keys.extend(fields.map(|field| format!("{prefix}.{store}.{field}")));
+        }
+    }
+
+    for key in keys {
+        let mut results = vec![
+            parse(&format!("{key}=7443")).map(drop),
+            parse(&format!("zookeeper.{key}=7443")).map(drop),
+        ];
+        if key.starts_with("ssl.") {
+            let property = (format!("zookeeper.{key}"), "7443".to_owned());
+            results.push(InstanceSpec::new().system_properties([property]).map(drop));
+        }
+
+        let shown = if key.ends_with(".password") { "***" } else { "7443" };
+        for result in results {
+            let error = result.expect_err(&key).to_string();
+            assert!(error.contains(&format!("{key}={shown}: must not be set: ")), "{error}");
+        }
+    }
+}
+
+/// ZooKeeper 3.10 needs no further key for such a member.
+#[test]
+fn error_about_a_member_with_only_a_tls_port_names_its_line() {
+    assert_eq!(
+        error("dataDir=/d\nserver.1=h:1:2;;127.0.0.1:8"),
+        "z:2: server.1: the only port for clients is the one for TLS, which this server does not \
+         take from this line; set secureClientPort=8 and secureClientPortAddress=127.0.0.1"
+    );
 }
 
 #[test]

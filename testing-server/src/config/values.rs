@@ -32,6 +32,9 @@ pub(super) enum Kind {
     Positive,
     /// A whole number. Zero and negative numbers mean no limit.
     Limit,
+    /// A whole number of hours, or a whole number with a unit, read as a number of milliseconds.
+    /// Zero and negative numbers switch the feature off.
+    Interval,
     /// The minimum session timeout. Zero and negative numbers mean no minimum, but -1 means the
     /// default.
     TimeoutMin,
@@ -215,6 +218,7 @@ impl Kind {
                 Some(share) => Ok(Value::Number(share).into()),
                 None => Err("must be a number from 0 to 1, such as 0.02".to_owned()),
             },
+            Self::Interval => interval(value),
             Self::Compression => Ok(compression(value)),
             Self::DigestAlgorithm => match DigestAlgorithm::named(value) {
                 Some(algorithm) => Ok(Value::DigestAlgorithm(algorithm).into()),
@@ -331,6 +335,26 @@ fn millionths(text: &str) -> Option<u64> {
     let significant: String = fraction.chars().chain("000000".chars()).take(6).collect();
     let read = format!("{whole}{significant}").parse().ok();
     read.filter(|millionths| *millionths <= 1_000_000)
+}
+
+/// Reads an interval as Apache ZooKeeper 3.10 does. Earlier releases know no units.
+fn interval(text: &str) -> Result<Reading, String> {
+    const ALLOWED: &str = "must be a whole number of hours, or a whole number with the unit ms, s, \
+                           m, h or d; 0 or less switches this setting off";
+
+    let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
+    let unit_ms: u64 = match &text[digits.len()..] {
+        "ms" | "MS" => 1,
+        "s" | "S" => 1000,
+        "m" | "M" => 60 * 1000,
+        "h" | "H" | "" => 60 * 60 * 1000,
+        "d" | "D" => 24 * 60 * 60 * 1000,
+        _ => return Err(ALLOWED.to_owned()),
+    };
+
+    let number: i64 = digits.parse().map_err(|_| ALLOWED.to_owned())?;
+    let count = u64::try_from(number).unwrap_or(0);
+    Ok(Value::Number(count.saturating_mul(unit_ms)).into())
 }
 
 fn true_or_false(value: &str) -> Result<Reading, String> {

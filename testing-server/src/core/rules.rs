@@ -18,6 +18,11 @@ use crate::core::pipeline::throttle::ThrottleSettings;
 /// cannot be configured, as in Apache ZooKeeper.
 pub(crate) const COMMITTED_LOG_COUNT: usize = 500;
 
+/// Apache's default of `multiRead.maxOps`.
+const MULTI_READ_OPS_MAX: u64 = 1000;
+/// Apache's default of `multiRead.maxResponseBytes`.
+const MULTI_READ_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
 /// The configurable settings of a server.
 #[derive(Debug, Clone)]
 pub(crate) struct Rules {
@@ -82,6 +87,8 @@ pub(crate) struct Rules {
     /// The maximum length of a frame from a client: `jute.maxbuffer`. The limits for the packets
     /// between servers follow from it.
     pub(crate) frame_len_max: usize,
+    /// The limits of one `multiRead`.
+    pub(crate) multi_read: MultiReadLimits,
     /// The configured number of applied transactions that the server keeps in memory for learners
     /// that reconnect: `commitLogCount`.
     pub(crate) committed_log_count: usize,
@@ -89,6 +96,15 @@ pub(crate) struct Rules {
     pub(crate) server_version: ServerVersion,
     /// Whether a test has asked for the less convenient behaviour of Apache's server.
     pub(crate) like_apache: bool,
+}
+
+/// The limits of one `multiRead`, as they were set. A limit that is 0, or is not set, has no effect.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct MultiReadLimits {
+    /// The maximum number of reads: `multiRead.maxOps`.
+    pub(crate) ops: Option<u64>,
+    /// The maximum size of the data and the names in the results: `multiRead.maxResponseBytes`.
+    pub(crate) bytes: Option<u64>,
 }
 
 impl Rules {
@@ -123,6 +139,7 @@ impl Rules {
             connection_throttle: ConnectionThrottleSettings::default(),
             throttle: ThrottleSettings::default(),
             frame_len_max: FRAME_LEN_MAX,
+            multi_read: MultiReadLimits::default(),
             committed_log_count: COMMITTED_LOG_COUNT,
             server_version: ServerVersion::default(),
             like_apache: false,
@@ -147,11 +164,30 @@ impl Rules {
             self.session_timeout_max = self.session_timeout_min.max(20 * TICK);
         }
         self.connections_per_address_max.get_or_insert(60);
+        self.multi_read.imitate_apache();
     }
 
     /// Returns the number of applied transactions that the server keeps in memory for learners that
     /// reconnect. A configured number below the default has no effect, as in Apache ZooKeeper.
     pub(crate) fn committed_log_count_max(&self) -> usize {
         self.committed_log_count.max(COMMITTED_LOG_COUNT)
+    }
+}
+
+impl MultiReadLimits {
+    /// Gives Apache's default to each limit that is not set.
+    pub(crate) fn imitate_apache(&mut self) {
+        self.ops.get_or_insert(MULTI_READ_OPS_MAX);
+        self.bytes.get_or_insert(MULTI_READ_BYTES_MAX);
+    }
+
+    /// Returns the maximum number of reads, if there is one.
+    pub(crate) fn ops_max(self) -> Option<u64> {
+        self.ops.filter(|max| *max > 0)
+    }
+
+    /// Returns the maximum size of the data and the names in the results, if there is one.
+    pub(crate) fn bytes_max(self) -> Option<u64> {
+        self.bytes.filter(|max| *max > 0)
     }
 }

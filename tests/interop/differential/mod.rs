@@ -10,6 +10,7 @@
 //! | `link`, `drive` | send the actions to a server, and record its replies |
 //! | `render` | writes replies as text that should be the same for both servers |
 //! | `words` | compares replies to four-letter words |
+//! | `multi_read` | fixed requests at the limits of `multiRead` |
 //! | `shrink` | finds the shortest stream with a difference |
 //!
 //! `ZNODE_TEST_SEED` is the first seed (1 by default). `ZNODE_TEST_SCALE` multiplies the numbers of
@@ -39,6 +40,7 @@ mod draw;
 mod drive;
 mod generate;
 mod link;
+mod multi_read;
 mod pipelines;
 mod plan;
 mod render;

@@ -64,8 +64,8 @@ impl Generator {
         }
     }
 
-    /// Creates, changes, reads or deletes a quota of the root or of a node below it. The usage is
-    /// never written, because Apache's process ends if it cannot read it.
+    /// Creates, changes, reads or deletes a quota of the root or of a node below it. Some of the texts
+    /// are malformed.
     pub(crate) fn quota(&mut self) -> Request {
         let at = self.random.pick(&["", "/a", "/a/b"]);
         let at = format!("/zookeeper/quota{ROOT}{at}");
@@ -76,7 +76,10 @@ impl Generator {
             b"count=2,bytes=-1=;byteHardLimit=60;countHardLimit=-1",
             b"count=9,bytes=9=;byteHardLimit=200;countHardLimit=9",
         ];
-        let data = Some(*self.random.pick(&texts));
+        let odd_texts: [&[u8]; 8] =
+            [b"", b"junk", b"count=", b"count==1", b"count=x", b"=1", b",count=1", b"other=1;,"];
+        let texts = if self.random.chance(20) { &odd_texts[..] } else { &texts[..] };
+        let data = Some(*self.random.pick(texts));
         let path = self.random.pick(&[at, limits.clone(), usage.clone()]).clone().into();
         let version = Version(-1);
         match self.random.weighted(&[6, 2, 1, 3]) {

@@ -15,7 +15,7 @@ use crate::core::session::Session;
 use crate::core::tree::watches::Modes;
 use crate::core::{Replica, ServerCore};
 
-/// Returns the version text in the replies, such as `3.9.6-znode-…, built on 11/20/2026 00:00 UTC`.
+/// Returns the version text in the replies, such as `3.9.7-znode-…, built on 11/20/2026 00:00 UTC`.
 /// It starts with the version of Apache ZooKeeper that this server imitates, because some clients
 /// derive the supported features from it. The date has the format of older releases, which these
 /// clients can parse.
@@ -34,7 +34,7 @@ pub(super) fn version(version: ServerVersion) -> &'static str {
         ServerVersion::V3_4 => text!("3.4.14"),
         ServerVersion::V3_5 => text!("3.5.10"),
         ServerVersion::V3_6 => text!("3.6.4"),
-        ServerVersion::V3_9 => text!("3.9.6"),
+        ServerVersion::V3_9 => text!("3.9.7"),
     }
 }
 

@@ -153,6 +153,10 @@ fn check(logins: &Logins, response: &[u8], nonce: &str) -> Result<(String, Strin
     if password.is_none() || !knows {
         return Err("unknown user name or wrong password");
     }
+    // The authorization id is always in UTF-8.
+    if exchange.authzid.is_some_and(|authzid| authzid != user.as_bytes()) {
+        return Err("the client's authorization id differs from its user name");
+    }
     let proof = format!("rspauth={}", exchange.proof());
     Ok((user, proof))
 }
@@ -261,6 +265,30 @@ mod tests {
         for (user, password) in [("bob", "wrong"), ("alice", "secret"), ("alice", ""), ("", "")] {
             assert!(matches!(talk(user, password).0, Step::Failed(_)), "{user} {password}");
         }
+    }
+
+    #[test]
+    fn login_for_another_identity_is_refused() {
+        let log_in = |authzid: &str| {
+            let exchange = Exchange {
+                user: "bob",
+                realm: SERVER,
+                password: b"secret",
+                authzid: Some(authzid.as_bytes()),
+                nonce: b"one",
+                cnonce: b"two",
+                uri: URI.as_bytes(),
+            };
+            let response = format!(
+                "username=bob,realm=\"{SERVER}\",nonce=one,nc=00000001,cnonce=two,\
+                 digest-uri=\"{URI}\",response={},authzid={authzid}",
+                exchange.response()
+            );
+            check(&logins(), response.as_bytes(), "one").map(|(user, _)| user)
+        };
+
+        assert_eq!(log_in("bob").as_deref(), Ok("bob"));
+        assert!(log_in("super").is_err_and(|why| why.contains("authorization id")));
     }
 
     /// A SASL response is valid once, and only for the challenge that it answers.

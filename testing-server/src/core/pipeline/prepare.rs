@@ -19,7 +19,7 @@ use crate::core::tree::acl_cache::AclId;
 use crate::core::tree::containers::{OwnerKind, TTL_MS_MAX};
 use crate::core::tree::digest::Meta;
 use crate::core::tree::node::Image;
-use crate::core::tree::quota::{Amounts, LimitKind, limits_path, usage_path};
+use crate::core::tree::quota::{Amounts, LimitKind, invalid_write, limits_path, usage_path};
 use crate::core::tree::{CONFIG_PATH, NewNode, Tree, is_reserved, parent};
 use crate::ensemble::quorum::QuorumConfig;
 use crate::ensemble::quorum::text::print;
@@ -92,7 +92,8 @@ impl Preparer<'_> {
     ///
     /// # Errors
     /// The errors are checked in this order: flags, time to live, path, ACL,
-    /// parent, permission, path with its sequence number, existence, ephemeral parent.
+    /// parent, permission, path with its sequence number, existence, ephemeral parent, text of a
+    /// quota, quota.
     pub(super) fn create(
         &mut self,
         op: OpCode,
@@ -171,6 +172,7 @@ impl Preparer<'_> {
         if OwnerKind::of(parent.owner).is_ephemeral() {
             return Err(ErrorCode::NoChildrenForEphemerals);
         }
+        self.check_quota_text(path.as_bytes(), data)?;
         self.check_quota(path.as_bytes(), 1, data_len(data))?;
 
         // All checks have passed. Record the change of the parent, and then the new node.
@@ -291,7 +293,8 @@ impl Preparer<'_> {
     /// Prepares `setData`.
     ///
     /// # Errors
-    /// The errors are checked in this order: path, node, permission, quota, version.
+    /// The errors are checked in this order: path, node, permission, text of a quota, quota,
+    /// version.
     pub(super) fn set_data(&mut self, request: &SetDataRequest<'_>) -> Result<Change, ErrorCode> {
         let path = request.path.as_bytes();
         path::validate(&request.path).map_err(|_| ErrorCode::BadArguments)?;
@@ -299,6 +302,7 @@ impl Preparer<'_> {
         self.check_acl(node.acl, Perms::WRITE)?;
 
         let data_len = data_len(request.data);
+        self.check_quota_text(path, request.data)?;
         self.check_quota(path, 0, data_len - node.data_len)?;
         check_version(request.version, node.meta.version)?;
 
@@ -390,6 +394,21 @@ impl Preparer<'_> {
 
     fn check_acl(&self, acl: AclId, wanted: Perms) -> Result<(), ErrorCode> {
         check_acl(self.schemes, &self.tree.acls, acl, wanted, self.identities)
+    }
+
+    /// Checks a write to a node that contains the limits or the usage of a quota.
+    fn check_quota_text(&mut self, path: &[u8], data: Option<&[u8]>) -> Result<(), ErrorCode> {
+        let Some(reason) = invalid_write(path, data) else { return Ok(()) };
+        if let Some(Admitted { suppressed }) = self.log_limits.admit(LogTopic::Writes, self.now) {
+            tracing::warn!(
+                session_id = %self.session,
+                path = ?shortened(&String::from_utf8_lossy(path)),
+                reason,
+                similar_lines_omitted = suppressed,
+                "refusing an invalid write to a quota's node"
+            );
+        }
+        Err(ErrorCode::BadArguments)
     }
 
     /// Checks the limits of a quota. `count` and `bytes` state how much the write adds. As in

@@ -13,11 +13,14 @@ use crate::core::outbox::{Outbox, REPLIES_LEN_MAX, ReplyTo};
 use crate::core::tree::node::{DataNode, NodeId, count};
 use crate::core::tree::watches::Modes;
 
-/// The maximum size of the results of a `multiRead`, in bytes. Apache's client accepts much shorter
-/// replies: it closes the connection if a reply is longer than its `jute.maxbuffer`. Apache's
-/// server has no limit, so a single request that names the same node many times can cause a reply
-/// of 64 GiB.
+/// The maximum length of the encoded results of a `multiRead` without `multiRead.maxResponseBytes`,
+/// in bytes. Otherwise, a single request that names the same node many times could cause a reply of
+/// 64 GiB. Apache's client accepts much shorter replies: it closes the connection if a reply is
+/// longer than its `jute.maxbuffer`.
 pub(crate) const MULTI_READ_LEN_MAX: usize = 64 * 1024 * 1024;
+
+/// The same with any value of `multiRead.maxResponseBytes`: the length of a frame is an `i32`.
+const CONFIGURED_MULTI_READ_LEN_MAX: usize = 1024 * 1024 * 1024;
 
 /// The body of most reads: a path, and whether the client wants to watch the node. The path may
 /// contain invalid UTF-8. This is not checked, because no node has such a path.
@@ -96,7 +99,7 @@ impl Replica {
                         len = len.saturating_add(growth + node_len);
                     }
                 }
-                len.min(MULTI_READ_LEN_MAX)
+                len.min(self.multi_read_len_max())
             }
             // These are rare, and to find out, the server would have to execute them.
             OpCode::GetEphemerals | OpCode::WhoAmI => REPLIES_LEN_MAX,
@@ -282,8 +285,8 @@ impl Replica {
     }
 
     /// Processes `multiRead`. Each read has its own result, and one failed read does not affect the
-    /// others. The whole request fails if it contains an operation that is no read, or if the
-    /// results are too long.
+    /// others. The whole request fails if it contains an operation that is no read, if it has too
+    /// many reads, or if the results are too long.
     fn multi_read(
         &mut self,
         to: ReplyTo,
@@ -297,19 +300,28 @@ impl Replica {
         // Apache's server cannot decode a mixture of reads and writes. It does decode a request
         // with writes alone, and then fails at the first one, with an empty list of results.
         let is_read = |op: &MultiOp<'_>| matches!(op.op(), OpCode::GetData | OpCode::GetChildren);
-        if !request.ops.iter().all(is_read) {
-            if request.ops.iter().any(is_read) {
-                return Err(ErrorCode::MarshallingError);
-            }
+        let has_writes = !request.ops.iter().all(is_read);
+        if has_writes && request.ops.iter().any(is_read) {
+            return Err(ErrorCode::MarshallingError);
+        }
+        let limits = self.settings.rules.multi_read;
+        if limits.ops_max().is_some_and(|max| request.ops.len() as u64 > max) {
+            return Err(ErrorCode::BadArguments);
+        }
+        if has_writes {
             let no_results = |body: &mut Vec<u8>| body.put(&MultiHeader::DONE);
             out.reply_with(to, self.last_processed, ErrorCode::MarshallingError, no_results);
             return Ok(());
         }
 
         let mut results = Vec::new();
+        let mut counted_bytes = 0;
         for op in &request.ops {
-            self.put_read(op, identities, &mut results);
-            if results.len() > MULTI_READ_LEN_MAX {
+            counted_bytes += self.put_read(op, identities, &mut results) as u64;
+            if limits.bytes_max().is_some_and(|max| counted_bytes > max) {
+                return Err(ErrorCode::BadArguments);
+            }
+            if results.len() > self.multi_read_len_max() {
                 return Err(ErrorCode::MarshallingError);
             }
         }
@@ -319,26 +331,39 @@ impl Replica {
         Ok(())
     }
 
-    /// Appends the result of one read of a `multiRead`.
-    fn put_read(&self, op: &MultiOp<'_>, identities: &[Identity], body: &mut Vec<u8>) {
+    /// Returns the maximum length of the encoded results of a `multiRead`, in bytes.
+    fn multi_read_len_max(&self) -> usize {
+        match self.settings.rules.multi_read.bytes_max() {
+            Some(_) => CONFIGURED_MULTI_READ_LEN_MAX,
+            None => MULTI_READ_LEN_MAX,
+        }
+    }
+
+    /// Appends the result of one read of a `multiRead`. Returns how many bytes it counts towards
+    /// `multiRead.maxResponseBytes`. As in Apache ZooKeeper, only data and names count.
+    fn put_read(&self, op: &MultiOp<'_>, identities: &[Identity], body: &mut Vec<u8>) -> usize {
         let (MultiOp::GetData(request) | MultiOp::GetChildren(request)) = op else {
-            return;
+            return 0;
         };
         let node = match self.readable(request.path.as_bytes(), identities) {
             Ok(node) => node,
             Err(error) => {
                 let op = OpCode::Error.code();
                 body.put(&MultiHeader { op, done: false, error: error.code() });
-                return body.put(&error);
+                body.put(&error);
+                return 0;
             }
         };
 
         body.put(&MultiHeader { op: op.op().code(), done: false, error: 0 });
         if op.op() == OpCode::GetChildren {
-            return self.put_names(node, body);
+            self.put_names(node, body);
+            let names = node.children().iter().map(|child| self.tree.at(*child).name());
+            return names.map(counted_name_len).sum();
         }
         body.put_buffer(node.image.data());
         body.put(&node.stat());
+        node.image.data_len()
     }
 
     fn descendants(
@@ -398,4 +423,10 @@ impl Replica {
             }
         });
     }
+}
+
+/// Returns the size that Apache's server counts for a name in the results of a `multiRead`: four
+/// bytes for its length, and one for each UTF-16 unit.
+fn counted_name_len(name: &[u8]) -> usize {
+    4 + String::from_utf8_lossy(name).encode_utf16().count()
 }

@@ -187,6 +187,19 @@ fn length_of_the_reply_to_a_multi_read_is_limited() {
     is_served(&mut world, good);
 }
 
+/// The encoded results are longer than the limit, because only their data counts.
+#[test]
+fn multi_read_can_return_as_much_data_as_apaches_default_allows() {
+    let mut world = World::with(Settings::with_rules(|rules| rules.multi_read.imitate_apache()));
+    let c = world.connect();
+    world.create(c, "/large");
+    world.set_data(c, "/large", &vec![0; 512 * 1024]);
+    for (count, expected) in [(128, ErrorCode::Ok), (129, ErrorCode::BadArguments)] {
+        let ops = vec![MultiOp::GetData(read("/large", false)); count];
+        assert_eq!(world.error(c, OpCode::MultiRead, &MultiRequest { ops }), expected, "{count}");
+    }
+}
+
 #[test]
 fn containers_and_ttl_nodes_are_deleted_at_a_limited_rate() {
     let settings = Settings::with_rules(|rules| rules.containers_per_minute_max = 600);

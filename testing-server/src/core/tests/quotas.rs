@@ -1,5 +1,7 @@
 //! Tests of quotas: the computation of usage, and the enforcement of hard limits.
 
+use znode::proto::multi::{MultiResponse, MultiResult};
+
 use super::*;
 
 fn enforcing() -> World {
@@ -12,10 +14,14 @@ fn set_quota(world: &mut World, conn: ConnId, path: &str, limits: &str) {
         world.create_mode(conn, &at[..slash], 0).ok();
     }
     world.create_mode(conn, &at, 0).ok();
-    let limits = CreateRequest { data: Some(limits.as_bytes()), ..create("", 0) };
-    let limits = CreateRequest { path: format!("{at}/zookeeper_limits").into(), ..limits };
-    assert_eq!(world.error(conn, OpCode::Create, &limits), ErrorCode::Ok);
-    world.create(conn, &format!("{at}/zookeeper_stats"));
+    let limits_node = format!("{at}/zookeeper_limits");
+    assert_eq!(create_with(world, conn, &limits_node, Some(limits.as_bytes())), ErrorCode::Ok);
+    let usage = format!("{at}/zookeeper_stats");
+    assert_eq!(create_with(world, conn, &usage, Some(b"")), ErrorCode::Ok);
+}
+
+fn create_with(world: &mut World, conn: ConnId, path: &str, data: Option<&[u8]>) -> ErrorCode {
+    world.error(conn, OpCode::Create, &CreateRequest { data, ..create(path, 0) })
 }
 
 fn usage(world: &mut World, conn: ConnId, path: &str) -> String {
@@ -109,4 +115,59 @@ fn only_the_quota_closest_to_a_node_applies() {
     world.create(c, "/a/b/c");
     assert_eq!(usage(&mut world, c, "/a"), "count=2,bytes=8");
     assert_eq!(usage(&mut world, c, "/a/b"), "count=2,bytes=8");
+}
+
+#[test]
+fn malformed_text_of_a_quota_is_refused() {
+    const ACCEPTED: [&str; 7] = [
+        "",
+        "count=500,bytes=-1",
+        "count=1=2",
+        "count==2",
+        "other=1",
+        "count=1;,bytes=2,",
+        "count=500,bytes=-1=;byteHardLimit=1073741824;countHardLimit=-1",
+    ];
+    const REFUSED: [&str; 7] = [
+        "junk",
+        "count=x",
+        "count=",
+        "=1",
+        "count= 1",
+        ",count=1",
+        "count=18446744073709551615,bytes=-1",
+    ];
+
+    let mut world = World::new();
+    let c = world.connect();
+    world.create(c, "/zookeeper/quota/a");
+    for path in ["/zookeeper/quota/a/zookeeper_limits", "/zookeeper/quota/a/zookeeper_stats"] {
+        assert_eq!(create_with(&mut world, c, path, None), ErrorCode::BadArguments);
+        assert_eq!(create_with(&mut world, c, path, Some(b"junk")), ErrorCode::BadArguments);
+        assert_eq!(create_with(&mut world, c, path, Some(b"count=1")), ErrorCode::Ok);
+
+        for (texts, expected) in [(ACCEPTED, ErrorCode::Ok), (REFUSED, ErrorCode::BadArguments)] {
+            for text in texts {
+                let write = set_data(path, text.as_bytes(), -1);
+                assert_eq!(world.error(c, OpCode::SetData, &write), expected, "{path}: {text}");
+            }
+        }
+
+        let ops = vec![MultiOp::SetData(set_data(path, b"junk", -1))];
+        let answer = world.call(c, OpCode::Multi, &MultiRequest { ops });
+        let results = answer.read::<MultiResponse<'_>>().results;
+        assert_eq!(results, [MultiResult::Error(ErrorCode::BadArguments)]);
+    }
+}
+
+#[test]
+fn quota_of_the_root_is_refused() {
+    let mut world = World::new();
+    let c = world.connect();
+    for name in ["zookeeper_limits", "zookeeper_stats"] {
+        let path = format!("/zookeeper/quota/{name}");
+        assert_eq!(create_with(&mut world, c, &path, Some(b"count=1")), ErrorCode::BadArguments);
+        // Elsewhere, the name has no meaning.
+        world.create(c, &format!("/{name}"));
+    }
 }

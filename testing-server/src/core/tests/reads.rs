@@ -196,6 +196,26 @@ fn multi_read_continues_after_a_failed_read() {
     assert!(world.core.replica.watch_views().is_empty());
 }
 
+/// The metadata, the headers and the failed reads do not count.
+#[test]
+fn limit_of_a_multi_read_counts_data_and_names() {
+    let mut world = World::with(Settings::with_rules(|rules| rules.multi_read.bytes = Some(10)));
+    let c = world.connect();
+    // Each node has four bytes of data. A name counts four bytes more than it has characters.
+    for path in ["/a", "/a/\u{fc}\u{fc}", "/b", "/b/abc"] {
+        world.create(c, path);
+    }
+
+    for (parent, expected) in [("/a", ErrorCode::Ok), ("/b", ErrorCode::BadArguments)] {
+        let ops = vec![
+            MultiOp::GetData(read(parent, false)),
+            MultiOp::GetData(read("/missing", false)),
+            MultiOp::GetChildren(read(parent, false)),
+        ];
+        assert_eq!(world.error(c, OpCode::MultiRead, &MultiRequest { ops }), expected, "{parent}");
+    }
+}
+
 #[test]
 fn multi_read_with_a_write_is_refused() {
     let mut world = World::new();

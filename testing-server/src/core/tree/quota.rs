@@ -16,6 +16,9 @@ const USAGE: &[u8] = b"zookeeper_stats";
 /// parses it for every write below the path. Apache's tools write less than 200 bytes.
 const TEXT_LEN_MAX: usize = 1024;
 
+/// The characters between the entries in the text of a quota.
+const SEPARATORS: [char; 2] = [',', ';'];
+
 /// The paths for which a quota is active.
 #[derive(Debug, Default)]
 pub(crate) struct Quotas {
@@ -86,6 +89,43 @@ pub(crate) fn usage_path(of: &[u8]) -> Vec<u8> {
     [QUOTA, of, b"/", USAGE].concat()
 }
 
+/// Returns why a client must not write this data to this path, or `None` if it may. As in Apache
+/// ZooKeeper since 3.9.7, only the nodes with limits or usage are restricted.
+#[inline]
+pub(crate) fn invalid_write(path: &[u8], data: Option<&[u8]>) -> Option<&'static str> {
+    let below = path.strip_prefix(QUOTA)?.strip_prefix(b"/")?;
+    let name = below.rsplit(|byte| *byte == b'/').next()?;
+    if name != LIMITS && name != USAGE {
+        return None;
+    }
+
+    if name == below {
+        return Some("the root cannot have a quota");
+    }
+    let is_valid = data.is_some_and(|text| is_well_formed(&String::from_utf8_lossy(text)));
+    (!is_valid).then_some("the data must be a text such as count=10,bytes=-1")
+}
+
+/// Returns whether each entry of a quota's text can be parsed.
+fn is_well_formed(text: &str) -> bool {
+    // Apache's server finds an empty entry before a leading separator, and nowhere else.
+    let text = text.trim_end_matches(SEPARATORS);
+    let mut entries = text.split(SEPARATORS).filter(|entry| !entry.is_empty());
+    !text.starts_with(SEPARATORS) && entries.all(|entry| parse_entry(entry).is_some())
+}
+
+/// Parses `name=number`, and ignores what follows a second `=`. An empty number means -1, but only
+/// if more text follows.
+fn parse_entry(entry: &str) -> Option<(String, i64)> {
+    let mut parts = entry.trim_end_matches('=').split('=');
+    let name = parts.next().filter(|name| !name.is_empty())?;
+    let number = match parts.next()? {
+        "" => -1,
+        digits => digits.parse().ok()?,
+    };
+    Some((name.to_owned(), number))
+}
+
 /// The two kinds of limit in a quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LimitKind {
@@ -100,20 +140,14 @@ pub(crate) enum LimitKind {
 pub(crate) struct Amounts(BTreeMap<String, i64>);
 
 impl Amounts {
-    /// Parses text such as `count=1,bytes=2=;byteHardLimit=3`. If the text cannot be parsed, there
-    /// is no limit. In the same case, Apache's server would terminate its process. There is no
-    /// limit either if the text is longer than [`TEXT_LEN_MAX`].
+    /// Parses text such as `count=1,bytes=2=;byteHardLimit=3`. Skips malformed entries, which
+    /// older servers may have stored. A text that is longer than [`TEXT_LEN_MAX`] sets no limit.
     pub(crate) fn parse(text: &[u8]) -> Self {
         if text.len() > TEXT_LEN_MAX {
             return Self::default();
         }
         let text = String::from_utf8_lossy(text);
-        let pair = |pair: &str| {
-            let mut parts = pair.split('=');
-            let name = parts.next().filter(|name| !name.is_empty())?;
-            Some((name.to_owned(), parts.next()?.parse().unwrap_or(-1)))
-        };
-        Self(text.split([',', ';']).filter_map(pair).collect())
+        Self(text.split(SEPARATORS).filter_map(parse_entry).collect())
     }
 
     /// Creates the text for a usage of `count` nodes and `bytes` bytes.
