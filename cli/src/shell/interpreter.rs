@@ -40,7 +40,7 @@ impl Target {
 pub(super) enum Outcome {
     Succeeded,
     Failed,
-    /// The line was `quit`.
+    /// The line was `quit` or `exit`.
     Quit,
 }
 
@@ -147,7 +147,7 @@ impl Interpreter {
         }
     }
 
-    /// Executes a line and returns the answer. Returns `None` if the line is `quit`.
+    /// Executes a line and returns the answer. Returns `None` if the line is `quit` or `exit`.
     async fn execute(
         &mut self,
         line: &str,
@@ -177,7 +177,7 @@ impl Interpreter {
             "help" => help(arguments.find(0))?,
             "history" => self.history(),
             "printwatches" => self.print_watches(&arguments)?,
-            "quit" => return Ok(None),
+            "exit" | "quit" => return Ok(None),
             _ => commands::execute(&self.client, &arguments, &mut self.watching, output).await?,
         };
         answer.notes.extend(arguments.ignored());

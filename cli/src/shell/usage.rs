@@ -21,7 +21,7 @@ pub(super) struct Command {
 }
 
 /// All commands of the shell, in alphabetical order.
-pub(super) static COMMANDS: [Command; 30] = [
+pub(super) static COMMANDS: [Command; 31] = [
     command("addWatch", "[-m PERSISTENT|PERSISTENT_RECURSIVE] path", &[], &["m"], 1),
     command("addauth", "scheme auth", &[], &[], 2),
     command("close", "", &[], &[], 0),
@@ -37,6 +37,7 @@ pub(super) static COMMANDS: [Command; 30] = [
     command("delete", "[-v version] path", &[], &["v"], 2),
     command("deleteall", "[-b nodes per transaction] path", &[], &["b"], 1),
     command("delquota", "[-n] [-b] [-N] [-B] path", &["n", "b", "N", "B"], &[], 1),
+    command("exit", "", &[], &[], 0),
     command("get", "[-s] [-w] [-b] [-x] path", &["s", "w", "b", "x"], &[], 2),
     command("getAcl", "[-s] path", &["s"], &[], 1),
     command("getAllChildrenNumber", "path", &[], &[], 1),

@@ -104,7 +104,8 @@ fn members(text: &str) -> Result<Vec<String>, &str> {
     Ok(members)
 }
 
-/// Returns the version of a configuration, and the client address of each member that has one.
+/// Returns the version of a configuration, and the address of each member for clients without TLS.
+/// As in `zkCli`, a member without such an address leaves an empty entry.
 fn client_addresses(config: &str) -> String {
     let mut version = "";
     let mut addresses = Vec::new();
@@ -112,18 +113,18 @@ fn client_addresses(config: &str) -> String {
         if key.trim() == "version" {
             version = value.trim();
         } else if key.trim().starts_with("server.") {
-            addresses.extend(client_address(value));
+            addresses.push(client_address(value).unwrap_or_default());
         }
     }
     format!("{version} {}", addresses.join(","))
 }
 
-/// Returns the address for clients from the description of a member, which is
-/// `host:port:port[:role];[client-host:]client-port`. If the host for clients is missing or means
-/// all interfaces, uses the host of the member.
+/// Returns the address for clients without TLS from the description of a member, which is
+/// `host:port:port[:role];[[client-host:]client-port][;[tls-host:]tls-port]`. If the host for
+/// clients is missing or means all interfaces, uses the host of the member.
 fn client_address(member: &str) -> Option<String> {
     let (servers, client) = member.trim().split_once(';')?;
-    let client = client.split(';').next()?.trim();
+    let client = client.split(';').next().map(str::trim).filter(|plain| !plain.is_empty())?;
     let (host, port) = client.rsplit_once(':').unwrap_or(("", client));
     if !matches!(host, "" | "0.0.0.0" | "[::]" | "[0:0:0:0:0:0:0:0]") {
         return Some(client.to_owned());
@@ -146,8 +147,16 @@ mod tests {
                       server.3=zk3:2888:3888:participant;client3:2183;client3:2283\n\
                       server.4=zk4:2888:3888:participant\n\
                       version=100000000";
-        assert_eq!(client_addresses(config), "100000000 zk1:2181,[fe80::2]:2182,client3:2183");
+        assert_eq!(client_addresses(config), "100000000 zk1:2181,[fe80::2]:2182,client3:2183,");
         assert_eq!(client_addresses(""), " ");
+    }
+
+    #[test]
+    fn member_with_only_a_tls_port_has_an_empty_client_address() {
+        let config = "server.1=zk1:2888:3888:participant;2181\n\
+                      server.2=zk2:2888:3888:participant;;0.0.0.0:2281\n\
+                      version=0";
+        assert_eq!(client_addresses(config), "0 zk1:2181,");
     }
 
     #[test]

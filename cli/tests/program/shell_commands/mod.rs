@@ -94,7 +94,7 @@ async fn every_command_in_the_help_exists() {
     let server = start().await;
     let help = run(&server, "help", false).await.answers;
     let names: Vec<&str> = help.lines().filter_map(|line| line.split_whitespace().next()).collect();
-    assert_eq!(names.len(), 30, "{help}");
+    assert_eq!(names.len(), 31, "{help}");
     for name in names {
         let written = run(&server, &format!("{name}\n{name} /none"), false).await;
         let unknown = format!("Command not found: {name};");
@@ -102,6 +102,14 @@ async fn every_command_in_the_help_exists() {
     }
     let written = run(&server, "gte /a", false).await;
     assert_eq!(written.errors, "Command not found: gte; `help` lists the commands\n");
+}
+
+#[tokio::test]
+async fn exit_ends_the_shell() {
+    let server = start().await;
+    let written = run(&server, "create /before\nexit\ncreate /after", false).await;
+    assert!(written.has_succeeded, "{}", written.errors);
+    assert_eq!(written.answers, "Created /before\n");
 }
 
 #[tokio::test]
