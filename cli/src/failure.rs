@@ -45,7 +45,7 @@ Exit codes:
 
 /// What errors of the client and the recipes advise their callers to do in Rust, and what users of
 /// the command can do instead.
-const ADVICE: [(&str, &str); 10] = [
+const ADVICE: [(&str, &str); 11] = [
     (
         "create it, or let ConnectOptions::create_chroot do that",
         "connect without this chroot, and create it as a node",
@@ -53,6 +53,7 @@ const ADVICE: [(&str, &str); 10] = [
     ("pass credentials to ConnectOptions::auth", "`znode --help` explains how to set credentials"),
     ("set ConnectOptions::tls (crate feature `tls`)", "start another shell for these servers"),
     (", see ConnectOptions::request_len_max", ""),
+    ("; Client::update_hosts shows how to follow changes", ""),
     ("; see LockOptions::strict", ""),
     (", expect it with TlsOptions::server_name", ""),
     ("certificates or keys of TlsOptions", "certificates or keys"),
@@ -263,7 +264,7 @@ impl fmt::Display for Failure {
 
 #[cfg(test)]
 mod tests {
-    use znode::InvalidConnectString;
+    use znode::{ConnectString, InvalidConnectString};
     use znode_recipes::LostReason;
 
     use super::*;
@@ -272,6 +273,7 @@ mod tests {
     fn messages_advise_no_functions_of_rust() {
         for (message, part) in [
             (InvalidConnectString::Credentials.to_string(), "`znode --help` explains"),
+            ("dns-srv://zk".parse::<ConnectString>().unwrap_err().to_string(), "SRV records"),
             (TlsFault::NotConfigured.to_string(), "start another shell"),
             (TlsFault::InvalidOptions.to_string(), "cannot load the certificates or keys"),
             (LostReason::Overdue.to_string(), "before its deadline"),
@@ -280,7 +282,8 @@ mod tests {
             ("set one by TlsOptions::key_store".to_owned(), "set one by tls_certificate"),
         ] {
             let shown = for_users(&message);
-            assert!(shown.contains(part) && !shown.contains("Options"), "{shown}");
+            assert!(shown.contains(part), "{shown}");
+            assert!(!shown.contains("Options") && !shown.contains("Client::"), "{shown}");
         }
     }
 

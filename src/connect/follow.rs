@@ -78,6 +78,41 @@ impl Client {
     /// # }
     /// ```
     ///
+    /// The client does not look up SRV records, as Java's does for `dns-srv://`. To follow them,
+    /// look them up with a resolver of your choice, connect to their servers, and run this loop.
+    /// With a [`Supervisor`], call the method on its current [`client`](Supervisor::client)
+    /// instead, and do not end the loop with a session. Later sessions get the list, too.
+    ///
+    /// ```no_run
+    /// use std::io;
+    /// use std::time::Duration;
+    ///
+    /// /// `look_up` returns the `host:port` of each SRV record.
+    /// async fn follow_srv(
+    ///     client: &znode::Client,
+    ///     look_up: impl AsyncFn() -> io::Result<Vec<String>>,
+    /// ) {
+    ///     let mut current = Vec::new();
+    ///     while !client.state().is_terminal() {
+    ///         match look_up().await {
+    ///             Ok(mut servers) => {
+    ///                 // Name servers change the order of the records.
+    ///                 servers.sort();
+    ///                 if servers != current {
+    ///                     // An empty list is an error, and the client keeps its servers.
+    ///                     match client.update_hosts(&servers.join(",")) {
+    ///                         Ok(()) => current = servers,
+    ///                         Err(error) => eprintln!("cannot use the SRV records: {error}"),
+    ///                     }
+    ///                 }
+    ///             }
+    ///             Err(error) => eprintln!("cannot look up the SRV records: {error}"),
+    ///         }
+    ///         tokio::time::sleep(Duration::from_secs(60)).await;
+    ///     }
+    /// }
+    /// ```
+    ///
     /// # Errors
     /// `InvalidConnectString` if `hosts` is not a valid list; the old list is kept in this case. A
     /// chroot in `hosts` is ignored, and is not an error.

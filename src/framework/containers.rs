@@ -36,6 +36,9 @@ impl Client {
     /// ClickHouse Keeper this method always returns `Persistent`, because older versions of it end
     /// the session when a client requests a container.
     ///
+    /// Since ZooKeeper 3.10, a container that gets no child within five minutes is deleted, too,
+    /// with its data.
+    ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {
     /// let mode = client.container_mode().await?;

@@ -42,6 +42,9 @@ pub enum Parents {
     /// Container nodes, which the server deletes some time after their last child was deleted. On
     /// servers without containers, such as ZooKeeper before 3.5.1, the client creates persistent
     /// nodes instead; see [`Client::container_mode`].
+    ///
+    /// Since ZooKeeper 3.10, the server also deletes a container that never had a child, with its
+    /// data, after five minutes. This concerns the last node of [`Client::ensure_path`].
     Container,
 }
 

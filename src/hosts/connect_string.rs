@@ -200,7 +200,7 @@ pub enum InvalidConnectString {
     #[error("{0:?} contains no host; expected host[:port][,host[:port]…][/chroot]")]
     NoHost(String),
     /// The scheme before `://` is unknown.
-    #[error("the scheme {scheme:?} of {host:?} is unknown; expected tcp or tls")]
+    #[error("the scheme {scheme:?} of {host:?} is unknown; expected tcp or tls{}", scheme_hint(.scheme))]
     Scheme {
         /// The server together with its scheme, as the connect string contains it.
         host: String,
@@ -301,6 +301,18 @@ impl fmt::Display for ConnectString {
             write!(f, "{}", self.chroot)?;
         }
         Ok(())
+    }
+}
+
+/// Returns the end of the message about an unknown scheme. Java's client has `dns-srv` since
+/// ZooKeeper 3.10.
+fn scheme_hint(scheme: &str) -> &'static str {
+    match scheme {
+        "dns-srv" => {
+            "; look up the SRV records, and name their servers; Client::update_hosts shows how to \
+             follow changes"
+        }
+        _ => "",
     }
 }
 
@@ -473,6 +485,14 @@ mod tests {
         assert!(matches!(parse("http://a:1"), Err(InvalidConnectString::Scheme { .. })));
         assert!(matches!(parse("tls://"), Err(InvalidConnectString::Host(_))));
         assert!(parse("tls://tls://a").is_err());
+    }
+
+    #[test]
+    fn error_about_srv_records_says_how_to_follow_them() {
+        let error = parse("dns-srv://_zookeeper._tcp.example.com/app").unwrap_err();
+        assert!(matches!(error, InvalidConnectString::Scheme { .. }));
+        assert!(error.to_string().contains("Client::update_hosts"), "{error}");
+        assert!(parse("http://a").unwrap_err().to_string().ends_with("expected tcp or tls"));
     }
 
     #[test]

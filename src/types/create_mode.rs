@@ -32,6 +32,10 @@ pub enum CreateMode {
     EphemeralSequential,
     /// Deleted by the server some time after its last child was deleted. Servers support this since
     /// ZooKeeper 3.5.1; see [`Client::container_mode`](crate::Client::container_mode).
+    ///
+    /// Since ZooKeeper 3.10, the server also deletes a container that never had a child, with its
+    /// data, after five minutes (`znode.container.maxNeverUsedIntervalMs`). Earlier servers keep it
+    /// by default. So store data that must last in a [`Persistent`](Self::Persistent) node.
     Container,
     /// Deleted by the server when it has no children and its data was not written for the time
     /// `ttl`. Servers allow this since ZooKeeper 3.5.3, and only with the
