@@ -243,15 +243,27 @@ fn contains<T: PartialEq>(files: impl Iterator<Item = io::Result<T>>, wanted: &T
     is_known.then_some(false)
 }
 
-/// Returns the command line of a process. It is empty if there is no such process.
+/// Returns the command line of a process. It is empty if there is no such process, or if it has
+/// ended.
 fn command_line(pid: u32) -> String {
-    let command = if Path::new("/proc/self").exists() {
-        fs::read(format!("/proc/{pid}/cmdline"))
-    } else {
-        let mut ps = Command::new("ps");
-        ps.args(["-ww", "-o", "command=", "-p", &pid.to_string()]).output().map(|ps| ps.stdout)
-    };
+    if !Path::new("/proc/self").exists() {
+        return command_line_from_ps(pid);
+    }
+    let command = fs::read(format!("/proc/{pid}/cmdline"));
     String::from_utf8_lossy(&command.unwrap_or_default()).into_owned()
+}
+
+/// Returns the same as [`command_line`], on a system without Linux's `/proc`.
+fn command_line_from_ps(pid: u32) -> String {
+    let mut ps = Command::new("ps");
+    ps.args(["-ww", "-o", "stat=", "-o", "command=", "-p", &pid.to_string()]);
+    let line = ps.output().map(|ps| ps.stdout).unwrap_or_default();
+
+    // `ps` lists an ended process as a zombie, until its parent has waited for it.
+    match String::from_utf8_lossy(&line).trim().split_once(' ') {
+        Some((state, command)) if !state.starts_with('Z') => command.trim_start().to_owned(),
+        _ => String::new(),
+    }
 }
 
 /// Ends a process: with SIGTERM, or on Windows at once. Returns `false` if there is no such
@@ -284,5 +296,30 @@ mod tests {
             let found = files.into_iter().map(|file| file.map_err(io::Error::from));
             assert_eq!(contains(found, &7), expected, "{files:?}");
         }
+    }
+
+    /// A test harness may wait for its server only after `stop` has returned.
+    #[cfg(unix)]
+    #[test]
+    fn ps_shows_no_command_line_for_an_ended_process_before_its_parent_waits() {
+        use std::io::Read as _;
+        use std::process::Stdio;
+
+        use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+
+        let mut shell = Command::new("sh");
+        shell.args(["-c", "echo; read line", PROGRAM]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = shell.spawn().unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        let running = command_line_from_ps(child.id());
+
+        drop(child.stdin.take());
+        let until_ended = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        waitid(WaitId::Pid(Pid::from_child(&child)), until_ended).unwrap();
+        let ended = command_line_from_ps(child.id());
+        child.wait().unwrap();
+
+        assert!(running.contains(PROGRAM), "{running}");
+        assert_eq!(ended, "");
     }
 }
