@@ -5,11 +5,10 @@
 
 use std::env;
 use std::io::Write as _;
-use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use tokio::net::TcpSocket;
+use znode_tests::support::reserved_address;
 
 /// Returns the path of an example, which is built together with its tests.
 fn program(name: &str) -> PathBuf {
@@ -34,10 +33,7 @@ fn probe_example_succeeds() {
 
 #[test]
 fn probe_example_reports_an_unreachable_server() {
-    // A port that is bound, but has no listener, refuses connections. No other program can get it.
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
-    let address = socket.local_addr().unwrap().to_string();
+    let address = reserved_address();
     let output = Command::new(program("probe")).arg(&address).output().unwrap();
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(!output.status.success(), "{said}");

@@ -237,10 +237,20 @@ mod tests {
     #[tokio::test]
     async fn closing_a_socket_with_unread_data_does_not_reset_the_connection() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let host = HostPort::new("127.0.0.1", listener.local_addr().unwrap().port());
-        let mut client = TcpConnector.connect(&host).await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (mut server, _) = listener.accept().unwrap();
-        server.write_all(&[7; 3 * LAST_READ_LEN]).unwrap();
+        let mut unread = [7; 3 * LAST_READ_LEN];
+        server.write_all(&unread).unwrap();
+
+        // On macOS, another thread delivers the bytes, so they may arrive after the write returns.
+        let arrival = async {
+            while stream.peek(&mut unread).await.unwrap() < unread.len() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), arrival).await.unwrap();
+
+        let mut client = Socket { in_runtime: Some(stream), detached: None };
         client.write_all(b"the last request").await.unwrap();
         drop(client);
         let mut received = String::new();

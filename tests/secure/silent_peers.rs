@@ -12,7 +12,7 @@ use znode::proto::{ConnectRequest, JutePut, OpCode, RequestHeader, Xid, Zxid};
 use znode::{ConnectString, Connector, CreateMode, SessionId};
 use znode_testing::{Config, InstanceSpec, TestingServer};
 use znode_tests::support::pki::{Authority, Validity};
-use znode_tests::support::{Capture, Silent, ignore_stalls};
+use znode_tests::support::{Capture, Silent, allow_many_open_files, ignore_stalls};
 
 use crate::fixture::{Files, soon};
 
@@ -78,6 +78,7 @@ async fn unfinished_tls_handshake_with_another_server_is_logged() {
 #[tokio::test]
 async fn connections_closed_because_of_too_many_silent_ones_are_logged() {
     ignore_stalls();
+    allow_many_open_files();
     for (has_tls, max, texts) in [
         (false, 64, ["too many have sent no message", "connections_max=64"]),
         (true, 256, ["too many TLS handshakes", "address=127.0.0.1:"]),

@@ -6,6 +6,7 @@ use std::path::Path;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use znode::CreateMode;
+use znode_tests::support::allow_many_open_files;
 
 use crate::judge::agree;
 use crate::load::Load;
@@ -152,6 +153,7 @@ async fn follow(address: &str, bytes: &[u8]) -> Option<TcpStream> {
 
 #[tokio::test]
 async fn invalid_messages_do_not_stop_a_server_or_an_election() {
+    allow_many_open_files();
     let _turn = turn().await;
     let mut ensemble = Ensemble::start(&[Kind::Ours; 3], 0, &["syncLimit=10", UNSYNCED]).await;
     let mut load = Load::start(ensemble.connect_string(), 2).await;

@@ -191,6 +191,13 @@ impl Member {
 
 /// Returns whether all threads of a process are stopped.
 fn is_stopped(pid: &str) -> bool {
+    if !Path::new("/proc/self").exists() {
+        // macOS stops a process as a whole.
+        let ps = Command::new("ps").args(["-o", "stat=", "-p", pid]).output().unwrap();
+        assert!(ps.status.success(), "the process {pid} has ended");
+        return ps.stdout.trim_ascii_start().starts_with(b"T");
+    }
+
     let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("the process is there");
     threads.flatten().all(|thread| {
         let stat = fs::read_to_string(thread.path().join("stat")).unwrap_or_default();

@@ -70,10 +70,16 @@ async fn started_server_runs_in_the_background_until_it_is_stopped() {
 
     let again = run("start", &config);
     assert_eq!(again.code, Some(1));
-    assert!(again.err.contains(&format!("already running as process {pid}")), "{}", again.err);
     let beside = command().arg(&config).output().unwrap();
     let text = String::from_utf8_lossy(&beside.stderr).into_owned();
-    assert!(text.contains(&format!("process {pid} already runs a server")), "{text}");
+    // Only `/proc` shows which process has locked the data directory.
+    if Path::new("/proc/self").exists() {
+        assert!(again.err.contains(&format!("already running as process {pid}")), "{}", again.err);
+        assert!(text.contains(&format!("process {pid} already runs a server")), "{text}");
+    } else {
+        assert!(again.err.contains("another server uses this data directory"), "{}", again.err);
+        assert!(text.contains("another server uses this data directory"), "{text}");
+    }
 
     let second = started(&run("restart", &config));
     assert_ne!(fs::read_to_string(&pid_file).unwrap(), pid);
