@@ -34,6 +34,7 @@ async fn main() -> Outcome {
     missing_provider_is_reported(spec.clone(), tls()).await;
 
     // This call installs aws-lc-rs. It panics if any crate has also turned on ring.
+    #[allow(deprecated, reason = "many programs and libraries still call it")]
     let builder = ClientConfig::builder();
     let own = builder.with_root_certificates(roots(identity.cert.der())?).with_no_client_auth();
     let server = TestingServer::start_with(spec).await?;
