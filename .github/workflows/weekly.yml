@@ -50,6 +50,20 @@ jobs:
         env:
           STEP: ${{ matrix.step }}
 
+  # The commands with which the README begins. The step `macos` of .ci/long only compiles.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Install Rust
+        run: rustup default 1.95.0
+      - run: cargo run -p znode-examples --example lock
+      # A Mac's terminal allows only so many open files.
+      - run: ulimit -Sn 256 && cargo test
+
   advisories:
     runs-on: ubuntu-24.04
     timeout-minutes: 30

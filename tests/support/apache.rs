@@ -59,14 +59,33 @@ pub struct ApacheEnsemble {
 impl ApacheEnsemble {
     /// Starts the servers with additional lines in `zoo.cfg`, and flags for their virtual machines.
     pub fn start(lines: &[&str], flags: &'static str) -> Self {
+        let ensemble = Self::prepare(lines, flags);
+        assert!(ensemble.on_each_server("resume"));
+        ensemble
+    }
+
+    /// Starts servers whose addresses accept only TLS, and are published as such in the
+    /// configuration. This needs ZooKeeper 3.10.
+    pub fn start_with_only_tls(lines: &[&str]) -> Self {
+        let ensemble = Self::prepare(lines, "");
+        for server in 1..=3 {
+            let file = ensemble.directory.path().join(format!("{server}/zoo.cfg"));
+            // The address for TLS is the second one in the line of a member.
+            let config = fs::read_to_string(&file).unwrap().replace(";127.0.0.1:", ";;127.0.0.1:");
+            fs::write(file, config).unwrap();
+        }
+        assert!(ensemble.on_each_server("resume"));
+        ensemble
+    }
+
+    /// Writes the files of the servers, and starts none.
+    fn prepare(lines: &[&str], flags: &'static str) -> Self {
         let directory = TempDir::new().unwrap();
         let mut prepare = zookeeper_script();
         prepare.arg("prepare").arg(directory.path()).arg("3").args(lines);
         let addresses = String::from_utf8(prepare.output().unwrap().stdout).unwrap();
         let addresses = addresses.lines().map(Into::into).collect();
-        let ensemble = Self { directory, flags, addresses };
-        assert!(ensemble.on_each_server("resume"));
-        ensemble
+        Self { directory, flags, addresses }
     }
 
     /// Sends a signal, such as `-STOP`, to the server with this number.
