@@ -12,7 +12,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-readonly REVISIONS=(19e53ab 0d719cc9 53683d97 0a5a0450 bd513e01 10b30d1b)
+readonly REVISIONS=(19e53ab 0d719cc9 53683d97 0a5a0450 bd513e01 10b30d1b 9be6f913)
 readonly ROOT=$PWD
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$ROOT/target}
 
@@ -50,6 +50,7 @@ since-53683d97 = ["since-0d719cc9"]
 since-0a5a0450 = ["since-53683d97"]
 since-bd513e01 = ["since-0a5a0450"]
 since-10b30d1b = ["since-bd513e01"]
+since-9be6f913 = ["since-10b30d1b"]
 
 [dependencies]
 tokio = { version = "1", features = ["full"] }

@@ -73,14 +73,12 @@ async fn data_stored_by_bd513e01_can_still_be_used() {
 
 #[tokio::test]
 async fn data_stored_by_10b30d1b_can_still_be_used() {
-    open("10b30d1b", async |client| {
-        check_format_3(client).await;
-        check_anchors(client).await;
-        check_values_with_turns(client).await;
-        check_checkpoints(client).await;
-        check_keys(client).await;
-    })
-    .await;
+    open("10b30d1b", check_since_10b30d1b).await;
+}
+
+#[tokio::test]
+async fn data_stored_by_9be6f913_can_still_be_used() {
+    open("9be6f913", check_since_10b30d1b).await;
 }
 
 #[tokio::test]
@@ -143,6 +141,15 @@ async fn open(revision: &str, check: impl AsyncFnOnce(&Client)) {
     check(&client).await;
     client.close().await.unwrap();
     server.stop().await;
+}
+
+/// Checks checkpoints and encoded keys, besides the older formats.
+async fn check_since_10b30d1b(client: &Client) {
+    check_format_3(client).await;
+    check_anchors(client).await;
+    check_values_with_turns(client).await;
+    check_checkpoints(client).await;
+    check_keys(client).await;
 }
 
 /// Checks attempts that were taken back and decisions that are kept, besides the older formats.

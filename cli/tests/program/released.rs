@@ -28,6 +28,8 @@ async fn exports_of_released_revisions_can_be_imported_and_compared() {
         ("bd513e01/export-no-acl", Acl::open()),
         ("10b30d1b/export", Acl::read_only()),
         ("10b30d1b/export-no-acl", Acl::open()),
+        ("9be6f913/export", Acl::read_only()),
+        ("9be6f913/export-no-acl", Acl::open()),
     ] {
         let file = test_file(&format!("released/stored/{name}.jsonl"));
         let exported = fs::read(file).unwrap();
@@ -51,7 +53,7 @@ async fn exports_of_released_revisions_can_be_imported_and_compared() {
 
 #[tokio::test]
 async fn null_data_and_the_counter_in_exports_of_released_revisions_are_restored() {
-    for revision in ["53683d97", "0a5a0450", "bd513e01", "10b30d1b"] {
+    for revision in ["53683d97", "0a5a0450", "bd513e01", "10b30d1b", "9be6f913"] {
         let file = test_file(&format!("released/stored/{revision}/export-numbered.jsonl"));
         let fixture = Fixture::start().await;
         fixture.run_with(&["import", "/copy"], &fs::read(file).unwrap()).await.text();
@@ -80,10 +82,26 @@ async fn imports_that_10b30d1b_has_left_unfinished_are_completed() {
     complete_imports("10b30d1b", "~ /a (acl)\n~ /c (acl)\n").await;
 }
 
+#[tokio::test]
+async fn imports_that_9be6f913_has_left_unfinished_are_completed() {
+    complete_imports("9be6f913", "~ /a (acl)\n~ /c (acl)\n").await;
+}
+
 #[cfg(unix)]
 #[tokio::test]
 async fn cooldown_that_10b30d1b_has_recorded_still_counts() {
-    let (server, _copy) = start_with_data_of("10b30d1b").await;
+    check_cooldown("10b30d1b").await;
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn cooldown_that_9be6f913_has_recorded_still_counts() {
+    check_cooldown("9be6f913").await;
+}
+
+#[cfg(unix)]
+async fn check_cooldown(revision: &str) {
+    let (server, _copy) = start_with_data_of(revision).await;
     // The run was less than a hundred years ago, and more than a millisecond.
     for (cooldown, output) in [("876000h", ""), ("1ms", "ran\n")] {
         let mut lock =
