@@ -29,6 +29,23 @@ fn is_lost<T>(outcome: &Result<T, Error>) -> bool {
     outcome.as_ref().is_err_and(|error| error.kind() == ErrorKind::ConnectionLoss)
 }
 
+#[tokio::test]
+async fn cluster_names_the_successor_of_a_leader_that_is_cut_off() {
+    let cluster = cluster(3, 0).await;
+    let (old, others) = sides(&cluster).await;
+    cluster.partition(&[old], &others);
+    assert_ne!(soon(cluster.leader()).await, old);
+}
+
+#[tokio::test]
+async fn cluster_names_a_leader_that_is_cut_off_if_it_can_have_no_successor() {
+    let cluster = cluster(3, 0).await;
+    let (old, others) = sides(&cluster).await;
+    cluster.partition(&[old], &others);
+    cluster.partition(&others[..1], &others[1..]);
+    assert_eq!(soon(cluster.leader()).await, old);
+}
+
 /// The other servers elect another leader.
 #[tokio::test]
 async fn an_isolated_leader_commits_nothing() {

@@ -17,8 +17,8 @@ const LIMIT_PARTS: u32 = 10;
 
 impl TestingCluster {
     /// Returns the number of the leader, and waits for an election if there is none. If several
-    /// servers act as leader, the one with the newest epoch is returned. If the leader is paused,
-    /// and the others can replace it, the method waits for that.
+    /// servers act as leader, the one with the newest epoch is returned. If the leader is paused
+    /// or cut off, and the others can replace it, the method waits for that.
     ///
     /// # Panics
     /// If there is no leader within the [wait limit](super::ClusterSpec::wait_limit), usually
@@ -27,13 +27,15 @@ impl TestingCluster {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn leader(&self) -> u64 {
-        let is_paused = |id| self.server(id).shared().lock().is_paused();
-        self.leader_except(|id| is_paused(id) && self.will_be_replaced(id)).await
+        self.leader_except(|id| self.will_be_replaced(id)).await
     }
 
-    /// Waits as [`leader`](Self::leader) does, but for a leader that is not about to be replaced.
-    pub(super) async fn stable_leader(&self) -> u64 {
-        self.leader_except(|id| self.will_be_replaced(id)).await
+    /// Waits as [`leader`](Self::leader) does, but also returns a leader that is cut off. The faults
+    /// of a simulation choose this server, and stored seeds depend on that choice.
+    #[cfg(feature = "simulation")]
+    pub(crate) async fn acting_leader(&self) -> u64 {
+        let is_paused = |id| self.server(id).shared().lock().is_paused();
+        self.leader_except(|id| is_paused(id) && self.will_be_replaced(id)).await
     }
 
     async fn leader_except(&self, is_skipped: impl Fn(u64) -> bool) -> u64 {

@@ -215,7 +215,7 @@ impl Injector<'_> {
     /// none of their requests is in flight. Their next requests wait for the new leader.
     async fn kill_leader(&self) {
         let cluster = self.world.cluster();
-        let leader = cluster.leader().await;
+        let leader = cluster.acting_leader().await;
 
         // The timer starts here, so the wait for the test's requests counts towards it.
         let in_flight = sleep(IN_FLIGHT);
@@ -240,7 +240,7 @@ impl Injector<'_> {
         sleep(DOWNTIME).await;
         self.world.restart(leader).await;
 
-        let new_leader = cluster.leader().await;
+        let new_leader = cluster.acting_leader().await;
         for link in &test_links {
             link.prefer(new_leader);
             link.refuse(false);

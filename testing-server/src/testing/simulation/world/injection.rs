@@ -222,7 +222,7 @@ impl World {
     /// whether the expiry has begun.
     async fn expire_newest(&self, sessions: Vec<SessionId>) -> bool {
         let cluster = self.cluster();
-        let leader = cluster.server(cluster.leader().await);
+        let leader = cluster.server(cluster.acting_leader().await);
         let Some(newest) = sessions.into_iter().rfind(|id| leader.has_session(*id)) else {
             return false;
         };
