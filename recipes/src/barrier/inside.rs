@@ -1,6 +1,7 @@
 //! `Inside`: a member that has entered a double barrier, and how it leaves together with the
 //! others.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -130,10 +131,11 @@ impl Inside {
         let round = Round { opened_at: opened_at.unwrap_or(listed_at), listed_at };
 
         // Members that are missing from this first list belong to a later round.
-        let mut inside: Vec<String> = members(&children).into_iter().map(str::to_owned).collect();
+        let mut inside: BTreeSet<String> =
+            members(&children).into_iter().map(str::to_owned).collect();
         loop {
             let mut remaining = members(&children);
-            remaining.retain(|name| inside.iter().any(|member| member == name));
+            remaining.retain(|name| inside.contains(*name));
 
             let awaited =
                 match next_leave_step(&remaining, znode::path::name(self.owned_node.path())) {
@@ -151,7 +153,7 @@ impl Inside {
 
             let was_inside = barrier.wait_for_departure(&awaited, &round).await?;
             if !was_inside {
-                inside.retain(|name| *name != awaited);
+                inside.remove(&awaited);
             }
             children = barrier.children().await?;
         }
