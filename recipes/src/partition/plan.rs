@@ -3,6 +3,7 @@
 //! and which parts are recalled.
 
 use std::collections::BTreeSet;
+use std::mem;
 use std::sync::Arc;
 
 use super::assignment::{Division, Members};
@@ -20,6 +21,11 @@ pub(super) struct Plan {
     kept: BTreeSet<Arc<str>>,
     /// The parts whose locks this member waits for. None of them is held.
     requested: BTreeSet<Arc<str>>,
+    /// The assigned parts that are neither held nor requested. The member's task asks for this set
+    /// and the next one after each grant, so they are stored, and not computed from all parts.
+    missing: BTreeSet<Arc<str>>,
+    /// The requested parts that are not assigned any more.
+    unneeded: BTreeSet<Arc<str>>,
 }
 
 impl Plan {
@@ -31,6 +37,8 @@ impl Plan {
             held: BTreeSet::new(),
             kept: BTreeSet::new(),
             requested: BTreeSet::new(),
+            missing: BTreeSet::new(),
+            unneeded: BTreeSet::new(),
         }
     }
 
@@ -62,6 +70,13 @@ impl Plan {
         // A recalled part stays recalled, unless it is assigned to this member again.
         let unassigned = self.held.difference(&assigned);
         self.kept = unassigned.filter(|part| !self.is_recalled(part)).map(Arc::clone).collect();
+        self.assign(assigned);
+    }
+
+    fn assign(&mut self, assigned: BTreeSet<Arc<str>>) {
+        let not_held = assigned.difference(&self.held);
+        self.missing = not_held.filter(|part| !self.requested.contains(*part)).cloned().collect();
+        self.unneeded = self.requested.difference(&assigned).cloned().collect();
         self.assigned = assigned;
     }
 
@@ -72,24 +87,19 @@ impl Plan {
 
     /// Records that no parts are assigned to this member any more, and recalls all that it holds.
     pub(super) fn clear_assignment(&mut self) {
-        self.assigned.clear();
+        self.assign(BTreeSet::new());
         self.kept.clear();
     }
 
     /// Returns whether this member lacks a part: the part is assigned to it, but it neither holds
     /// the part's lock nor waits for it.
     pub(super) fn needs_lock(&self) -> bool {
-        self.assigned.iter().any(|part| self.is_missing(part))
-    }
-
-    fn is_missing(&self, part: &str) -> bool {
-        !self.held.contains(part) && !self.requested.contains(part)
+        !self.missing.is_empty()
     }
 
     /// Returns the parts whose locks must be requested now, and records that they are.
     pub(super) fn request_locks(&mut self) -> Vec<Arc<str>> {
-        let missing: Vec<_> =
-            self.assigned.iter().filter(|part| self.is_missing(part)).map(Arc::clone).collect();
+        let missing = Vec::from_iter(mem::take(&mut self.missing));
         self.requested.extend(missing.iter().map(Arc::clone));
         missing
     }
@@ -97,7 +107,7 @@ impl Plan {
     /// Returns the parts whose locks are not needed any more, and records that the member stops
     /// waiting for them.
     pub(super) fn cancel_unneeded(&mut self) -> Vec<Arc<str>> {
-        let unneeded: Vec<_> = self.requested.difference(&self.assigned).map(Arc::clone).collect();
+        let unneeded = Vec::from_iter(mem::take(&mut self.unneeded));
         for part in &unneeded {
             self.requested.remove(part);
         }
@@ -108,13 +118,19 @@ impl Plan {
     /// assigned to the member any more, or if the member already holds it.
     pub(super) fn grant(&mut self, part: &Arc<str>) -> bool {
         self.requested.remove(part);
+        self.missing.remove(part);
+        self.unneeded.remove(part);
         self.assigned.contains(part) && self.held.insert(Arc::clone(part))
     }
 
     /// Records that the lock of a part was released.
     pub(super) fn record_release(&mut self, part: &str) {
-        self.held.remove(part);
         self.kept.remove(part);
+        if let Some(part) = self.held.take(part)
+            && self.assigned.contains(&part)
+        {
+            self.missing.insert(part);
+        }
     }
 }
 
@@ -244,6 +260,12 @@ mod tests {
                 let all: BTreeSet<_> =
                     model.plans.iter().flat_map(|plan| plan.held().clone()).collect();
                 prop_assert_eq!(held, all.len(), "two members hold a part");
+
+                for plan in &model.plans {
+                    let missing = &(&plan.assigned - &plan.held) - &plan.requested;
+                    prop_assert_eq!(&plan.missing, &missing);
+                    prop_assert_eq!(&plan.unneeded, &(&plan.requested - &plan.assigned));
+                }
             }
             model.settles();
             let held = model.plans.each_ref().map(|plan| plan.held().len());
