@@ -38,6 +38,7 @@ const SANS_IO: &[&str] = &[
     "recipes/src/counter/contention.rs",
     "recipes/src/leader/job/checkpoint.rs",
     "recipes/src/leader/job/clocks.rs",
+    "recipes/src/leader/job_order.rs",
     "recipes/src/lock/local_queue/callers.rs",
     "recipes/src/lock/give_up.rs",
     "recipes/src/member/member_names.rs",

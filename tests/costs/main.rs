@@ -13,6 +13,7 @@ mod bursts;
 mod calls;
 mod catalogue;
 mod members;
+mod pools;
 mod queues;
 mod throughput;
 mod waiters;

@@ -11,6 +11,7 @@ use znode::{
     AddWatchMode, Client, ErrorKind, EventType, PersistentWatcher, Supervisor, WatchUpdate,
 };
 
+use super::job_order::JobOrder;
 use super::selector::run_term;
 use super::standby::{HotStandby, Shift};
 use crate::error::LockError;
@@ -64,8 +65,7 @@ debug_fields!(ColdStandby: group, id, sessions);
 /// What an instance remembers from one search for a free job to the next.
 #[derive(Debug, Default)]
 struct Search {
-    /// The name of the job that was acquired last.
-    last_job: String,
+    order: JobOrder,
     /// The names of the jobs that this instance cannot take over. A warning was logged about each,
     /// and is not repeated at each search.
     skipped: BTreeSet<String>,
@@ -116,9 +116,15 @@ impl ColdStandby {
     /// Runs one free job after another by calling `work`, until `work` returns
     /// [`Break`](ControlFlow::Break). Waits while no job is free.
     ///
-    /// During this wait, one persistent watch reports each new job, and each instance that stops
-    /// running a job. After such an event, every waiting instance reads the list of jobs once. If a
-    /// permanent error, such as `NoAuth`, prevents this instance from acquiring a job or from
+    /// The instance tries the jobs in the order of their names, and begins after the one that it
+    /// has run last. If the first job that it tries in a session is taken, it goes on at a random
+    /// place, so that instances that start together do not race for each job.
+    ///
+    /// While the instance waits, one persistent watch reports each new job, and each instance that
+    /// stops running a job. After such an event, every waiting instance reads the list of jobs
+    /// once. An instance that runs a job has no such watch.
+    ///
+    /// If a permanent error, such as `NoAuth`, prevents this instance from acquiring a job or from
     /// reading its checkpoint, the instance skips this job, and logs one warning.
     ///
     /// # Errors
@@ -163,27 +169,46 @@ impl ColdStandby {
         let client = session.without_deadline();
         znode::path::validate(&self.group).map_err(LockError::invalid_path)?;
 
-        // The watch is set before the first search, so that no change is missed.
-        let mut changes = self.watch(&client).await?;
-        let mut search = Search::default();
-        let mut refusals = Refusals::<LockError>::new();
+        // A server that refuses the watch must fail the call now, and not when the instance first
+        // has to wait.
+        drop(self.watch(&client).await?);
 
+        let mut search = Search::default();
         loop {
-            if let Some((job, guard)) = self.acquire_free_job(session, &mut search).await? {
-                // Success resets the backoff.
-                refusals = Refusals::new();
-                let outcome = run_term(guard, None, |term| job.run_shift(term, &mut work)).await?;
-                if let Some(result) = outcome {
-                    return result;
-                }
-            } else {
-                // No event reports that a quota or a permission has changed. So skipped jobs are
-                // tried again after a backoff.
-                tokio::select! {
-                    biased;
-                    changed = self.wait_for_free_job(&client, &mut changes) => changed?,
-                    () = refusals.back_off(&client), if !search.skipped.is_empty() => {}
-                }
+            let (job, guard) = self.acquire_next_job(session, &mut search).await?;
+            let outcome = run_term(guard, None, |term| job.run_shift(term, &mut work)).await?;
+            if let Some(result) = outcome {
+                return result;
+            }
+        }
+    }
+
+    /// Acquires a job, and waits for one if none is free. The watch exists only during this wait,
+    /// because it reports each attempt and each checkpoint of all other instances.
+    async fn acquire_next_job(
+        &self,
+        session: &Client,
+        search: &mut Search,
+    ) -> Result<(HotStandby, Guard), LockError> {
+        if let Some(acquired) = self.acquire_free_job(session, search).await? {
+            return Ok(acquired);
+        }
+
+        let client = session.without_deadline();
+        let mut changes = self.watch(&client).await?;
+        let mut refusals = Refusals::<LockError>::new();
+        loop {
+            // A job may have become free before the watch was set, so a search comes first.
+            if let Some(acquired) = self.acquire_free_job(session, search).await? {
+                return Ok(acquired);
+            }
+
+            // No event reports that a quota or a permission has changed. So skipped jobs are tried
+            // again after a backoff.
+            tokio::select! {
+                biased;
+                changed = self.wait_for_free_job(&client, &mut changes) => changed?,
+                () = refusals.back_off(&client), if !search.skipped.is_empty() => {}
             }
         }
     }
@@ -204,11 +229,8 @@ impl ColdStandby {
         // Forget the skipped jobs that were deleted.
         search.skipped.retain(|name| names.binary_search(name).is_ok());
 
-        // Round-robin: begin after the job that was acquired last, so that each job has its turn.
-        let start = names.partition_point(|name| *name <= search.last_job);
-        names.rotate_left(start);
-
-        for name in names {
+        search.order.begin_search(names);
+        while let Some(name) = search.order.next_job() {
             let path = znode::path::join(&self.group, &name);
             let job = HotStandby::new(session, path.clone())
                 .with_options(self.options.clone())
@@ -217,11 +239,12 @@ impl ColdStandby {
             match job.try_acquire(client).await {
                 Ok(Some(guard)) => {
                     search.skipped.remove(&name);
-                    search.last_job = name;
+                    search.order.record_acquired(name);
                     return Ok(Some((job, guard)));
                 }
                 Ok(None) => {
                     search.skipped.remove(&name);
+                    search.order.record_taken(|| client.random());
                 }
                 Err(error) if error.is_session_over() => return Err(error),
                 // A temporary error. No event reports when this job can be acquired, so the caller

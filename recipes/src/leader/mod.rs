@@ -26,6 +26,7 @@ mod cold_standby;
 mod election;
 mod events;
 mod job;
+mod job_order;
 mod latch;
 mod participant;
 mod selector;

@@ -186,7 +186,8 @@ async fn idle_workers_create_no_nodes_while_all_pieces_of_work_are_taken() {
     let held = soon(shifts.recv()).await.unwrap();
     let (idle, wire) = fixture.connect_wired().await;
     let _idle = [worker(&idle, "idle", shift_sender.clone()), worker(&idle, "idle", shift_sender)];
-    wire.until(OpCode::GetChildren, 4).await;
+    // Each worker searches twice, with two requests.
+    wire.until(OpCode::GetChildren, 8).await;
     soon(idle.sync("/")).await.unwrap();
     let creates = wire.count(OpCode::Create2);
     assert_eq!(creates, 0, "an idle worker became a contender for a piece that is taken");
@@ -195,6 +196,30 @@ async fn idle_workers_create_no_nodes_while_all_pieces_of_work_are_taken() {
     assert_eq!(wire.count(OpCode::Create2), 0);
     drop(held.2);
     assert_eq!(soon(shifts.recv()).await.unwrap().1.path(), "/group/a");
+}
+
+/// The piece becomes free after the worker has searched without a watch, and before it has one.
+#[tokio::test]
+async fn worker_finds_a_piece_of_work_that_becomes_free_before_it_watches() {
+    let fixture = Fixture::start().await;
+    let admin = fixture.connect().await;
+    for path in ["/group", "/group/a"] {
+        soon(admin.create(path, "", CreateMode::Persistent)).await.unwrap();
+    }
+    let (client, wire) = fixture.connect_wired().await;
+    let (shift_sender, mut shifts) = unbounded_channel();
+    let _worker = worker(&client, "one", shift_sender);
+    let (_, first, _end) = soon(shifts.recv()).await.unwrap();
+    soon(client.sync("/")).await.unwrap();
+    assert!(!fixture.watched().await.iter().any(|path| path.ends_with("/group")));
+
+    wire.cut_before_arrival(OpCode::AddWatch);
+    wire.refuse();
+    soon(admin.delete_all(first.path())).await.unwrap();
+    state_is(&client, State::Suspect).await;
+    soon(admin.create("/group/b", "", CreateMode::Persistent)).await.unwrap();
+    wire.admit();
+    assert_eq!(soon(shifts.recv()).await.unwrap().1.path(), "/group/b");
 }
 
 /// If the piece ended its worker with an error, it would do the same to the next one. The worker
@@ -289,7 +314,8 @@ async fn waiting_worker_sets_a_removed_watch_again() {
     let (idle, wire) = fixture.connect_wired().await;
     let (shift_sender, mut shifts) = unbounded_channel();
     let _idle = worker(&idle, "idle", shift_sender);
-    wire.until(OpCode::GetChildren, 1).await;
+    // The second search follows the watch.
+    wire.until(OpCode::GetChildren, 2).await;
     for cut in [Wire::cut_before_arrival as fn(&Wire, OpCode), Wire::cut_before_reply] {
         cut(&wire, OpCode::AddWatch);
         let (attempts, looks) = (wire.attempts(), wire.count(OpCode::GetChildren));
@@ -307,7 +333,7 @@ async fn a_waiting_worker_returns_an_error_when_its_session_ends() {
     let (client, wire) = fixture.connect_wired().await;
     let group = ColdStandby::new(&client, "/group");
     let waiting = spawn(group.run(|_| async { ControlFlow::Break(()) }));
-    wire.until(OpCode::AddWatch, 1).await;
+    wire.until(OpCode::GetChildren, 2).await;
     fixture.end_session(&client, &wire).await;
     assert!(soon(waiting).await.unwrap().unwrap_err().is_session_over());
 }
