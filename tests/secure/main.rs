@@ -14,6 +14,7 @@
 //! | `reload` | certificates that are replaced while the server runs |
 //! | `sasl` | authentication by SASL, without sending the password |
 //! | `secrets`, `traced` | secrets in logs and errors; requests in logs and metrics |
+//! | `server_names` | the name that a client sends in its handshake |
 //! | `silent_peers` | what a server logs about clients and other servers that do not answer |
 //! | `spans` | the spans of operations and recipes |
 //! | `stores` | formats of certificates and keys for servers, including Java's |
@@ -32,6 +33,7 @@ mod readme;
 mod reload;
 mod sasl;
 mod secrets;
+mod server_names;
 mod silent_peers;
 mod spans;
 mod stores;

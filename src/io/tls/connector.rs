@@ -99,11 +99,14 @@ impl TlsConnector {
             Some(name) => Ok(name.clone()),
             None => parse_name(host.configured_name()),
         };
+        // Java ends the handshake if the indicated name has an underscore, as the hosts of Docker
+        // Compose do. A name that the user has set is always sent, because a proxy may route by it.
+        let sends_name = self.server_name.is_some() || !host.configured_name().contains('_');
 
         Box::pin(async move {
             let name = name.map_err(|error| error.with_host(&host))?;
             let settings = loader.settings().await;
-            let (config, explanation) = settings.for_connection();
+            let (config, explanation) = settings.for_connection(sends_name);
             let identity = settings.identity;
 
             let stream = below.await?;

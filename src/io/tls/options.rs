@@ -148,6 +148,10 @@ impl TlsOptions {
     /// their host names. The client also sends this name in the handshake (SNI). Use it if servers
     /// are reached by IP addresses or through a tunnel, or if they share one certificate.
     ///
+    /// Without this option, the client sends the host name, unless that contains an underscore:
+    /// Java refuses such a name in the handshake. If a proxy routes by a name with an underscore,
+    /// set it here.
+    ///
     /// If the name is not valid, connecting fails with
     /// [`InvalidName`](crate::TlsFault::InvalidName).
     ///

@@ -21,16 +21,18 @@ pub(super) struct Settings {
 
 impl Settings {
     /// Returns the configuration for one connection, and the place where its verifier stores an
-    /// explanation if it refuses the server.
-    pub(super) fn for_connection(&self) -> (Arc<ClientConfig>, Explanation) {
+    /// explanation if it refuses the server. Without `sends_name`, the handshake has no server name
+    /// indication (SNI).
+    pub(super) fn for_connection(&self, sends_name: bool) -> (Arc<ClientConfig>, Explanation) {
+        let mut config = ClientConfig::clone(&self.config);
+        config.enable_sni &= sends_name;
         let Some(trust) = &self.trust else {
-            return (Arc::clone(&self.config), Explanation::default());
+            return (Arc::new(config), Explanation::default());
         };
 
         // Each connection has its own verifier, so that it gets its own explanation.
         let verifier = Verifier::new(Arc::clone(trust), true);
         let explanation = Arc::clone(&verifier.explanation);
-        let mut config = ClientConfig::clone(&self.config);
         config.dangerous().set_certificate_verifier(Arc::new(verifier));
         (Arc::new(config), explanation)
     }
