@@ -443,7 +443,7 @@ async fn is_any_reachable(client: &Client, hosts: &[HostPort]) -> bool {
             if is_reachable { Ok(()) } else { Err(()) }
         }
     });
-    first_success(probes).await == Some(Ok(()))
+    first_success(probes).await.is_ok()
 }
 
 /// Logs the failed lookup of a host name, but only once until a lookup succeeds. `is_failing` says

@@ -11,6 +11,7 @@ mod abort_on_drop;
 mod attempt;
 mod batching;
 mod clock;
+mod dial;
 pub mod event_queue;
 mod framing;
 mod handover;

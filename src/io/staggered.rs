@@ -11,16 +11,16 @@ const STAGGER: Duration = Duration::from_millis(250);
 
 /// Runs several attempts, returns the first success, and drops the other attempts. Each attempt
 /// starts when another one has failed, or 250 ms after the one before it. If all attempts fail,
-/// returns the error of the one that failed last. If there are no attempts, returns `None`.
+/// returns their errors, in the order in which they have failed.
 pub(crate) async fn first_success<T, E, F>(
     attempts: impl IntoIterator<Item = F>,
-) -> Option<Result<T, E>>
+) -> Result<T, Vec<E>>
 where
     F: Future<Output = Result<T, E>>,
 {
     let mut waiting = attempts.into_iter().peekable();
     let mut running = FuturesUnordered::new();
-    let mut last_error = None;
+    let mut errors = Vec::new();
     loop {
         if let Some(attempt) = waiting.next() {
             running.push(attempt);
@@ -32,10 +32,10 @@ where
             () = tokio::time::sleep(STAGGER), if waiting.peek().is_some() => continue,
         };
         match ended {
-            Some(Ok(success)) => return Some(Ok(success)),
-            Some(Err(error)) => last_error = Some(Err(error)),
+            Some(Ok(success)) => return Ok(success),
+            Some(Err(error)) => errors.push(error),
             // No attempt is running, and none is left to start.
-            None => return last_error,
+            None => return Err(errors),
         }
     }
 }
@@ -58,8 +58,8 @@ mod tests {
             }
         };
         let first = timeout(2 * STAGGER, first_success((0..4).map(attempt)));
-        assert_eq!(first.await, Ok(Some(Ok(2))));
-        assert_eq!(first_success([attempt(1)]).await, Some(Err("refused")));
-        assert_eq!(first_success((0..0).map(attempt)).await, None);
+        assert_eq!(first.await, Ok(Ok(2)));
+        assert_eq!(first_success([attempt(1)]).await, Err(vec!["refused"]));
+        assert_eq!(first_success((0..0).map(attempt)).await, Err(vec![]));
     }
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::staggered::first_success;
+use super::dial::dial;
 use super::system_resolver;
 use super::transport::{Connecting, Connector, Resolving, Transport};
 use crate::hosts::connect_string::HostPort;
@@ -52,29 +52,10 @@ impl Connector for TcpConnector {
 
     fn connect_to(&self, _: &HostPort, addresses: Vec<SocketAddr>) -> Connecting {
         Box::pin(async move {
-            let attempts = addresses.into_iter().map(TcpStream::connect);
-            let Some(connected) = first_success(attempts).await else {
-                let message = "the server's name has no address";
-                return Err(io::Error::new(io::ErrorKind::NotFound, message));
-            };
-
-            let stream = connected.map_err(explain_connect_error)?;
+            let stream = dial(addresses).await?;
             stream.set_nodelay(true)?;
             Ok(Box::new(Socket { in_runtime: Some(stream), detached: None }) as Box<dyn Transport>)
         })
-    }
-}
-
-/// Adds an explanation to the error "No space left on device", which is not about a disk here.
-fn explain_connect_error(error: io::Error) -> io::Error {
-    match error.kind() {
-        io::ErrorKind::StorageFull => io::Error::new(
-            error.kind(),
-            format!(
-                "{error}: too many sockets for epoll; raise /proc/sys/fs/epoll/max_user_watches"
-            ),
-        ),
-        _ => error,
     }
 }
 

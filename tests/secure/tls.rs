@@ -283,7 +283,7 @@ async fn error_suggests_that_the_port_does_not_use_tls() {
     let options = options.connect_timeout(Duration::from_secs(1));
     let error = soon(options.connect(&plain)).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::ConnectTimeout);
-    for part in [&plain[..], "does not use TLS", "secureClientPort"] {
+    for part in [&plain[..], "does not use TLS", "secureClientPort", "a proxy"] {
         assert!(error.to_string().contains(part), "{part:?} is missing: {error}");
     }
 }

@@ -49,7 +49,8 @@ pub(super) fn explain_closed_handshake(error: io::Error) -> io::Error {
         | io::ErrorKind::BrokenPipe => io::Error::new(
             error.kind(),
             "the server closed the connection during the TLS handshake; \
-             perhaps this port does not use TLS: connect to the server's secureClientPort",
+             perhaps it is a proxy whose servers are down, or this port does not use TLS: connect \
+             to the server's secureClientPort",
         ),
         _ => error,
     }
