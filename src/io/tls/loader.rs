@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustls::client::Resumption;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -16,7 +17,7 @@ use super::options::TlsOptions;
 use super::provider;
 use super::settings::Settings;
 use super::trust::Trust;
-use super::verifier::TrustAnyServer;
+use super::verifier::{TrustAnyServer, Verifier};
 use crate::error::tls::{TlsError, TlsFault};
 
 /// How long a connection waits while another one reads the files. After that, the disk probably
@@ -180,12 +181,18 @@ impl Stores {
 
     fn settings(&self) -> Result<Settings, TlsError> {
         let algorithms = self.provider.signature_verification_algorithms;
-        // `Settings::for_connection` replaces this verifier, unless every server is trusted.
+        let trust =
+            if self.trusts_any_server { None } else { Some(Arc::new(self.trust(algorithms)?)) };
+        let verifier: Arc<dyn ServerCertVerifier> = match &trust {
+            Some(trust) => Arc::new(Verifier::new(Arc::clone(trust), true)),
+            None => Arc::new(TrustAnyServer(algorithms)),
+        };
+
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(TrustAnyServer(algorithms)));
+            .with_custom_certificate_verifier(verifier);
         let mut config = match &self.identity {
             None => builder.with_no_client_auth(),
             Some(loaded) => {
@@ -197,8 +204,6 @@ impl Stores {
         // A server that resumes a session shows no certificate, though it may have expired.
         config.resumption = Resumption::disabled();
 
-        let trust =
-            if self.trusts_any_server { None } else { Some(Arc::new(self.trust(algorithms)?)) };
         let identity = self.identity.as_ref().map(|loaded| Arc::clone(&loaded.value));
         Ok(Settings { config: Arc::new(config), trust, identity })
     }
@@ -290,5 +295,22 @@ impl Change {
                 "cannot use changed certificates; continuing with the previous ones"
             ),
         }
+    }
+}
+
+#[cfg(all(test, not(feature = "tls-installed-provider")))]
+mod tests {
+    use super::*;
+
+    /// Each connection replaces the verifier, but its safety must not depend on that.
+    #[test]
+    fn shared_configuration_trusts_any_server_only_on_request() {
+        // rustls shows the verifier of a configuration only in its `Debug` output.
+        let trusts_any_server = |options: TlsOptions| {
+            let loader = Loader::new(&options).unwrap();
+            format!("{:?}", loader.current().config).contains("TrustAnyServer")
+        };
+        assert!(!trusts_any_server(TlsOptions::new()));
+        assert!(trusts_any_server(TlsOptions::new().dangerous_trust_any_server()));
     }
 }
