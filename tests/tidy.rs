@@ -81,11 +81,12 @@ const NEEDS_RUNTIME: [&str; 9] = [
 ];
 
 /// Files that implement `Client::runtime`, or whose futures run only in tasks of the client.
-const HAS_RUNTIME: [&str; 13] = [
+const HAS_RUNTIME: [&str; 14] = [
     "src/io/abort_on_drop.rs",
     "src/io/batching.rs",
     "src/io/clock.rs",
     "src/io/dial.rs",
+    "src/io/file_reads.rs",
     "src/io/timer.rs",
     "src/io/own_thread.rs",
     "src/io/runtime.rs",

@@ -496,7 +496,7 @@ fn server_list(names: &[HostPort], known: &[Vec<HostPort>]) -> Vec<HostPort> {
 }
 
 async fn read_hosts_file(runtime: &Runtime, path: PathBuf) -> io::Result<Vec<HostPort>> {
-    let text = runtime.spawn_blocking(move || crate::limited_file::read_text(&path)).await??;
+    let text = runtime.read_files(move || crate::limited_file::read_text(&path)).await??;
     let list: ConnectString = text.trim().parse().map_err(io::Error::other)?;
     Ok(list.hosts().to_vec())
 }

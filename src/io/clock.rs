@@ -42,3 +42,35 @@ pub(super) fn now_in(runtime: &Handle) -> Instant {
     };
     Instant::now()
 }
+
+/// Returns whether a test has paused the clock of a runtime. tokio does not tell, so this function
+/// checks whether that clock stands still while the real one advances.
+#[expect(clippy::disallowed_methods, reason = "this is the shell's clock")]
+pub(super) fn is_paused(runtime: &Handle) -> bool {
+    /// Enough for a real clock that advances only every few milliseconds. Most need one reading.
+    const READINGS_MAX: u32 = 1_000_000;
+
+    let before = now_in(runtime);
+    let real_before = std::time::Instant::now();
+    for _ in 0..READINGS_MAX {
+        if std::time::Instant::now() > real_before {
+            break;
+        }
+    }
+    now_in(runtime) == before
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_paused_clock_counts_as_paused() {
+        let runtime = Handle::current();
+        assert!((0..1000).all(|_| !is_paused(&runtime)));
+        tokio::time::pause();
+        assert!((0..1000).all(|_| is_paused(&runtime)));
+        tokio::time::resume();
+        assert!((0..1000).all(|_| !is_paused(&runtime)));
+    }
+}

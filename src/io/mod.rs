@@ -13,6 +13,7 @@ mod batching;
 mod clock;
 mod dial;
 pub mod event_queue;
+mod file_reads;
 mod framing;
 mod handover;
 pub(crate) mod last_step;

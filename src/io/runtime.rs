@@ -16,6 +16,7 @@ use tokio::time::Instant;
 
 use super::abort_on_drop::AbortOnDrop;
 use super::clock::now_in;
+use super::file_reads::read_files;
 use super::own_thread::{OwnThread, Owner, RunningSession};
 use super::shared::Shared;
 use super::task::boxed_task;
@@ -144,12 +145,15 @@ impl Runtime {
         });
     }
 
-    /// Runs a function that may block.
-    pub(crate) fn spawn_blocking<T: Send + 'static>(
+    /// Calls a function that reads files, on another thread.
+    ///
+    /// # Errors
+    /// No thread can be started, or the function has panicked.
+    pub(crate) async fn read_files<T: Send + 'static>(
         &self,
-        function: impl FnOnce() -> T + Send + 'static,
-    ) -> JoinHandle<T> {
-        self.0.handle.spawn_blocking(function)
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> io::Result<T> {
+        read_files(&self.0.handle, read).await
     }
 
     /// Creates the owner that the application's handles share, if the client has its own thread.

@@ -35,11 +35,14 @@ impl Threads {
     ) -> io::Result<T> {
         let permit = self.permits.acquire().await.map_err(io::Error::other)?;
         let (sender, receiver) = oneshot::channel();
-        thread::Builder::new().name(self.name.to_owned()).spawn(move || {
+        let started = thread::Builder::new().name(self.name.to_owned()).spawn(move || {
             // The receiver was dropped if the result is not wanted any more.
             let _ = sender.send(function());
             drop(permit);
-        })?;
+        });
+        if let Err(error) = started {
+            return Err(io::Error::new(error.kind(), format!("cannot start a thread: {error}")));
+        }
 
         // The thread drops the sender without a result only if the function panics.
         receiver.await.map_err(|_| io::Error::other(format!("a {} thread has panicked", self.name)))

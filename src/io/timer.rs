@@ -5,8 +5,9 @@
 //! [that is safe](Runtime::with_timers), which is the usual case. Other callers wait for a task in
 //! the client's runtime, and for a thread that all clients share.
 
+use std::future::pending;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Once, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -95,13 +96,15 @@ async fn wait_indirectly(runtime: Runtime, deadline: Instant) {
     let mut task = runtime.spawn_owned(async move { sleep_until(deadline).await });
     // The task does not run while its runtime is idle or blocked.
     let on_shared_thread = async {
-        loop {
-            let has_slept = sleep_in_real_time(time_left()).await;
-            // Time may be left if the runtime's clock is paused.
-            if !has_slept || time_left().is_zero() {
-                break;
+        // Time may be left after a sleep if the runtime's clock is paused.
+        while sleep_in_real_time(time_left()).await {
+            if time_left().is_zero() {
+                return;
             }
         }
+        // Without the thread, only the task ends the wait. A timer that fired early would skip a
+        // backoff, or the delay of a lock.
+        pending::<()>().await;
     };
 
     let has_runtime_stopped = tokio::select! {
@@ -109,15 +112,17 @@ async fn wait_indirectly(runtime: Runtime, deadline: Instant) {
         ended = &mut task => ended.is_err(),
         () = on_shared_thread, if !runtime.is_current() => false,
     };
+    // The session has ended with its runtime, so it is harmless if this returns at once.
     if has_runtime_stopped {
         sleep_in_real_time(time_left()).await;
     }
 }
 
 /// Waits on the thread that all clients share. Returns `false` at once if the operating system
-/// refuses to start it, because a caller must not wait longer than it has allowed.
+/// refuses to start it.
 async fn sleep_in_real_time(duration: Duration) -> bool {
     static SHARED: OnceLock<Arc<OwnThread>> = OnceLock::new();
+    static WARNING: Once = Once::new();
 
     let thread = match SHARED.get() {
         Some(thread) => thread,
@@ -125,7 +130,9 @@ async fn sleep_in_real_time(duration: Duration) -> bool {
             // If another caller was faster, this thread is dropped, and ends.
             Ok(thread) => SHARED.get_or_init(|| thread),
             Err(error) => {
-                tracing::error!(%error, "cannot start a thread for the timers of this caller");
+                let message = "cannot start a thread for timers; timeouts pass only while the \
+                               client's tokio runtime runs";
+                WARNING.call_once(|| tracing::warn!(%error, "{message}"));
                 return false;
             }
         },

@@ -9,6 +9,7 @@
 //! | `frozen_server` | clients that leave a frozen follower of Apache's ensemble |
 //! | `java_client` | the certificates that Java's client accepts |
 //! | `key_stores` | formats of certificates and keys for clients, and files that change |
+//! | `paused_files` | files that a client reads while the clock is paused |
 //! | `program_end` | locks of programs that end without closing their client |
 //! | `readme` | a client as `docs/tls.md` shows it |
 //! | `reload` | certificates that are replaced while the server runs |
@@ -18,6 +19,7 @@
 //! | `silent_peers` | what a server logs about clients and other servers that do not answer |
 //! | `spans` | the spans of operations and recipes |
 //! | `stores` | formats of certificates and keys for servers, including Java's |
+//! | `thread_limit` | clients in a process that can start no thread |
 //! | `tls` | connections by TLS |
 //! | `x509` | authentication by client certificates |
 #![allow(clippy::unwrap_used, reason = "a failed unwrap fails the test and names its line")]
@@ -28,6 +30,7 @@ mod fixture;
 mod frozen_server;
 mod java_client;
 mod key_stores;
+mod paused_files;
 mod program_end;
 mod readme;
 mod reload;
@@ -37,6 +40,8 @@ mod server_names;
 mod silent_peers;
 mod spans;
 mod stores;
+#[cfg(target_os = "linux")]
+mod thread_limit;
 mod tls;
 mod traced;
 mod x509;

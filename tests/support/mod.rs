@@ -15,6 +15,8 @@ mod recorded;
 mod server;
 pub mod service;
 pub mod short_programs;
+#[cfg(target_os = "linux")]
+mod threads;
 mod transaction_log;
 mod waiting;
 mod wire;
@@ -31,6 +33,8 @@ pub use raw::Raw;
 #[cfg(feature = "metrics")]
 pub use recorded::Recorded;
 pub use server::Ours;
+#[cfg(target_os = "linux")]
+pub use threads::with_thread_limit;
 pub use transaction_log::longest_transaction;
 pub use waiting::{
     GUARD, Soon, Task, drop_at, ignore_stalls, in_time, is_pending, reach, soon, spawn,

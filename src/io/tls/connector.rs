@@ -57,24 +57,16 @@ impl TlsConnector {
     /// Creates a connector like [`new`](Self::new), but reads files on another thread, so that the
     /// task is not blocked.
     pub(crate) async fn load(options: TlsOptions, runtime: &Runtime) -> Result<Self, TlsError> {
-        // Stores in memory are parsed without blocking.
-        if !options.can_change() {
+        // Later sessions of a supervisor need no thread here, and neither do stores in memory.
+        if options.is_loaded() || !options.can_change() {
             return Self::new(&options);
         }
 
-        match runtime.spawn_blocking(move || Self::new(&options)).await {
-            Ok(loaded) => loaded,
-            Err(join_error) => {
-                let explanation = if join_error.is_cancelled() {
-                    "the tokio runtime is shutting down"
-                } else {
-                    "the task that reads the files has panicked"
-                };
-                Err(TlsError::new(TlsFault::InvalidOptions)
-                    .with_explanation(explanation.to_owned())
-                    .caused_by(join_error))
-            }
-        }
+        runtime.read_files(move || Self::new(&options)).await.map_err(|error| {
+            TlsError::new(TlsFault::InvalidOptions)
+                .with_explanation(format!("cannot read the files: {error}"))
+                .caused_by(error)
+        })?
     }
 
     /// Uses the connector `below`, instead of TCP, to establish the connections that TLS encrypts.

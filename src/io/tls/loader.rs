@@ -1,7 +1,7 @@
 //! Creates the settings of TLS connections from the user's options, and creates them again when a
 //! file has changed.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
+use tokio::runtime::Handle;
 
 use super::key_store::{Content, KeyStore};
 use super::options::TlsOptions;
@@ -19,6 +20,7 @@ use super::settings::Settings;
 use super::trust::Trust;
 use super::verifier::{TrustAnyServer, Verifier};
 use crate::error::tls::{TlsError, TlsFault};
+use crate::io::file_reads::read_files;
 
 /// How long a connection waits while another one reads the files. After that, the disk probably
 /// hangs, and the connection uses the current settings.
@@ -31,6 +33,8 @@ pub(super) struct Loader {
     files: Option<Arc<tokio::sync::Mutex<Stores>>>,
     /// How often a connection has begun to read the files.
     reads_begun: AtomicU64,
+    /// Whether the newest read has got no thread. Only the first of such reads is logged.
+    is_failing: AtomicBool,
 }
 
 /// All stores of certificates and keys in the user's options, with the newest usable content of
@@ -68,18 +72,21 @@ impl Loader {
     pub(super) fn new(options: &TlsOptions) -> Result<Self, TlsError> {
         if let Some(config) = &options.custom_config {
             let settings = Settings { config: Arc::clone(config), trust: None, identity: None };
-            let current = Mutex::new(settings);
-            return Ok(Self { current, files: None, reads_begun: AtomicU64::new(0) });
+            return Ok(Self::with_settings(settings, None));
         }
 
         let stores = Stores::read(options)?;
-        let current = Mutex::new(stores.settings()?);
-        let files = if options.can_change() {
-            Some(Arc::new(tokio::sync::Mutex::new(stores)))
-        } else {
-            None
-        };
-        Ok(Self { current, files, reads_begun: AtomicU64::new(0) })
+        let settings = stores.settings()?;
+        Ok(Self::with_settings(settings, options.can_change().then_some(stores)))
+    }
+
+    fn with_settings(settings: Settings, files: Option<Stores>) -> Self {
+        Self {
+            current: Mutex::new(settings),
+            files: files.map(|stores| Arc::new(tokio::sync::Mutex::new(stores))),
+            reads_begun: AtomicU64::new(0),
+            is_failing: AtomicBool::new(false),
+        }
     }
 
     /// Returns the settings for a new connection. Before that, reads the files again if they have
@@ -107,10 +114,16 @@ impl Loader {
         self.reads_begun.fetch_add(1, Ordering::SeqCst);
 
         let loader = Arc::clone(self);
-        // It fails only if the runtime stops, and then there is no connection.
-        let changes = tokio::task::spawn_blocking(move || loader.refresh(&mut stores)).await;
-        for change in changes.unwrap_or_default() {
-            change.log();
+        let read = read_files(&Handle::current(), move || loader.refresh(&mut stores)).await;
+
+        let was_failing = self.is_failing.swap(read.is_err(), Ordering::SeqCst);
+        match read {
+            Ok(changes) => changes.iter().for_each(Change::log),
+            Err(_) if was_failing => {}
+            Err(error) => tracing::warn!(
+                %error,
+                "cannot check whether certificates have changed; continuing with the previous ones"
+            ),
         }
     }
 

@@ -228,6 +228,11 @@ impl TlsOptions {
         self.trusts_system() || stores.any(KeyStore::has_files)
     }
 
+    /// Returns whether these options, or a copy of them, have read their stores.
+    pub(super) fn is_loaded(&self) -> bool {
+        self.loader.get().is_some()
+    }
+
     pub(super) fn trusts_system(&self) -> bool {
         #[cfg(any(feature = "tls-system-roots", feature = "tls-installed-provider"))]
         return self.system_roots;
