@@ -13,6 +13,8 @@ mod program;
 mod reconfig;
 mod refused_clients;
 mod start;
+#[cfg(target_os = "linux")]
+mod thread_limit;
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};

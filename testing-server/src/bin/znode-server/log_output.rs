@@ -57,7 +57,10 @@ impl LogOutput {
         let lines = Arc::clone(&queue);
         std::thread::Builder::new()
             .name("znode-log".to_owned())
-            .spawn(move || lines.write_to(output, lost))?;
+            .spawn(move || lines.write_to(output, lost))
+            .map_err(|error| {
+                io::Error::new(error.kind(), format!("cannot start a thread for the log: {error}"))
+            })?;
         Ok(Self { queue, line_wait })
     }
 

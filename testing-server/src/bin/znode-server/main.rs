@@ -10,6 +10,7 @@ mod log;
 mod log_output;
 mod open_files;
 mod pid_file;
+mod runtime;
 mod serve;
 mod standard_input;
 mod system_properties;

@@ -1,10 +1,10 @@
 //! Runs servers until a signal or the end of standard input stops them.
 
-use std::io;
 use std::path::Path;
+use std::{io, thread};
 
-use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::task::spawn_blocking;
+use tokio::runtime::{Handle, Runtime};
+use tokio::sync::oneshot;
 use znode_testing::{ClusterSpec, Config, InstanceSpec, TestingCluster, TestingServer};
 
 use super::ending::Ending;
@@ -76,10 +76,8 @@ async fn serve(spec: InstanceSpec, data_dir: Option<&Path>) -> io::Result<()> {
     };
     let listens_everywhere =
         spec.plain_address().is_some_and(|address| address.ip().is_unspecified());
-    // Loading the data can take minutes, and blocks a thread. A signal must be noticed meanwhile.
-    let start = move || Handle::current().block_on(TestingServer::start_with(spec));
     let server = tokio::select! {
-        started = spawn_blocking(start) => started??,
+        started = start_on_thread(spec) => started?,
         reason = ending.wait() => {
             tracing::info!(reason, "stopping before the server has loaded its data");
             return Ok(());
@@ -106,10 +104,26 @@ async fn serve(spec: InstanceSpec, data_dir: Option<&Path>) -> io::Result<()> {
     Ok(())
 }
 
+/// Starts a server on another thread. Loading the data can take minutes, and a signal must be
+/// noticed meanwhile.
+async fn start_on_thread(spec: InstanceSpec) -> io::Result<TestingServer> {
+    let runtime = Handle::current();
+    let (sender, started) = oneshot::channel();
+    let start = move || {
+        // The receiver was dropped if a signal has come first.
+        let _ = sender.send(runtime.block_on(TestingServer::start_with(spec)));
+    };
+
+    thread::Builder::new().name("znode-start".to_owned()).spawn(start).map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot start a thread to load the data: {error}"))
+    })?;
+    started.await.map_err(|_| io::Error::other("the thread that loads the data has panicked"))?
+}
+
 /// Creates the runtime of the servers, after this process may open as many files as possible.
 fn runtime() -> io::Result<Runtime> {
     open_files::raise_limit();
-    Builder::new_multi_thread().enable_all().build()
+    super::runtime::build()
 }
 
 /// Logs the addresses of the other ports: some may have been chosen by the system.

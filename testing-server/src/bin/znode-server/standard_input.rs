@@ -20,11 +20,14 @@ pub(super) fn ended() -> io::Result<Option<oneshot::Receiver<()>>> {
         return Ok(None);
     }
     let (tell, ended) = oneshot::channel();
-    std::thread::Builder::new().spawn(move || {
+    let started = std::thread::Builder::new().spawn(move || {
         // An input that cannot be read any more has ended.
         let _ = io::copy(&mut io::stdin().lock(), &mut io::sink());
         // The server may have stopped before.
         let _ = tell.send(());
+    });
+    started.map_err(|error| {
+        io::Error::new(error.kind(), format!("cannot start a thread for standard input: {error}"))
     })?;
     Ok(Some(ended))
 }

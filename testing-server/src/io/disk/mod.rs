@@ -288,13 +288,15 @@ impl Disk {
         );
         let dirs = [options.data_dir.clone(), options.log_dir.clone()];
         let writer = Writer::new(options, Arc::clone(&queue), shared);
-        let thread =
-            std::thread::Builder::new().name("znode-disk".to_owned()).spawn(move || {
-                writer.run();
-                drop(lock);
-                // The receiver may be dropped already.
-                let _ = report_ended.send(());
-            })?;
+        let thread = std::thread::Builder::new().name("znode-disk".to_owned()).spawn(move || {
+            writer.run();
+            drop(lock);
+            // The receiver may be dropped already.
+            let _ = report_ended.send(());
+        });
+        let thread = thread.map_err(|error| {
+            io::Error::new(error.kind(), format!("cannot start a thread for the disk: {error}"))
+        })?;
         Ok(Self {
             queue,
             needs_wake: false,
