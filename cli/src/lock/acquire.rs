@@ -35,6 +35,14 @@ const NOTICE: Duration = Duration::from_millis(300);
 const HOLDERS_SHOWN: usize = 5;
 const NAME_LEN_SHOWN: usize = 200;
 
+/// The earlier attempts of a job that outlasts outages.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Attempts {
+    /// When the first attempt has begun.
+    pub(super) began_at: Moment,
+    pub(super) failed: u32,
+}
+
 /// A lock that was acquired, with its session.
 pub(super) struct Acquired {
     pub(super) client: Client,
@@ -45,8 +53,7 @@ pub(super) struct Acquired {
 
 impl Job<'_> {
     /// Opens a session, waits for the lock, and checks the cooldown. Returns `None` if the lock was
-    /// not acquired within `timeout`. `first_attempt_at` is when a job that outlasts outages has
-    /// first tried this.
+    /// not acquired within `timeout`. Only a job that outlasts outages has `attempts`.
     ///
     /// # Errors
     /// Returns an error if no server can be used in time: it is then unknown whether the lock is
@@ -56,13 +63,14 @@ impl Job<'_> {
         &self,
         settings: &Settings,
         timeout: Option<Duration>,
-        first_attempt_at: Option<Moment>,
+        attempts: Option<Attempts>,
     ) -> Result<Option<Acquired>, Failure> {
         let timer = OptionFuture::from(timeout.map(sleep));
-        let client = self.connect(settings, timeout).await?;
+        let is_retry = attempts.is_some_and(|attempts| attempts.failed > 0);
+        let client = self.connect(settings, timeout, is_retry).await?;
 
-        let late_by = match first_attempt_at {
-            Some(first_attempt_at) => now()?.since(first_attempt_at),
+        let late_by = match attempts {
+            Some(attempts) => now()?.since(attempts.began_at),
             None => Duration::ZERO,
         };
         let waited = self.wait_for_lock(&client, timeout, timer).await;
@@ -87,6 +95,7 @@ impl Job<'_> {
         &self,
         settings: &Settings,
         timeout: Option<Duration>,
+        is_retry: bool,
     ) -> Result<Client, Failure> {
         let connect_max = settings.connect_timeout().unwrap_or(CONNECT_MAX);
         let connect_timeout = match timeout {
@@ -97,7 +106,9 @@ impl Job<'_> {
         let session_timeout =
             self.run.session_timeout.or(settings.session_timeout()).unwrap_or(SESSION_TIMEOUT);
 
-        let options = settings.options().fail_fast(false).connect_timeout(connect_timeout);
+        // A retry does not try an unusable server again, such as one with a refused certificate. So
+        // the backoff between the attempts limits the load of such servers.
+        let options = settings.options().fail_fast(is_retry).connect_timeout(connect_timeout);
         settings.connect(options.session_timeout(session_timeout)).await
     }
 

@@ -12,12 +12,13 @@ use znode::__private::Backoff;
 use znode::Random;
 
 use super::Job;
-use super::acquire::{ATTEMPT_MIN, Acquired};
+use super::acquire::{ATTEMPT_MIN, Acquired, Attempts};
 use super::clock::now;
 use crate::ensembles::Settings;
 use crate::failure::{Failure, exit_code, report};
 
-/// The delay between two attempts. Within each, the client tries all servers again and again.
+/// The delay between two attempts. In the first, the client tries all servers again and again.
+/// Each later one ends as soon as no server is usable.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(10));
 
 impl Job<'_> {
@@ -46,7 +47,8 @@ impl Job<'_> {
         let mut retries = 0;
 
         loop {
-            let failure = match self.attempt(settings, Some(attempt_timeout), Some(began_at)).await
+            let attempts = Attempts { began_at, failed: retries };
+            let failure = match self.attempt(settings, Some(attempt_timeout), Some(attempts)).await
             {
                 Err(failure) if failure.code == exit_code::NO_CONNECTION => failure,
                 result => return result,
@@ -54,7 +56,9 @@ impl Job<'_> {
 
             // The last attempt needs enough time to connect.
             let time_left = timeout.saturating_sub(now()?.since(began_at));
-            let Some(delay_max) = time_left.checked_sub(ATTEMPT_MIN) else { return Err(failure) };
+            let Some(delay_max) = time_left.checked_sub(ATTEMPT_MIN) else {
+                return Err(self.after_retries(failure, retries, timeout));
+            };
             let delay = BACKOFF.jittered(retries, random.next_u64()).min(delay_max);
 
             // A user at a terminal may have mistyped a server. Cron would mail the message.
@@ -66,5 +70,20 @@ impl Job<'_> {
             attempt_timeout = time_left - delay;
             retries = retries.saturating_add(1);
         }
+    }
+
+    /// Adds the earlier attempts to the failure of the last one.
+    fn after_retries(&self, last: Failure, retries: u32, timeout: Duration) -> Failure {
+        if retries == 0 {
+            return last;
+        }
+
+        let path = self.path;
+        let attempts = retries.saturating_add(1);
+        let message = format!(
+            "the lock {path:?} was not acquired in {attempts} attempts within {timeout:?}; the \
+             last one has failed: {last}"
+        );
+        Failure::new(last.code, message)
     }
 }

@@ -211,7 +211,17 @@ impl Holder {
 
         let code = tokio::select! {
             biased;
-            status = process.wait() => status?.code().and_then(|code| u8::try_from(code).ok()),
+            status = process.wait() => {
+                let status = status?;
+                // A process that exits has reported its own failure.
+                if let Some(signal) = status.signal() {
+                    report(&format!(
+                        "znode's background process, which acquires and holds the lock, was \
+                         killed by signal {signal}"
+                    ));
+                }
+                status.code().and_then(|code| u8::try_from(code).ok())
+            }
             signal = interrupted => {
                 process.kill().await?;
                 Some(code_of_signal(signal))

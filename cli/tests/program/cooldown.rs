@@ -1,13 +1,13 @@
 //! `lock --cooldown`: the manual's cron line on several hosts, and the record of the last run.
 
-use std::env;
 use std::os::unix::fs::symlink;
 use std::process::Stdio;
 use std::time::Duration;
+use std::{env, fs};
 
 use futures::future::join_all;
 use serde_json::Value;
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 use tokio::io::{
     AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines, copy, copy_bidirectional, sink,
 };
@@ -16,7 +16,8 @@ use tokio::process::Command;
 use znode::proto::OpCode;
 use znode::{Client, CreateMode, Version};
 use znode_recipes::Mutex;
-use znode_testing::{InstanceSpec, LostReply};
+use znode_testing::{InstanceSpec, LostReply, ServerTls, TestingServer};
+use znode_tests::support::pki::{Authority, Validity};
 
 use crate::fixture::{Fixture, Ran, run, soon};
 
@@ -218,6 +219,42 @@ async fn host_without_a_session_at_its_timeout_fails() {
     let line = ["lock", "--connect-timeout=100ms", "--cooldown=1h", "--timeout=2s", "-E0", LOCK];
     let ran = fixture.run(&[&line[..], &["--", "true"]].concat()).await;
     ran.failed(125, "127.0.0.1");
+}
+
+#[tokio::test]
+async fn host_that_refuses_the_certificate_makes_one_handshake_per_retry() {
+    let identity = Authority::new("unknown").issue("zk", &["localhost"], Validity::Now);
+    let spec = InstanceSpec::new().tls(ServerTls::new(identity.pem, identity.key));
+    let server = TestingServer::start_with(spec).await.unwrap();
+    let roots = NamedTempFile::new().unwrap();
+    fs::write(&roots, Authority::new("trusted").pem).unwrap();
+
+    let proxy = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut handshakes = 0;
+    let relay = async {
+        // The first attempt gets no reply, so it makes no further connection.
+        let _unanswered = proxy.accept().await.unwrap();
+        loop {
+            let (mut host, _) = proxy.accept().await.unwrap();
+            handshakes += 1;
+            let mut server = TcpStream::connect(server.secure_address().unwrap()).await.unwrap();
+            let _ = copy_bidirectional(&mut host, &mut server).await;
+        }
+    };
+
+    let fixture = Fixture::start().await;
+    let line = ["lock", "--connect-timeout=1s", "--cooldown=1h", "--timeout=6s", LOCK];
+    let mut host = fixture.program(&[&line[..], &["--", "true"]].concat());
+    host.env("ZNODE_CONNECT", format!("tls://{}", proxy.local_addr().unwrap()));
+    host.env("ZNODE_TLS_ROOTS", roots.path());
+    let ran = tokio::select! {
+        ran = run(host, b"") => ran,
+        () = relay => unreachable!("the proxy serves until it is dropped"),
+    };
+
+    ran.failed(125, " attempts within 6s; the last one has failed: ");
+    let attempts: u32 = ran.errors.split(' ').find_map(|word| word.parse().ok()).unwrap();
+    assert!(handshakes < attempts, "{handshakes} handshakes: {ran:?}");
 }
 
 #[tokio::test]
@@ -452,7 +489,7 @@ async fn curator_shares_a_lock_with_a_cooldown() {
     let script = format!(
         "for _ in $(seq 1000); do [ $(znode ls {LOCK} | wc -l) = 4 ] && break; done; echo ran >> log"
     );
-    let log = || std::fs::read_to_string(hosts.directory.path().join("log")).unwrap_or_default();
+    let log = || fs::read_to_string(hosts.directory.path().join("log")).unwrap_or_default();
     // The second round begins with a record.
     for log_before in ["", "ran\n"] {
         let take_turn = async {

@@ -153,6 +153,21 @@ async fn lock_holder_process_survives_termination_signals() {
 }
 
 #[tokio::test]
+async fn death_of_the_process_that_waits_for_the_lock_is_reported() {
+    let fixture = Fixture::start().await;
+    let client = fixture.client().await;
+    let _guard = soon(Mutex::new(&client, "/l").lock()).await.unwrap();
+    let (_, _, queued) = soon(client.get_children_watched("/l")).await.unwrap();
+    let mut waiting = Running::start(fixture.program(&["lock", "/l", "--", "true"]));
+    soon(queued).await.unwrap();
+
+    signal(holder_of(waiting.child.id().unwrap()).unwrap(), "-KILL").await;
+    let message = waiting.message().await;
+    assert!(message.contains("was killed by signal 9"), "{message:?}");
+    assert_eq!(waiting.code().await, 125);
+}
+
+#[tokio::test]
 async fn interrupted_process_leaves_the_lock_queue() {
     let fixture = Fixture::start().await;
     let client = fixture.client().await;
