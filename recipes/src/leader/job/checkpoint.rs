@@ -100,14 +100,17 @@ fn parse_date(text: &str) -> Option<i64> {
     Some(first + parse_digits(day, 2, 1..=first_of_next - first)? - 1)
 }
 
-/// Parses `Z`, `+01:00` or `-03:30` into minutes ahead of UTC.
+/// Parses `Z`, `+01:00` or `-03:30` into minutes ahead of UTC. Also parses `+01`, as PostgreSQL
+/// prints an offset of whole hours.
 fn parse_offset(text: &str) -> Option<i64> {
-    match text.split_at_checked(1)? {
-        ("Z" | "z", "") => Some(0),
-        ("+", ahead) => parse_minutes(ahead),
-        ("-", behind) => parse_minutes(behind).map(|minutes| -minutes),
-        _ => None,
-    }
+    let (sign, distance) = match text.split_at_checked(1)? {
+        ("Z" | "z", "") => return Some(0),
+        ("+", ahead) => (1, ahead),
+        ("-", behind) => (-1, behind),
+        _ => return None,
+    };
+    let whole_hours = parse_digits(distance, 2, 0..=23).map(|hours| hours * 60);
+    Some(sign * whole_hours.or_else(|| parse_minutes(distance))?)
 }
 
 /// Parses `12:30` into minutes.
@@ -180,6 +183,8 @@ mod tests {
             ("2024-02-28T20:30:00,250999999-03:30", 250), // date -Ins
             ("2024-02-29T01:00:00.250999+01:00", 250),    // Python's isoformat
             ("2024-02-29T00:00:00.250Z", 250),            // JavaScript's toISOString
+            ("2024-02-29 00:00:00+00", 0),                // psql
+            ("2024-02-28 19:00:00.25-05", 250),           // psql
             ("2024-02-29t00:00:00.5z", 500),
         ] {
             let expected = Checkpoint::DoneUntil(1_709_164_800_000 + millis);
@@ -204,7 +209,8 @@ mod tests {
             "2024-02-29T00:00:00",
             "2024-02-29T00:00:00.123456",
             "2024-02-29T00:00:00.Z",
-            "2024-02-29T00:00:00+01",
+            "2024-02-29T00:00:00+1",
+            "2024-02-29T00:00:00+24",
             "2024-02-29T00:00:00+24:00",
             "2024-02-29T00:00:00+01:60",
             "2024-02-29T00:00:00+01:00Z",
