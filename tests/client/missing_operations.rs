@@ -123,7 +123,7 @@ async fn add_watch_fails_on_a_server_without_persistent_watches() {
     assert_eq!((error.kind(), error.outcome()), (ErrorKind::Unimplemented, Outcome::Rejected));
     assert!(error.to_string().contains("ZooKeeper 3.6 or later"), "{error}");
     // The server then closes the connection, but the session continues.
-    while soon(client.exists("/")).await.is_err() {}
+    soon(async { while client.exists("/").await.is_err() {} }).await;
     assert_eq!(client.state(), State::Connected);
 }
 

@@ -27,17 +27,19 @@ async fn enter(client: &Client, count: u32) -> Task<Inside> {
     let before = soon(double(client, count).members()).await.unwrap();
     let barrier = double(client, count);
     let entering = spawn(async move { barrier.enter().await.unwrap() });
-    while soon(double(client, count).members()).await.unwrap() == before {}
+    soon(async { while double(client, count).members().await.unwrap() == before {} }).await;
     entering
 }
 
 /// Waits until the barrier has no members, and no node is watched.
 async fn nothing_left(fixture: &Fixture, client: &Client) {
-    while soon(double(client, 1).members()).await.unwrap() > 0
-        || !fixture.watched().await.is_empty()
-    {
-        soon(client.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while double(client, 1).members().await.unwrap() > 0 || !fixture.watched().await.is_empty()
+        {
+            client.sync("/").await.unwrap();
+        }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -142,7 +144,7 @@ async fn a_double_barrier_does_not_open_if_a_member_gives_up() {
     wire.resume();
     soon(state_is(&client, State::Suspect)).await;
     gone.abort();
-    while soon(double(&other, 3).members()).await.unwrap() > 2 {}
+    soon(async { while double(&other, 3).members().await.unwrap() > 2 {} }).await;
     let looks = wire.count(OpCode::GetChildren);
     wire.admit();
     soon(wire.until(OpCode::GetChildren, looks + 1)).await;
@@ -162,7 +164,7 @@ async fn a_reconnected_member_notices_that_the_double_barrier_has_opened() {
     let other = fixture.connect().await;
     let barrier = double(&client, 2);
     let member = spawn(async move { barrier.enter().await });
-    while soon(double(&other, 2).members()).await.unwrap() < 1 {}
+    soon(async { while double(&other, 2).members().await.unwrap() < 1 {} }).await;
     soon(wire.until(OpCode::GetChildren, 1)).await;
     wire.refuse();
     wire.cut();
@@ -308,9 +310,12 @@ async fn a_member_enters_even_if_the_ready_node_is_deleted_right_after_its_creat
     let entering = enter(&client, 2).await;
     let (ready, kazoo) = (format!("{DOUBLE}/ready"), format!("{DOUBLE}/0123"));
     soon(other.create(&kazoo, "", CreateMode::Ephemeral)).await.unwrap();
-    while !fixture.watched().await.iter().any(|path| path.ends_with("/ready")) {
-        soon(other.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while !fixture.watched().await.iter().any(|path| path.ends_with("/ready")) {
+            other.sync("/").await.unwrap();
+        }
+    })
+    .await;
     let at_once = [
         Op::create(&ready, "", CreateMode::Persistent),
         Op::delete(&ready, Version::ANY),
@@ -471,7 +476,7 @@ async fn leaving_members_do_not_wait_for_a_member_that_was_started_again() {
     inside.sort_by(|one, two| one.path().cmp(two.path()));
     let [last, first] = inside;
     let leaving = spawn(first.leave());
-    while soon(double(&client, 3).members()).await.unwrap() > 1 {}
+    soon(async { while double(&client, 3).members().await.unwrap() > 1 {} }).await;
     let started_again = enter(&fixture.connect().await, 3).await;
     soon(last.leave()).await.unwrap();
     soon(leaving).await.unwrap().unwrap();

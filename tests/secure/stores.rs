@@ -197,6 +197,6 @@ async fn a_server_that_accepts_only_tls_keeps_its_port_after_a_restart() {
     server.restart().await.unwrap();
     assert_eq!(server.connect_string(), address);
     // The first requests fail if the previous connection breaks.
-    while soon(client.exists("/")).await.is_err() {}
+    soon(async { while client.exists("/").await.is_err() {} }).await;
     drop(server);
 }

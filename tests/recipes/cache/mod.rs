@@ -80,9 +80,12 @@ async fn a_tree_cache_contains_and_follows_all_nodes_of_the_tree() {
     }
     assert_eq!(paths(&cache), [ROOT, "/cached/c"]);
     drop((cache, changes));
-    while !fixture.watched().await.is_empty() {
-        soon(client.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while !fixture.watched().await.is_empty() {
+            client.sync("/").await.unwrap();
+        }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -372,10 +375,12 @@ fn the_method_current_never_returns_outdated_data() {
     });
     assert_eq!(current(ROOT), None, "the session has seen a newer state");
     assert!(current("/cached/a").is_some(), "this node has not changed");
-    while current(ROOT).is_none() {
+    let is_current = (0..100_000).any(|_| {
         cache_runtime.block_on(tokio::task::yield_now());
-        client_runtime.block_on(soon(client.sync("/"))).unwrap();
-    }
+        client_runtime.block_on(client.sync("/")).unwrap();
+        current(ROOT).is_some()
+    });
+    assert!(is_current, "the cache does not catch up");
     let Current { node, zxid } = current(ROOT).unwrap();
     assert_eq!(*node.unwrap().data, *b"new");
     assert!(zxid >= stat.mzxid);
@@ -665,9 +670,12 @@ async fn the_start_of_a_cache_can_be_dropped_at_every_await() {
                     .collect();
                 assert_eq!(held.len(), 2);
             }
-            while !fixture.watched().await.is_empty() {
-                soon(other.sync("/")).await.unwrap();
-            }
+            soon(async {
+                while !fixture.watched().await.is_empty() {
+                    other.sync("/").await.unwrap();
+                }
+            })
+            .await;
             if is_complete {
                 break;
             }
@@ -711,7 +719,10 @@ async fn the_future_of_get_at_least_can_be_dropped_at_every_await() {
         assert_eq!(complete, 1);
     }
     drop(cache);
-    while !fixture.watched().await.is_empty() {
-        soon(other.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while !fixture.watched().await.is_empty() {
+            other.sync("/").await.unwrap();
+        }
+    })
+    .await;
 }

@@ -253,9 +253,12 @@ async fn dropped_cache_leaves_no_watch_in_any_session() {
     assert_eq!(fixture.watched().await.len(), 1);
     drop(cache);
     assert_eq!(next(&mut changes).await, "end");
-    while !fixture.watched().await.is_empty() {
-        soon(supervisor.client().sync("/")).await.unwrap();
-    }
+    soon(async {
+        while !fixture.watched().await.is_empty() {
+            supervisor.client().sync("/").await.unwrap();
+        }
+    })
+    .await;
 }
 
 /// A connector to one server, which the test can replace by another server.
@@ -328,13 +331,16 @@ async fn cache_replaces_its_nodes_if_the_ensemble_has_lost_its_data() {
     }
     servers.replace(&second);
     first.stop().await;
-    loop {
-        match changes.next().await.unwrap().unwrap() {
-            CacheChange::Resynced => break,
-            CacheChange::Interrupted { .. } => assert_eq!(cache.nodes().len(), 4),
-            _ => {}
+    soon(async {
+        loop {
+            match changes.next().await.unwrap().unwrap() {
+                CacheChange::Resynced => break,
+                CacheChange::Interrupted { .. } => assert_eq!(cache.nodes().len(), 4),
+                _ => {}
+            }
         }
-    }
+    })
+    .await;
     let held: Vec<_> = cache.nodes().iter().map(|node| describe_node(node)).collect();
     assert_eq!(held, ["/cached new", "/cached/b new"]);
     let written = client.set_data(ROOT, "newer", Version::ANY).await.unwrap().mzxid;

@@ -33,9 +33,12 @@ async fn witnesses(client: &Client) -> usize {
 }
 
 async fn no_witnesses_left(client: &Client) {
-    while witnesses(client).await > 0 {
-        soon(client.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while witnesses(client).await > 0 {
+            client.sync("/").await.unwrap();
+        }
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -43,11 +43,14 @@ async fn instances_are(
 /// Waits until the service has no instances, and no node is watched.
 async fn nothing_left(fixture: &Fixture, client: &Client) {
     let discovery = Discovery::new(client, BASE);
-    while !soon(discovery.instances("billing")).await.unwrap().is_empty()
-        || !fixture.watched().await.is_empty()
-    {
-        soon(client.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while !discovery.instances("billing").await.unwrap().is_empty()
+            || !fixture.watched().await.is_empty()
+        {
+            client.sync("/").await.unwrap();
+        }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -77,9 +80,12 @@ async fn other_clients_see_changes_of_registered_instances() {
     // The registration creates a deleted node again. This can happen so soon that no list of the
     // instances shows the deletion.
     delete(&other, registration.path()).await.unwrap();
-    while soon(other.exists(registration.path())).await.unwrap().is_none() {
-        soon(client.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while other.exists(registration.path()).await.unwrap().is_none() {
+            client.sync("/").await.unwrap();
+        }
+    })
+    .await;
     soon(registration.unregister()).await.unwrap();
     instances_are(&mut changes, &["b"]).await;
     drop(second);
@@ -273,9 +279,12 @@ async fn a_provider_follows_the_instances_until_it_is_dropped() {
     for id in ["a", "b", "c"] {
         registered.push(soon(theirs.register(instance(id))).await.unwrap());
     }
-    while soon(provider.instances()).await.unwrap().len() < 3 {
-        soon(client.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while provider.instances().await.unwrap().len() < 3 {
+            client.sync("/").await.unwrap();
+        }
+    })
+    .await;
     let mut given = Vec::new();
     for _ in 0..4 {
         given.push(soon(provider.instance()).await.unwrap().unwrap().id.clone());
@@ -285,9 +294,12 @@ async fn a_provider_follows_the_instances_until_it_is_dropped() {
     let mut disabled = instance("b");
     disabled.enabled = false;
     soon(registered[1].update(disabled)).await.unwrap();
-    while soon(provider.instances()).await.unwrap()[1].enabled {
-        soon(client.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while provider.instances().await.unwrap()[1].enabled {
+            client.sync("/").await.unwrap();
+        }
+    })
+    .await;
     assert_eq!(soon(provider.instance()).await.unwrap().unwrap().id, "c");
     let clone = provider.clone();
     drop(provider);
@@ -424,9 +436,12 @@ async fn provider_returns_a_restarted_instance_without_delay() {
     let next = async || soon(provider.instance()).await.unwrap().unwrap().id.clone();
     let _healthy = soon(discovery.register(instance("a"))).await.unwrap();
     let restarting = soon(discovery.register(instance("b"))).await.unwrap();
-    while soon(provider.instances()).await.unwrap().len() < 2 {
-        soon(other.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while provider.instances().await.unwrap().len() < 2 {
+            other.sync("/").await.unwrap();
+        }
+    })
+    .await;
     for _ in 0..2 {
         provider.note_error(restarting.instance());
     }
@@ -434,8 +449,11 @@ async fn provider_returns_a_restarted_instance_without_delay() {
     soon(restarting.unregister()).await.unwrap();
     let restarted = instance("b").with_port(8081);
     let _restarted = soon(discovery.register(restarted)).await.unwrap();
-    while soon(provider.instances()).await.unwrap().last().unwrap().port != Some(8081) {
-        soon(other.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while provider.instances().await.unwrap().last().unwrap().port != Some(8081) {
+            other.sync("/").await.unwrap();
+        }
+    })
+    .await;
     assert_eq!([next().await, next().await], ["b", "a"]);
 }

@@ -271,9 +271,12 @@ async fn releasing_a_guard_with_an_unreadable_node_ends_its_task() {
     })
     .await;
     guard.release().await.unwrap();
-    while tasks() > before {
-        soon(client.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while tasks() > before {
+            client.sync("/").await.unwrap();
+        }
+    })
+    .await;
     fixture.nothing_left().await;
 }
 

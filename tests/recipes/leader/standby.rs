@@ -69,7 +69,7 @@ async fn a_former_leader_cannot_overwrite_a_newer_checkpoint() {
     soon(first.save("1")).await.unwrap();
     let (mut others, _task) = instance(&other, "other");
     let standby = HotStandby::new(&other, JOB);
-    while soon(standby.instances()).await.unwrap().len() < 2 {}
+    soon(async { while standby.instances().await.unwrap().len() < 2 {} }).await;
     let holder = soon(standby.instances()).await.unwrap().remove(0);
     delete(&other, &holder.path).await.unwrap();
     let second = soon(others.recv()).await.unwrap();
@@ -380,9 +380,12 @@ async fn futures_of_hot_and_cold_standbys_can_be_dropped_at_every_await() {
         // Any node that was left over would block this instance.
         let free = HotStandby::new(&watch, JOB).run(|_| async { ControlFlow::Break(()) });
         soon(free).await.unwrap();
-        while !fixture.watched().await.is_empty() {
-            soon(watch.sync("/")).await.unwrap();
-        }
+        soon(async {
+            while !fixture.watched().await.is_empty() {
+                watch.sync("/").await.unwrap();
+            }
+        })
+        .await;
         if let (Some(hot), Some(cold)) = (hot, cold) {
             assert!(hot.unwrap() && cold.unwrap());
             assert!(pending > 3, "nothing was dropped");

@@ -65,10 +65,12 @@ fn is_refusal(error: &RecipeError) -> bool {
 /// Waits until the group has no members, and no node is watched.
 async fn nothing_left(fixture: &Fixture, client: &Client) {
     let members = Group::new(client, GROUP);
-    while !soon(members.members()).await.unwrap().is_empty() || !fixture.watched().await.is_empty()
-    {
-        soon(client.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while !members.members().await.unwrap().is_empty() || !fixture.watched().await.is_empty() {
+            client.sync("/").await.unwrap();
+        }
+    })
+    .await;
 }
 
 #[tokio::test]

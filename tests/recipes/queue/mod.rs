@@ -394,9 +394,12 @@ async fn waiting_consumer_gets_new_items_and_returned_items() {
     assert_eq!(delivery.data(), b"a");
     // A client that stops waiting removes its watch.
     assert!(soon(queue.take_timeout(Duration::from_millis(5))).await.unwrap().is_none());
-    while !fixture.watched().await.is_empty() {
-        soon(client.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while !fixture.watched().await.is_empty() {
+            client.sync("/").await.unwrap();
+        }
+    })
+    .await;
 }
 
 /// Queues do not change foreign nodes, either.

@@ -148,7 +148,8 @@ async fn the_nodes_of_a_sharded_queue_are_the_same_as_in_curator() {
     // After a client has added a queue, it resigns as the leader.
     put_all(&queues(&client), 0..5).await;
     assert_eq!(sizes(&queues(&client)).await, [1, 4]);
-    while !soon(client.get_children("/queues/all-leaders")).await.unwrap().is_empty() {}
+    soon(async { while !client.get_children("/queues/all-leaders").await.unwrap().is_empty() {} })
+        .await;
 }
 
 /// Another program can stay the leader for long. Curator's `QueueSharder`, for example, leads as

@@ -137,6 +137,7 @@ async fn writes_until_the_server_stops(server: &TestingServer, prefix: &str) -> 
     let path = |number| format!("/{prefix}-{number}");
     while client.create(&path(acknowledged), [7; 700], CreateMode::Persistent).await.is_ok() {
         acknowledged += 1;
+        assert!(acknowledged < 10_000, "the server has not stopped");
         if acknowledged == 20 {
             match prefix {
                 "full" => server.fill_disk(),

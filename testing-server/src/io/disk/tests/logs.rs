@@ -266,8 +266,6 @@ async fn idle_server_marks_its_log_as_synced() {
         }
         count == 2 && reader.is_synced()
     };
-    while !is_marked() {
-        tokio::task::yield_now().await;
-    }
+    until("the mark behind the last record", is_marked).await;
     drop(client);
 }

@@ -84,12 +84,18 @@ async fn create_nodes(server: &TestingServer, client: &Client, numbers: Range<u3
 /// Waits while a snapshot is being written. Until then, the server begins no other one.
 async fn snapshot_ends(server: &TestingServer) {
     let is_saving = || server.shared().lock().disk.as_ref().is_some_and(Disk::is_saving);
-    let ended = async {
-        while is_saving() {
+    until("the end of the snapshot", || !is_saving()).await;
+}
+
+/// Waits until `is_done` returns `true`, and fails the test if that takes a minute.
+async fn until(awaited: &str, is_done: impl Fn() -> bool) {
+    let polling = async {
+        while !is_done() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(Duration::from_secs(60), ended).await.expect("the snapshot must end");
+    let waited = timeout(Duration::from_secs(60), polling).await;
+    waited.unwrap_or_else(|_| panic!("the test has waited for {awaited} in vain"));
 }
 
 /// Returns the directory of a server that has created some nodes and was stopped.
@@ -202,11 +208,7 @@ async fn old_files_are_deleted_at_the_purge_interval() {
         spec.disk_options().purge_interval = Some(Duration::from_millis(interval));
         spec
     };
-    let settled = async || {
-        while dir.files(Kind::Snapshot).len() != 4 {
-            tokio::task::yield_now().await;
-        }
-    };
+    let settled = || until("the purge", || dir.files(Kind::Snapshot).len() == 4);
     // Old files are deleted at the start, and then not again during this test.
     let server = TestingServer::start_with(spec(3_600_000)).await.unwrap();
     settled().await;
