@@ -1,21 +1,25 @@
 //! How processes use a periodic job, and the checks of its periods.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Mutex;
 use std::time::{Duration, SystemTime};
 
 use tokio::sync::Notify;
 use znode::task::wall_clock;
 use znode_recipes::{PeriodicJob, Term};
+use znode_testing::Faults;
 
 use super::exemptions::Exemption;
 use super::handles::new_handle;
 use super::history::History;
 use super::leaders::{lead, register_leader};
 use super::process::Process;
-use super::{Run, locked, server_path, views};
-use crate::SECOND;
+use super::swarm::{Recipe, Swarm};
+use super::{Run, check_seed, locked, server_path, views};
 use crate::jobs::iso;
+use crate::{SECOND, assert_per_seed, seeds};
 
 const JOB: &str = "/periodic";
 const CHECKPOINT: &str = "/periodic/checkpoint";
@@ -53,10 +57,33 @@ pub(super) async fn periodic_job(process: &Process) -> Option<()> {
             () = clocks_are_wrong => {}
         }
     };
-    let work = |period, term| async move {
-        attempt(process, period, &term).await.inspect(|()| finished.notify_one())
+    let done_until = &Mutex::new(None);
+    let work = |period: Range<SystemTime>, term| async move {
+        let end = period.end;
+        attempt(process, period, &term).await.inspect(|()| {
+            *locked(done_until) = Some(end);
+            finished.notify_one();
+        })
     };
-    process.recipe_call(job.run_until(stop, work)).await.ok()
+    process.recipe_call(job.run_until(stop, work)).await.ok()?;
+
+    if let Some(end) = *locked(done_until) {
+        check_recorded(process, end);
+    }
+    Some(())
+}
+
+/// Promise (progress): without faults, a period that has succeeded advances the checkpoint.
+fn check_recorded(process: &Process, end: SystemTime) {
+    let run = &process.run;
+    if !run.truth.is_fault_free() || run.swarm.has_refusals() {
+        return;
+    }
+
+    let history = run.truth.history();
+    let writes = history.writes(&server_path(CHECKPOINT));
+    let mut stored = writes.iter().filter_map(|write| write.node.as_ref()).map(views::text);
+    assert!(stored.any(|text| text == iso(end)), "a success has not advanced the checkpoint");
 }
 
 /// Promise (recipe): a period runs only after its end, and only while the checkpoint says that it
@@ -110,4 +137,26 @@ pub(super) fn audit(run: &Run, history: &History) {
         assert!(after == end, "a period that has begun was replaced");
         assert!(finished.contains(&before), "a period is recorded as done without a success");
     }
+}
+
+/// Few seeds draw both a job and no fault.
+#[test]
+fn job_advances_its_checkpoint_in_runs_without_faults() {
+    let total_uses = Cell::new(0);
+    seeds(|simulation| {
+        let mut swarm = Swarm::draw(simulation.seed());
+        swarm.recipes = vec![Recipe::PeriodicJob];
+        swarm.has_outages = false;
+        swarm.has_read_only_server = false;
+        swarm.is_throttled = false;
+        swarm.fills_clients = false;
+        swarm.has_local_sessions = false;
+        swarm.deletes_neighbours = false;
+        swarm.forbids_deletions = false;
+
+        let simulation = simulation.cluster(swarm.cluster()).faults(Faults::none());
+        let (uses, _) = simulation.run(|world| check_seed(world, swarm.clone()));
+        total_uses.set(total_uses.get() + uses);
+    });
+    assert_per_seed(total_uses.get(), 1.0, "uses of the job");
 }

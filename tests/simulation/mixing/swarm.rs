@@ -126,7 +126,7 @@ pub(super) struct Swarm {
     /// Whether processes send so many requests that their clients refuse further ones.
     pub(super) fills_clients: bool,
     /// Whether a server opens sessions by itself, even before it has caught up with the others.
-    has_local_sessions: bool,
+    pub(super) has_local_sessions: bool,
     /// How often the servers look for empty containers.
     container_checks: Duration,
     /// Whether the nodes of the recipes are created before their first use.
