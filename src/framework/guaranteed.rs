@@ -4,13 +4,23 @@ use std::future::Future;
 
 use tokio::task::JoinHandle;
 
+use super::failed_deletions::log_failed_deletion;
 use super::retry_idempotent::{RetryBackoff, is_transient_for_write};
 use crate::client::Client;
+use crate::client::reply::Reply;
 use crate::error::{Error, ErrorKind, Outcome};
 use crate::proto::Version;
 use crate::session::Ending;
 
 const NAME: &str = "delete";
+
+/// The error of a deletion. It is logged if it is dropped before the caller has read it.
+struct Failure {
+    client: Client,
+    path: String,
+    error: Error,
+    is_read: bool,
+}
 
 impl Client {
     /// Deletes a node, and retries the request until a server has replied or the session has ended.
@@ -32,7 +42,8 @@ impl Client {
     /// A server's refusal, such as `NoNode`, `NotEmpty` or `NoAuth`, or the end of the session.
     ///
     /// # Cancel safety
-    /// Dropping the future does not stop the deletion; only its result is lost.
+    /// Dropping the future does not stop the deletion; a refusal other than `NoNode` is then logged
+    /// as a warning.
     #[doc(alias = "guaranteed")]
     pub fn delete_guaranteed(
         &self,
@@ -42,47 +53,67 @@ impl Client {
         async move {
             // The task ends when the client's runtime shuts down, which also ends the session.
             match task.await {
-                Ok(result) => result,
+                Ok(result) => result.map_err(Failure::read),
                 Err(_) => Err(Error::ended(NAME, Ending::RuntimeEnded).but_unknown()),
             }
         }
     }
 
     /// Queues the first request, and starts the task that retries it.
-    fn spawn_delete(&self, path: &str) -> JoinHandle<Result<(), Error>> {
+    fn spawn_delete(&self, path: &str) -> JoinHandle<Result<(), Failure>> {
         let client = self.for_background().without_deadline();
         let path = path.to_owned();
         // Queued outside the task, so that it keeps its place among the caller's requests.
-        let mut reply = client.delete(&path, Version::ANY);
+        let reply = client.delete(&path, Version::ANY);
 
         self.runtime().spawn(async move {
-            // Whether a request without a reply may have deleted the node.
-            let mut may_have_deleted = false;
-            let mut backoff = RetryBackoff::new(1);
-
-            loop {
-                match reply.await {
-                    Err(error) if is_transient_for_write(&error) => {
-                        may_have_deleted |= error.outcome() == Outcome::Unknown;
-                        backoff.wait(&client, &error).await;
-
-                        // Waits for a server that accepts writes.
-                        let synced = client.retry_idempotent_write(|| client.sync("/")).await;
-                        if let Err(error) = synced {
-                            return Err(caller_error(error, &path, may_have_deleted));
-                        }
-                        reply = client.delete(&path, Version::ANY);
-                    }
-                    Err(error) if error.is_session_over() => {
-                        return Err(caller_error(error, &path, may_have_deleted));
-                    }
-                    Err(error) if error.kind() == ErrorKind::NoNode && may_have_deleted => {
-                        return Ok(());
-                    }
-                    result => return result,
-                }
-            }
+            let deleted = retry_delete(&client, &path, reply).await;
+            deleted.map_err(|error| Failure { client: client.weak(), path, error, is_read: false })
         })
+    }
+}
+
+impl Failure {
+    fn read(mut self) -> Error {
+        self.is_read = true;
+        self.error.clone()
+    }
+}
+
+impl Drop for Failure {
+    fn drop(&mut self) {
+        if !self.is_read {
+            let message = "cannot delete a node in the background; not retrying";
+            log_failed_deletion(&self.client, &self.path, &self.error, message);
+        }
+    }
+}
+
+/// Waits for the `reply` to the first request, and repeats the request until a server has decided.
+async fn retry_delete(client: &Client, path: &str, mut reply: Reply<()>) -> Result<(), Error> {
+    // Whether a request without a reply may have deleted the node.
+    let mut may_have_deleted = false;
+    let mut backoff = RetryBackoff::new(1);
+
+    loop {
+        match reply.await {
+            Err(error) if is_transient_for_write(&error) => {
+                may_have_deleted |= error.outcome() == Outcome::Unknown;
+                backoff.wait(client, &error).await;
+
+                // Waits for a server that accepts writes.
+                let synced = client.retry_idempotent_write(|| client.sync("/")).await;
+                if let Err(error) = synced {
+                    return Err(caller_error(error, path, may_have_deleted));
+                }
+                reply = client.delete(path, Version::ANY);
+            }
+            Err(error) if error.is_session_over() => {
+                return Err(caller_error(error, path, may_have_deleted));
+            }
+            Err(error) if error.kind() == ErrorKind::NoNode && may_have_deleted => return Ok(()),
+            result => return result,
+        }
     }
 }
 

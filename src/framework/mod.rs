@@ -63,6 +63,7 @@ mod guid;
 
 pub(crate) mod after_sync;
 pub(crate) mod ephemeral_budget;
+mod failed_deletions;
 pub(crate) mod late;
 pub(crate) mod resends;
 pub(crate) mod retry;

@@ -17,6 +17,7 @@ use futures::{StreamExt, stream};
 
 pub use self::orphan::{CleanupOp, OrphanNode};
 pub use self::owners::Ownership;
+use super::failed_deletions::log_failed_deletion;
 use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::types::backoff::Backoff;
@@ -135,7 +136,15 @@ impl Drop for Sweeper {
 /// The parent's ACL decides about all of them. So the first node is tried alone, and a refusal ends
 /// the round.
 async fn sweep_siblings(siblings: &mut VecDeque<OrphanNode>) {
-    let Ok(names) = list_children(siblings).await else { return };
+    let names = match list_children(siblings).await {
+        Ok(names) => names,
+        Err(error) => {
+            if let Some(node) = siblings.front() {
+                log_refusal(node, &error);
+            }
+            return;
+        }
+    };
 
     // Nodes that need another attempt go to the back, behind the `remaining` ones of this round.
     let mut remaining = siblings.len();
@@ -150,12 +159,21 @@ async fn sweep_siblings(siblings: &mut VecDeque<OrphanNode>) {
             match result {
                 Ok(true) => {}
                 Ok(false) => siblings.push_back(node),
-                Err(_) => {
+                Err(error) => {
+                    log_refusal(&node, &error);
                     remaining = 0;
                     siblings.push_back(node);
                 }
             }
         }
+    }
+}
+
+/// Logs a refusal once for all nodes below a parent.
+fn log_refusal(node: &OrphanNode, error: &Error) {
+    if !node.is_logged {
+        let message = "cannot delete a child that this client has given up; retrying";
+        log_failed_deletion(&node.client, node.parent(), error, message);
     }
 }
 

@@ -30,5 +30,5 @@ pub(crate) fn sweep_refused(client: &Client, node: OrphanNode, error: &Error) {
             "cannot delete this client's node; retrying, because other clients may wait for it";
         log_limited!(warn, client, message, node.path(), %error);
     }
-    node.sweep();
+    node.logged().sweep();
 }

@@ -36,6 +36,8 @@ pub struct OrphanNode {
     /// The node can be created until this time.
     expected_until: Instant,
     cleanup_op: Option<CleanupOp>,
+    /// Whether the former owner has logged that the deletion was refused.
+    pub(super) is_logged: bool,
     _reservation: Reservation,
 }
 
@@ -102,6 +104,7 @@ impl OrphanNode {
             kept_until: now + kept_for,
             expected_until: now + expected_for,
             cleanup_op: None,
+            is_logged: false,
             _reservation: reservation,
         }
     }
@@ -129,6 +132,11 @@ impl OrphanNode {
     /// Adds a cleanup operation to the transaction that deletes the node.
     pub fn with_cleanup_op(self, cleanup_op: Option<CleanupOp>) -> Self {
         Self { cleanup_op, ..self }
+    }
+
+    /// Notes that the caller has logged a refusal, so that the sweeper does not log it again.
+    pub fn logged(self) -> Self {
+        Self { is_logged: true, ..self }
     }
 
     /// Returns the path of the node, without a sequence number that is not known.

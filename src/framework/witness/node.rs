@@ -10,6 +10,7 @@ use crate::client::Client;
 use crate::error::{Error, ErrorKind};
 use crate::framework::after_sync::find_own;
 use crate::framework::ephemeral_budget::Reservation;
+use crate::framework::failed_deletions::log_failed_deletion;
 use crate::framework::late::SendMark;
 use crate::framework::resends::Resends;
 use crate::framework::sweeper::OrphanNode;
@@ -153,6 +154,13 @@ impl Witness {
 
         async move {
             let deleted = deletion.await;
+            if let Err(error) = &deleted {
+                // Each witness has a new name, so the refusal is logged once for their parent.
+                let parent = path::parent(&self.path).unwrap_or("/");
+                let message = "cannot delete a witness node; it stays until the session ends";
+                log_failed_deletion(&background_client, parent, error, message);
+            }
+
             let reservation = mem::take(&mut self.reservation);
             if is_unknown && self.mark.may_be_late(&background_client) {
                 OrphanNode::late(&background_client, &self.path, reservation).sweep();

@@ -1,0 +1,37 @@
+//! Logs the deletions that fail in the background, where no caller gets their errors.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use super::retry_idempotent::is_transient_for_write;
+use crate::client::Client;
+use crate::error::{Error, ErrorKind};
+
+/// The number of paths for which a session remembers that it has logged an error.
+const PATHS_MAX: usize = 1000;
+
+/// The kind of the error that a session has logged last for each path.
+#[derive(Default)]
+struct Logged(Mutex<BTreeMap<String, ErrorKind>>);
+
+/// Logs that a deletion at `path` was refused, unless the same refusal was logged before.
+pub(super) fn log_failed_deletion(client: &Client, path: &str, error: &Error, message: &str) {
+    // A missing node is what the deletion wants, and the session logs its own failures.
+    if error.kind() == ErrorKind::NoNode || error.is_session_over() || is_transient_for_write(error)
+    {
+        return;
+    }
+
+    let logged = client.session_local::<Logged>();
+    let mut kinds = logged.0.lock().unwrap_or_else(PoisonError::into_inner);
+    if kinds.len() == PATHS_MAX {
+        kinds.clear();
+    }
+    let previous = kinds.insert(path.to_owned(), error.kind());
+    // A subscriber may run any code, so the mutex is unlocked first.
+    drop(kinds);
+
+    if previous != Some(error.kind()) {
+        tracing::warn!(session_id = %client.session_id(), path, %error, "{message}");
+    }
+}
