@@ -106,6 +106,7 @@ pub struct Current {
 /// even if another client then writes or deletes the node. Until the next reconnect, all methods
 /// return this old copy, also [`current`](Self::current) and [`get_at_least`](Self::get_at_least).
 #[derive(Clone)]
+#[must_use = "dropping the last handle of a cache stops its updates"]
 #[doc(alias = "CuratorCache")]
 pub struct Cache {
     pub(super) shared: Arc<Shared>,

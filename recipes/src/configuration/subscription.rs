@@ -96,6 +96,7 @@ pub struct Subscription<T>(Arc<SubscriptionTask<T>>);
 /// }
 /// # }
 /// ```
+#[must_use = "dropping the last handle of a subscription ends it"]
 pub struct Latest<T>(Arc<SubscriptionTask<T>>);
 
 /// What a subscription and its handles have in common. When all of them are dropped, the task that

@@ -46,6 +46,7 @@ use crate::support::telemetry::Freshness;
 ///
 /// Requires the `discovery` feature.
 #[derive(Clone)]
+#[must_use = "dropping the last handle of a provider stops its updates"]
 #[doc(alias = "ServiceProvider", alias = "load balancer")]
 pub struct Provider {
     inner: Arc<ProviderTask>,
@@ -290,6 +291,15 @@ async fn follow(sessions: Sessions, guard: EndOnDrop, freshness: Freshness) {
                         path = &**path,
                         %error,
                         "cannot update the list of a service's instances; retrying"
+                    );
+                }
+                // The client logs the end of its session.
+                if !is_supervised && !error.is_session_over() {
+                    tracing::warn!(
+                        path = &**path,
+                        %error,
+                        "a provider has ended, and no longer updates the list of a service's \
+                         instances"
                     );
                 }
                 freshness.confirm(None);

@@ -57,6 +57,7 @@ use crate::support::sessions::Sessions;
 /// candidacy.leave(CloseMode::Silent).await
 /// # }
 /// ```
+#[must_use = "dropping a candidacy leaves the election"]
 pub struct Candidacy {
     /// Dropped before the task, which thereby knows that the application has dropped this handle.
     shared: Arc<Shared>,
@@ -335,10 +336,12 @@ async fn participate(
             Err(error) => tokio::select! {
                 biased;
                 _ = &mut leave_request => break End::Left(None),
-                retry = Box::pin(wait_for_retry(&mut interruption, error, shared)) => match retry {
-                    Ok(()) => continue,
-                    Err(error) => break End::Failed(error),
-                },
+                retry = Box::pin(wait_for_retry(&election, &mut interruption, error, shared)) => {
+                    match retry {
+                        Ok(()) => continue,
+                        Err(error) => break End::Failed(error),
+                    }
+                }
             },
         };
         interruption.reset();
@@ -359,7 +362,10 @@ async fn participate(
         End::Left(guard) => {
             Box::pin(withdraw(&election, interruption.sessions(), &nodes, guard)).await
         }
-        End::Failed(error) => Err(error),
+        End::Failed(error) => {
+            log_failure(&election, interruption.sessions(), &error);
+            Err(error)
+        }
     };
     shared.end(outcome.as_ref().err());
     outcome
@@ -412,6 +418,19 @@ enum End {
     Failed(LockError),
 }
 
+/// Logs why a candidacy has ended, because an application that only asks whether it leads gets no
+/// error. If the session has ended, the client has already logged that.
+fn log_failure(election: &Election, sessions: &Sessions, error: &LockError) {
+    if !error.is_session_over() {
+        tracing::warn!(
+            session_id = %sessions.client().session_id(),
+            path = election.path(),
+            %error,
+            "a candidacy has ended, so this candidate will not lead"
+        );
+    }
+}
+
 /// Releases the leadership, if there is one, and confirms that no node of the candidate is left.
 async fn withdraw(
     election: &Election,
@@ -440,14 +459,18 @@ async fn withdraw(
 /// # Errors
 /// `error`, if no other attempt will be made.
 async fn wait_for_retry(
+    election: &Election,
     interruption: &mut Interruption<LockError>,
     error: LockError,
     shared: &Shared,
 ) -> Result<(), LockError> {
     let previous_generation = interruption.sessions().generation();
-    interruption
-        .recover(error, |error| shared.report(&LeaderEvent::Interrupted { error: error.clone() }))
-        .await?;
+    let session_id = interruption.sessions().client().session_id();
+    let report = |error: &LockError| {
+        election.log_refusal(session_id, error);
+        shared.report(&LeaderEvent::Interrupted { error: error.clone() });
+    };
+    interruption.recover(error, report).await?;
 
     let generation = interruption.sessions().generation();
     if generation != previous_generation {

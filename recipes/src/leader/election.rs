@@ -1,7 +1,7 @@
 //! An election as one participant sees it: the queue of all participants, in each session that this
 //! participant has.
 
-use znode::{Client, Supervisor};
+use znode::{Client, SessionId, Supervisor};
 
 use crate::error::LockError;
 use crate::guard::{Guard, LockOptions, lock_order};
@@ -108,18 +108,19 @@ impl Election {
         error: LockError,
     ) -> Result<(), LockError> {
         let session_id = interruption.sessions().client().session_id();
-        let log_refusal = |error: &LockError| {
-            // The end of the session is logged by the client.
-            if !error.is_session_over() {
-                tracing::warn!(
-                    %session_id,
-                    path = self.path(),
-                    %error,
-                    "cannot take part in an election; trying again after growing pauses"
-                );
-            }
-        };
-        interruption.recover(error, log_refusal).await
+        interruption.recover(error, |error| self.log_refusal(session_id, error)).await
+    }
+
+    /// Logs why this participant has to try again. The end of a session is logged by the client.
+    pub(super) fn log_refusal(&self, session_id: SessionId, error: &LockError) {
+        if !error.is_session_over() {
+            tracing::warn!(
+                %session_id,
+                path = self.path(),
+                %error,
+                "cannot take part in an election; trying again after growing pauses"
+            );
+        }
     }
 
     /// Waits until this participant leads, in this session or a later one. Unlike

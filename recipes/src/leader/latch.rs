@@ -144,10 +144,12 @@ impl LeaderLatch {
     /// Joins the election in the background, starting now. After a lost leadership the candidate
     /// joins the queue again, as long as the session exists. Any error of [`lead`](Self::lead) ends
     /// the candidacy, and is reported by [`Candidacy::until_leader`],
-    /// [`events`](Candidacy::events) and [`leave`](Candidacy::leave).
+    /// [`events`](Candidacy::events) and [`leave`](Candidacy::leave). It is also logged as a
+    /// warning.
     ///
-    /// A [supervised](Self::supervised) candidacy continues after errors. It ends only when the
-    /// candidate leaves the election, when the supervisor is closed, or if the path is invalid.
+    /// A [supervised](Self::supervised) candidacy continues after errors, and logs each kind of
+    /// refusal once. It ends only when the candidate leaves the election, when the supervisor is
+    /// closed, or if the path is invalid.
     #[doc(alias = "start")]
     pub fn join(&self) -> Candidacy {
         Candidacy::new(self.election.clone())

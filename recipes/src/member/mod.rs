@@ -31,5 +31,4 @@ pub(crate) use member_updates::{Updates, member_updates};
 pub use node::PersistentNode;
 pub use node_status::{NodeState, NodeStates};
 pub use ttl::TtlNode;
-#[cfg(feature = "discovery")]
 pub(crate) use upkeep::NodeSpec;

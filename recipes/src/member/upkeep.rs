@@ -26,6 +26,8 @@ pub(crate) struct NodeSpec {
     pub(super) parents: Parents,
     /// Whether the data must not be compressed, because some of its readers cannot decompress it.
     is_uncompressed: bool,
+    /// Whether the node is part of another recipe, which logs its failure and may retry.
+    is_logged_by_owner: bool,
 }
 
 /// How long a maintained node exists after its owner has stopped maintaining it.
@@ -48,12 +50,22 @@ impl NodeSpec {
     }
 
     const fn new(lifetime: Lifetime) -> Self {
-        Self { lifetime, parents: Parents::Container, is_uncompressed: false }
+        Self {
+            lifetime,
+            parents: Parents::Container,
+            is_uncompressed: false,
+            is_logged_by_owner: false,
+        }
     }
 
     /// Returns the same spec, but the node's data is never compressed.
     pub(crate) const fn plain(self) -> Self {
         Self { is_uncompressed: true, ..self }
+    }
+
+    /// Returns the same spec, but the failure of the node is left to its owner to log.
+    pub(crate) const fn logged_by_owner(self) -> Self {
+        Self { is_logged_by_owner: true, ..self }
     }
 
     /// Returns the same spec, but missing parents are created as nodes of the kind `parents`.
@@ -222,7 +234,7 @@ impl Upkeep {
     /// Logs why the node is not maintained any more, because an application may never ask for the
     /// state of its node. If the session has ended, the client has already logged that.
     fn log_failure(&self, error: &RecipeError) {
-        if !error.is_session_over() {
+        if !error.is_session_over() && !self.spec.is_logged_by_owner {
             tracing::warn!(
                 session_id = %self.sessions.client().session_id(),
                 path = &*self.path,

@@ -20,10 +20,10 @@ use crate::error::{LockError, RecipeError};
 use crate::guard::Guard;
 use crate::lock::acquire::LockQueue;
 use crate::lock::wait::{Wait, granted};
-use crate::member::{NodeState, NodeStates, PersistentNode};
+use crate::member::{NodeSpec, NodeState, NodeStates, PersistentNode};
 use crate::support::interruption::Refusals;
 use crate::support::runtime::{AbortOnDrop, task_result};
-use crate::support::sessions::SessionError;
+use crate::support::sessions::{SessionError, Sessions};
 
 /// After this many settling times, the parts are divided even if the member list still changes.
 /// Otherwise no member would get the parts of a member that has left, as long as another one is in
@@ -117,7 +117,12 @@ impl Allocator {
         }
 
         // Other applications cannot decompress the data, and the locks' client does not compress.
-        let membership = PersistentNode::ephemeral(&locks.client, &member.node, &member.id)?;
+        let membership = PersistentNode::begin(
+            Sessions::of_client(&locks.client),
+            member.node.clone(),
+            member.id.as_bytes(),
+            NodeSpec::EPHEMERAL.logged_by_owner(),
+        )?;
         membership.until_created().await?;
 
         let states = membership.states();

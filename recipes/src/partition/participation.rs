@@ -86,11 +86,25 @@ impl Participation {
             match rejoined {
                 Ok(new_allocator) => allocator = new_allocator,
                 Err(error) => {
+                    log_failure(&member, interruption.sessions(), &error);
                     shared.end(Some(error.clone()));
                     return Err(error);
                 }
             }
         }
+    }
+}
+
+/// Logs why a member has ended, because its application may only look at the parts that it holds.
+/// If the session has ended, the client has already logged that.
+fn log_failure(member: &MemberConfig, sessions: &Sessions, error: &RecipeError) {
+    if !error.is_session_over() {
+        tracing::warn!(
+            session_id = %sessions.client().session_id(),
+            path = &*member.party,
+            %error,
+            "this member of a partitioner has ended, and gets no more parts"
+        );
     }
 }
 

@@ -55,7 +55,7 @@ async fn handles_show_one_short_line(
     _ = texts.add(lock.write().await?);
     _ = texts.add(texts.add(Semaphore::supervised(it, "/permits", 2)).acquire().await?);
 
-    texts.add(texts.add(LeaderLatch::supervised(it, "/latch")).join());
+    let _candidacy = texts.add(texts.add(LeaderLatch::supervised(it, "/latch")).join());
     let selector = texts.add(LeaderSelector::supervised(it, "/selector"));
     selector.run(|term| ready(ControlFlow::Break(texts.add(term).epoch()))).await?;
     let standby = texts.add(HotStandby::supervised(it, "/hot"));
@@ -78,7 +78,7 @@ async fn handles_show_one_short_line(
     texts.add(Barrier::supervised(it, "/barrier"));
     _ = texts.add(texts.add(DoubleBarrier::supervised(it, "/double", 1)?).enter().await?);
     it.client().ensure_path("/cached", Parents::Persistent).await?;
-    texts.add(texts.add(Cache::tree(&it.client(), "/cached")).start().await?);
+    let _cache = texts.add(texts.add(Cache::tree(&it.client(), "/cached")).start().await?);
 
     let queue = texts.add(Queue::supervised(it, "/queue"));
     queue.put(vec![b'x'; 1000]).await?;

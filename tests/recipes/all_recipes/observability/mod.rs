@@ -4,3 +4,4 @@ mod debug;
 #[cfg(feature = "metrics")]
 mod metrics;
 mod recovery_log;
+mod silent_ends;
