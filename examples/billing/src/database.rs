@@ -11,7 +11,8 @@ use tokio::time::timeout;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Config, NoTls, Row};
 
-/// Creates the tables, unless they exist. Amounts are in cents.
+/// Creates the tables, unless they exist. Amounts are in cents. Only a fee can have a fraction, so
+/// that a monthly price can be written as a daily one.
 pub const CREATE_TABLES: &str = "
     DO $$ BEGIN
         -- IF NOT EXISTS needs the permission to create tables, even if they exist.
@@ -21,7 +22,7 @@ pub const CREATE_TABLES: &str = "
         CREATE TABLE IF NOT EXISTS customers (
             id           bigint PRIMARY KEY,
             billed_until timestamptz NOT NULL DEFAULT now(),
-            daily_fee    bigint NOT NULL, -- not per period, which would depend on the schedule
+            daily_fee    numeric NOT NULL, -- not per period, which would depend on the schedule
             credit       bigint NOT NULL DEFAULT 0,
             token        bigint NOT NULL DEFAULT 0 -- the fencing token of the latest holder
         );
@@ -39,13 +40,16 @@ pub const CREATE_TABLES: &str = "
 /// Bills each customer for the time from its last invoice until `$1`, in seconds since 1970.
 ///
 /// The customer's row says which time is billed, and not the job's periods: those change with the
-/// schedule, and go back with the checkpoint. `FOR UPDATE` makes a concurrent run wait, and see the
-/// new `billed_until`. The amount is the difference of two rounded totals, so that short periods add
-/// up to the same sum as a long one.
+/// schedule, and go back with the checkpoint. The row lock makes a concurrent run wait, and see the
+/// new `billed_until`. Unlike `FOR UPDATE`, it does not wait for open transactions that have only
+/// written a reference to the customer.
+///
+/// The amount is the difference of two rounded totals, so that short periods add up to the same sum
+/// as a long one.
 pub const BILL: &str = "
     WITH unbilled AS (
         SELECT id, daily_fee, billed_until AS since, to_timestamp($1) AS due FROM customers
-        WHERE billed_until < to_timestamp($1) ORDER BY id FOR UPDATE
+        WHERE billed_until < to_timestamp($1) ORDER BY id FOR NO KEY UPDATE
     ), advanced AS (
         UPDATE customers SET billed_until = due FROM unbilled WHERE customers.id = unbilled.id
     )
@@ -74,10 +78,10 @@ pub const CLAIM: &str = "
 ///
 /// It makes two checks, and neither replaces the other. The fencing token `$2` refuses a former
 /// holder, whose `$4` is outdated. The invoice's id stops a rightful holder with a repeated item.
-/// `FOR UPDATE` keeps a successor's [`CLAIM`] from coming between the check and the writes.
+/// The row lock keeps a successor's [`CLAIM`] from coming between the check and the writes.
 pub const CHARGE: &str = "
     WITH holder AS (
-        SELECT id FROM customers WHERE id = $1 AND token = $2 FOR UPDATE
+        SELECT id FROM customers WHERE id = $1 AND token = $2 FOR NO KEY UPDATE
     ), charged AS (
         UPDATE invoices SET from_credit = $4 FROM holder
         WHERE invoices.id = $3 AND from_credit IS NULL

@@ -1,5 +1,6 @@
 //! Tests of the billing service on a real PostgreSQL, which `.ci/long postgres` starts.
 
+mod conversion;
 mod exploration;
 mod process;
 mod replica;

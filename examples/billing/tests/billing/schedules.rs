@@ -5,14 +5,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Result;
-use billing::database::CREATE_TABLES;
+use billing::database::{BILL, CREATE_TABLES};
 use chrono::DateTime;
 use tokio::time::sleep;
-use znode::Version;
+use znode::{Parents, Version};
 use znode_testing::{ClusterSpec, Faults, InstanceSpec, Simulation, World};
 
 use crate::replica::Replica;
-use crate::support::Blocking;
+use crate::support::{Blocking, documented_sql};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -100,11 +100,53 @@ fn five_hundred_missed_periods_queue_each_invoice_once() -> Result<()> {
 fn checkpoint_that_is_set_back_queues_invoices_that_are_in_no_queue() -> Result<()> {
     simulate("set_back", async |mut service| {
         // An attempt has billed until 21:30, and failed. Then the operator has skipped its period.
-        let due = seconds("2023-11-14T21:30")?;
-        service.postgres.execute(&billing::database::BILL.replace("$1", &due.to_string()))?;
+        service.bill_without_queue("2023-11-14T21:30")?;
         service.deploy(&["0 * * * *"]).await?;
 
         service.set_checkpoint("2023-11-14T21:00:00Z").await?;
+        service.check_paid_until("2023-11-14T22:00")?;
+        service.deploy(&[]).await
+    })
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: .ci/long postgres"]
+fn each_invoice_is_charged_once_after_the_database_was_restored() -> Result<()> {
+    simulate("restored", async |mut service| {
+        // The backup is made while the invoices of a period wait in the queue.
+        service.bill_without_queue("2023-11-14T22:00")?;
+        service.postgres.execute(
+            "CREATE TABLE saved_customers AS TABLE customers;
+             CREATE TABLE saved_invoices AS TABLE invoices",
+        )?;
+        service.deploy(&["0 * * * *"]).await?;
+        service.set_checkpoint("2023-11-14T21:00:00Z").await?;
+        service.restart_at("2023-11-15T02:10", &["0 * * * *"]).await?;
+        service.check_paid_until("2023-11-15T02:00")?;
+
+        service.deploy(&[]).await?;
+        service.postgres.execute(
+            "TRUNCATE customers, invoices;
+             INSERT INTO customers TABLE saved_customers;
+             INSERT INTO invoices TABLE saved_invoices",
+        )?;
+        service.follow_steps_after_restore().await?;
+        service.deploy(&["0 * * * *"; 2]).await?;
+        service.check_paid_until("2023-11-15T02:00")?;
+        service.deploy(&[]).await
+    })
+}
+
+#[test]
+#[ignore = "needs PostgreSQL: .ci/long postgres"]
+fn each_invoice_is_charged_once_after_zookeeper_was_replaced() -> Result<()> {
+    simulate("replaced", async |mut service| {
+        // The queue and the high fencing tokens were those of the former ensemble.
+        service.bill_without_queue("2023-11-14T20:00")?;
+        service.postgres.execute("UPDATE customers SET token = 1e15")?;
+
+        service.follow_steps_after_restore().await?;
+        service.deploy(&["0 * * * *"; 2]).await?;
         service.check_paid_until("2023-11-14T22:00")?;
         service.deploy(&[]).await
     })
@@ -159,6 +201,24 @@ impl Service {
         operator.close().await?;
         sleep(MINUTE).await;
         Ok(())
+    }
+
+    /// Writes the invoices until `time`, and queues none of them.
+    fn bill_without_queue(&self, time: &str) -> Result<()> {
+        self.postgres.execute(&BILL.replace("$1", &seconds(time)?.to_string()))
+    }
+
+    /// Does what the README says, while no replica runs.
+    async fn follow_steps_after_restore(&self) -> Result<()> {
+        let time = self.postgres.printed(documented_sql("After a restore")?[0])?;
+
+        let operator = self.world.connect().await?;
+        if operator.exists(billing::QUEUE).await?.is_some() {
+            operator.delete_all(billing::QUEUE).await?;
+        }
+        operator.ensure_path("/billing/job/checkpoint", Parents::Persistent).await?;
+        operator.close().await?;
+        self.set_checkpoint(&time).await
     }
 
     /// Checks that each customer has paid for the time from joining until `time`, and for no more.

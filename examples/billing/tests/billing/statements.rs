@@ -71,6 +71,24 @@ async fn overlapping_runs_with_different_due_times_bill_no_time_twice() -> Resul
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL: .ci/long postgres"]
+async fn open_transaction_that_refers_to_a_customer_delays_no_statement() -> Result<()> {
+    let url = create_database("reference").await?;
+    let other = connect(&url).await?;
+    other.batch_execute(CREATE_TABLES).await?;
+    other.batch_execute("INSERT INTO customers VALUES (1, 'epoch', 10, 15)").await?;
+    other.batch_execute("CREATE TABLE orders (customer_id bigint REFERENCES customers)").await?;
+    other.batch_execute("BEGIN; INSERT INTO orders VALUES (1)").await?;
+
+    let db = Postgres::new(&url)?;
+    db.query(BILL, &[86_400]).await?;
+    let invoice = db.query(UNCHARGED, &[0, 86_400]).await?[0].get("id");
+    db.query(CLAIM, &[1, 7, invoice]).await?;
+    assert_eq!(db.query(CHARGE, &[1, 7, invoice, 10]).await?.len(), 1);
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL: .ci/long postgres"]
 async fn role_that_may_not_create_tables_uses_the_existing_ones() -> Result<()> {
     let url = create_database("role").await?;
     let owner = connect(&url).await?;

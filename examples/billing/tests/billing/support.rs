@@ -9,7 +9,7 @@ use billing::database::{Database, TIMEOUT};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::timeout;
 use tokio_postgres::types::Type;
-use tokio_postgres::{Client, NoTls, Row};
+use tokio_postgres::{Client, NoTls, Row, SimpleQueryMessage};
 use znode::{ConnectOptions, Supervisor};
 use znode_testing::World;
 
@@ -31,6 +31,14 @@ pub(crate) async fn connect(url: &str) -> Result<Client> {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
     tokio::spawn(connection);
     Ok(client)
+}
+
+/// Returns the blocks of SQL in the README, from this heading on.
+pub(crate) fn documented_sql(heading: &str) -> Result<Vec<&'static str>> {
+    let readme = include_str!("../../README.md");
+    let (_, text) = readme.split_once(&format!("## {heading}\n")).context("no such heading")?;
+    let blocks = text.split("```sql\n").skip(1);
+    blocks.map(|block| Ok(block.split_once("```").context("a block has no end")?.0)).collect()
 }
 
 /// A connection whose calls block. Virtual time stands still meanwhile.
@@ -55,6 +63,16 @@ impl Blocking {
 
     pub(crate) fn number(&self, sql: &str) -> Result<i64> {
         Ok(self.wait(self.client.query_one(sql, &[]))?.try_get(0)?)
+    }
+
+    /// Runs statements, and returns the first value that `psql` would print for them.
+    pub(crate) fn printed(&self, statements: &str) -> Result<String> {
+        let messages = self.wait(self.client.simple_query(statements))?;
+        let value = messages.iter().find_map(|message| match message {
+            SimpleQueryMessage::Row(row) => row.get(0),
+            _ => None,
+        });
+        Ok(value.context("the statements return no value")?.to_owned())
     }
 
     fn query(&self, sql: &str, values: &[i64]) -> Result<Vec<Row>> {
