@@ -38,6 +38,7 @@ const SANS_IO: &[&str] = &[
     "recipes/src/counter/contention.rs",
     "recipes/src/leader/job/checkpoint.rs",
     "recipes/src/leader/job/clocks.rs",
+    "recipes/src/leader/job_order.rs",
     "recipes/src/lock/local_queue/callers.rs",
     "recipes/src/lock/give_up.rs",
     "recipes/src/member/member_names.rs",
@@ -80,10 +81,12 @@ const NEEDS_RUNTIME: [&str; 9] = [
 ];
 
 /// Files that implement `Client::runtime`, or whose futures run only in tasks of the client.
-const HAS_RUNTIME: [&str; 12] = [
+const HAS_RUNTIME: [&str; 14] = [
     "src/io/abort_on_drop.rs",
     "src/io/batching.rs",
     "src/io/clock.rs",
+    "src/io/dial.rs",
+    "src/io/file_reads.rs",
     "src/io/timer.rs",
     "src/io/own_thread.rs",
     "src/io/runtime.rs",

@@ -478,7 +478,7 @@ async fn is_any_reachable(client: &Client, hosts: &[HostPort]) -> bool {
             if is_reachable { Ok(()) } else { Err(()) }
         }
     });
-    first_success(probes).await == Some(Ok(()))
+    first_success(probes).await.is_ok()
 }
 
 /// Logs the failed lookup of a host name, but only once until a lookup succeeds. `is_failing` says
@@ -531,7 +531,7 @@ fn server_list(names: &[HostPort], known: &[Vec<HostPort>]) -> Vec<HostPort> {
 }
 
 async fn read_hosts_file(runtime: &Runtime, path: PathBuf) -> io::Result<Vec<HostPort>> {
-    let text = runtime.spawn_blocking(move || crate::limited_file::read_text(&path)).await??;
+    let text = runtime.read_files(move || crate::limited_file::read_text(&path)).await??;
     let list: ConnectString = text.trim().parse().map_err(io::Error::other)?;
     Ok(list.hosts().to_vec())
 }

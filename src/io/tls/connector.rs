@@ -57,24 +57,16 @@ impl TlsConnector {
     /// Creates a connector like [`new`](Self::new), but reads files on another thread, so that the
     /// task is not blocked.
     pub(crate) async fn load(options: TlsOptions, runtime: &Runtime) -> Result<Self, TlsError> {
-        // Stores in memory are parsed without blocking.
-        if !options.can_change() {
+        // Later sessions of a supervisor need no thread here, and neither do stores in memory.
+        if options.is_loaded() || !options.can_change() {
             return Self::new(&options);
         }
 
-        match runtime.spawn_blocking(move || Self::new(&options)).await {
-            Ok(loaded) => loaded,
-            Err(join_error) => {
-                let explanation = if join_error.is_cancelled() {
-                    "the tokio runtime is shutting down"
-                } else {
-                    "the task that reads the files has panicked"
-                };
-                Err(TlsError::new(TlsFault::InvalidOptions)
-                    .with_explanation(explanation.to_owned())
-                    .caused_by(join_error))
-            }
-        }
+        runtime.read_files(move || Self::new(&options)).await.map_err(|error| {
+            TlsError::new(TlsFault::InvalidOptions)
+                .with_explanation(format!("cannot read the files: {error}"))
+                .caused_by(error)
+        })?
     }
 
     /// Uses the connector `below`, instead of TCP, to establish the connections that TLS encrypts.
@@ -99,11 +91,14 @@ impl TlsConnector {
             Some(name) => Ok(name.clone()),
             None => parse_name(host.configured_name()),
         };
+        // Java ends the handshake if the indicated name has an underscore, as the hosts of Docker
+        // Compose do. A name that the user has set is always sent, because a proxy may route by it.
+        let sends_name = self.server_name.is_some() || !host.configured_name().contains('_');
 
         Box::pin(async move {
             let name = name.map_err(|error| error.with_host(&host))?;
             let settings = loader.settings().await;
-            let (config, explanation) = settings.for_connection();
+            let (config, explanation) = settings.for_connection(sends_name);
             let identity = settings.identity;
 
             let stream = below.await?;

@@ -1,23 +1,26 @@
 //! Creates the settings of TLS connections from the user's options, and creates them again when a
 //! file has changed.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rustls::client::Resumption;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::CertificateDer;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore};
+use tokio::runtime::Handle;
 
 use super::key_store::{Content, KeyStore};
 use super::options::TlsOptions;
 use super::provider;
 use super::settings::Settings;
 use super::trust::Trust;
-use super::verifier::TrustAnyServer;
+use super::verifier::{TrustAnyServer, Verifier};
 use crate::error::tls::{TlsError, TlsFault};
+use crate::io::file_reads::read_files;
 
 /// How long a connection waits while another one reads the files. After that, the disk probably
 /// hangs, and the connection uses the current settings.
@@ -30,6 +33,8 @@ pub(super) struct Loader {
     files: Option<Arc<tokio::sync::Mutex<Stores>>>,
     /// How often a connection has begun to read the files.
     reads_begun: AtomicU64,
+    /// Whether the newest read has got no thread. Only the first of such reads is logged.
+    is_failing: AtomicBool,
 }
 
 /// All stores of certificates and keys in the user's options, with the newest usable content of
@@ -67,18 +72,21 @@ impl Loader {
     pub(super) fn new(options: &TlsOptions) -> Result<Self, TlsError> {
         if let Some(config) = &options.custom_config {
             let settings = Settings { config: Arc::clone(config), trust: None, identity: None };
-            let current = Mutex::new(settings);
-            return Ok(Self { current, files: None, reads_begun: AtomicU64::new(0) });
+            return Ok(Self::with_settings(settings, None));
         }
 
         let stores = Stores::read(options)?;
-        let current = Mutex::new(stores.settings()?);
-        let files = if options.can_change() {
-            Some(Arc::new(tokio::sync::Mutex::new(stores)))
-        } else {
-            None
-        };
-        Ok(Self { current, files, reads_begun: AtomicU64::new(0) })
+        let settings = stores.settings()?;
+        Ok(Self::with_settings(settings, options.can_change().then_some(stores)))
+    }
+
+    fn with_settings(settings: Settings, files: Option<Stores>) -> Self {
+        Self {
+            current: Mutex::new(settings),
+            files: files.map(|stores| Arc::new(tokio::sync::Mutex::new(stores))),
+            reads_begun: AtomicU64::new(0),
+            is_failing: AtomicBool::new(false),
+        }
     }
 
     /// Returns the settings for a new connection. Before that, reads the files again if they have
@@ -106,10 +114,16 @@ impl Loader {
         self.reads_begun.fetch_add(1, Ordering::SeqCst);
 
         let loader = Arc::clone(self);
-        // It fails only if the runtime stops, and then there is no connection.
-        let changes = tokio::task::spawn_blocking(move || loader.refresh(&mut stores)).await;
-        for change in changes.unwrap_or_default() {
-            change.log();
+        let read = read_files(&Handle::current(), move || loader.refresh(&mut stores)).await;
+
+        let was_failing = self.is_failing.swap(read.is_err(), Ordering::SeqCst);
+        match read {
+            Ok(changes) => changes.iter().for_each(Change::log),
+            Err(_) if was_failing => {}
+            Err(error) => tracing::warn!(
+                %error,
+                "cannot check whether certificates have changed; continuing with the previous ones"
+            ),
         }
     }
 
@@ -180,12 +194,18 @@ impl Stores {
 
     fn settings(&self) -> Result<Settings, TlsError> {
         let algorithms = self.provider.signature_verification_algorithms;
-        // `Settings::for_connection` replaces this verifier, unless every server is trusted.
+        let trust =
+            if self.trusts_any_server { None } else { Some(Arc::new(self.trust(algorithms)?)) };
+        let verifier: Arc<dyn ServerCertVerifier> = match &trust {
+            Some(trust) => Arc::new(Verifier::new(Arc::clone(trust), true)),
+            None => Arc::new(TrustAnyServer(algorithms)),
+        };
+
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
             .map_err(unusable)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(TrustAnyServer(algorithms)));
+            .with_custom_certificate_verifier(verifier);
         let mut config = match &self.identity {
             None => builder.with_no_client_auth(),
             Some(loaded) => {
@@ -197,8 +217,6 @@ impl Stores {
         // A server that resumes a session shows no certificate, though it may have expired.
         config.resumption = Resumption::disabled();
 
-        let trust =
-            if self.trusts_any_server { None } else { Some(Arc::new(self.trust(algorithms)?)) };
         let identity = self.identity.as_ref().map(|loaded| Arc::clone(&loaded.value));
         Ok(Settings { config: Arc::new(config), trust, identity })
     }
@@ -290,5 +308,22 @@ impl Change {
                 "cannot use changed certificates; continuing with the previous ones"
             ),
         }
+    }
+}
+
+#[cfg(all(test, not(feature = "tls-installed-provider")))]
+mod tests {
+    use super::*;
+
+    /// Each connection replaces the verifier, but its safety must not depend on that.
+    #[test]
+    fn shared_configuration_trusts_any_server_only_on_request() {
+        // rustls shows the verifier of a configuration only in its `Debug` output.
+        let trusts_any_server = |options: TlsOptions| {
+            let loader = Loader::new(&options).unwrap();
+            format!("{:?}", loader.current().config).contains("TrustAnyServer")
+        };
+        assert!(!trusts_any_server(TlsOptions::new()));
+        assert!(trusts_any_server(TlsOptions::new().dangerous_trust_any_server()));
     }
 }
