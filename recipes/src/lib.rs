@@ -67,7 +67,7 @@
 //!
 //! # What may change
 //!
-//! The guide in the [manual](znode::manual) states the guarantees. Where this documentation names
+//! The [manual](znode::manual) states the guarantees. Where this documentation names
 //! an internal delay, a threshold or a number of requests, it describes the current version, and
 //! any version may change it. The defaults of options are covered by semver.
 

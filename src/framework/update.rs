@@ -25,8 +25,8 @@ const BACKOFF_MAX: Duration = Duration::from_millis(200);
 impl Client {
     /// Reads the data of a node, and writes what `change` returns for it. If another client has
     /// written the node in the meantime, reads it again and calls `change` again. From the second
-    /// conflict on, it backs off before each attempt, for a fraction of a second. So beside a
-    /// writer that never pauses, the call can take seconds.
+    /// conflict on, it backs off before each attempt, for a fraction of a second. So if other
+    /// clients write the node almost constantly, the call can take seconds.
     ///
     /// ```no_run
     /// # async fn example(client: znode::Client) -> Result<(), znode::Error> {

@@ -1,4 +1,4 @@
-//! The guide's test of a crash loop.
+//! The manual's test of a crash loop.
 
 use std::time::Duration;
 

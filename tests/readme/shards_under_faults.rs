@@ -1,4 +1,4 @@
-//! Explorations of the guide's shards: one replica takes a part from another, and both stop.
+//! Explorations of the manual's shards: one replica takes a part from another, and both stop.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,14 +15,14 @@ use znode_testing::{RunningProgram, Simulation, World};
 use znode_tests::catalogue::sampled;
 use znode_tests::support::scaled;
 
-/// Keys that the guide hashes onto the shards 0 and 1. More shards would only multiply the runs.
+/// Keys that the manual hashes onto the shards 0 and 1. More shards would only multiply the runs.
 const KEYS: [&str; 2] = ["key-23", "key-77"];
 
 /// Longer than a fault that ends a session, and the recovery from it.
 const RECOVERY: Duration = Duration::from_secs(50);
 
 thread_local! {
-    /// The lines that the guide's code has printed in place of its work.
+    /// The lines that the manual's code has printed in place of its work.
     static CONSUMED: RefCell<Vec<String>> = RefCell::default();
 }
 
@@ -56,7 +56,7 @@ mod guide {
     }
 }
 
-/// Replaces the guide's `work`.
+/// Replaces the manual's `work`.
 type Work = Arc<dyn Fn(Supervisor, Part) -> BoxFuture<'static, ()> + Send + Sync>;
 
 struct Replica {
@@ -147,7 +147,7 @@ async fn share_and_stop(world: &World, work: Option<Work>) -> Result<(), RecipeE
 }
 
 #[test]
-fn shards_of_the_guide_skip_no_batch_and_are_routed_after_each_fault() {
+fn shards_of_the_manual_skip_no_batch_and_are_routed_after_each_fault() {
     sampled(Simulation::new(1), 4).explore(async |world| {
         CONSUMED.take();
         share_and_stop(&world, None).await?;
@@ -170,7 +170,7 @@ fn shards_of_the_guide_skip_no_batch_and_are_routed_after_each_fault() {
     });
 }
 
-/// Works as the guide's `work` does, but with the checkpoint in the database.
+/// Works as the manual's `work` does, but with the checkpoint in the database.
 async fn work_in_database(
     world: World,
     database: Arc<Mutex<Database>>,

@@ -1,7 +1,7 @@
 //! Service discovery in Curator's format: services and their instances. Requires the `discovery`
 //! feature.
 //!
-//! Start with [`Discovery`]. The [manual](znode::manual::services) has a whole program.
+//! Start with [`Discovery`]. The [manual](znode::manual::recipes#service-discovery) has a whole program.
 //!
 //! - A server registers a [`ServiceInstance`], and keeps the [`Registration`]. An instance has a
 //!   [`ServiceType`], and can have a [`UriSpec`], whose parts are of the type [`UriPart`].

@@ -11,8 +11,8 @@
 //!   reject requests from former holders.
 //! - No other client can get the lock before the [deadline](Guard::deadline) of the guard, unless a
 //!   client deletes the lock's node. A [strict](LockOptions::strict) guard extends its deadline
-//!   regularly, and is lost if the deadline passes. The [manual](znode::manual::locks) says what
-//!   deadlines require of the servers.
+//!   regularly, and is lost if the deadline passes. The [manual](znode::manual::strict_locks)
+//!   says what deadlines require of the servers.
 //!
 //! # Types
 //! - the guards: [`Guard`], and [`ReentrantGuard`] for a holder that acquires its lock again;

@@ -74,7 +74,7 @@ impl LockOptions {
     ///   [`ConnectOptions::tick_time`](znode::ConnectOptions::tick_time). If that option is not
     ///   set, the `tickTime` is not longer than half of the session timeout.
     /// - The machines and the ensemble meet the further conditions in
-    ///   [the guide](znode::manual::locks#the-other-side-can-check-nothing-use-a-strict-lock). In
+    ///   [the manual](znode::manual::strict_locks#the-guarantee-and-its-conditions). In
     ///   particular, no client reaches the ensemble through an observer master.
     ///
     /// The client extends the deadline in the background, for all strict guards of its session

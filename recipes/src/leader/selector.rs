@@ -291,7 +291,8 @@ impl LeaderSelector {
     /// is released after the work has returned. Returns the value in [`Break`](ControlFlow::Break),
     /// or `None` if the work has never returned `Break`.
     ///
-    /// Long work should check regularly whether it should [stop](Term::is_stopping).
+    /// Long work should check regularly whether it should [stop](Term::is_stopping). The release
+    /// waits for a server, so during an outage, the call can take up to a session timeout longer.
     ///
     /// `work` is a closure that returns a future, and both can borrow variables of the function
     /// around them. The closure can also change these variables, but the future cannot: use atomics

@@ -1,5 +1,9 @@
 //! The nodes that all recipes use: their names, how they are found again after a lost reply, and
 //! checks whether a write with a lost reply was executed.
+//!
+//! A caller can drop its future at any `.await`. So each node belongs to a value of this module,
+//! from before its request is sent. That value deletes the node when it is dropped. What a server
+//! refuses to delete goes to the client's sweeper.
 
 pub(crate) mod candidate_nodes;
 pub(crate) mod exhaustion;

@@ -69,7 +69,7 @@ const DEFAULT_SETTLING: Duration = Duration::from_secs(1);
 /// others. But it counts in the division until its session expires. A part that is assigned to it
 /// and has no holder, for example because its holder has left, gets none until then. The
 /// [manual](znode::manual::deploys) has more on bad replicas, and a program for
-/// [shards](znode::manual::services#divide-the-work-into-shards).
+/// [shards](znode::manual::shards).
 ///
 /// All members must be created with the same parts and the same [`Division`]. Otherwise some parts
 /// can stay without a holder, and nothing reports that. So hash your keys onto a fixed number of

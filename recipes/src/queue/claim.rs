@@ -1,4 +1,8 @@
 //! Claims items: only the client that has the claim to an item delivers it.
+//!
+//! One transaction creates the claim, checks that the item has no delay, and counts the attempt. The
+//! read of the item follows without waiting for the reply. If the caller drops its future, a task
+//! takes the count back and deletes the claim.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};

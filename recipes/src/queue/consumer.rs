@@ -1,4 +1,8 @@
 //! Searches for an item: sends the requests that the [`Backlog`] asks for, and waits.
+//!
+//! The tasks of a handle search one at a time, except for those that already have a place in the
+//! wait queue. A list or a count serves all calls that began before it was sent. It sets watches if
+//! the call may wait.
 
 use std::fmt;
 use std::pin::pin;

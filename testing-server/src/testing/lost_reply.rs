@@ -119,7 +119,8 @@ impl TestingServer {
     /// server deletes the session's ephemeral nodes, notifies the clients that watch these nodes,
     /// and then closes the session's connection without a reply. If the session has more than
     /// 10,000 ephemeral nodes, the server deletes them in several transactions. Returns `false` if
-    /// the session does not exist.
+    /// the session does not exist. That includes the id of a supervisor's client right after
+    /// [`Supervisor::start`](znode::Supervisor::start), which has no session yet.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -1,4 +1,4 @@
-//! Days of the guide's jobs: edited schedules, nights of downtime, and wrong clocks.
+//! Days of the manual's jobs: edited schedules, nights of downtime, and wrong clocks.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -22,7 +22,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 const JOB: &str = "/jobs/report";
 const CHECKPOINT: &str = "/jobs/report/checkpoint";
 
-/// Stands for the guide's own schedule among cron expressions.
+/// Stands for the manual's own schedule among cron expressions.
 const NIGHTLY: &str = "nightly";
 
 #[test]
@@ -35,7 +35,7 @@ fn report_covers_each_stretch_of_time_once_through_edits_and_nights_of_downtime(
         life.run_at(36, &["0 6 * * *"; 2], &[30]).await;
         life.run_at(54, &["0 6 * * *"; 2], &[54]).await;
 
-        // Again, but with the guide's way to avoid the run at 56.
+        // Again, but with the manual's way to avoid the run at 56.
         life.set_checkpoint(&format!("{}/{}", rfc_3339(54), rfc_3339(80))).await;
         life.run_at(60, &["0 6 * * *", "0 8 * * *"], &[]).await;
         life.run_at(80, &["0 8 * * *"; 2], &[80]).await;
@@ -157,7 +157,7 @@ fn schedule_in_a_time_zone_is_due_once_a_day_when_the_clocks_change() {
     }
 }
 
-/// The operator of the guide's report.
+/// The operator of the manual's report.
 struct Life {
     world: World,
     /// The end of the last period that was checked, and how many were checked.

@@ -28,7 +28,7 @@ const RESTART: Duration = Duration::from_millis(10_300);
 /// The time in which the replicas start, before their work is counted.
 const WARM_UP: Duration = Duration::from_secs(5);
 
-/// The timeout that the guide gives a step.
+/// The timeout that the manual gives a step.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) type Ended = Result<(), RecipeError>;

@@ -68,7 +68,7 @@ const INSTANCES: &str = "instances";
 /// The work skips a period by returning `Ok`. It must judge the period's age by [`Term::began_at`],
 /// because the host's clock may be ahead. With `next` as the result of the schedule for `period.end`,
 /// a newer period is due if `period.end < next && next <= term.began_at()`. The
-/// [guide](znode::manual::leaders#skip-old-periods) has examples.
+/// [manual](znode::manual::jobs#skip-old-periods) has examples.
 ///
 /// # Changing the schedule
 /// A new schedule applies to the first period that has not begun, and counts from that period's

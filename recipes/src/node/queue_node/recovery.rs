@@ -1,5 +1,8 @@
 //! Recovers from a failed attempt to create a queue node: finds the node after a lost reply,
 //! creates missing parents, and sends the request again.
+//!
+//! A server checks a permission before it checks whether a node exists, and each denial counts
+//! towards an alert. So a parent is created only after a reply has shown that it is missing.
 
 use std::iter::successors;
 use std::mem;
