@@ -66,7 +66,7 @@ pub enum ErrorKind {
     /// The connection was lost before the reply came. The session may still exist.
     ConnectionLoss,
     /// The reply to this read is probably too large: several connections were lost while it
-    /// arrived. Either the reply takes too long on this link, or it is larger than the 64 MiB that
+    /// arrived. Either the reply takes too long on this link, or it is larger than the 65 MiB that
     /// the client accepts.
     AnswerTooLarge,
     /// No reply came within the caller's timeout; see [`Reply::timeout`](crate::Reply::timeout).

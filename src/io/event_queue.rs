@@ -17,8 +17,8 @@ use futures::Stream;
 /// [data](DATA_LEN_MAX) of its events.
 pub const EVENTS_MAX: usize = 10_000;
 
-/// The maximum number of bytes of data in all events that a queue holds. It is as high as the
-/// longest reply that the client accepts from a server. Ten thousand unread events of large nodes
+/// The maximum number of bytes of data in all events that a queue holds. It is about as high as
+/// the longest reply that the client accepts from a server. Ten thousand unread events of large nodes
 /// would otherwise use gigabytes.
 pub const DATA_LEN_MAX: usize = 64 * 1024 * 1024;
 

@@ -7,7 +7,10 @@ use crate::proto::Xid;
 /// The maximum length of a reply. A server does not limit what it sends (the list of a million
 /// children is some 20 MiB), so this is far above `jute.maxbuffer`. The memory for a reply grows
 /// only as its bytes really arrive.
-pub(super) const REPLY_LEN_MAX: usize = 64 * 1024 * 1024;
+///
+/// Apache's server allows 64 MiB of data in the reply to a `multiRead`, and also sends that much
+/// with its refusal of more. The last MiB is for the metadata of these results.
+pub(super) const REPLY_LEN_MAX: usize = 65 * 1024 * 1024;
 
 /// How many bytes are read from a connection at once under load. A smaller buffer would cost system
 /// calls, a larger one memory while the client is idle.

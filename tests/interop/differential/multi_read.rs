@@ -38,3 +38,21 @@ async fn both_servers_have_the_same_limits_for_a_multi_read() {
         }
     }
 }
+
+/// Apache's server sends the results up to the limit together with its refusal.
+#[tokio::test]
+#[ignore = "needs Apache ZooKeeper"]
+async fn client_gets_the_reply_on_both_sides_of_the_default_limit_of_bytes() {
+    let apache = Apache::start(TempDir::new().unwrap(), &[], "-Xmx1g");
+    let ours = TestingServer::start_with(InstanceSpec::new().like_apache()).await.unwrap();
+
+    for address in [apache.address.clone(), ours.connect_string()] {
+        let client = soon(Client::connect(&address)).await.unwrap();
+        soon(client.create("/node", vec![7; 512 * 1024], CreateMode::Persistent)).await.unwrap();
+        let read = |count| soon(client.multi_read(vec![ReadOp::get_data("/node"); count]));
+
+        assert_eq!(read(128).await.unwrap().len(), 128, "{address}");
+        let refusal = read(129).await.err().map(|error| error.kind());
+        assert_eq!(refusal, Some(ErrorKind::BadArguments), "{address}");
+    }
+}
