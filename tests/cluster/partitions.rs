@@ -46,6 +46,16 @@ async fn cluster_names_a_leader_that_is_cut_off_if_it_can_have_no_successor() {
     assert_eq!(soon(cluster.leader()).await, old);
 }
 
+#[tokio::test]
+async fn observer_that_reaches_all_voters_is_no_successor() {
+    let cluster = cluster(3, 1).await;
+    let old = cluster.leader().await;
+    let others: Vec<u64> = (1..=3).filter(|id| *id != old).collect();
+    cluster.partition(&[old], &others);
+    cluster.partition(&others[..1], &others[1..]);
+    assert_eq!(soon(cluster.leader()).await, old);
+}
+
 /// The other servers elect another leader.
 #[tokio::test]
 async fn an_isolated_leader_commits_nothing() {

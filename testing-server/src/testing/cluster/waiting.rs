@@ -52,10 +52,18 @@ impl TestingCluster {
         self.within_limit("a leader", election).await.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Returns whether a quorum of servers cannot reach the leader, but can reach another server.
+    /// Returns whether a quorum of servers cannot reach the leader, but can reach another voter.
     fn will_be_replaced(&self, leader: u64) -> bool {
         let prefers = |voter, next| self.reaches(voter, next) && !self.reaches(voter, leader);
-        self.servers.keys().any(|next| self.is_quorum(leader, |voter| prefers(voter, *next)))
+        let mut candidates = self.servers.keys().filter(|id| self.is_voter(leader, **id));
+        candidates.any(|next| self.is_quorum(leader, |voter| prefers(voter, *next)))
+    }
+
+    /// Returns whether `candidate` is a voter in the configuration of server `id`.
+    fn is_voter(&self, id: u64, candidate: u64) -> bool {
+        let shared = self.server(id).shared();
+        let state = shared.lock();
+        state.core.peer.as_ref().is_some_and(|peer| peer.state.quorums.is_voter(to_sid(candidate)))
     }
 
     /// Returns whether a quorum of servers can reach this one.
