@@ -145,10 +145,10 @@ impl Runtime {
         });
     }
 
-    /// Calls a function that reads files, on another thread.
+    /// Calls a function that reads files, on another thread if one can be started.
     ///
     /// # Errors
-    /// No thread can be started, or the function has panicked.
+    /// The function has panicked.
     pub(crate) async fn read_files<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> T + Send + 'static,

@@ -74,7 +74,7 @@ async fn replace_session(server: &TestingServer, supervisor: &Supervisor) {
 }
 
 #[test]
-fn supervisor_keeps_its_certificates_and_reads_them_again_later() {
+fn clients_read_their_certificates_although_no_thread_can_be_started() {
     in_child(async {
         let (log, _recording) = Capture::start();
         let authority = Authority::new("ca");
@@ -90,29 +90,25 @@ fn supervisor_keeps_its_certificates_and_reads_them_again_later() {
         let connecting = Supervisor::connect(ConnectOptions::new().tls(tls), &servers);
         let supervisor = soon(connecting).await.unwrap();
 
-        let threads = use_up_threads(lasting).await;
+        let _threads = use_up_threads(lasting).await;
         files.put("trusted.pem", format!("{}{}", authority.pem, Authority::new("next").pem));
         for _ in 0..3 {
             replace_session(&server, &supervisor).await;
         }
+        assert!(log.text().contains("use the changed certificates"), "{}", log.text());
+
+        // A client that has never read its files connects, too.
+        let trusted = KeyStore::file(files.put("other.pem", &authority.pem));
+        let unread = TlsOptions::new().trust_store(trusted).server_name("localhost");
+        soon(ConnectOptions::new().tls(unread).connect(&servers)).await.unwrap();
+
         let text = log.text();
         assert_eq!(text.matches("cannot start a thread").count(), 1, "{text}");
-        assert!(!text.contains("use the changed certificates"), "{text}");
-
-        // A client that has never read its files cannot connect.
-        let unread = TlsOptions::new().trust_store(KeyStore::file(files.put("other.pem", "")));
-        let error = soon(ConnectOptions::new().tls(unread).connect(&servers)).await.unwrap_err();
-        assert!(error.to_string().contains("cannot start a thread"), "{error}");
-
-        drop(threads);
-        until(|| thread_count() == lasting).await;
-        replace_session(&server, &supervisor).await;
-        assert!(log.text().contains("use the changed certificates"));
     });
 }
 
 #[test]
-fn client_follows_its_file_and_resolves_names_once_it_can_start_threads() {
+fn client_reads_its_file_without_threads_and_resolves_names_once_it_has_them() {
     in_child(async {
         let (log, _recording) = Capture::start();
         let server = TestingServer::start().await.unwrap();
@@ -124,11 +120,11 @@ fn client_follows_its_file_and_resolves_names_once_it_can_start_threads() {
         let threads = use_up_threads(thread_count()).await;
         let files = Files::new();
         let _updater = client.follow_file(files.put("hosts", &by_name), Duration::from_millis(1));
-        until(|| log.text().contains("cannot start a thread")).await;
+        until(|| log.text().contains("reading files without a thread")).await;
 
         let supervisor = Supervisor::start(ConnectOptions::new(), &by_name).unwrap();
         until(|| log.text().contains("host name localhost: cannot start a thread")).await;
-        assert_eq!(log.text().matches("cannot read the file with the list").count(), 1);
+        assert!(!log.text().contains("cannot read the file with the list"), "{}", log.text());
 
         drop(threads);
         // The client moves, because its server has another name in the file.

@@ -1,7 +1,7 @@
 //! Creates the settings of TLS connections from the user's options, and creates them again when a
 //! file has changed.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -33,8 +33,6 @@ pub(super) struct Loader {
     files: Option<Arc<tokio::sync::Mutex<Stores>>>,
     /// How often a connection has begun to read the files.
     reads_begun: AtomicU64,
-    /// Whether the newest read has got no thread. Only the first of such reads is logged.
-    is_failing: AtomicBool,
 }
 
 /// All stores of certificates and keys in the user's options, with the newest usable content of
@@ -85,7 +83,6 @@ impl Loader {
             current: Mutex::new(settings),
             files: files.map(|stores| Arc::new(tokio::sync::Mutex::new(stores))),
             reads_begun: AtomicU64::new(0),
-            is_failing: AtomicBool::new(false),
         }
     }
 
@@ -114,12 +111,8 @@ impl Loader {
         self.reads_begun.fetch_add(1, Ordering::SeqCst);
 
         let loader = Arc::clone(self);
-        let read = read_files(&Handle::current(), move || loader.refresh(&mut stores)).await;
-
-        let was_failing = self.is_failing.swap(read.is_err(), Ordering::SeqCst);
-        match read {
+        match read_files(&Handle::current(), move || loader.refresh(&mut stores)).await {
             Ok(changes) => changes.iter().for_each(Change::log),
-            Err(_) if was_failing => {}
             Err(error) => tracing::warn!(
                 %error,
                 "cannot check whether certificates have changed; continuing with the previous ones"
