@@ -62,8 +62,11 @@ fn explore(
 }
 
 fn tutorial_program(servers: String) -> BoxFuture<'static, bool> {
-    let zk = Supervisor::start(ConnectOptions::new(), &servers).unwrap();
-    async move { run_tax_batch(&zk).await.is_ok() }.boxed()
+    let program = async move {
+        let zk = Supervisor::start(ConnectOptions::new(), &servers).unwrap();
+        run_tax_batch(&zk).await.is_ok()
+    };
+    program.boxed()
 }
 
 #[test]
