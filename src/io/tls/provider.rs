@@ -28,8 +28,35 @@ pub fn choose() -> Result<Arc<CryptoProvider>, NoProvider> {
     }
 
     #[cfg(feature = "tls")]
-    #[allow(deprecated, reason = "since 0.23.48, because ring has no post-quantum key exchange")]
-    return Ok(Arc::new(rustls::crypto::ring::default_provider()));
+    return Ok(Arc::new(ring()));
     #[cfg(not(feature = "tls"))]
     return Err(NoProvider);
+}
+
+/// Returns ring's provider, with P-384 as the last choice for the key exchange.
+///
+/// rustls 0.23.49 prefers P-384 to X25519. Apache's server follows the client's preference, and
+/// then needs about twice the processor time for a connection. That time limits how many clients
+/// can reconnect after a fault.
+#[cfg(feature = "tls")]
+fn ring() -> CryptoProvider {
+    #[allow(deprecated, reason = "since 0.23.48, because ring has no post-quantum key exchange")]
+    let mut provider = rustls::crypto::ring::default_provider();
+    provider.kx_groups.sort_by_key(|group| group.name() == rustls::NamedGroup::secp384r1);
+    provider
+}
+
+#[cfg(all(test, feature = "tls"))]
+mod tests {
+    use rustls::NamedGroup;
+
+    use super::*;
+
+    #[test]
+    fn ring_prefers_x25519_and_still_offers_p384() {
+        let provider = choose().unwrap();
+        let groups: Vec<_> = provider.kx_groups.iter().map(|group| group.name()).collect();
+        assert_eq!(groups.first(), Some(&NamedGroup::X25519), "{groups:?}");
+        assert_eq!(groups.last(), Some(&NamedGroup::secp384r1), "{groups:?}");
+    }
 }
