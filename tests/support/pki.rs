@@ -74,7 +74,7 @@ impl Authority {
 
     fn signed(name: &str, mut params: CertificateParams) -> Self {
         params.distinguished_name.push(DnType::CommonName, name);
-        let key = KeyPair::generate().unwrap();
+        let key = new_key();
         let pem = params.self_signed(&key).unwrap().pem();
         Self { pem, issuer: Issuer::new(params, key) }
     }
@@ -120,7 +120,7 @@ impl Authority {
 
     fn sign(&self, mut params: CertificateParams, validity: Validity) -> Identity {
         validity.set(&mut params);
-        let key = KeyPair::generate().unwrap();
+        let key = new_key();
         let pem = params.signed_by(&key, &self.issuer).unwrap().pem();
         Identity { pem, key: key.serialize_pem() }
     }
@@ -136,7 +136,7 @@ impl Identity {
         params.distinguished_name = DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, common);
         validity.set(&mut params);
-        let key = KeyPair::generate().unwrap();
+        let key = new_key();
         Self { pem: params.self_signed(&key).unwrap().pem(), key: key.serialize_pem() }
     }
 }
@@ -153,4 +153,9 @@ impl Validity {
             }
         };
     }
+}
+
+/// Generates a key on the curve P-256. With rcgen's default, P-384, each handshake is much slower.
+fn new_key() -> KeyPair {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
 }
