@@ -46,6 +46,44 @@ async fn cluster_names_a_leader_that_is_cut_off_if_it_can_have_no_successor() {
     assert_eq!(soon(cluster.leader()).await, old);
 }
 
+#[tokio::test(start_paused = true)]
+async fn cluster_names_the_successor_of_a_leader_that_keeps_one_of_four_followers() {
+    let cluster = TestingCluster::start(5).await.unwrap();
+    cluster.await_converged().await;
+    let old = cluster.leader().await;
+    let others = followers(&cluster, 5).await;
+    cluster.partition(&[old], &others[..3]);
+    assert_ne!(soon(cluster.leader()).await, old);
+}
+
+/// One follower reaches a quorum, but that is not enough to end the election.
+#[tokio::test(start_paused = true)]
+async fn cluster_names_a_leader_that_is_cut_off_if_its_former_followers_are_partitioned_too() {
+    let cluster = TestingCluster::start(5).await.unwrap();
+    cluster.await_converged().await;
+    let old = cluster.leader().await;
+    let others = followers(&cluster, 5).await;
+    cluster.partition(&[old], &others[..3]);
+    cluster.partition(&[others[0]], &[others[2]]);
+    assert_eq!(soon(cluster.leader()).await, old);
+}
+
+/// The followers elect a successor, unless a write gives the old leader the longest log.
+#[tokio::test(start_paused = true)]
+async fn expiry_is_committed_by_a_successor_whose_followers_are_partitioned() {
+    let cluster = TestingCluster::start(5).await.unwrap();
+    let others = followers(&cluster, 5).await;
+    let old = cluster.leader().await;
+    let client = connect_to(&cluster, others[3]).await;
+    cluster.await_converged().await;
+    cluster.partition(&[old], &[others[0], others[1], others[3]]);
+    cluster.partition(&[others[0]], &[others[1]]);
+    assert_eq!(cluster.leader().await, old);
+
+    assert!(soon(cluster.expire(client.session_id())).await);
+    assert_eq!(cluster.server(others[3]).sessions().await, []);
+}
+
 #[tokio::test]
 async fn observer_that_reaches_all_voters_is_no_successor() {
     let cluster = cluster(3, 1).await;

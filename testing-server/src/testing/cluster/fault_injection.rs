@@ -169,7 +169,7 @@ impl TestingCluster {
     pub async fn expire(&self, session: SessionId) -> bool {
         let mut has_begun = false;
         loop {
-            let leader = self.leader().await;
+            let leader = self.stable_leader().await;
             let server = self.server(leader);
             // This leader may lack the session because an earlier one has begun the expiry.
             if !server.begin_expiry(session) {

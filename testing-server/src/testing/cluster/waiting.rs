@@ -17,8 +17,11 @@ const LIMIT_PARTS: u32 = 10;
 
 impl TestingCluster {
     /// Returns the number of the leader, and waits for an election if there is none. If several
-    /// servers act as leader, the one with the newest epoch is returned. If the leader is paused
-    /// or cut off, and the others can replace it, the method waits for that.
+    /// servers act as leader, the one with the newest epoch is returned.
+    ///
+    /// If the leader is paused, and the others can replace it, the method waits for its successor.
+    /// It also does so if the leader is cut off from a quorum of voters that all reach each other.
+    /// After any other partition, it returns the old leader until that server steps down.
     ///
     /// # Panics
     /// If there is no leader within the [wait limit](super::ClusterSpec::wait_limit), usually
@@ -27,15 +30,22 @@ impl TestingCluster {
     /// # Cancel safety
     /// Dropping the future has no effect.
     pub async fn leader(&self) -> u64 {
-        self.leader_except(|id| self.will_be_replaced(id)).await
+        let will_be_replaced =
+            |id| self.is_paused_and_replaceable(id) || self.is_cut_off_from_quorum(id);
+        self.leader_except(will_be_replaced).await
     }
 
     /// Waits as [`leader`](Self::leader) does, but also returns a leader that is cut off. The faults
     /// of a simulation choose this server, and stored seeds depend on that choice.
     #[cfg(feature = "simulation")]
     pub(crate) async fn acting_leader(&self) -> u64 {
-        let is_paused = |id| self.server(id).shared().lock().is_paused();
-        self.leader_except(|id| is_paused(id) && self.will_be_replaced(id)).await
+        self.leader_except(|id| self.is_paused_and_replaceable(id)).await
+    }
+
+    /// Waits as [`leader`](Self::leader) does, but for any successor that may come. This is for
+    /// writes: one at a leader without a quorum can keep the others from electing a successor.
+    pub(super) async fn stable_leader(&self) -> u64 {
+        self.leader_except(|id| self.may_be_replaced(id)).await
     }
 
     async fn leader_except(&self, is_skipped: impl Fn(u64) -> bool) -> u64 {
@@ -53,17 +63,30 @@ impl TestingCluster {
     }
 
     /// Returns whether a quorum of servers cannot reach the leader, but can reach another voter.
-    fn will_be_replaced(&self, leader: u64) -> bool {
+    fn may_be_replaced(&self, leader: u64) -> bool {
         let prefers = |voter, next| self.reaches(voter, next) && !self.reaches(voter, leader);
-        let mut candidates = self.servers.keys().filter(|id| self.is_voter(leader, **id));
-        candidates.any(|next| self.is_quorum(leader, |voter| prefers(voter, *next)))
+        self.voters().into_iter().any(|next| self.is_quorum(leader, |voter| prefers(voter, next)))
     }
 
-    /// Returns whether `candidate` is a voter in the configuration of server `id`.
-    fn is_voter(&self, id: u64, candidate: u64) -> bool {
-        let shared = self.server(id).shared();
-        let state = shared.lock();
-        state.core.peer.as_ref().is_some_and(|peer| peer.state.quorums.is_voter(to_sid(candidate)))
+    fn is_paused_and_replaceable(&self, leader: u64) -> bool {
+        let is_paused = self.server(leader).shared().lock().is_paused();
+        is_paused && self.may_be_replaced(leader)
+    }
+
+    /// Returns whether a quorum of voters all reach each other, but not the leader.
+    ///
+    /// It is not enough that one of them reaches the others. They may then agree on a candidate
+    /// that lacks a quorum, and elect nobody.
+    fn is_cut_off_from_quorum(&self, leader: u64) -> bool {
+        let mut cut_off = self.voters();
+        cut_off.retain(|voter| !self.reaches(*voter, leader));
+
+        cut_off.iter().any(|member| {
+            let mut group = cut_off.clone();
+            group.retain(|voter| self.reaches(*voter, *member));
+            let reaches_all = |one: &u64| group.iter().all(|other| self.reaches(*one, *other));
+            group.iter().all(reaches_all) && self.is_quorum(leader, |voter| group.contains(&voter))
+        })
     }
 
     /// Returns whether a quorum of servers can reach this one.
