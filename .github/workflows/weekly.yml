@@ -73,4 +73,4 @@ jobs:
           persist-credentials: false
       - name: Install the cargo-deny of .ci/long
         run: cargo install cargo-deny --locked --version "$(sed -n 's/^readonly CARGO_DENY_VERSION=//p' .ci/long)"
-      - run: cargo deny --locked check advisories
+      - run: cargo deny --locked --workspace check advisories
