@@ -123,12 +123,15 @@ async fn an_event_arrives_before_the_client_can_read_the_new_data() {
         // The write and the read are in flight together, so the event and the reply to the read
         // arrive at almost the same time.
         let write = other.set_data("/a", "x", version);
-        loop {
-            let (_, stat) = soon(watcher.get_data("/a")).await.unwrap();
-            if stat.version.0 > version {
-                break;
+        soon(async {
+            loop {
+                let (_, stat) = watcher.get_data("/a").await.unwrap();
+                if stat.version.0 > version {
+                    break;
+                }
             }
-        }
+        })
+        .await;
         assert!(!is_pending(&mut watch), "the data arrived before its event: {version}");
         soon(write).await.unwrap();
     }

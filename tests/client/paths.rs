@@ -292,9 +292,12 @@ async fn delete_all_can_be_dropped_at_every_await() {
             assert!(!exists(other, "/t").await);
         }
         // Requests that were already queued delete nodes before this, or at the same time.
-        while exists(other, "/t").await {
-            drop(soon(other.delete_all("/t")).await);
-        }
+        soon(async {
+            while exists(other, "/t").await {
+                drop(other.delete_all("/t").await);
+            }
+        })
+        .await;
         create_tree(other, "/t", 3).await;
     })
     .await;

@@ -282,13 +282,16 @@ async fn all_clients_notice_that_the_server_has_expired_a_session() {
     let (_, watch) = other.exists_watched("/e").await.unwrap();
     assert!(server.expire(client.session_id()).await);
     assert_eq!(patiently(watch).await.unwrap().kind, EventType::NodeDeleted);
-    let error = loop {
-        // The outcome of a request in flight is unknown. The next one reports the expiry.
-        match patiently(client.get_data("/")).await {
-            Err(error) if error.kind() == ErrorKind::ConnectionLoss => {}
-            other => break other.unwrap_err(),
+    let error = patiently(async {
+        loop {
+            // The outcome of a request in flight is unknown. The next one reports the expiry.
+            match client.get_data("/").await {
+                Err(error) if error.kind() == ErrorKind::ConnectionLoss => {}
+                other => break other.unwrap_err(),
+            }
         }
-    };
+    })
+    .await;
     assert_eq!(error.kind(), ErrorKind::SessionExpired);
     assert!(!server.expire(client.session_id()).await);
 }

@@ -1,10 +1,10 @@
 //! Servers that are killed and restarted.
 
 use futures::StreamExt;
-use znode::{CreateMode, ErrorKind, State};
+use znode::{CreateMode, State};
 use znode_tests::support::reach;
 
-use super::{cluster, connect_to, followers, retry_lost, soon};
+use super::{cluster, connect_to, create, followers, retry_lost, soon};
 
 #[tokio::test]
 async fn no_acknowledged_write_is_lost_when_leaders_are_killed() {
@@ -14,15 +14,7 @@ async fn no_acknowledged_write_is_lost_when_leaders_are_killed() {
     for round in 0..6 {
         let leader = soon(cluster.leader()).await;
         let path = format!("/round-{round}");
-        // After a lost reply, the node may exist.
-        loop {
-            match soon(client.create(&path, "", CreateMode::Persistent)).await {
-                Ok(_) => break,
-                Err(error) if error.kind() == ErrorKind::NodeExists => break,
-                Err(error) if error.kind() == ErrorKind::ConnectionLoss => {}
-                Err(error) => panic!("{error}"),
-            }
-        }
+        create(&client, &path).await;
         written.push(path);
         soon(cluster.kill(leader)).await;
         soon(cluster.restart(leader)).await.unwrap();

@@ -171,12 +171,15 @@ fn password_file_can_end_with_a_line_break() {
 
 /// Returns the subject of the certificate that the client has presented on its current connection.
 async fn known_as(client: &Client) -> String {
-    loop {
-        // The first requests fail if the previous connection breaks.
-        if let Ok(known) = soon(client.who_am_i()).await {
-            return known.into_iter().find(|info| info.scheme == "x509").unwrap().user;
+    soon(async {
+        loop {
+            // The first requests fail if the previous connection breaks.
+            if let Ok(known) = client.who_am_i().await {
+                return known.into_iter().find(|info| info.scheme == "x509").unwrap().user;
+            }
         }
-    }
+    })
+    .await
 }
 
 /// If the new key store is invalid, the client keeps the previous one.

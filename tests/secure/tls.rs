@@ -231,9 +231,12 @@ async fn a_session_over_tls_survives_a_restart_of_the_server() {
     server.restart().await.unwrap();
     assert_eq!(server.secure_address(), Some(address));
     // Pending requests are lost, but the session continues.
-    while soon(client.exists("/kept")).await.ok().flatten().is_none() {
-        assert_ne!(client.state(), State::Expired);
-    }
+    soon(async {
+        while client.exists("/kept").await.ok().flatten().is_none() {
+            assert_ne!(client.state(), State::Expired);
+        }
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use tokio::sync::{Mutex, MutexGuard};
@@ -177,7 +177,10 @@ impl Member {
         let pid = self.process.as_ref().expect("the process is running").id().to_string();
         assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
         // A running thread may continue for a moment.
+        #[expect(clippy::disallowed_methods, reason = "a loop without an await cannot use `soon`")]
+        let sent_at = Instant::now();
         while signal == "-STOP" && !is_stopped(&pid) {
+            assert!(sent_at.elapsed() < GUARD, "process {pid} does not stop");
             std::thread::yield_now();
         }
     }

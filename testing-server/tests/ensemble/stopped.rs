@@ -89,8 +89,12 @@ async fn our_suspended_leader_of_apaches_servers_returns_no_old_data() {
         Ensemble::start(&kinds, 0, &[FIXED, IMPATIENT[0], IMPATIENT[1], UNSYNCED]).await;
     // Among servers with the same transactions, the one with the highest number is elected, unless
     // it starts later than the others.
-    while ensemble.leader().await != 3 {
+    for election in 0.. {
         let leader = ensemble.leader().await;
+        if leader == 3 {
+            break;
+        }
+        assert!(election < 20, "our server is never elected");
         ensemble.member(leader).kill();
         ensemble.leader_except(Some(leader)).await;
         ensemble.member(leader).start();

@@ -7,6 +7,7 @@ use tokio::task::block_in_place;
 use tokio::time::Instant;
 use znode::{Client, CreateMode, Error, State};
 use znode_testing::{InstanceSpec, ServerVersion, TestingCluster, TestingServer};
+use znode_tests::support::soon;
 
 #[znode_testing::test]
 async fn attribute_can_pass_a_server_to_the_test(server: TestingServer) {
@@ -65,7 +66,7 @@ async fn attribute_can_pass_a_cluster_to_the_test(
 ) -> Result<(), Error> {
     client.create("/a", "", CreateMode::Persistent).await?;
     cluster.kill(cluster.leader().await).await;
-    while client.exists("/a").await.ok().flatten().is_none() {}
+    soon(async { while client.exists("/a").await.ok().flatten().is_none() {} }).await;
     Ok(())
 }
 

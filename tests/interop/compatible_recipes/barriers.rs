@@ -60,9 +60,13 @@ impl Participant {
 
 /// Waits until this many clients watch a node.
 async fn until_watched(fixture: &Fixture, client: &Client, path: &str, by: usize) {
-    while fixture.server.watches().await.iter().filter(|watch| watch.path == path).count() < by {
-        soon(client.sync("/")).await.unwrap();
-    }
+    soon(async {
+        while fixture.server.watches().await.iter().filter(|watch| watch.path == path).count() < by
+        {
+            client.sync("/").await.unwrap();
+        }
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -195,7 +199,7 @@ async fn our_double_barrier_works_together_with_double_barriers_of_curator_and_k
             for member in &mut *others {
                 member.enter(&path, round, count).await;
             }
-            while present(&client, &at).await < others.len() {}
+            soon(async { while present(&client, &at).await < others.len() {} }).await;
             last.enter(&path, round, count).await;
             let seen = members.iter_mut().map(|member| member.sees(&at, count));
             let mut inside = join_all(seen).await;
@@ -206,7 +210,7 @@ async fn our_double_barrier_works_together_with_double_barriers_of_curator_and_k
             for (i, (member, inside)) in members.iter_mut().zip(inside).enumerate() {
                 if i + 1 == count {
                     // The client with the lowest name may keep its node until this one has left.
-                    while present(&client, &at).await > 2 {}
+                    soon(async { while present(&client, &at).await > 2 {} }).await;
                 }
                 leaving.push(member.leave(&at, inside).await);
             }

@@ -69,14 +69,15 @@ async fn our_client_and_curator_can_maintain_the_same_node() {
         soon(other.delete(&path, Version::ANY)).await.unwrap();
         becomes(&mut states, |state| exists(state) || is_occupied(state)).await;
         assert_eq!(theirs.run("go").await, [""; 0]);
-        while !matches!(look_if_any(&client, &path).await, Some((data, true)) if data == "ours") {}
+        let is_ours = |node| matches!(node, Some((data, true)) if data == "ours");
+        soon(async { while !is_ours(look_if_any(&client, &path).await) {} }).await;
         soon(ours.remove()).await.unwrap();
         theirs.end().await;
     }
 }
 
 async fn until_created(client: &Client, path: &str) {
-    while soon(client.exists(path)).await.unwrap().is_none() {}
+    soon(async { while client.exists(path).await.unwrap().is_none() {} }).await;
 }
 
 async fn look_if_any(client: &Client, path: &str) -> Option<(String, bool)> {
@@ -120,9 +121,12 @@ async fn touched(client: &Client, path: &str, times: usize) {
     let mut last = None;
     for _ in 0..=times {
         let before = last;
-        while last == before {
-            last = soon(client.exists(&touch)).await.unwrap().map(|stat| stat.mzxid);
-        }
+        soon(async {
+            while last == before {
+                last = client.exists(&touch).await.unwrap().map(|stat| stat.mzxid);
+            }
+        })
+        .await;
     }
 }
 

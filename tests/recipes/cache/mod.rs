@@ -357,13 +357,13 @@ fn the_method_current_never_returns_outdated_data() {
     let wrap = |task| tokio::spawn(task).map(Result::unwrap).boxed();
     let hooks = replace_hooks(Some(Hooks { wrap, link: |options, _| options, on_error: || {} }));
     let starting = cache_runtime.spawn(Cache::tree(&client, ROOT).start());
-    let cache = loop {
+    let has_started = (0..100_000).any(|_| {
         client_runtime.block_on(soon(client.sync("/"))).unwrap();
         cache_runtime.block_on(tokio::task::yield_now());
-        if starting.is_finished() {
-            break cache_runtime.block_on(starting).unwrap().unwrap();
-        }
-    };
+        starting.is_finished()
+    });
+    assert!(has_started, "the cache does not start");
+    let cache = cache_runtime.block_on(starting).unwrap().unwrap();
     replace_hooks(hooks);
     let current = |path| cache.current(path).unwrap();
     assert_eq!(*current(ROOT).unwrap().node.unwrap().data, *ROOT.as_bytes());

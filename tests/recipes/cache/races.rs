@@ -117,9 +117,12 @@ fn a_cache_fails_when_its_tokio_runtime_ends() {
         assert!(soon(changes[1].next()).await.is_none());
         assert!(cache.get_at_least(ROOT, Zxid(0)).now_or_never().unwrap().is_ok());
         // No node is watched any more.
-        while !fixture.watched().await.is_empty() {
-            soon(client.sync("/")).await.unwrap();
-        }
+        soon(async {
+            while !fixture.watched().await.is_empty() {
+                client.sync("/").await.unwrap();
+            }
+        })
+        .await;
     });
 }
 

@@ -4,7 +4,7 @@ mod job;
 mod standby;
 
 use std::ops::ControlFlow;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::{FutureExt, StreamExt};
 use znode::{Acl, Client, CreateMode, ErrorKind, State, Version, Zxid};
@@ -12,7 +12,7 @@ use znode_recipes::{
     Candidacy, CloseMode, LeaderEvent, LeaderEvents, LeaderLatch, LeaderSelector, LockErrorKind,
     LostReason,
 };
-use znode_tests::support::spawn;
+use znode_tests::support::{GUARD, spawn};
 
 use crate::fixture::{
     Fixture, LOCK, children_are, contenders, delete, disconnect, drop_at, reach, soon, state_is,
@@ -263,7 +263,10 @@ async fn listener_added_during_an_outage_gets_one_suspect_event() {
     wire.cut();
     // The listeners are added as soon as the leader is suspect. At this moment, the task that
     // reports this state has possibly not run yet.
+    #[expect(clippy::disallowed_methods, reason = "a loop without an await cannot use `soon`")]
+    let cut_at = Instant::now();
     while candidacy.is_leader() {
+        assert!(cut_at.elapsed() < GUARD, "the leader does not notice the outage");
         std::hint::spin_loop();
     }
     let late: Vec<LeaderEvents> = [(); 20].map(|()| candidacy.events()).into();

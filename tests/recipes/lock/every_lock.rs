@@ -330,9 +330,12 @@ async fn a_lock_works_after_its_parent_nodes_were_deleted() {
         assert!(guard.token() > last && guard.path().ends_with("-0000000000"));
         last = guard.token();
         guard.release().await.unwrap();
-        while server.node("/locks").await.is_some() {
-            tokio::time::sleep(T).await; // virtual: the clock is paused
-        }
+        let deletion = async {
+            while server.node("/locks").await.is_some() {
+                tokio::time::sleep(T).await; // virtual: the clock is paused
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(3600), deletion).await.unwrap();
     }
     // Parents with a contender are not deleted.
     let guard = mutex.lock().await.unwrap();

@@ -26,11 +26,14 @@ async fn stat(client: &Client, path: &str) -> Option<Stat> {
 
 /// Waits until the child exists that keeps the node from expiring.
 async fn touched(client: &Client) -> Stat {
-    loop {
-        if let Some(stat) = stat(client, TOUCH).await {
-            return stat;
+    soon(async {
+        loop {
+            if let Some(stat) = stat(client, TOUCH).await {
+                return stat;
+            }
         }
-    }
+    })
+    .await
 }
 
 async fn fails(states: &mut NodeStates) -> RecipeError {

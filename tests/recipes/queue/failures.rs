@@ -41,14 +41,17 @@ async fn drain(queue: &Queue) -> Vec<String> {
 
 /// Waits until the claims of all workers are deleted, and returns what is left beside them.
 async fn left_of_claims(client: &Client) -> Vec<String> {
-    loop {
-        soon(client.sync("/")).await.unwrap();
-        let mut names = soon(client.get_children("/queues/one-locks")).await.unwrap();
-        names.retain(|name| !name.ends_with("-witness"));
-        if names.iter().all(|name| name.ends_with("-delay")) {
-            return names;
+    soon(async {
+        loop {
+            client.sync("/").await.unwrap();
+            let mut names = client.get_children("/queues/one-locks").await.unwrap();
+            names.retain(|name| !name.ends_with("-witness"));
+            if names.iter().all(|name| name.ends_with("-delay")) {
+                return names;
+            }
         }
-    }
+    })
+    .await
 }
 
 #[tokio::test]

@@ -50,13 +50,16 @@ async fn drain(queue: &Queue) -> Vec<String> {
 /// Waits until no claim is left. While a queue is in use, its witnesses may remain: nodes that show
 /// whether a request has taken effect.
 async fn no_claims_left(client: &Client, is_used: bool) {
-    loop {
-        soon(client.sync("/")).await.unwrap();
-        let Ok(claims) = soon(client.get_children(CLAIMS)).await else { break };
-        if claims.iter().all(|name| is_used && name.ends_with("-witness")) {
-            break;
+    soon(async {
+        loop {
+            client.sync("/").await.unwrap();
+            let Ok(claims) = client.get_children(CLAIMS).await else { break };
+            if claims.iter().all(|name| is_used && name.ends_with("-witness")) {
+                break;
+            }
         }
-    }
+    })
+    .await;
 }
 
 #[tokio::test]

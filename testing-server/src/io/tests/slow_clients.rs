@@ -111,7 +111,12 @@ async fn connection_is_closed_even_if_the_client_does_not_read_its_replies() {
         slow.send(&Request(OpCode::GetData, &read("/a", false))).await;
     }
     // The server has executed both requests. One reply is longer than the pipe can buffer.
-    while received(&server).await < before + 2 {}
+    let mut polls = 0;
+    while received(&server).await < before + 2 {
+        // A timeout would never pass, because this loop keeps the paused clock from moving.
+        polls += 1;
+        assert!(polls < 1_000, "the server does not read the requests");
+    }
     assert!(server.expire(session).await);
     // This lets the connection's task run, which starts its time limit.
     received(&server).await;

@@ -68,9 +68,12 @@ async fn half_open_link_delivers_requests_and_loses_replies() {
     let (server, proxy, client) = connect().await;
     proxy.half_open();
     let pending = tokio::spawn(client.create("/a", "", CreateMode::Persistent).into_future());
-    while server.node("/a").await.is_none() {
-        tokio::task::yield_now().await;
-    }
+    let executed = async {
+        while server.node("/a").await.is_none() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), executed).await.unwrap();
     proxy.cut();
     proxy.heal();
     assert_eq!(pending.await.unwrap().unwrap_err().outcome(), Outcome::Unknown);
