@@ -25,7 +25,9 @@ impl TestingCluster {
     ///
     /// # Panics
     /// If there is no leader within the [wait limit](super::ClusterSpec::wait_limit), usually
-    /// because too few voters can reach each other. The message says what each server does.
+    /// because too few voters can reach each other. The message says what each server does. A
+    /// partition that leaves a link between its sides can also prevent an election, because the
+    /// voters may agree on a candidate that reaches too few of them.
     ///
     /// # Cancel safety
     /// Dropping the future has no effect.
